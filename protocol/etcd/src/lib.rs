@@ -1,0 +1,22 @@
+//! The etcd v3 protocol, which the server offers and `kvctl migrate` uses.
+//!
+//! - [`messages`]: requests and responses, each defined once for protobuf and for [`Json`].
+//! - [`Frames`] and [`Status`]: the parts that gRPC adds to HTTP/2.
+//! - [`Channel`]: a client without retries or load balancing.
+#![forbid(unsafe_code)]
+
+mod channel;
+mod frames;
+mod json;
+pub mod messages;
+mod status;
+
+pub use channel::{Channel, Streaming};
+pub use frames::{CONTENT_TYPE, Frames, write_frame};
+pub use json::Json;
+pub use status::{COMPACTED, Code, Status};
+
+/// A message with both encodings.
+pub trait Message: prost::Message + Json + Default + 'static {}
+
+impl<M: prost::Message + Json + Default + 'static> Message for M {}
