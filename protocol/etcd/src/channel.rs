@@ -22,7 +22,10 @@ pub struct Channel {
 
 impl From<h2::Error> for Status {
     fn from(error: h2::Error) -> Status {
-        Status::new(Code::Unavailable, format!("the HTTP/2 connection failed: {error}"))
+        Status::new(
+            Code::Unavailable,
+            format!("the HTTP/2 connection failed: {error}"),
+        )
     }
 }
 
@@ -36,11 +39,17 @@ impl Channel {
         origin: String,
     ) -> Result<Channel, Status> {
         let mut builder = h2::client::Builder::new();
-        builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(8 * WINDOW_BYTES);
+        builder
+            .initial_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(8 * WINDOW_BYTES);
         let (sender, connection) = builder.handshake(stream).await?;
         // The calls on the connection see how it ends.
         tokio::spawn(connection);
-        Ok(Channel { sender, origin, metadata: HeaderMap::new() })
+        Ok(Channel {
+            sender,
+            origin,
+            metadata: HeaderMap::new(),
+        })
     }
 
     /// Calls a method, such as `/etcdserverpb.KV/Put`, with one request and one response.
@@ -51,7 +60,10 @@ impl Channel {
         let mut call = self.begin(path, framed(request), true).await?;
         match (call.next().await?, call.next::<R>().await?) {
             (Some(response), None) => Ok(response),
-            _ => Err(Status::fixed(Code::Internal, "the server did not send exactly one response")),
+            _ => Err(Status::fixed(
+                Code::Internal,
+                "the server did not send exactly one response",
+            )),
         }
     }
 
@@ -79,7 +91,11 @@ impl Channel {
         }
         match Status::read(&head.headers) {
             Some(status) if status.code != Code::OK => Err(status),
-            _ => Ok(Streaming { requests, responses, frames: Frames::new(usize::MAX) }),
+            _ => Ok(Streaming {
+                requests,
+                responses,
+                frames: Frames::new(usize::MAX),
+            }),
         }
     }
 }
@@ -125,7 +141,10 @@ impl Streaming {
         match self.responses.trailers().await?.as_ref().and_then(Status::read) {
             Some(status) if status.code == Code::OK => Ok(None),
             Some(status) => Err(status),
-            None => Err(Status::fixed(Code::Unavailable, "the call ended without a status")),
+            None => Err(Status::fixed(
+                Code::Unavailable,
+                "the call ended without a status",
+            )),
         }
     }
 }

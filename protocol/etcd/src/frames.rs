@@ -18,7 +18,11 @@ pub fn write_frame(out: &mut BytesMut, message: &impl Message) {
     let length = message.encoded_len();
     out.reserve(PREFIX_BYTES + length);
     out.put_u8(0);
-    out.put_u32(length.try_into().expect("messages are limited to less than 4 GiB"));
+    out.put_u32(
+        length
+            .try_into()
+            .expect("messages are limited to less than 4 GiB"),
+    );
     message.encode(out).expect("the buffer grows");
 }
 
@@ -33,7 +37,10 @@ impl Frames {
     /// Creates a decoder for messages of up to `max_bytes`.
     #[must_use]
     pub fn new(max_bytes: usize) -> Frames {
-        Frames { received: BytesMut::new(), max_bytes }
+        Frames {
+            received: BytesMut::new(),
+            max_bytes,
+        }
     }
 
     /// Adds received bytes.
@@ -69,7 +76,9 @@ impl Frames {
         }
         self.received.advance(PREFIX_BYTES);
         let message = M::decode(self.received.split_to(length).freeze());
-        message.map(Some).map_err(|error| Status::new(Code::Internal, error.to_string()))
+        message
+            .map(Some)
+            .map_err(|error| Status::new(Code::Internal, error.to_string()))
     }
 }
 
@@ -80,7 +89,11 @@ mod tests {
 
     #[test]
     fn messages_arrive_in_pieces_of_any_size() {
-        let put = PutRequest { key: "k".into(), lease: 7, ..PutRequest::default() };
+        let put = PutRequest {
+            key: "k".into(),
+            lease: 7,
+            ..PutRequest::default()
+        };
         let mut body = BytesMut::new();
         write_frame(&mut body, &put);
         assert_eq!(body[..], [0, 0, 0, 0, 5, 0x0a, 1, b'k', 0x18, 7]);

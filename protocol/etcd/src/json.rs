@@ -104,7 +104,11 @@ impl<T, Element: Json<T>> Json<Vec<T>> for Vec<Element> {
     }
 
     fn read(json: &Value) -> Result<Vec<T>, String> {
-        json.as_array().ok_or("expected a list")?.iter().map(Element::read).collect()
+        json.as_array()
+            .ok_or("expected a list")?
+            .iter()
+            .map(Element::read)
+            .collect()
     }
 }
 
@@ -126,7 +130,9 @@ pub(crate) fn write_field<T: Default + PartialEq, J: Json<T>>(name: &str, value:
 /// Reads a field of an object, in any spelling of its name.
 pub(crate) fn read_field<T: Default, J: Json<T>>(object: &Value, name: &str) -> Result<T, String> {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
-        name.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
+        name.bytes()
+            .filter(|byte| *byte != b'_')
+            .map(|byte| byte.to_ascii_lowercase())
     }
     let mut fields = object.as_object().into_iter().flatten();
     match fields.find(|(found, _)| letters(found).eq(letters(name))) {

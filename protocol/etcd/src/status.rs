@@ -11,8 +11,10 @@ const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// The error for a revision that history no longer contains. Clients recognize its exact text.
-pub const COMPACTED: Status =
-    Status::fixed(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted");
+pub const COMPACTED: Status = Status::fixed(
+    Code::OutOfRange,
+    "etcdserver: mvcc: required revision has been compacted",
+);
 
 macro_rules! codes {
     ($($name:ident = $number:literal,)*) => {
@@ -81,13 +83,19 @@ impl Status {
     /// Creates a status with a constant message.
     #[must_use]
     pub const fn fixed(code: Code, message: &'static str) -> Status {
-        Status { code, message: Cow::Borrowed(message) }
+        Status {
+            code,
+            message: Cow::Borrowed(message),
+        }
     }
 
     /// Creates a status with a formatted message.
     #[must_use]
     pub fn new(code: Code, message: String) -> Status {
-        Status { code, message: Cow::Owned(message) }
+        Status {
+            code,
+            message: Cow::Owned(message),
+        }
     }
 
     /// Adds the status to the trailers of a response, or to its header if it has no message.
@@ -95,7 +103,10 @@ impl Status {
         fields.insert(STATUS, HeaderValue::from_static(self.code.digits()));
         if !self.message.is_empty() {
             let message = utf8_percent_encode(&self.message, ESCAPED).to_string();
-            fields.insert(MESSAGE, message.try_into().expect("escaped text is a header value"));
+            fields.insert(
+                MESSAGE,
+                message.try_into().expect("escaped text is a header value"),
+            );
         }
     }
 
@@ -104,7 +115,10 @@ impl Status {
     pub fn read(fields: &HeaderMap) -> Option<Status> {
         let code = Code::parse(fields.get(STATUS)?.to_str().unwrap_or_default());
         let message = fields.get(MESSAGE).map_or(&[][..], HeaderValue::as_bytes);
-        Some(Status::new(code, percent_decode(message).decode_utf8_lossy().into_owned()))
+        Some(Status::new(
+            code,
+            percent_decode(message).decode_utf8_lossy().into_owned(),
+        ))
     }
 }
 

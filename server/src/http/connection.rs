@@ -9,12 +9,12 @@ use std::task::{Context, Poll, ready};
 
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
-use axum::http::{HeaderName, HeaderValue, Request, Response, header};
+use axum::http::{HeaderName, HeaderValue, Request, Response, Version, header};
 use axum::response::IntoResponse;
 use hyper::body::{Frame, Incoming, SizeHint};
-use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::Watcher;
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -34,7 +34,7 @@ pub(super) struct Client(pub(super) String);
 
 /// Resources of one connection.
 pub(super) struct Connection {
-    pub(super) http: http1::Builder,
+    pub(super) http: auto::Builder<TokioExecutor>,
     pub(super) services: Services,
     pub(super) counts: Counts,
     pub(super) activity: Arc<Activity>,
@@ -48,7 +48,7 @@ impl Connection {
     /// client; `None`: no restrictions.
     pub(super) async fn run(
         self,
-        stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         grants: Option<Arc<Grants>>,
     ) -> io::Result<()> {
         let service = noted(
@@ -61,6 +61,7 @@ impl Connection {
             stream,
             activity,
             ahead: None,
+            is_new: true,
         });
         let connection = self.http.serve_connection(stream, service);
         self.watcher.watch(connection).await.map_err(io::Error::other)
@@ -72,14 +73,19 @@ fn noted(
     service: TowerToHyperService<Router>,
     counts: Counts,
     (activity, client): (Arc<Activity>, Client),
-) -> impl Service<Request<Incoming>, Response = Response<NotedBody>, Error = Infallible, Future: Send> {
+) -> impl Service<Request<Incoming>, Response = Response<NotedBody>, Error = Infallible, Future: Send + 'static>
+{
     service_fn(move |mut request: Request<Incoming>| {
-        activity.asked();
+        if request.version() == Version::HTTP_2 {
+            activity.multiplex();
+            add_host(&mut request);
+        }
+        let open = OpenRequest::new(&activity);
         if request.uri().path() == backup::PATH {
             request.extensions_mut().insert(client.clone());
         }
         let answered = check(&request).map(|()| service.call(request));
-        let (counts, activity) = (counts.clone(), activity.clone());
+        let counts = counts.clone();
         async move {
             let mut response = match answered {
                 Ok(answered) => answered.await?,
@@ -88,11 +94,20 @@ fn noted(
             counts.answered(response.status());
             add_proxy_fields(&mut response);
             if let Some(client) = response.extensions_mut().remove::<ClientEnd>() {
-                activity.begin_endless_answer(client);
+                open.0.begin_endless_answer(client);
             }
-            Ok(response.map(|body| NotedBody { body, activity }))
+            Ok(response.map(|body| NotedBody { body, _open: open }))
         }
     })
+}
+
+/// Adds `Host` to a browser's HTTP/2 request, which has it in its target. It is compared with `Origin`.
+fn add_host(request: &mut Request<Incoming>) {
+    if request.headers().contains_key(header::ORIGIN)
+        && let Some(Ok(host)) = request.uri().authority().map(|host| host.as_str().parse())
+    {
+        request.headers_mut().insert(header::HOST, host);
+    }
 }
 
 /// Refuses requests that no call may execute.
@@ -118,12 +133,17 @@ fn add_proxy_fields(response: &mut Response<Body>) {
 
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
+/// First bytes of an HTTP/2 connection. gRPC clients send them long before their first request.
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0";
+
 /// The byte stream of a connection.
 struct NotedStream<S> {
     stream: S,
     activity: Arc<Activity>,
     /// The first byte of the next request, if it was read while checking whether the client still sends.
     ahead: Option<u8>,
+    /// No byte was received yet.
+    is_new: bool,
 }
 
 impl<S: AsyncRead + Unpin> NotedStream<S> {
@@ -161,6 +181,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for NotedStream<S> {
             None => Pin::new(&mut self.stream).poll_read(context, buffer),
         };
         if buffer.filled().len() > before {
+            if std::mem::take(&mut self.is_new) && buffer.filled().starts_with(HTTP2_PREFACE) {
+                self.activity.multiplex();
+            }
             self.activity.received();
         }
         read
@@ -205,7 +228,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for NotedStream<S> {
 /// The body of an answer. Dropping it ends the request.
 struct NotedBody {
     body: Body,
-    activity: Arc<Activity>,
+    _open: OpenRequest,
 }
 
 impl HttpBody for NotedBody {
@@ -228,8 +251,18 @@ impl HttpBody for NotedBody {
     }
 }
 
-impl Drop for NotedBody {
+/// A request under way, until it is answered or cancelled.
+struct OpenRequest(Arc<Activity>);
+
+impl OpenRequest {
+    fn new(activity: &Arc<Activity>) -> OpenRequest {
+        activity.asked();
+        OpenRequest(Arc::clone(activity))
+    }
+}
+
+impl Drop for OpenRequest {
     fn drop(&mut self) {
-        self.activity.answered();
+        self.0.answered();
     }
 }

@@ -3,6 +3,9 @@
 //! When the limit is reached, a new connection replaces the one that has been idle longest. So client pools
 //! may keep idle connections for long, and new clients are refused only if every connection has a request
 //! under way.
+//!
+//! An HTTP/2 connection is idle while it has no stream. It has no time-out, because gRPC clients keep their
+//! connection for ever and do not repeat a write that meets its end.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -129,6 +132,10 @@ impl Drop for Slot {
 pub(super) struct Activity {
     began: Instant,
     stage: AtomicU8,
+    /// The connection uses HTTP/2.
+    is_multiplexed: AtomicBool,
+    /// Number of HTTP/2 requests under way.
+    streams: AtomicU64,
     /// Start of the stage, in milliseconds after the start of the connection. Not updated while a request is
     /// under way.
     since_ms: AtomicU64,
@@ -164,6 +171,8 @@ impl Activity {
         Activity {
             began,
             stage: AtomicU8::new(WAITING),
+            is_multiplexed: AtomicBool::new(false),
+            streams: AtomicU64::new(0),
             since_ms: AtomicU64::new(0),
             task: OnceLock::new(),
             client: Mutex::default(),
@@ -176,6 +185,15 @@ impl Activity {
         let _ = self.task.set(task);
     }
 
+    /// The client has chosen HTTP/2.
+    pub(super) fn multiplex(&self) {
+        self.is_multiplexed.store(true, Ordering::Relaxed);
+    }
+
+    fn is_multiplexed(&self) -> bool {
+        self.is_multiplexed.load(Ordering::Relaxed)
+    }
+
     /// Bytes have arrived.
     pub(super) fn received(&self) {
         self.pass(WAITING, HEADER);
@@ -183,11 +201,18 @@ impl Activity {
 
     /// The header of a request is complete.
     pub(super) fn asked(&self) {
+        if self.is_multiplexed() {
+            self.streams.fetch_add(1, Ordering::Relaxed);
+        }
         self.stage.store(ASKED, Ordering::Relaxed);
     }
 
     /// The answer is endless: `client` is set when the client sends nothing more.
     pub(super) fn begin_endless_answer(&self, client: ClientEnd) {
+        // HTTP/2 reports the end of a client without help.
+        if self.is_multiplexed() {
+            return;
+        }
         *self.client() = client;
         self.stage.store(ENDLESS, Ordering::Relaxed);
     }
@@ -209,7 +234,11 @@ impl Activity {
 
     /// The end of the answer was passed to hyper.
     pub(super) fn answered(&self) {
-        self.stage.store(ANSWERED, Ordering::Relaxed);
+        if !self.is_multiplexed() {
+            self.stage.store(ANSWERED, Ordering::Relaxed);
+        } else if self.streams.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.pass(ASKED, WAITING);
+        }
     }
 
     /// Everything that was passed to hyper is sent.
@@ -235,7 +264,7 @@ impl Activity {
     fn is_overdue(&self, now: Instant) -> bool {
         let is_begun = self.stage.load(Ordering::Relaxed) == HEADER;
         let timeout = if is_begun { HEADER_TIMEOUT } else { IDLE_TIMEOUT };
-        self.waited(now).is_some_and(|waited| waited >= timeout)
+        !self.is_multiplexed() && self.waited(now).is_some_and(|waited| waited >= timeout)
     }
 
     fn end(&self) {

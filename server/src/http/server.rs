@@ -7,7 +7,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use hyper::server::conn::http1;
+use hyper_util::rt::TokioExecutor;
+use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulShutdown;
 use hyper_util::service::TowerToHyperService;
 use raftkv_protocol::Limits;
@@ -29,6 +30,10 @@ use crate::transport::{FileBudget, Tls, Trust, socket};
 /// Connections above the limit of a port: health checks are answered on them, other requests are refused as
 /// overloaded.
 pub(crate) const SPARE_CONNECTIONS: usize = 64;
+
+/// Concurrent requests on one HTTP/2 connection. A gRPC client that reaches the limit waits without an error,
+/// and some use a stream for each watch.
+const MAX_STREAMS: u32 = 10_000;
 
 /// Interval of the search for connections that have been idle too long.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -168,7 +173,7 @@ impl Services {
 #[derive(Debug)]
 struct ConnectionGroup {
     limit: ConnectionLimit,
-    http: http1::Builder,
+    http: auto::Builder<TokioExecutor>,
     services: Services,
 }
 
@@ -187,19 +192,28 @@ impl ConnectionGroups {
         served: Served,
         (max_connections, files): (usize, FileBudget),
     ) -> ConnectionGroups {
-        let mut http = http1::Builder::new();
+        let mut http = auto::Builder::new(TokioExecutor::new());
         // hyper's own time-out begins when the previous answer is sent, and would close idle connections.
         // [`ConnectionLimit`] has both time-outs.
-        http.header_read_timeout(None);
+        http.http1().header_read_timeout(None);
         // A client that shuts down its sending side after the request, as `nc -N` does, still gets its
         // answer.
-        http.half_close(true);
+        http.http1().half_close(true);
+        http.http2()
+            .max_concurrent_streams(MAX_STREAMS)
+            // A client may cancel all its calls at once.
+            .max_pending_accept_reset_streams(MAX_STREAMS as usize)
+            // The path of a request may contain a long key in percent encoding.
+            .max_header_list_size(64 << 10)
+            .initial_connection_window_size(4 << 20);
         let main = ConnectionGroup {
             limit: ConnectionLimit::new(max_connections, files),
             http: http.clone(),
             services: Services::new(api, served),
         };
-        http.keep_alive(false);
+        // Spare connections end after one answer, which only HTTP/1 provides.
+        http.http1().keep_alive(false);
+        let http = http.http1_only();
         let spare = ConnectionGroup {
             limit: ConnectionLimit::new(SPARE_CONNECTIONS, FileBudget::new(SPARE_CONNECTIONS)),
             http,
@@ -292,7 +306,7 @@ async fn serve(
 /// Serves a TLS connection until it ends, or the certificate of the client is revoked.
 async fn within_tls(tls: &Arc<Tls>, stream: TcpStream, mut connection: Connection) -> io::Result<()> {
     let trust = Trust::begin(Some(tls));
-    let stream = super::tls::accept(stream, tls).await?;
+    let stream = super::tls::accept(stream, tls, connection.http.is_http2_available()).await?;
     let presented = stream.get_ref().1.peer_certificates().map(Vec::from);
     if let Some(name) = presented.as_ref().and_then(|chain| common_name(chain.first()?)) {
         connection.client = Client(format!("{name} at {}", connection.client.0));

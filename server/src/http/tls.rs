@@ -1,6 +1,7 @@
 //! HTTP connections within TLS.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::TcpStream;
@@ -15,6 +16,9 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first byte of a TLS connection (RFC 8446, 5.1: the type of a handshake record).
 const HANDSHAKE_RECORD: u8 = 0x16;
 
+/// Protocols for ALPN, the preferred one first. A client that offers only others is refused.
+const PROTOCOLS: [&str; 3] = ["h2", "http/1.1", "http/1.0"];
+
 /// The answer to plain HTTP. Without it curl and browsers would report a broken connection.
 const PLAIN_REFUSED: &str = "this port requires TLS: use https://";
 
@@ -23,11 +27,19 @@ const PLAIN_REFUSED: &str = "this port requires TLS: use https://";
 /// # Errors
 /// If the certificate is missing or not accepted, the handshake takes too long, or the client speaks plain
 /// HTTP.
-pub(super) async fn accept(stream: TcpStream, tls: &Tls) -> io::Result<TlsStream<TcpStream>> {
+pub(super) async fn accept(
+    stream: TcpStream,
+    tls: &Tls,
+    offers_http2: bool,
+) -> io::Result<TlsStream<TcpStream>> {
     let accept = async {
         refuse_plain(&stream).await?;
         let from = stream.peer_addr().ok();
-        let accepted = TlsAcceptor::from(tls.node().acceptor()).accept(stream).await;
+        let mut config = tls.node().acceptor();
+        if offers_http2 {
+            Arc::make_mut(&mut config).alpn_protocols = PROTOCOLS.map(Vec::from).to_vec();
+        }
+        let accepted = TlsAcceptor::from(config).accept(stream).await;
         // The error includes the alert of TLS itself.
         accepted.inspect_err(|error| {
             if error.kind() == io::ErrorKind::InvalidData {
