@@ -59,7 +59,7 @@ pub struct Hello {
     pub cluster: Option<ClusterId>,
     /// Identity of the speaking node; `None`: a client.
     pub node: Option<NodeId>,
-    /// Credentials; `None`: anonymous.
+    /// Token of a client; `None`: it is anonymous, or identified by its certificate.
     pub authentication: Option<Vec<u8>>,
 }
 

@@ -48,7 +48,8 @@ pub struct Listener {
     pub proof: Proof,
 }
 
-/// Decides whether to accept a connection, and with which version and features.
+/// Decides whether to accept a connection, and with which version and features. A listener that checks
+/// tokens takes [`Hello::authentication`] out of the hello first.
 ///
 /// # Errors
 /// The rejection to send to the speaker before the connection is closed.
@@ -148,7 +149,8 @@ fn check_authentication(hello: &Hello) -> Result<(), Rejection> {
         // Accepting credentials without checking them would wrongly suggest that they are checked.
         Some(_) => reject(
             RejectionCode::Authentication,
-            "credentials were sent, but this node has no authentication: connect without credentials",
+            "credentials were sent, but this node has no authentication: connect without credentials, or start the \
+             node with --access",
         ),
     }
 }

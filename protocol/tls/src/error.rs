@@ -108,7 +108,8 @@ pub(crate) fn explain(error: &rustls::Error) -> String {
         }
         Error::AlertReceived(Alert::CertificateRevoked) => "the local certificate has been revoked",
         Error::NoCertificatesPresented | Error::AlertReceived(Alert::CertificateRequired) => {
-            "the server requires a client certificate: configure one with its key"
+            "the server requires a client certificate: configure one with its key; a token alone needs a \
+             server with --tls-client-certificates optional"
         }
         Error::AlertReceived(Alert::UnknownCA) => {
             "the other side does not trust the authority of the local certificate"

@@ -5,6 +5,7 @@
 //!   clients.
 //! - [`Stream`]: a plain or TLS connection with non-blocking reads and writes.
 //! - [`Addresses`]: the addresses of a host, with concurrent connection attempts.
+//! - [`token`]: secrets that identify clients without a certificate.
 //! - `session`: the part of TLS that needs no socket; received bytes go in, bytes to send come out.
 //! - `mint` (a feature): creates certificates for clusters without their own certificate authority.
 //!
@@ -23,6 +24,7 @@ mod reload;
 mod session;
 mod settings;
 mod stream;
+pub mod token;
 
 pub use addresses::{Addresses, RESOLUTION_TIMEOUT};
 pub use error::{HandshakeError, TlsError};

@@ -1,15 +1,17 @@
 //! The file of `--access`, which lists the permissions of clients.
 //!
 //! ```text
-//! # common name   permissions    key prefixes
+//! # name          permissions    key prefixes
 //! alice           read,write     app/ shared/
 //! dashboard       read           *
 //! ops             admin
 //! *               read           public/
+//! alice           token          sha256:9f86d0...  expires=2030-01-31T12:00:00Z
 //! ```
 //! `*` as a name stands for every client, with or without a certificate; it can grant `read` only. `*` as a
 //! prefix stands for all keys. Names and prefixes are percent-encoded if they contain spaces, `%` or `*`, or
-//! begin with `#`. Lines with the same name add up.
+//! begin with `#`. Lines with the same name add up. A name is the common name of a certificate, or has any
+//! number of `token` lines, or both.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,9 +24,11 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 use raftkv_protocol::{KeySpan, Owner};
 use raftkv_tls::FileStamp;
+use raftkv_tls::token::{TOKEN_PREFIX, TokenError, TokenHash};
 use thiserror::Error;
+use tokio::sync::watch;
 
-use super::{Access, Grants, Rank};
+use super::{Access, Grants, Rank, TokenHolder};
 
 /// A file whose last line has no newline may be in the middle of being written, and a truncated line could grant
 /// more than the whole one. Such a file is used if it is the same after this pause.
@@ -58,7 +62,7 @@ pub enum AccessError {
 pub struct AccessFile {
     path: PathBuf,
     /// Current permissions. Locked for moments only, never while the file is read.
-    access: Mutex<Arc<Access>>,
+    access: watch::Sender<Arc<Access>>,
     /// Metadata of the file at the last check; `None`: it was missing. Locked while the file is read.
     stamp: Mutex<Option<FileStamp>>,
 }
@@ -74,7 +78,7 @@ impl AccessFile {
         let access = Arc::new(read(path)?);
         Ok(AccessFile {
             path: path.to_owned(),
-            access: Mutex::new(access),
+            access: watch::Sender::new(access),
             stamp: Mutex::new(stamp),
         })
     }
@@ -82,7 +86,11 @@ impl AccessFile {
     /// Permissions as of the last check. Never waits for the file.
     #[must_use]
     pub fn access(&self) -> Arc<Access> {
-        Arc::clone(&self.access.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.access.borrow())
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<Arc<Access>> {
+        self.access.subscribe()
     }
 
     /// Reads the file again if it has changed, and returns whether the permissions differ. An invalid file
@@ -99,7 +107,9 @@ impl AccessFile {
         *last = stamp;
         let access = read(&self.path)?;
         let is_news = access != *self.access();
-        *self.access.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(access);
+        if is_news {
+            self.access.send_replace(Arc::new(access));
+        }
         Ok(is_news)
     }
 }
@@ -154,6 +164,7 @@ fn text(bytes: &[u8]) -> Result<&str, (usize, String)> {
 fn parse(text: &str) -> Result<Access, (usize, String)> {
     let mut named: BTreeMap<String, Grants> = BTreeMap::new();
     let mut everybody = Vec::new();
+    let mut tokens = BTreeMap::new();
     // Some editors write a byte order mark.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let last = text.lines().count();
@@ -161,9 +172,21 @@ fn parse(text: &str) -> Result<Access, (usize, String)> {
         let wrong = |what: String| (number, what);
         let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
         let Some(name) = words.next() else { continue };
-        let rights = words
-            .next()
-            .ok_or_else(|| wrong(format!("missing permissions for {name}: {RIGHTS}")))?;
+        let rights = words.next();
+        // The messages below would copy the secret into the log.
+        if rights.unwrap_or(name).starts_with(TOKEN_PREFIX) {
+            return Err(wrong(TokenError::Hash.to_string()));
+        }
+        let rights = rights.ok_or_else(|| wrong(format!("missing permissions for {name}: {RIGHTS}")))?;
+        if rights == "token" {
+            let (hash, holder) = token(name, words).map_err(wrong)?;
+            if tokens.insert(hash, holder).is_some() {
+                return Err(wrong(
+                    "an earlier line has the same token: remove one of them".to_owned(),
+                ));
+            }
+            continue;
+        }
         let spans = words.map(span).collect::<Result<Vec<_>, _>>().map_err(wrong)?;
         if name == "*" {
             if rights != "read" || spans.is_empty() {
@@ -203,7 +226,32 @@ fn parse(text: &str) -> Result<Access, (usize, String)> {
     Ok(Access {
         by_name: shared.collect(),
         everybody: joined(everybody),
+        tokens,
     })
+}
+
+/// Parses the words after `NAME token`.
+fn token<'a>(
+    name: &str,
+    mut words: impl Iterator<Item = &'a str>,
+) -> Result<(TokenHash, TokenHolder), String> {
+    if name == "*" {
+        return Err("a token identifies one client: write its name instead of *".to_owned());
+    }
+    let described = |error: TokenError| error.to_string();
+    let hash = words.next().unwrap_or_default().parse().map_err(described)?;
+    if hash == TokenHash::of(b"") {
+        return Err("this is the hash of an empty token: create one with `kvctl token create`".to_owned());
+    }
+    let expires = match words.next().map(|word| word.strip_prefix("expires=")) {
+        None => None,
+        Some(Some(time)) if words.next().is_none() => Some(time.parse().map_err(described)?),
+        Some(_) => {
+            return Err("only expires=TIME can follow the hash: permissions have their own line".to_owned());
+        }
+    };
+    let name = text_of(name)?;
+    Ok((hash, TokenHolder { name, expires }))
 }
 
 /// Merges overlapping and adjacent spans and sorts them, so that a range across two adjacent ones lies within
@@ -310,6 +358,7 @@ mod tests {
             to: Some(to.as_bytes().into()),
         };
         assert_eq!(grants.reads, [span("x/1", "x/3"), span("y", "z")]);
+        assert_eq!(grants.read_prefixes(), ["x/1", "x/2", "y"]);
         assert_eq!(
             grants.writes,
             [span("x/1", "x/3"), span("x/3#", "x/3$"), span("y", "z")]
@@ -371,6 +420,25 @@ mod tests {
             let (at, said) = refusal(text);
             assert_eq!(at, line, "{text:?}");
             assert!(said.contains(what), "{text:?}: {said}");
+        }
+    }
+
+    #[test]
+    fn invalid_token_lines_are_refused_without_repeating_a_secret() {
+        let hash = TokenHash::of(b"rkv_secret");
+        for (line, what) in [
+            ("a token".to_owned(), "expected the hash"),
+            ("a token rkv_secret".to_owned(), "expected the hash"),
+            ("a rkv_secret b".to_owned(), "expected the hash"),
+            ("rkv_secret".to_owned(), "expected the hash"),
+            (format!("a token {}", TokenHash::of(b"")), "empty token"),
+            (format!("* token {hash}"), "one client"),
+            (format!("a token {hash} app/"), "their own line"),
+            (format!("a token {hash} expires=soon"), "a time in UTC"),
+            (format!("a token {hash}\nb token {hash}"), "the same token"),
+        ] {
+            let (_, said) = refusal(&format!("a admin\n{line}\n"));
+            assert!(said.contains(what) && !said.contains("secret"), "{line}: {said}");
         }
     }
 

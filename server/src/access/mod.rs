@@ -1,22 +1,27 @@
-//! Permissions of clients: the keys that a client may read and write, by the name in its certificate.
+//! Permissions of clients: the keys that a client may read and write, by the name of its certificate or token.
 //!
 //! ```text
 //! file.rs        parses the file of permissions, and reads it again when it changes
+//! login.rs       identifies a client by its certificate or token
 //! admission.rs   checks each request where it enters the cluster
 //! ```
 //! The store does not know permissions. Each node checks the requests of its own clients and trusts other
 //! nodes: a forwarded request has been checked already. Permissions are fixed for the lifetime of a
-//! connection; when they change, the affected clients are disconnected.
+//! native connection or an HTTP request; when they change, the affected connections and streams are closed.
 
 mod admission;
 mod file;
+mod login;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use raftkv_protocol::{KeySpan, Keys, Owner};
+use raftkv_tls::token::{Expiry, TokenHash};
 
 pub use file::{AccessError, AccessFile};
+pub use login::{Certificate, Credentials, Login, LoginError};
 
 /// Content of the file of permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +29,14 @@ pub struct Access {
     by_name: BTreeMap<String, Arc<Grants>>,
     /// Keys that all clients may read, including those without a name in the file or without a certificate.
     everybody: Vec<KeySpan>,
+    tokens: BTreeMap<TokenHash, TokenHolder>,
+}
+
+/// The client that a token identifies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct TokenHolder {
+    name: String,
+    expires: Option<Expiry>,
 }
 
 /// Permissions of a client.
@@ -47,15 +60,16 @@ enum Rank {
 }
 
 impl Access {
-    /// Permissions of the holder of a certificate with this common name; `None`: the client has no
-    /// certificate.
+    /// Permissions of the client with this name; `None`: the client is anonymous.
     #[must_use]
     pub fn of(&self, name: Option<&str>) -> Arc<Grants> {
         if let Some(grants) = name.and_then(|name| self.by_name.get(name)) {
             return Arc::clone(grants);
         }
         Arc::new(Grants {
-            name: name.unwrap_or("a client without a certificate").to_owned(),
+            name: name
+                .unwrap_or("a client without a token or certificate")
+                .to_owned(),
             reads: self.everybody.clone(),
             ..Grants::nothing()
         })
@@ -82,6 +96,31 @@ impl Grants {
             ..Grants::nothing()
         }
     }
+
+    /// Returns whether the client may do everything.
+    #[must_use]
+    pub fn is_administrator(&self) -> bool {
+        self.rank == Rank::Administrator
+    }
+
+    /// Prefixes that the file grants for reading.
+    #[must_use]
+    pub fn read_prefixes(&self) -> Vec<Bytes> {
+        self.reads.iter().flat_map(prefixes).collect()
+    }
+
+    /// Prefixes that the file grants for writing.
+    #[must_use]
+    pub fn write_prefixes(&self) -> Vec<Bytes> {
+        self.writes.iter().flat_map(prefixes).collect()
+    }
+}
+
+/// Splits a span into the adjacent prefixes from which it was merged.
+fn prefixes(span: &KeySpan) -> impl Iterator<Item = Bytes> {
+    std::iter::successors(Some(span.from.clone()), |prefix| {
+        KeySpan::prefix(prefix).to.filter(|next| span.contains(next))
+    })
 }
 
 /// Does one of the spans contain all of `keys`?

@@ -14,7 +14,7 @@ use crate::queues::LocalEvents;
 use crate::replica::Hop;
 use crate::runtime::{Clients, Inbox, WatchRegistry};
 use crate::transport::handshake::{self, HandshakeError, Speaks};
-use crate::transport::{FileBudget, NodeContext, PeerLinks, Trust, bad_request, socket};
+use crate::transport::{FileBudget, NodeContext, PeerLinks, Trust, bad_request, credentials, socket};
 
 /// Pause after a failed accept, which mostly means too many open files. An immediate retry would only use CPU
 /// time.
@@ -69,20 +69,31 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
     let stream = accepted
         .unwrap_or(Err(HandshakeError::TooSlow))
         .map_err(handshake::invalid)?;
-    let received = tokio::time::timeout_at(deadline, handshake::receive(&stream, context, slot.open())).await;
+    let (presented, from) = (stream.peer_certificates(), stream.tcp().peer_addr().ok());
+    let credentials = credentials(
+        context.tls.as_ref().and_then(|tls| tls.access()),
+        context.tls.as_deref(),
+        presented.as_deref(),
+        from,
+    );
+    let receiving = handshake::receive(&stream, context, slot.open(), &credentials);
+    let received = tokio::time::timeout_at(deadline, receiving).await;
     let (speaks, incoming) = match received.unwrap_or(Err(HandshakeError::TooSlow)) {
         Ok(greeted) => greeted,
         Err(error) if handshake::is_http(&error) => return redirect_http(&stream, context).await,
         Err(error) => return Err(handshake::invalid(error)),
     };
     slot.greeted();
-    let presented = stream.peer_certificates();
-    let tls = context.tls.as_ref();
-    let grants = tls.and_then(|tls| tls.grants_of(presented.as_deref()));
-    let trust_lost = trust.lost(presented, grants.clone());
+    let trust_lost = trust.lost_in_node(presented);
     let served = async {
         match speaks {
-            Speaks::Client => client::serve(stream, incoming, (Hop::First, grants), shared).await,
+            Speaks::Client(login) => {
+                let grants = login.grants().cloned();
+                tokio::select! {
+                    ended = client::serve(stream, incoming, (Hop::First, grants), shared) => ended,
+                    () = login.ended() => Err(io::Error::other("the client's token or permissions have ended")),
+                }
+            }
             Speaks::Forwarder => client::serve(stream, incoming, (Hop::Last, None), shared).await,
             Speaks::Peer(node) => peer::serve(stream, incoming, node, shared).await,
         }

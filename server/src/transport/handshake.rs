@@ -6,8 +6,8 @@ use std::rc::Rc;
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::{
     Availability, Foreign, FrameDecoder, FrameError, HandshakeReply, Hello, KNOWN_FEATURES, Listener, NodeId,
-    PROTOCOL_VERSIONS, Proof, ProtocolError, Rejection, Speaker, Welcome, decode_handshake_reply,
-    decode_hello, encode_handshake_reply, encode_hello, negotiate,
+    PROTOCOL_VERSIONS, Proof, ProtocolError, Rejection, RejectionCode, Speaker, Welcome,
+    decode_handshake_reply, decode_hello, encode_handshake_reply, encode_hello, negotiate,
 };
 use raftkv_tls::Stream;
 use thiserror::Error;
@@ -15,6 +15,7 @@ use tokio_util::codec::Decoder;
 
 use super::node_context::{NodeContext, Open};
 use super::socket::{Read, ReadBuffer};
+use crate::access::{Credentials, Login};
 
 /// Additional bytes allowed in a client's frame beside the command. So a command slightly over the limit is
 /// still decoded, and refused with an answer instead of a closed connection.
@@ -77,9 +78,9 @@ impl Incoming {
 }
 
 /// Kind of the other side of an accepted connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Speaks {
-    Client,
+    Client(Login),
     Forwarder,
     Peer(NodeId),
 }
@@ -93,17 +94,26 @@ pub(crate) async fn receive(
     stream: &Stream,
     context: &Rc<NodeContext>,
     open: Open,
+    credentials: &Credentials,
 ) -> Result<(Speaks, Incoming), HandshakeError> {
     let mut incoming = Incoming::new(context.limits.request_bytes + FRAME_SLACK_BYTES);
-    let hello = decode_hello(&incoming.first_frame(stream).await?)?;
+    let mut hello = decode_hello(&incoming.first_frame(stream).await?)?;
+    // `negotiate` refuses a token that is not checked here.
+    let is_checked = hello.speaker == Speaker::Client && credentials.has_rules();
+    let token = hello.authentication.take_if(|_| is_checked);
+    let login = credentials.log_in(token.as_deref()).map_err(|error| Rejection {
+        code: RejectionCode::Authentication,
+        message: error.to_string(),
+    });
     let availability = context.availability(open, hello.speaker);
     let outcome = negotiate(&hello, &listener(context, availability, proof(context, stream)));
+    let outcome = outcome.and_then(|welcome| login.clone().map(|_| welcome));
     let mut reply = BytesMut::new();
     encode_handshake_reply(&mut reply, &HandshakeReply::from(outcome.clone()));
     stream.write_all(&reply).await?;
     outcome?;
     let speaks = match hello.speaker {
-        Speaker::Client => Speaks::Client,
+        Speaker::Client => Speaks::Client(login?),
         Speaker::Forwarder => Speaks::Forwarder,
         Speaker::Peer => {
             incoming

@@ -13,13 +13,15 @@
 //! All connections                               Outgoing connections
 //! socket.rs        reads and writes             dial.rs, names.rs  connect to an address
 //! handshake.rs     first frames, both sides     peer_link.rs       messages to a node
-//! tls.rs           certificates, permissions    peer_queue.rs      its unsent messages
+//! tls.rs           certificates                 peer_queue.rs      its unsent messages
 //! node_context.rs  what the handshake contains  forward_link.rs    requests to the leader
 //! open_files.rs    budget of connections        backoff.rs         delays between attempts
+//! credentials.rs   identity of a client
 //! plain_http.rs    answer to HTTP on other ports
 //! ```
 
 mod backoff;
+mod credentials;
 mod dial;
 mod forward_link;
 pub(crate) mod handshake;
@@ -32,6 +34,7 @@ mod plain_http;
 pub(crate) mod socket;
 mod tls;
 
+pub(crate) use credentials::credentials;
 pub(crate) use dial::Dialer;
 pub(crate) use forward_link::{Forward, ForwardLinks};
 pub(crate) use node_context::{Identity, NodeContext, Open};

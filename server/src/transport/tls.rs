@@ -31,7 +31,7 @@ const REFUSAL_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct Tls {
     node: ServerTls,
-    access: Option<AccessFile>,
+    access: Option<Arc<AccessFile>>,
     /// Signals that the files were read again.
     renewals: watch::Sender<()>,
     warned_at: Mutex<Option<Instant>>,
@@ -49,7 +49,7 @@ impl Tls {
         let access = config.access.as_deref().map(AccessFile::open);
         Ok(Tls {
             node: ServerTls::new(config.files.clone(), config.clients)?,
-            access: access.transpose()?,
+            access: access.transpose()?.map(Arc::new),
             renewals: watch::Sender::new(()),
             warned_at: Mutex::default(),
             refused: AtomicU64::new(0),
@@ -60,6 +60,11 @@ impl Tls {
     /// Settings of TLS with the last valid content of the certificate files. Never waits for a disk.
     pub(crate) fn node(&self) -> &ServerTls {
         &self.node
+    }
+
+    /// Access rules of the node.
+    pub(crate) fn access(&self) -> Option<&Arc<AccessFile>> {
+        self.access.as_ref()
     }
 
     /// Reads changed files again. Only for threads that may wait for a disk.
@@ -79,7 +84,7 @@ impl Tls {
     }
 
     fn look_at_access(&self) {
-        match self.access.as_ref().map_or(Ok(false), AccessFile::look) {
+        match self.access.as_deref().map_or(Ok(false), AccessFile::look) {
             Ok(false) => {}
             Ok(true) => {
                 tracing::info!(
