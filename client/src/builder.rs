@@ -1,16 +1,18 @@
 //! Configuration of a client.
 
 use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_protocol::{Address, complete_address};
 use raftkv_tls::{ClientTls, TlsFiles};
 
-use crate::client::Client;
+use crate::client::{Attempts, Client};
 use crate::endpoint::Dialling;
 use crate::error::Error;
 use crate::silence::Silence;
+use crate::token::{TokenSetting, TokenSource};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -28,9 +30,10 @@ pub struct ClientBuilder {
     endpoints: Vec<String>,
     timeout: Duration,
     connections: NonZeroUsize,
-    attempts: Option<NonZeroUsize>,
+    attempts: Attempts,
     writes: Writes,
     tls: Option<TlsFiles>,
+    token: Option<TokenSetting>,
 }
 
 /// Guarantee for writes whose answer was lost.
@@ -51,9 +54,10 @@ impl ClientBuilder {
             endpoints: Vec::new(),
             timeout: DEFAULT_TIMEOUT,
             connections: DEFAULT_CONNECTIONS,
-            attempts: None,
+            attempts: Attempts::default(),
             writes: Writes::default(),
             tls: None,
+            token: None,
         }
     }
 
@@ -80,7 +84,14 @@ impl ClientBuilder {
     /// Sets the maximum number of attempts for a request, where repeating it is safe.
     /// Default: no limit until the time-out.
     pub fn attempts(mut self, attempts: NonZeroUsize) -> ClientBuilder {
-        self.attempts = Some(attempts);
+        self.attempts.limit = Some(attempts);
+        self
+    }
+
+    /// Stops counting [attempts](ClientBuilder::attempts) once a server has answered that it knows no leader.
+    /// A request then waits for an election until its time-out, but still fails early if no server runs.
+    pub fn wait_for_leader(mut self) -> ClientBuilder {
+        self.attempts.waits_for_leader = true;
         self
     }
 
@@ -103,10 +114,37 @@ impl ClientBuilder {
         self
     }
 
+    /// Identifies the client by a token from `kvctl token create`. The token is sent only over TLS or to a
+    /// loopback address. Requests and watches fail with [`Error::Rejected`] (`permission_denied`) if the
+    /// connection is neither, or the server does not accept the token.
+    pub fn token(mut self, token: impl AsRef<str>) -> ClientBuilder {
+        self.token = Some(TokenSetting::Text(token.as_ref().parse()));
+        self
+    }
+
+    /// Like [`ClientBuilder::token`], with the token in a file. The file is read again for each new
+    /// connection, so the token can be replaced while the program runs.
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> ClientBuilder {
+        self.token = Some(TokenSetting::File(path.into()));
+        self
+    }
+
+    /// Uses the token in the environment variable `KVCTL_TOKEN`, or else in the file that `KVCTL_TOKEN_FILE`
+    /// names. Changes nothing if both are unset or empty.
+    pub fn token_from_environment(self) -> ClientBuilder {
+        self.token_setting(TokenSetting::of_environment())
+    }
+
+    pub(crate) fn token_setting(mut self, setting: Option<TokenSetting>) -> ClientBuilder {
+        self.token = setting.or(self.token);
+        self
+    }
+
     /// Creates the client. It connects when it is first used.
     ///
     /// # Errors
-    /// If no endpoint was given, an endpoint is not `host:port`, or a certificate file can not be used.
+    /// If no endpoint was given, an endpoint is not `host:port`, or a certificate file or the token can not
+    /// be used.
     pub fn build(self) -> Result<Client, Error> {
         let endpoints = self
             .endpoints
@@ -123,6 +161,7 @@ impl ClientBuilder {
             Dialling {
                 connections: self.connections,
                 tls,
+                token: self.token.map(TokenSource::open).transpose()?.map(Arc::new),
                 silence: Silence::default(),
             },
             self.attempts,

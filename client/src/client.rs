@@ -55,7 +55,7 @@ pub struct Client {
 struct Shared {
     endpoints: Mutex<Endpoints>,
     timeout: Duration,
-    attempts: Option<NonZeroUsize>,
+    attempts: Attempts,
     silence: Silence,
     /// Sessions that number the writes; `None` if writes are not numbered.
     sessions: Option<PerRuntime<Arc<Sessions>>>,
@@ -69,11 +69,21 @@ pub(crate) enum Asked {
     Node(Arc<Endpoint>),
 }
 
+/// Limit of the attempts of a request.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Attempts {
+    /// Maximum number of attempts; `None` for no limit until the deadline.
+    pub(crate) limit: Option<NonZeroUsize>,
+    /// True if attempts do not count while the cluster has no leader.
+    pub(crate) waits_for_leader: bool,
+}
+
 /// Remaining time and attempts of a request.
 struct Patience {
     deadline: Instant,
     /// Remaining attempts; `None` for no limit until the deadline.
     attempts_left: Option<usize>,
+    waits_for_leader: bool,
     redirects_left: u32,
     backoff: Backoff,
     /// Most informative error so far.
@@ -81,10 +91,11 @@ struct Patience {
 }
 
 impl Patience {
-    fn new(deadline: Instant, attempts: Option<NonZeroUsize>) -> Patience {
+    fn new(deadline: Instant, attempts: Attempts) -> Patience {
         Patience {
             deadline,
-            attempts_left: attempts.map(NonZeroUsize::get),
+            attempts_left: attempts.limit.map(NonZeroUsize::get),
+            waits_for_leader: attempts.waits_for_leader,
             redirects_left: DIRECT_REDIRECTS,
             backoff: Backoff::new(RETRY_FIRST, RETRY_LONGEST),
             reason: None,
@@ -104,7 +115,9 @@ impl Patience {
             }
             Some(_) | None => error,
         });
-        self.attempts_left = self.attempts_left.map(|left| left - 1);
+        if !(self.waits_for_leader && matches!(self.reason, Some(Error::NoLeader(_)))) {
+            self.attempts_left = self.attempts_left.map(|left| left - 1);
+        }
         self.attempts_left == Some(0) || self.deadline <= Instant::now()
     }
 
@@ -126,7 +139,7 @@ impl Client {
     pub(crate) fn new(
         given: &[Address],
         dialling: Dialling,
-        attempts: Option<NonZeroUsize>,
+        attempts: Attempts,
         timeout: Duration,
         writes: Writes,
     ) -> Client {
@@ -558,7 +571,7 @@ mod tests {
             source: io::Error::from(io::ErrorKind::ConnectionRefused),
         }));
         let no_leader = Error::NoLeader(Failure::new(ErrorCode::NoLeader, "because"));
-        let mut patience = Patience::new(Instant::now() + Duration::from_secs(9), None);
+        let mut patience = Patience::new(Instant::now() + Duration::from_secs(9), Attempts::default());
         for error in [down.clone(), no_leader, down] {
             assert!(!patience.is_over(error));
         }
@@ -567,7 +580,11 @@ mod tests {
 
     #[test]
     fn a_write_is_not_sent_when_the_refusal_would_come_too_late() {
-        let is_too_late = |attempts, took| {
+        let is_too_late = |limit, took| {
+            let attempts = Attempts {
+                limit,
+                waits_for_leader: false,
+            };
             let mut patience = Patience::new(Instant::now() + Duration::from_secs(60), attempts);
             let no_leader = Error::NoLeader(Failure::new(ErrorCode::NoLeader, "because"));
             assert!(!patience.is_over(no_leader));

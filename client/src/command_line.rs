@@ -4,17 +4,19 @@ mod deleting;
 mod parsing;
 
 use std::convert::Infallible;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use raftkv_protocol::{MAX_TTL_MS, complete_address};
+use raftkv_tls::token::Token;
 use raftkv_tls::{ClientTls, TlsError, TlsFiles};
 
 pub use self::deleting::delete_in_portions;
 pub use self::parsing::parse;
-use crate::ClientBuilder;
+use crate::token::{TOKEN_FILE_VARIABLE, TOKEN_VARIABLE, TokenSetting, TokenSource};
+use crate::{ClientBuilder, Error};
 
 /// Default server of `kvctl` and `kvbench`: node1 by the naming convention of nodes.
 pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7001";
@@ -62,10 +64,10 @@ const TLS_CA_VARIABLE: &str = "KVCTL_TLS_CA";
 const TLS_CERT_VARIABLE: &str = "KVCTL_TLS_CERT";
 const TLS_KEY_VARIABLE: &str = "KVCTL_TLS_KEY";
 
-/// Files for TLS. A variable that is set to an empty string counts as unset, as in `KVCTL_TLS_CA= kvctl ...`
-/// and in templates of services.
+/// Files for TLS, and the token. A variable that is set to an empty string counts as unset, as in
+/// `KVCTL_TLS_CA= kvctl ...` and in templates of services.
 #[derive(clap::Args, Clone, Debug, Default)]
-#[command(next_help_heading = "TLS")]
+#[command(next_help_heading = "TLS and tokens")]
 pub struct TlsOptions {
     /// Certificates of the authorities that signed the servers' certificates (PEM). Turns TLS on
     #[arg(long, global = true, value_name = "FILE", env = TLS_CA_VARIABLE, value_parser = file_parser())]
@@ -76,6 +78,14 @@ pub struct TlsOptions {
     /// Private key of the client certificate (PEM)
     #[arg(long, global = true, value_name = "FILE", env = TLS_KEY_VARIABLE, value_parser = file_parser())]
     tls_key: Option<PathBuf>,
+    // clap does not read the two variables, because each flag overrides both of them.
+    /// Token from `kvctl token create`. Other users of this machine can see a command line, so prefer the
+    /// variable or a file. Default: $KVCTL_TOKEN
+    #[arg(long, global = true, value_name = "TOKEN", conflicts_with = "token_file")]
+    token: Option<Token>,
+    /// File that contains the token. Default: $KVCTL_TOKEN_FILE
+    #[arg(long, global = true, value_name = "FILE")]
+    token_file: Option<PathBuf>,
 }
 
 /// Returns a parser that also accepts an empty path, which means no file.
@@ -120,19 +130,45 @@ impl TlsOptions {
 
     /// Returns the same settings as environment variables, for a child process
     /// that connects to the same servers.
-    pub fn environment(&self) -> impl Iterator<Item = (&'static str, &PathBuf)> {
+    pub fn environment(&self) -> impl Iterator<Item = (&'static str, &OsStr)> {
         let variables = [
             (TLS_CA_VARIABLE, &self.tls_ca),
             (TLS_CERT_VARIABLE, &self.tls_cert),
             (TLS_KEY_VARIABLE, &self.tls_key),
         ];
-        variables
+        let files = variables
             .into_iter()
-            .filter_map(|(name, path)| Some((name, named(path)?)))
+            .filter_map(|(name, path)| Some((name, named(path)?.as_os_str())));
+        files.chain(match (&self.token, &self.token_file) {
+            (Some(token), _) => vec![(TOKEN_VARIABLE, OsStr::new(token.secret()))],
+            (None, Some(path)) => vec![
+                (TOKEN_VARIABLE, OsStr::new("")),
+                (TOKEN_FILE_VARIABLE, path.as_os_str()),
+            ],
+            (None, None) => Vec::new(),
+        })
     }
 
-    /// Applies the TLS settings to a client's builder.
+    /// Returns the token for connections that are not made by a [`Client`](crate::Client).
+    ///
+    /// # Errors
+    /// When the token or its file can not be used.
+    pub fn token(&self) -> Result<Option<Token>, Error> {
+        let source = self.token_setting().map(TokenSource::open).transpose()?;
+        Ok(source.map(|source| source.current()))
+    }
+
+    fn token_setting(&self) -> Option<TokenSetting> {
+        match (&self.token, &self.token_file) {
+            (Some(token), _) => Some(TokenSetting::Text(Ok(token.clone()))),
+            (None, Some(path)) => Some(TokenSetting::File(path.clone())),
+            (None, None) => TokenSetting::of_environment(),
+        }
+    }
+
+    /// Applies the settings to a client's builder.
     pub fn apply(&self, builder: ClientBuilder) -> ClientBuilder {
+        let builder = builder.token_setting(self.token_setting());
         match self.files() {
             None => builder,
             Some(files) => builder.tls(files),
@@ -234,6 +270,7 @@ mod tests {
             tls_ca: Some(ca.into()),
             tls_cert: Some(cert.into()),
             tls_key: Some(key.into()),
+            ..TlsOptions::default()
         };
         assert!(!options(["", "", ""]).is_on());
         assert_eq!(options(["", "", ""]).environment().count(), 0);

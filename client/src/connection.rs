@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_protocol::{
-    Address, ConnectionContext, FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError, HANDSHAKE_BYTES,
-    HandshakeReply, Hello, LIFETIMES, Limits, MAX_PAGE_BYTES, ProtocolError, RangeRequest, Rejection,
-    Request, RequestId, Response, Speaker, decode_handshake_reply, decode_response, encode_hello,
-    encode_request,
+    Address, ConnectionContext, ErrorCode, FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError,
+    HANDSHAKE_BYTES, HandshakeReply, Hello, LIFETIMES, Limits, MAX_PAGE_BYTES, ProtocolError, RangeRequest,
+    Rejection, RejectionCode, Request, RequestId, Response, Speaker, decode_handshake_reply, decode_response,
+    encode_hello, encode_request,
 };
+use raftkv_tls::token::{Token, is_loopback};
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
 use thiserror::Error;
 use tokio::io::Interest;
@@ -111,6 +112,19 @@ pub enum ConnectionError {
 }
 
 impl ConnectionError {
+    /// Returns the failure of all requests if the token was refused, which no retry changes.
+    pub(crate) fn token_refusal(&self) -> Option<Failure> {
+        match self {
+            ConnectionError::Rejected { address, rejection }
+                if rejection.code == RejectionCode::Authentication =>
+            {
+                let message = format!("{address}: {}", rejection.message);
+                Some(Failure::new(ErrorCode::PermissionDenied, message))
+            }
+            _ => None,
+        }
+    }
+
     /// Reports whether the server violated the protocol. Another attempt would fail in the same way.
     pub(crate) fn is_protocol_violation(&self) -> bool {
         match self {
@@ -154,13 +168,26 @@ impl Connection {
         tls: Option<&ClientTls>,
         timeout: Duration,
     ) -> Result<Connection, ConnectionError> {
+        Connection::open_with_token(address, tls, None, timeout).await
+    }
+
+    /// Like [`Connection::open`], for a client that may have a token.
+    ///
+    /// # Errors
+    /// Also if the server refuses the token, or the token would leave this machine without TLS.
+    pub async fn open_with_token(
+        address: Address,
+        tls: Option<&ClientTls>,
+        token: Option<&Token>,
+        timeout: Duration,
+    ) -> Result<Connection, ConnectionError> {
         let opening = async {
             let addresses = Addresses::resolve(&address.0).await;
             let addresses = addresses.map_err(|source| ConnectionError::Connect {
                 address: address.clone(),
                 source,
             })?;
-            Connection::open_one(&address, &addresses, tls, timeout).await
+            Connection::open_one(&address, &addresses, tls, token, timeout).await
         };
         match time::timeout(timeout, opening).await {
             Ok(outcome) => outcome,
@@ -176,10 +203,11 @@ impl Connection {
         address: &Address,
         addresses: &Addresses,
         tls: Option<&ClientTls>,
+        token: Option<&Token>,
         timeout: Duration,
     ) -> Result<Connection, ConnectionError> {
         let attempt = |socket| async move {
-            match time::timeout(timeout, handshake(address.clone(), socket, tls)).await {
+            match time::timeout(timeout, handshake(address.clone(), socket, tls, token)).await {
                 Ok(outcome) => outcome,
                 Err(_) => Err(ConnectionError::ConnectTimedOut {
                     address: address.clone(),
@@ -318,11 +346,33 @@ impl Connection {
     }
 }
 
+/// Returns the first frame for the server at `socket`, unless it would expose the token to the network.
+fn hello(socket: SocketAddr, tls: Option<&ClientTls>, token: Option<&Token>) -> Result<Hello, Rejection> {
+    if token.is_some() && tls.is_none() && !is_loopback(socket.ip()) {
+        return Err(Rejection {
+            code: RejectionCode::Authentication,
+            message:
+                "the token was not sent, because it would leave this machine without encryption: connect \
+                      with TLS (--tls-ca), or to a loopback address"
+                    .to_owned(),
+        });
+    }
+    Ok(Hello {
+        authentication: token.map(|token| token.secret().into()),
+        ..Hello::new(Speaker::Client, None, None)
+    })
+}
+
 async fn handshake(
     address: Address,
     socket: SocketAddr,
     tls: Option<&ClientTls>,
+    token: Option<&Token>,
 ) -> Result<Connection, ConnectionError> {
+    let hello = hello(socket, tls, token).map_err(|rejection| ConnectionError::Rejected {
+        address: address.clone(),
+        rejection,
+    })?;
     let connect = |source| ConnectionError::Connect {
         address: address.clone(),
         source,
@@ -341,7 +391,7 @@ async fn handshake(
             })?,
     };
     let mut outgoing = BytesMut::new();
-    encode_hello(&mut outgoing, &Hello::new(Speaker::Client, None, None));
+    encode_hello(&mut outgoing, &hello);
     let lost = |source| ConnectionError::Lost {
         address: address.clone(),
         source,
@@ -393,6 +443,16 @@ mod tests {
     use super::*;
     use crate::fake_server::{FakeServer, PATIENCE};
 
+    #[test]
+    fn a_token_does_not_leave_the_machine_without_tls() {
+        let token: Token = "secret".parse().unwrap();
+        let sent =
+            |to: &str, token| hello(to.parse().unwrap(), None, token).map(|hello| hello.authentication);
+        assert_eq!(sent("127.0.0.1:1", Some(&token)), Ok(Some(b"secret".to_vec())));
+        assert_eq!(sent("192.0.2.1:1", None), Ok(None));
+        assert!(sent("192.0.2.1:1", Some(&token)).is_err());
+    }
+
     #[tokio::test]
     async fn a_server_is_reached_although_the_first_of_its_addresses_is_silent() {
         // The system accepts connections to this address, but nothing answers.
@@ -402,7 +462,7 @@ mod tests {
         let addresses = Addresses::new(sockets).unwrap();
         let address = Address::from("db.example:7001");
         let begun = std::time::Instant::now();
-        let opened = Connection::open_one(&address, &addresses, None, PATIENCE).await;
+        let opened = Connection::open_one(&address, &addresses, None, None, PATIENCE).await;
         assert_eq!(*opened.unwrap().address(), address);
         assert!(begun.elapsed() < PATIENCE);
     }

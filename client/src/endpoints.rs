@@ -277,6 +277,7 @@ mod tests {
             Dialling {
                 connections: NonZeroUsize::MIN,
                 tls: None,
+                token: None,
                 silence: Silence::default(),
             },
         )

@@ -126,7 +126,9 @@ impl Lane {
     /// Connects, after the pause that follows a failure.
     async fn connect(&mut self) -> Result<Result<Connection, ConnectionError>, NobodyCalls> {
         let (address, not_before) = (self.address.clone(), self.not_before);
-        let Dialling { tls, silence, .. } = self.dialling.clone();
+        let Dialling {
+            tls, token, silence, ..
+        } = self.dialling.clone();
         let failed = |source| ConnectionError::Connect {
             address: address.clone(),
             source,
@@ -147,7 +149,14 @@ impl Lane {
             address: address.clone(),
             after: silence.connecting,
         };
-        let connecting = Connection::open_one(&address, &addresses, tls.as_deref(), silence.connecting);
+        let token = token.map(|source| source.current());
+        let connecting = Connection::open_one(
+            &address,
+            &addresses,
+            tls.as_deref(),
+            token.as_ref(),
+            silence.connecting,
+        );
         self.meanwhile(connecting, unconnected).await
     }
 
@@ -328,8 +337,12 @@ impl Lane {
     }
 
     fn fail_waiting(&mut self, error: &Arc<ConnectionError>) {
+        let reason = match error.token_refusal() {
+            Some(failure) => Undelivered::Refused(failure),
+            None => Undelivered::NotSent(Arc::clone(error)),
+        };
         for call in self.waiting.drain(..) {
-            call.waiter.deliver(Err(Undelivered::NotSent(Arc::clone(error))));
+            call.waiter.deliver(Err(reason.clone()));
         }
     }
 }
@@ -364,6 +377,7 @@ mod tests {
         Dialling {
             connections: NonZeroUsize::MIN,
             tls: None,
+            token: None,
             silence,
         }
     }
@@ -403,7 +417,7 @@ mod tests {
         let client = Client::new(
             &[forwarder.address().clone()],
             dialling(silence),
-            None,
+            crate::client::Attempts::default(),
             Duration::from_millis(200),
             Writes::AtMostOnce,
         );

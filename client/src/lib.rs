@@ -123,10 +123,10 @@
 //! With [`Writes::AtMostOnce`] there is no session, and a write is repeated only if it is
 //! known not to have been applied.
 //!
-//! # TLS
+//! # TLS and tokens
 //! [`ClientBuilder::tls`] sets the trusted authorities and the certificate to present. The
 //! servers' certificates must be valid for the hosts of their addresses. The client never falls
-//! back to a connection without TLS.
+//! back to a connection without TLS. [`ClientBuilder::token`] identifies a client that has no certificate.
 //!
 //! # Watches
 //! [`Client::watch`] returns a stream of the changes of some keys. The server sends at most
@@ -166,6 +166,7 @@ mod retry;
 mod session;
 mod set;
 mod silence;
+mod token;
 mod txn;
 mod watch;
 

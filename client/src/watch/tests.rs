@@ -138,9 +138,16 @@ impl Cluster {
         let dialling = Dialling {
             connections: NonZeroUsize::new(connections).unwrap(),
             tls: None,
+            token: None,
             silence: SILENCE,
         };
-        Client::new(&given, dialling, None, PATIENCE, Writes::AtMostOnce)
+        Client::new(
+            &given,
+            dialling,
+            crate::client::Attempts::default(),
+            PATIENCE,
+            Writes::AtMostOnce,
+        )
     }
 
     /// Reads changes until all are read that had happened at the time of the call. Fails if a change is
