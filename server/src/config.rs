@@ -1,13 +1,16 @@
-//! Configuration of a node, derived from the command line.
+//! Configuration of a node, derived from flags, environment variables and a file.
 //!
-//! There are two stages with a type each: [`Flags`] holds the arguments as typed, [`Config`] the complete
+//! There are two stages with a type each: [`Flags`] holds the values as written, [`Config`] the complete
 //! settings. Defaults are filled in between, in one place, and every error is one sentence that says what to
 //! type instead.
 
 mod address;
 mod error;
+mod file;
 mod flags;
+mod invocation;
 mod peers;
+mod settings;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,6 +25,10 @@ pub use flags::{
     AskClients, Command, DevFlags, Flags, LogFlags, LogFormat, LogLevel, RecoverFlags, RestoreFlags,
     StorageFlags, TlsFlags, parse,
 };
+pub(crate) use invocation::grammar;
+pub use invocation::{Describe, Invocation};
+pub(crate) use settings::{Setting, Source, VARIABLE_PREFIX};
+pub use settings::{Settings, Variables};
 
 use crate::log::LogConfig;
 use crate::replica::{RetentionConfig, ScrubConfig};

@@ -28,7 +28,7 @@ mod transport;
 pub mod watch;
 mod workers;
 
-pub use commands::{recovery, run_command};
+pub use commands::{DescribeError, recovery, run_command, run_describe};
 pub use error::ServerError;
 pub use logging::{
     complain, end_process_on_panic, flush_logging, init_logging, log_last_words, name_log_lines,

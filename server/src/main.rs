@@ -1,12 +1,12 @@
-//! The server program: parses the command line, runs the server, and converts the result to an exit status.
+//! The server program: reads the settings, runs the server, and converts the result to an exit status.
 
 use std::ffi::OsStr;
 use std::process::ExitCode;
 
-use raftkv_server::config::{self, Config, Flags};
+use raftkv_server::config::{Config, Invocation};
 use raftkv_server::{
-    ServerError, end_process_on_panic, flush_logging, init_logging, log_last_words, name_log_lines,
-    run_command, run_flags,
+    DescribeError, ServerError, end_process_on_panic, flush_logging, init_logging, log_last_words,
+    name_log_lines, run_command, run_describe, run_flags,
 };
 use tikv_jemallocator::Jemalloc;
 
@@ -22,39 +22,58 @@ fn main() -> ExitCode {
     // Data directories contain all stored data, so only the server's user may access the files that it
     // creates.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
-    let flags = config::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
-    init_logging(&flags.log);
-    let status = match start(&flags) {
-        Ok(Ok(())) => ExitCode::SUCCESS,
-        Ok(Err(error)) => {
-            log_last_words(&flags.log, format_args!("{error}"));
-            ExitCode::FAILURE
-        }
-        Err(error) => {
-            log_last_words(&flags.log, format_args!("{error}\nTry: server --help"));
-            ExitCode::from(USAGE)
-        }
+    let invocation = Invocation::read(std::env::args_os().collect(), &std::env::vars_os().collect());
+    let invocation = invocation.unwrap_or_else(|error| error.exit());
+    init_logging(&invocation.flags.log);
+    for variable in &invocation.settings.unknown_variables {
+        tracing::warn!(%variable, "ignoring an environment variable that matches no flag");
+    }
+    let status = match &invocation.describe {
+        None => exit_status(&invocation, start(&invocation)),
+        Some(describe) => match run_describe(describe, &invocation) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(DescribeError::Check(error)) => exit_status(&invocation, Err(error)),
+            Err(error) => fail(&invocation, &error),
+        },
     };
     flush_logging();
     status
 }
 
-fn start(flags: &Flags) -> Result<Result<(), ServerError>, config::ConfigError> {
+fn start(invocation: &Invocation) -> Result<(), ServerError> {
+    let flags = &invocation.flags;
     if let Some(command) = &flags.command {
         command.check()?;
-        return Ok(run_command(command, flags));
+        return run_command(command, flags);
     }
     let config = Config::from_flags(flags)?;
     name_log_lines(&config.name);
-    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    let others = invocation.settings.beyond_flags().map(Into::into);
+    let arguments: Vec<_> = std::env::args_os().skip(1).chain(others).collect();
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         flags = %arguments.join(OsStr::new(" ")).display(),
         data = %std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone()).display(),
         "opening the data directory"
     );
-    match run_flags(flags, &config) {
-        Err(ServerError::CommandLine(error)) => Err(error),
-        ended => Ok(ended),
+    run_flags(flags, &config)
+}
+
+fn exit_status(invocation: &Invocation, outcome: Result<(), ServerError>) -> ExitCode {
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(ServerError::CommandLine(error)) => {
+            let sources = invocation.settings.beyond_flags();
+            let sources: String = sources.map(|setting| format!("\n  {setting}")).collect();
+            let message = format_args!("{error}{sources}\nTry: {} --help", invocation.program);
+            log_last_words(&invocation.flags.log, message);
+            ExitCode::from(USAGE)
+        }
+        Err(error) => fail(invocation, &error),
     }
+}
+
+fn fail(invocation: &Invocation, error: &dyn std::error::Error) -> ExitCode {
+    log_last_words(&invocation.flags.log, format_args!("{error}"));
+    ExitCode::FAILURE
 }

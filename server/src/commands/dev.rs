@@ -11,10 +11,10 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use super::dev_plan::DevPlan;
-use crate::config::{DevFlags, LogFlags, LogFormat, LogLevel};
+use crate::config::{DevFlags, LogFlags, LogFormat, LogLevel, VARIABLE_PREFIX};
 use crate::error::ServerError;
 use crate::logging::{tell, write_error};
-use crate::startup::StopSignals;
+use crate::startup::{StopSignals, systemd};
 
 /// Time limit for the startup. The log lines of a cluster that is not ready by then show the reason.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -159,6 +159,12 @@ impl DevNode {
         let (native, http) = (plan.native_port(number), plan.http_port(number));
         let program = std::env::current_exe().map_err(failed)?;
         let mut command = Command::new(program);
+        // The environment may describe a real node, whose cluster these nodes must not contact.
+        for (name, _) in std::env::vars_os() {
+            if name.to_string_lossy().starts_with(VARIABLE_PREFIX) || name == systemd::SOCKET_VARIABLE {
+                command.env_remove(name);
+            }
+        }
         command.args(["--id", &name, "--http", &format!(":{http}"), "--stop-with-input"]);
         command.args(["--listen", &format!("127.0.0.1:{native}")]);
         let peers: Vec<_> = (1..=plan.nodes)

@@ -384,7 +384,7 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Flags, cla
 /// Turns `-id` and `-id=x` into `--id` and `--id=x`, except for values of flags and for arguments after `--`.
 /// Unknown names are converted, too: no single-letter flags can be combined, and an error should show the
 /// whole word.
-fn double_dashes(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub(super) fn double_dashes(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let names = long_names();
     let mut is_value = true; // the program's name is not converted
     let mut is_verbatim = false;

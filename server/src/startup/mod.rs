@@ -7,6 +7,7 @@
 //! recovery_mark.rs  prevents the start after an interrupted `server recover` or `server restore`
 //! node_thread.rs    assembles the node and runs its event loop
 //! signals.rs        signals of the system that stop a server
+//! systemd.rs        reports readiness and liveness to systemd
 //! ```
 
 mod listeners;
@@ -15,7 +16,9 @@ pub(crate) mod recovery_mark;
 mod server;
 mod signals;
 pub(crate) mod storage;
+pub(crate) mod systemd;
 
 pub use listeners::Listeners;
+pub(crate) use server::check_files;
 pub use server::{Server, ServerHandle, run, run_flags};
 pub(crate) use signals::StopSignals;

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::listeners::{self, Listeners};
 use super::node_thread::{self, NodeSetup};
 use super::signals::{self, StopSignals};
-use super::storage;
+use super::{storage, systemd};
 use crate::config::{Bounds, Config, Flags, HostPort};
 use crate::error::ServerError;
 use crate::http::{self, HttpPort, HttpServer, HttpSettings, Served};
@@ -182,6 +182,12 @@ impl Drop for ServerHandle {
     }
 }
 
+/// Reads the certificates and permissions as a start does, without using ports or the data directory.
+pub(crate) fn check_files(config: &Config) -> Result<(), ServerError> {
+    config.tls.as_ref().map(Tls::new).transpose()?;
+    Ok(())
+}
+
 /// Runs a server until it fails or a signal stops it gracefully.
 ///
 /// # Errors
@@ -210,6 +216,7 @@ fn supervise(config: &Config, stop: impl Future<Output = ()>) -> Result<(), Serv
     // Installed after the start: a signal during a long start ends the process at once, which loses nothing.
     let mut signals = runtime.block_on(async { StopSignals::handle() });
     let ended = server.ended.take();
+    let reports = runtime.spawn(systemd::report(server.event_queue.clone()));
     let has_ended = runtime.block_on(async {
         let ended = async {
             match ended {
@@ -229,6 +236,8 @@ fn supervise(config: &Config, stop: impl Future<Output = ()>) -> Result<(), Serv
     if has_ended {
         return server.wait();
     }
+    reports.abort();
+    systemd::report_stop();
     // From now on another signal ends the process at once.
     let stop_at_once = move || {
         let signal = runtime.block_on(signals.requested());

@@ -15,8 +15,10 @@ mod probes;
 mod process;
 mod program;
 mod recover;
+mod service;
 mod serving;
 mod txn_http;
+mod upgrade;
 mod watch;
 mod watch_http;
 

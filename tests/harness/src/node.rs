@@ -79,10 +79,18 @@ impl Node {
     /// # Panics
     /// Panics if the process already runs or cannot be started.
     pub fn start(&mut self) {
+        self.start_with(Command::new(&Binaries::get().server));
+    }
+
+    /// Like [`Node::start`], with the program and the environment of `command`.
+    ///
+    /// # Panics
+    /// Panics if the process already runs or cannot be started.
+    pub fn start_with(&mut self, mut command: Command) {
         assert!(!self.is_running(), "{} already runs", self.name());
         let output = self.open_output();
         let errors = output.try_clone().expect("a second handle of an open file");
-        let child = Command::new(&Binaries::get().server)
+        let child = command
             .args(&self.flags.arguments)
             .current_dir(&self.directory)
             .stdin(Stdio::null())

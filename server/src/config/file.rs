@@ -1,0 +1,95 @@
+//! The configuration file: TOML without tables, with the names of the flags as keys.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use clap::error::ContextKind;
+use clap::{Arg, ArgAction, ValueHint};
+use toml::de::{DeTable, DeValue};
+
+use super::settings::{self, Setting, SettingsError, Source, name_of};
+
+const MAX_BYTES: u64 = 1 << 20;
+
+/// Reads the settings of a file. Relative paths in it start at the directory of the file.
+pub(super) fn read(path: &Path, definitions: &[Arg]) -> Result<Vec<Setting>, SettingsError> {
+    let text = read_text(path).map_err(|source| SettingsError::Unreadable {
+        path: path.to_owned(),
+        source,
+    })?;
+    let source = |offset: usize| Source::File {
+        path: path.to_owned(),
+        line: 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count(),
+    };
+    let table = DeTable::parse(&text).map_err(|error| SettingsError::Invalid {
+        at: source(error.span().map_or(0, |span| span.start)),
+        problem: format!(
+            "invalid TOML: {}; write each setting once, like id = \"node1\"",
+            error.message()
+        ),
+    })?;
+    let directory = path.parent().unwrap_or(path);
+    let mut settings = Vec::new();
+    for (key, value) in table.get_ref() {
+        let (name, source) = (key.get_ref().to_string(), source(key.span().start));
+        let definition = definitions.iter().find(|definition| name_of(definition) == name);
+        let values = match (definition, value.get_ref()) {
+            (_, DeValue::Table(_)) => Err(format!("{name} is a table: write all settings at the top level")),
+            (Some(definition), value) => values(definition, value, directory),
+            (None, _) => Err(unknown_key(&name)),
+        };
+        match values {
+            Ok(values) => settings.push(Setting { name, values, source }),
+            Err(problem) => return Err(SettingsError::Invalid { at: source, problem }),
+        }
+    }
+    Ok(settings)
+}
+
+fn read_text(path: &Path) -> io::Result<String> {
+    let mut text = String::new();
+    File::open(path)?.take(MAX_BYTES + 1).read_to_string(&mut text)?;
+    if text.len() as u64 > MAX_BYTES {
+        return Err(io::Error::other("the file is larger than 1 MiB"));
+    }
+    Ok(text)
+}
+
+/// Converts a TOML value to the values of a flag.
+fn values(definition: &Arg, value: &DeValue<'_>, directory: &Path) -> Result<Vec<OsString>, String> {
+    let name = name_of(definition);
+    let is_path = definition.get_value_hint() == ValueHint::AnyPath;
+    let single = |value: &DeValue<'_>| match value {
+        DeValue::String(text) if is_path && !text.is_empty() => Ok(directory.join(&**text).into()),
+        DeValue::String(text) => Ok(OsString::from(&**text)),
+        DeValue::Integer(number) => i128::from_str_radix(number.as_str(), number.radix())
+            .map(|number| number.to_string().into())
+            .map_err(|error| format!("invalid value for {name}: {error}")),
+        other => Err(format!(
+            "{name} has the type {}: write a string or an integer",
+            other.type_str()
+        )),
+    };
+    match (value, definition.get_action()) {
+        (DeValue::Array(items), ArgAction::Append) => {
+            items.iter().map(|item| single(item.get_ref())).collect()
+        }
+        _ => Ok(vec![single(value)?]),
+    }
+}
+
+fn unknown_key(key: &str) -> String {
+    let error = settings::parse([format!("--{key}").into()]).err();
+    match error
+        .as_ref()
+        .and_then(|error| error.get(ContextKind::SuggestedArg))
+    {
+        Some(flag) => format!(
+            "unknown setting {key:?}: did you mean {}?",
+            flag.to_string().trim_start_matches('-')
+        ),
+        None => format!("unknown setting {key:?}: the keys are the names of the flags in --help"),
+    }
+}

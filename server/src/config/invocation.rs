@@ -1,0 +1,110 @@
+//! The complete command line of the program: the [`Flags`], `--config`, and the subcommands that only
+//! describe the program or its settings.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use clap::error::ErrorKind;
+use clap::{Arg, CommandFactory, FromArgMatches, Subcommand, value_parser};
+use clap_complete::Shell;
+
+use super::flags::{Flags, double_dashes};
+use super::settings::{self, Settings, Variables};
+
+/// Name of the program in packages and images.
+const INSTALLED_NAME: &str = "raftkv";
+
+const CONFIG_HELP: &str = "\
+TOML file with settings, such as data-dir = \"/var/lib/raftkv\". Each flag is also an environment variable, \
+such as RAFTKV_DATA_DIR. A flag overrides a variable, and a variable overrides the file";
+
+/// Subcommands that use no data directory and no port.
+#[derive(Clone, Debug, Subcommand)]
+#[command(about = None, long_about = None)]
+#[non_exhaustive]
+pub enum Describe {
+    /// Print the settings that a node would use, and the source of each: flag, variable, file or default.
+    Config {
+        /// Also validate the settings, and the files of certificates and permissions.
+        #[arg(long)]
+        check: bool,
+    },
+    /// Print a completion script for a shell.
+    Completions {
+        /// Name of the shell.
+        shell: Shell,
+    },
+    /// Write the manual pages into a directory.
+    #[command(hide = true)]
+    Man {
+        /// Directory for the pages; created if missing.
+        directory: PathBuf,
+    },
+}
+
+/// One call of the program.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Invocation {
+    /// Name of the program in help texts: `raftkv` if it is installed under this name, otherwise `server`.
+    pub program: &'static str,
+    /// Subcommand that runs in place of a node or of [`Flags::command`].
+    pub describe: Option<Describe>,
+    /// Values in force, from all sources.
+    pub flags: Flags,
+    /// Source of each value. Empty for subcommands that read only their own flags.
+    pub settings: Settings,
+}
+
+impl Invocation {
+    /// Reads the arguments (the first is the program's name), the environment and the configuration file.
+    ///
+    /// # Errors
+    /// When a source is invalid, and also for `--help` and `--version`: [`clap::Error::exit`] prints and
+    /// exits correctly in all cases.
+    pub fn read(arguments: Vec<OsString>, variables: &Variables) -> Result<Invocation, clap::Error> {
+        let program = match arguments.first() {
+            Some(path) if Path::new(path).ends_with(INSTALLED_NAME) => INSTALLED_NAME,
+            Some(_) | None => "server",
+        };
+        let typed = grammar(program).try_get_matches_from(double_dashes(arguments))?;
+        let describes = typed.subcommand_name().is_some_and(Describe::has_subcommand);
+        let describe = describes.then(|| Describe::from_arg_matches(&typed));
+        let read = |typed| -> Result<_, clap::Error> {
+            let settings = Settings::read(typed, variables)
+                .map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n")))?;
+            Ok((settings.flags()?, settings))
+        };
+        let (mut flags, settings) = match typed.subcommand() {
+            None => read(&typed)?,
+            Some(("config", typed)) => read(typed)?,
+            Some(_) => (Flags::from_arg_matches(&typed)?, Settings::default()),
+        };
+        // This hidden flag is no setting.
+        flags.stop_with_input = typed.get_flag("stop_with_input");
+        Ok(Invocation {
+            program,
+            describe: describe.transpose()?,
+            flags,
+            settings,
+        })
+    }
+}
+
+/// All flags and subcommands, for the parser, completions and manual pages.
+pub(crate) fn grammar(program: &'static str) -> clap::Command {
+    let file = Arg::new(settings::FILE_FLAG)
+        .long(settings::FILE_FLAG)
+        .value_name("FILE")
+        .value_parser(value_parser!(PathBuf))
+        .help_heading(None)
+        .display_order(0)
+        .help(CONFIG_HELP);
+    let describe = Describe::augment_subcommands(clap::Command::new(program));
+    let node = Flags::command().name(program);
+    let examples = node.get_after_help().map(ToString::to_string).unwrap_or_default();
+    node.after_help(examples.replace("    server ", &format!("    {program} ")))
+        .arg(&file)
+        .subcommands(describe.get_subcommands())
+        .mut_subcommand("config", |config| config.arg(file).args(settings::definitions()))
+}

@@ -1,0 +1,238 @@
+//! Merges the sources of settings in this order: flag, environment variable, configuration file, default.
+//!
+//! Names and parsers come from [`Flags`], so a new flag is also a variable and a key of the file.
+
+use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::ffi::{OsStr, OsString};
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, CommandFactory, Parser};
+use thiserror::Error;
+
+use super::file;
+use super::flags::Flags;
+
+/// Environment variables by name.
+pub type Variables = BTreeMap<OsString, OsString>;
+
+/// Beginning of the names of all variables of the server.
+pub(crate) const VARIABLE_PREFIX: &str = "RAFTKV_";
+
+/// Flag that names the configuration file.
+pub(super) const FILE_FLAG: &str = "config";
+
+/// Settings that exclude each other. A source with one of them overrides both in later sources.
+const ALTERNATIVES: [&str; 2] = ["peers", "join"];
+
+/// Origin of a value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Flag,
+    Variable(String),
+    File { path: PathBuf, line: usize },
+    Default,
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Source::Flag => to.write_str("flag"),
+            Source::Variable(name) => write!(to, "variable {name}"),
+            Source::File { path, line } => write!(to, "{}:{line}", path.display()),
+            Source::Default => to.write_str("default"),
+        }
+    }
+}
+
+/// An unusable variable or configuration file.
+#[derive(Debug, Error)]
+pub(super) enum SettingsError {
+    #[error("failed to read the configuration file {path:?} (--config, RAFTKV_CONFIG): {source}")]
+    Unreadable { path: PathBuf, source: std::io::Error },
+    #[error("{at}: {problem}")]
+    Invalid { at: Source, problem: String },
+}
+
+/// A setting and its origin.
+#[derive(Clone, Debug)]
+pub(crate) struct Setting {
+    /// Name of the flag without dashes in front.
+    pub(crate) name: String,
+    /// Empty if the setting is not set, and its default is not a constant.
+    pub(crate) values: Vec<OsString>,
+    pub(crate) source: Source,
+}
+
+impl Setting {
+    fn arguments(&self) -> impl Iterator<Item = OsString> {
+        let flag = OsString::from(format!("--{}", self.name));
+        let argument = move |value: &OsString| [flag.as_os_str(), value].join(OsStr::new("="));
+        self.values.iter().map(argument)
+    }
+
+    /// Parses this setting alone, so that an error can name its source.
+    fn check(&self, definition: &Arg) -> Result<(), SettingsError> {
+        let name = &self.name;
+        let problem = if self.values.is_empty() || self.values.iter().any(|value| value.is_empty()) {
+            // Usually a gap in a template. Ignoring it could disable permissions or split a cluster.
+            format!("{name} is empty: set a value, or remove the setting")
+        } else if let Err(error) = parse(self.arguments()) {
+            let choices = definition.get_possible_values();
+            let choices: Vec<_> = choices.iter().map(|choice| choice.get_name()).collect();
+            let reason = match error.source() {
+                Some(reason) => reason.to_string(),
+                None if choices.is_empty() => error.kind().to_string(),
+                None => format!("expected one of {}", choices.join(", ")),
+            };
+            format!("invalid value {:?} for {name}: {reason}", self.text())
+        } else {
+            return Ok(());
+        };
+        let at = self.source.clone();
+        Err(SettingsError::Invalid { at, problem })
+    }
+
+    /// The values, separated by commas.
+    pub(crate) fn text(&self) -> String {
+        self.values.join(OsStr::new(",")).to_string_lossy().into_owned()
+    }
+}
+
+/// All settings of a node, in the order of the help.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    pub(crate) all: Vec<Setting>,
+    /// Variables that begin with `RAFTKV_` and have no known meaning: probably typing errors.
+    pub unknown_variables: Vec<String>,
+}
+
+impl Settings {
+    pub(super) fn read(typed: &ArgMatches, variables: &Variables) -> Result<Settings, SettingsError> {
+        let definitions = definitions();
+        let path = typed.get_one::<PathBuf>(FILE_FLAG).map(PathBuf::as_path);
+        let path = path.or_else(|| variables.get(OsStr::new(&variable(FILE_FLAG))).map(Path::new));
+        let sources: [Vec<Setting>; 3] = [
+            definitions
+                .iter()
+                .filter_map(|flag| of_flag(flag, typed))
+                .collect(),
+            definitions
+                .iter()
+                .filter_map(|flag| of_variable(flag, variables))
+                .collect(),
+            path.map_or(Ok(Vec::new()), |path| file::read(path, &definitions))?,
+        ];
+        let all = definitions.iter().map(|definition| select(definition, &sources));
+        Ok(Settings {
+            all: all.collect::<Result<_, _>>()?,
+            unknown_variables: unknown_variables(&definitions, variables),
+        })
+    }
+
+    pub(super) fn flags(&self) -> Result<Flags, clap::Error> {
+        parse(self.explicit().flat_map(Setting::arguments))
+    }
+
+    /// Describes each value from a variable or the file, such as `--id n1 (variable RAFTKV_ID)`. Errors name
+    /// flags, and these lines show where to correct them.
+    pub fn beyond_flags(&self) -> impl Iterator<Item = String> {
+        let others = self.explicit().filter(|setting| setting.source != Source::Flag);
+        others.map(|setting| format!("--{} {} ({})", setting.name, setting.text(), setting.source))
+    }
+
+    fn explicit(&self) -> impl Iterator<Item = &Setting> {
+        self.all
+            .iter()
+            .filter(|setting| setting.source != Source::Default)
+    }
+}
+
+/// The flags that are settings. Each has a long name and takes a value.
+pub(super) fn definitions() -> Vec<Arg> {
+    let flags = Flags::command();
+    flags
+        .get_arguments()
+        .filter(|flag| !flag.is_hide_set())
+        .cloned()
+        .collect()
+}
+
+pub(super) fn name_of(definition: &Arg) -> &str {
+    definition.get_long().expect("each setting has a long flag")
+}
+
+pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Flags, clap::Error> {
+    Flags::try_parse_from(std::iter::once("server".into()).chain(arguments))
+}
+
+fn variable(name: &str) -> String {
+    format!("{VARIABLE_PREFIX}{}", name.to_uppercase().replace('-', "_"))
+}
+
+fn of_flag(definition: &Arg, typed: &ArgMatches) -> Option<Setting> {
+    let id = definition.get_id().as_str();
+    let values = typed.get_raw(id)?;
+    (typed.value_source(id)? == ValueSource::CommandLine).then(|| Setting {
+        name: name_of(definition).to_owned(),
+        values: values.map(OsString::from).collect(),
+        source: Source::Flag,
+    })
+}
+
+fn of_variable(definition: &Arg, variables: &Variables) -> Option<Setting> {
+    let variable = variable(name_of(definition));
+    Some(Setting {
+        name: name_of(definition).to_owned(),
+        values: vec![variables.get(OsStr::new(&variable))?.clone()],
+        source: Source::Variable(variable),
+    })
+}
+
+/// Takes a setting from the first source that has it or its alternative.
+fn select(definition: &Arg, sources: &[Vec<Setting>]) -> Result<Setting, SettingsError> {
+    let name = name_of(definition);
+    let decides = |other: &Setting| {
+        other.name == name || (ALTERNATIVES.contains(&name) && ALTERNATIVES.contains(&other.name.as_str()))
+    };
+    let source = sources.iter().find(|source| source.iter().any(decides));
+    match source.and_then(|source| source.iter().find(|setting| setting.name == name)) {
+        Some(setting) if setting.source == Source::Flag => Ok(setting.clone()),
+        Some(setting) => setting.check(definition).map(|()| setting.clone()),
+        None => Ok(Setting {
+            name: name.to_owned(),
+            values: definition
+                .get_default_values()
+                .iter()
+                .map(OsString::from)
+                .collect(),
+            source: Source::Default,
+        }),
+    }
+}
+
+fn unknown_variables(definitions: &[Arg], variables: &Variables) -> Vec<String> {
+    let known: Vec<_> = definitions
+        .iter()
+        .map(name_of)
+        .chain([FILE_FLAG])
+        .map(variable)
+        .collect();
+    let names = variables.keys().map(|name| name.to_string_lossy().into_owned());
+    names
+        .filter(|name| name.starts_with(VARIABLE_PREFIX) && !known.contains(name) && !is_foreign(name))
+        .collect()
+}
+
+/// Does another program set this variable? Kubernetes sets `NAME_PORT...` and `NAME_SERVICE_...` for each
+/// service, and `kvctl lock` sets `RAFTKV_LOCK_...`.
+fn is_foreign(variable: &str) -> bool {
+    variable
+        .split('_')
+        .any(|word| matches!(word, "PORT" | "SERVICE" | "LOCK"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,115 @@
+use super::*;
+use crate::config::{Config, ConfigError, Invocation};
+
+/// Reads arguments, variables (`NAME=VALUE ...`), and a file that `RAFTKV_CONFIG` names.
+fn read(arguments: &str, variables: &str, file: &str) -> Result<Invocation, clap::Error> {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("node.toml");
+    std::fs::write(&path, file).unwrap();
+    let mut all = Variables::from([("RAFTKV_CONFIG".into(), path.into())]);
+    let pairs = variables
+        .split_whitespace()
+        .map(|pair| pair.split_once('=').unwrap());
+    all.extend(pairs.map(|(name, value)| (name.into(), value.into())));
+    let arguments = std::iter::once("server").chain(arguments.split_whitespace());
+    Invocation::read(arguments.map(Into::into).collect(), &all)
+}
+
+#[test]
+fn the_order_is_flag_variable_file_default() {
+    let cache =
+        |arguments, variables, file| read(arguments, variables, file).unwrap().flags.storage.cache_mib;
+    assert_eq!(cache("-cache-mib 64", "RAFTKV_CACHE_MIB=2", "cache-mib = 3"), 64);
+    assert_eq!(cache("", "RAFTKV_CACHE_MIB=2", "cache-mib = 3"), 2);
+    assert_eq!(cache("", "", "\u{feff}cache-mib = 3_000\r\n"), 3000);
+    assert_eq!(cache("", "", ""), 64);
+}
+
+#[test]
+fn every_flag_is_a_variable_and_a_key() {
+    let flags = |arguments: &str, variables: &str, file: &str| {
+        format!("{:?}", read(arguments, variables, file).unwrap().flags)
+    };
+    for definition in definitions() {
+        let name = name_of(&definition);
+        assert!(
+            !is_foreign(&variable(name)),
+            "Kubernetes may set the variable of --{name}"
+        );
+        let choices = definition.get_possible_values();
+        let mut values = choices
+            .iter()
+            .rev()
+            .map(|choice| choice.get_name())
+            .chain(["/x", "777"]);
+        let value = values.find(|value| parse([format!("--{name}={value}").into()]).is_ok());
+        let value = value.unwrap_or_else(|| panic!("--{name} must take a value"));
+        let typed = flags(&format!("--{name} {value}"), "", "");
+        assert_ne!(typed, flags("", "", ""), "{name}");
+        assert_eq!(typed, flags("", &format!("{}={value}", variable(name)), ""));
+        assert_eq!(typed, flags("", "", &format!("{name} = '{value}'")));
+    }
+}
+
+#[test]
+fn peers_and_join_override_each_other() {
+    let file = "id = 'n1'\npeers = ['n2', 'n3']\n";
+    assert_eq!(read("", "", file).unwrap().flags.peers, ["n2", "n3"]);
+    assert_eq!(read("--peers n4", "", file).unwrap().flags.peers, ["n4"]);
+    let config = Config::from_flags(&read("", "RAFTKV_JOIN=n2", file).unwrap().flags).unwrap();
+    assert!(config.peers.is_empty() && config.join.is_some());
+    let both = read("", "", &format!("{file}join = 'n2'")).unwrap();
+    assert_eq!(
+        Config::from_flags(&both.flags).unwrap_err(),
+        ConfigError::JoinAndPeers
+    );
+}
+
+#[test]
+fn variables_of_kubernetes_are_ignored_and_typing_errors_are_reported() {
+    let variables = "RAFTKV_PORT=tcp://10.0.0.1:7001 RAFTKV_HTTP_PORT_8080_TCP_ADDR=10.0.0.1 \
+                     RAFTKV_HTTP_SERVICE_HOST=10.0.0.1 RAFTKV_PEER=n2 HOME=/";
+    let settings = read("", variables, "").unwrap().settings;
+    assert_eq!(settings.explicit().count(), 0);
+    assert_eq!(settings.unknown_variables, ["RAFTKV_PEER"]);
+}
+
+#[test]
+fn errors_name_their_source() {
+    let large = "#".repeat((1 << 20) + 1);
+    for (variables, file, expected) in [
+        (
+            "RAFTKV_CACHE_MIB=0",
+            "",
+            "variable RAFTKV_CACHE_MIB: invalid value \"0\" for cache-mib: 0 is not in",
+        ),
+        ("RAFTKV_LOG_FORMAT=xml", "", "expected one of text, json"),
+        ("RAFTKV_ACCESS=", "", "variable RAFTKV_ACCESS: access is empty"),
+        ("RAFTKV_CONFIG=missing.toml", "", "file \"missing.toml\""),
+        ("", "\ncache-mib = -1", "node.toml:2: invalid value \"-1\""),
+        (
+            "",
+            "data_dir = 'x'",
+            "node.toml:1: unknown setting \"data_dir\": did you mean data-dir?",
+        ),
+        ("", "data-dir = ''", "data-dir is empty"),
+        ("", "peers = []", "peers is empty"),
+        ("", "id = ['a']", "id has the type array"),
+        ("", "[tls]\ncert = 'x'", "tls is a table"),
+        ("", "\n\nid = node1", "node.toml:3: invalid TOML"),
+        ("", "id = 'a'\nid = 'b'", "node.toml:2: invalid TOML"),
+        ("", &large, "larger than 1 MiB"),
+    ] {
+        let error = read("", variables, file).unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
+        assert_eq!(error.exit_code(), 2);
+    }
+}
+
+#[test]
+fn other_subcommands_read_only_their_flags() {
+    for arguments in ["dev", "restore file --id n1", "completions bash"] {
+        let invocation = read(arguments, "RAFTKV_CACHE_MIB=x", "invalid").unwrap();
+        assert_ne!(invocation.flags.command.is_some(), invocation.describe.is_some());
+    }
+}
