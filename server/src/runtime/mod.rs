@@ -36,6 +36,7 @@ mod pending;
 mod reply_batch;
 mod request_queue;
 mod watch_registry;
+mod watch_set;
 
 pub(crate) use client_outbox::ClientOutbox;
 pub(crate) use clients::Clients;
@@ -47,3 +48,4 @@ pub(crate) use pending::Origin;
 pub(crate) use reply_batch::{ReplyBatch, ReplyBatches, reply_batch};
 pub(crate) use request_queue::Calls;
 pub(crate) use watch_registry::WatchRegistry;
+pub(crate) use watch_set::WatchSet;

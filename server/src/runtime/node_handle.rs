@@ -11,10 +11,11 @@ use raftkv_protocol::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::request_queue::{Calls, PutError, RequestQueue, request_queue};
+use super::watch_set::WatchSet;
 use crate::metrics::Statistics;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::watch::ConnectionId;
-use crate::workers::{WatchKey, WatchSender};
+use crate::workers::{Sink, WatchKey, WatchSender};
 
 /// A request from another thread.
 #[derive(Debug)]
@@ -60,7 +61,7 @@ impl CallAnswer {
     pub(crate) fn send_by(self, batch: &mut super::reply_batch::ReplyBatch, response: Response) {
         match self {
             CallAnswer::Call(caller) => batch.put(caller, response),
-            CallAnswer::Watch(watcher) => drop(watcher.answers.send(response)),
+            CallAnswer::Watch(watcher) => watcher.answer(response),
         }
     }
 }
@@ -68,10 +69,17 @@ impl CallAnswer {
 /// Receiver of a watch on another thread.
 #[derive(Debug)]
 pub(crate) struct Watcher {
-    pub(super) connection: ConnectionId,
-    pub(super) answers: mpsc::UnboundedSender<Response>,
+    pub(super) key: WatchKey,
+    pub(super) sink: Sink,
     /// Returns the [`WatchSender`] through which the receiver gives more credit.
     pub(super) watch_sender: oneshot::Sender<WatchSender>,
+}
+
+impl Watcher {
+    /// Sends the only answer of a watch that does not begin. The receiver may be gone.
+    pub(super) fn answer(self, response: Response) {
+        self.sink.send(self.key.request, response, 0);
+    }
 }
 
 /// A watch as seen from another thread.
@@ -203,25 +211,45 @@ impl NodeHandle {
     /// As for [`NodeHandle::call`].
     pub(crate) fn watch(&self, request: WatchRequest, timeout: Duration) -> Result<WatchCall, Failure> {
         let (sender, answers) = mpsc::unbounded_channel();
-        // Ids of native connections count up from 1, these count down from the maximum.
-        let connection = ConnectionId(u64::MAX - self.watches.fetch_add(1, Ordering::Relaxed));
+        let key = WatchKey {
+            connection: self.name_connection(),
+            request: RequestId(0),
+        };
+        Ok(WatchCall {
+            answers,
+            key,
+            received: self.begin_watch(request, timeout, key, Sink::Channel(sender))?,
+            watch_sender: None,
+        })
+    }
+
+    /// Creates an empty set of watches.
+    pub(crate) fn watch_set(&self) -> WatchSet {
+        WatchSet::new(self.clone(), self.name_connection())
+    }
+
+    /// Ids of native connections count up from 1, these count down from the maximum.
+    fn name_connection(&self) -> ConnectionId {
+        ConnectionId(u64::MAX - self.watches.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Requests a watch. The result provides access to the watch thread once the watch has begun.
+    pub(super) fn begin_watch(
+        &self,
+        request: WatchRequest,
+        timeout: Duration,
+        key: WatchKey,
+        sink: Sink,
+    ) -> Result<oneshot::Receiver<WatchSender>, Failure> {
         let (watch_sender, received) = oneshot::channel();
         let watcher = Watcher {
-            connection,
-            answers: sender,
+            key,
+            sink,
             watch_sender,
         };
         let (call, _) = Call::new(Request::Watch(request), timeout, CallAnswer::Watch(watcher));
         self.send(call)?;
-        Ok(WatchCall {
-            answers,
-            key: WatchKey {
-                connection,
-                request: RequestId(0),
-            },
-            received,
-            watch_sender: None,
-        })
+        Ok(received)
     }
 
     /// Does the node still accept requests?

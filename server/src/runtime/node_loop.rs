@@ -394,7 +394,7 @@ impl NodeLoop {
             }
             Origin::Call(caller) => self.answers.put(caller, response),
             // The receiver may be gone; then the answer is dropped.
-            Origin::Watch(watcher) => drop(watcher.answers.send(response)),
+            Origin::Watch(watcher) => watcher.answer(response),
         }
     }
 

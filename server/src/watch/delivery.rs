@@ -199,15 +199,12 @@ impl Hub {
         // Last revision of the parts sent so far.
         let mut sent = None;
         for made in parts {
-            if made.size_bytes > self.settings.max_message_bytes {
-                for id in std::mem::take(&mut members) {
-                    self.end(id, Some(too_large(&made)), out);
-                }
-                return;
-            }
+            let is_large = made.size_bytes > self.settings.max_message_bytes;
             let mut able = Vec::with_capacity(members.len());
             for id in members {
-                if self.charge(round.now, id, &made) {
+                if is_large && self.watches.get(id.0).is_some_and(|watch| watch.is_metered) {
+                    self.end(id, Some(too_large(&made)), out);
+                } else if self.charge(round.now, id, &made) {
                     able.push(id);
                 } else {
                     self.starve(round.side, id, sent, made.first, out);
@@ -238,7 +235,9 @@ impl Hub {
         if watch.credit <= 0 || connection.queued_bytes >= self.settings.max_queued_bytes {
             return false;
         }
-        watch.credit -= i64::try_from(made.credit_bytes).unwrap_or(i64::MAX);
+        if watch.is_metered {
+            watch.credit -= i64::try_from(made.credit_bytes).unwrap_or(i64::MAX);
+        }
         watch.last_sent = now;
         connection.queued_bytes += made.size_bytes;
         true

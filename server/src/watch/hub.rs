@@ -187,6 +187,7 @@ impl Hub {
             last_sent: now,
             timer: Time::NEVER,
             credit: begin.request.credit_bytes.into(),
+            is_metered: true,
             phase,
         };
         let mut look_at = watch.progress.map_or(Time::NEVER, |progress| now.after(progress));
@@ -218,6 +219,30 @@ impl Hub {
             watch.credit = watch.credit.saturating_add(bytes.into()).min(i64::from(u32::MAX));
             self.settle(id);
         }
+    }
+
+    /// Exempts a watch from credit and from the size limit of messages. The queue of its connection still
+    /// limits its memory.
+    pub fn limit_by_queue_only(&mut self, id: WatchId) {
+        if let Some(watch) = self.watches.get_mut(id.0) {
+            watch.is_metered = false;
+        }
+    }
+
+    /// Revision up to which all watches of a connection have their events; `None`: one of them is not live.
+    #[must_use]
+    pub fn progress_of(&self, connection: ConnectionId) -> Option<Revision> {
+        let is_live = |id: &WatchId| {
+            self.watches
+                .get(id.0)
+                .is_some_and(|watch| matches!(watch.phase, Phase::Live))
+        };
+        self.connections
+            .get(&connection)?
+            .watches
+            .iter()
+            .all(is_live)
+            .then_some(self.head)
     }
 
     /// Ends a watch at the client's request.

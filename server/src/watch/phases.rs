@@ -23,6 +23,8 @@ pub(super) struct Watch {
     pub(super) timer: Time,
     /// Bytes that the client accepts; negative if the last part exceeded the credit.
     pub(super) credit: i64,
+    /// Parts cost credit, and must fit a message of the native protocol.
+    pub(super) is_metered: bool,
     pub(super) phase: Phase,
 }
 

@@ -26,4 +26,4 @@ pub(crate) use log_workers::{LogSetup, LogWorkers};
 pub(crate) use periodic::Periodic;
 pub(crate) use snapshot_workers::{Place, SnapshotWorkers, base_directory};
 pub(crate) use store_workers::{StoreFiles, StoreWorkers};
-pub(crate) use watch_sender::{Beginning, Sink, WatchKey, WatchSender};
+pub(crate) use watch_sender::{Beginning, Delivery, Sink, WatchKey, WatchSender};

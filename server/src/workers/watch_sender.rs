@@ -31,6 +31,38 @@ pub(crate) enum Sink {
     Outbox,
     /// Another thread.
     Channel(UnboundedSender<Response>),
+    /// Another thread, with one queue for all watches of the connection. These watches need no credit.
+    Set(UnboundedSender<Delivery>),
+}
+
+impl Sink {
+    /// Passes a response to another thread. Returns whether a receiver exists there.
+    pub(crate) fn send(&self, request: RequestId, response: Response, charged: u64) -> bool {
+        match self {
+            Sink::Outbox => false,
+            Sink::Channel(channel) => channel.send(response).is_ok(),
+            Sink::Set(channel) => channel
+                .send(Delivery::Part {
+                    request,
+                    response,
+                    charged,
+                })
+                .is_ok(),
+        }
+    }
+}
+
+/// Message to a set of watches.
+#[derive(Debug)]
+pub(crate) enum Delivery {
+    /// A part of one watch or its failure, with the size to report by [`WatchSender::written`].
+    Part {
+        request: RequestId,
+        response: Response,
+        charged: u64,
+    },
+    /// All watches have received their events up to the revision of the header.
+    Progress(Header),
 }
 
 /// A new watch.
@@ -61,6 +93,8 @@ pub(super) enum Order {
         connection: ConnectionId,
         bytes: u64,
     },
+    /// Requests the progress of all watches of a connection.
+    Progress(ConnectionId, UnboundedSender<Delivery>),
     EndAll(Failure),
     /// A snapshot of this revision has replaced the store.
     Replaced(StoreFiles, Revision),
@@ -128,6 +162,10 @@ impl WatchSender {
 
     pub(crate) fn written(&self, connection: ConnectionId, bytes: u64) {
         self.order(Order::Written { connection, bytes });
+    }
+
+    pub(crate) fn request_progress(&self, connection: ConnectionId, receiver: UnboundedSender<Delivery>) {
+        self.order(Order::Progress(connection, receiver));
     }
 
     pub(crate) fn end_all(&self, failure: Failure) {

@@ -14,10 +14,9 @@ use raftkv_protocol::{
     encode_watch_response,
 };
 use raftkv_raft::Time;
-use tokio::sync::mpsc::UnboundedSender;
 
 use super::store_workers::{StoreFiles, worker};
-use super::watch_sender::{Beginning, Counts, Order, Sink, WatchKey, WatchSender};
+use super::watch_sender::{Beginning, Counts, Delivery, Order, Sink, WatchKey, WatchSender};
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::queues::{Bundle, Clock, EventQueue, LoopEvent};
@@ -166,6 +165,15 @@ impl Worker {
             Order::Stop => unreachable!("it ends the thread"),
             Order::Closed(connection) => self.hub.closed(connection, &mut self.output),
             Order::Written { connection, bytes } => self.hub.written(connection, bytes),
+            Order::Progress(connection, receiver) => {
+                if let Some(revision) = self.hub.progress_of(connection) {
+                    // The receiver may be gone; then the answer is dropped.
+                    let _ = receiver.send(Delivery::Progress(Header {
+                        revision,
+                        ..self.header
+                    }));
+                }
+            }
             Order::EndAll(failure) => self.hub.end_all(&failure, &mut self.output),
             Order::Replaced(files, revision) => {
                 self.reader = reader(files);
@@ -188,6 +196,9 @@ impl Worker {
         self.header = header;
         let state = snapshot.map(|(memory, base)| memory.over(base)).transpose()?;
         let id = self.hub.begin(self.clock.now(), &begin, &mut self.output);
+        if let Sink::Set(_) = sink {
+            self.hub.limit_by_queue_only(id);
+        }
         if let Some(state) = state {
             let state =
                 state.expect("the view of the LSM store belongs to the same moment as the memtables' part");
@@ -268,12 +279,14 @@ impl Worker {
                     encode_watch_response(&mut bundle.bytes, client.key.request, &self.header, encoded);
                     bundle.charged += charged;
                 }
-                Sink::Channel(channel) => {
-                    if !pass_on(channel, self.header, part) {
+                sink => {
+                    if !sink.send(client.key.request, copy(self.header, part), charged) {
                         gone.push(*id);
                     }
                     // Channels have no limit of their own: they contain at most the requested credit.
-                    self.hub.written(client.key.connection, charged);
+                    if let Sink::Channel(_) = sink {
+                        self.hub.written(client.key.connection, charged);
+                    }
                 }
             }
         }
@@ -291,10 +304,10 @@ impl Worker {
                 }
                 bundle.ended.push(client.key.request);
             }
-            Sink::Channel(channel) => {
+            sink => {
                 if let Some(response) = response {
                     // The receiver may be gone; then the answer is dropped.
-                    let _ = channel.send(response);
+                    sink.send(client.key.request, response, 0);
                 }
             }
         }
@@ -312,15 +325,14 @@ fn place(id: WatchId) -> usize {
     (id.0 & u64::from(u32::MAX)) as usize
 }
 
-/// Passes a copy of a part to another thread, so that a slow reader there does not keep a whole batch in
-/// memory.
-fn pass_on(channel: &UnboundedSender<Response>, header: Header, part: &WatchPart) -> bool {
+/// Copies a part for another thread, so that a slow reader there does not keep a whole batch in memory.
+fn copy(header: Header, part: &WatchPart) -> Response {
     let part = WatchPart {
         events: part.events.iter().map(owned).collect(),
         ..*part
     };
     let outcome = Ok(Answer::Watch(part));
-    channel.send(Response { header, outcome }).is_ok()
+    Response { header, outcome }
 }
 
 fn owned(event: &WatchEvent) -> WatchEvent {

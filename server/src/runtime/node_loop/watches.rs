@@ -1,6 +1,6 @@
 //! Passes applied events and new watches to the watch thread.
 
-use raftkv_protocol::{ErrorCode, Failure, RequestId, Response, Revision, WatchRequest, WatchStart};
+use raftkv_protocol::{ErrorCode, Failure, Response, Revision, WatchRequest, WatchStart};
 
 use super::super::pending::{Origin, Waiting};
 use super::super::watch_registry::SaidBefore;
@@ -98,13 +98,9 @@ impl NodeLoop {
                 Some((key, Sink::Outbox))
             }
             Origin::Watch(watcher) => {
-                let key = WatchKey {
-                    connection: watcher.connection,
-                    request: RequestId(0),
-                };
                 // If the receiver is gone, the first part ends the watch.
                 let _ = watcher.watch_sender.send(self.watches.watch_sender().clone());
-                Some((key, Sink::Channel(watcher.answers)))
+                Some((watcher.key, watcher.sink))
             }
             Origin::Native { .. } | Origin::Call(_) => {
                 unreachable!("watches come from receivers that accept many answers")
