@@ -35,6 +35,7 @@ pub struct ServerTls {
 #[derive(Debug)]
 struct Node {
     accept: Arc<ServerConfig>,
+    accept_http: Arc<ServerConfig>,
     /// Configuration for dialling other nodes; `None`: without authorities, no node can be trusted.
     dial: Option<Arc<ClientConfig>>,
     authorities: Option<Arc<RootCertStore>>,
@@ -79,10 +80,10 @@ impl ServerTls {
         self.reloading.current().expires
     }
 
-    /// Current configuration for accepting connections.
+    /// Current configuration for accepting HTTP connections.
     #[must_use]
     pub fn acceptor(&self) -> Arc<ServerConfig> {
-        self.reloading.current().accept.clone()
+        self.reloading.current().accept_http.clone()
     }
 
     /// Accepts a connection: performs the handshake and verifies the other side's certificate.
@@ -90,7 +91,7 @@ impl ServerTls {
     /// # Errors
     /// If one side rejects the other, or the other side does not speak TLS.
     pub async fn accept(&self, tcp: TcpStream) -> Result<Stream, HandshakeError> {
-        Stream::accept(tcp, self.acceptor()).await
+        Stream::accept(tcp, self.reloading.current().accept.clone()).await
     }
 
     /// Dials another node at `address` (`host:port`).
@@ -207,8 +208,21 @@ impl ClientTls {
     /// If a file cannot be used, or no authority is configured.
     pub fn new(files: TlsFiles) -> Result<ClientTls, TlsError> {
         Ok(ClientTls {
-            reloading: Reloading::new(files, client)?,
+            reloading: Reloading::new(files, |files, read| client(files, read, NATIVE_VERSIONS))?,
         })
+    }
+
+    /// Like [`ClientTls::new`], for gRPC connections to etcd.
+    ///
+    /// # Errors
+    /// As for [`ClientTls::new`].
+    pub fn for_grpc(files: TlsFiles) -> Result<ClientTls, TlsError> {
+        let reloading = Reloading::new(files, |files, read| {
+            let mut config = client(files, read, HTTP_VERSIONS)?;
+            config.alpn_protocols = vec![b"h2".to_vec()];
+            Ok(config)
+        })?;
+        Ok(ClientTls { reloading })
     }
 
     /// Dials the server at `address` (`host:port`).
@@ -217,12 +231,31 @@ impl ClientTls {
     /// If its certificate is not signed by the authorities for that host, or it rejects the client's
     /// certificate.
     pub async fn dial(&self, tcp: TcpStream, address: &str) -> Result<Stream, HandshakeError> {
+        let (config, host) = self.connector(address)?;
+        Stream::connect(tcp, config, host).await
+    }
+
+    /// Current configuration for a handshake with `address`, and the name that its certificate must contain.
+    ///
+    /// # Errors
+    /// If the host is no valid name.
+    pub fn connector(
+        &self,
+        address: &str,
+    ) -> Result<(Arc<ClientConfig>, ServerName<'static>), HandshakeError> {
         // If the changed files are invalid, the previous content stays in use until a later connection checks
         // again.
         drop(self.reloading.look(Instant::now()));
-        Stream::connect(tcp, self.reloading.current(), host_of(address)?).await
+        Ok((self.reloading.current(), host_of(address)?))
     }
 }
+
+type Versions = &'static [&'static rustls::SupportedProtocolVersion];
+
+static NATIVE_VERSIONS: Versions = &[&rustls::version::TLS13];
+
+/// TLS 1.3 and 1.2. etcd and its Go client offer only TLS 1.2 up to version 3.5.7.
+static HTTP_VERSIONS: Versions = rustls::ALL_VERSIONS;
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
@@ -238,9 +271,10 @@ fn node(files: &TlsFiles, read: &Material, clients: ClientCertificates) -> Resul
     if let (Some(roots), Some(judge)) = (roots, &judge) {
         judge_own(files, identity, roots, &**judge)?;
     }
-    let dial = roots.map(|roots| dialler(files, read, Some(identity), roots));
+    let dial = roots.map(|roots| dialler(files, read, Some(identity), roots, NATIVE_VERSIONS));
     Ok(Node {
-        accept: acceptor(files, identity, judge.clone())?,
+        accept: acceptor(files, identity, judge.clone(), NATIVE_VERSIONS)?,
+        accept_http: acceptor(files, identity, judge.clone(), HTTP_VERSIONS)?,
         dial: dial.transpose()?.map(Arc::new),
         authorities: read.authorities.clone(),
         judge,
@@ -271,9 +305,10 @@ fn acceptor(
     files: &TlsFiles,
     identity: &Identity,
     judge: Option<Arc<dyn ClientCertVerifier>>,
+    versions: Versions,
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let builder = ServerConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&rustls::version::TLS13])
+        .with_protocol_versions(versions)
         .map_err(|error| files.unusable(error))?;
     let builder = match judge {
         None => builder.with_no_client_auth(),
@@ -288,9 +323,9 @@ fn acceptor(
     Ok(Arc::new(config))
 }
 
-fn client(files: &TlsFiles, read: &Material) -> Result<ClientConfig, TlsError> {
+fn client(files: &TlsFiles, read: &Material, versions: Versions) -> Result<ClientConfig, TlsError> {
     let roots = read.authorities.as_ref().ok_or(TlsError::NoAuthority)?;
-    dialler(files, read, read.identity.as_ref(), roots)
+    dialler(files, read, read.identity.as_ref(), roots, versions)
 }
 
 fn dialler(
@@ -298,6 +333,7 @@ fn dialler(
     read: &Material,
     identity: Option<&Identity>,
     roots: &Arc<RootCertStore>,
+    versions: Versions,
 ) -> Result<ClientConfig, TlsError> {
     let judge = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider())
         .with_crls(read.revoked.iter().cloned())
@@ -305,7 +341,7 @@ fn dialler(
         .build()
         .map_err(|error| files.no_judge(&error))?;
     let builder = ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&rustls::version::TLS13])
+        .with_protocol_versions(versions)
         .map_err(|error| files.unusable(error))?
         .with_webpki_verifier(judge);
     match identity {
