@@ -9,6 +9,8 @@ const LAYERS: &[&[&str]] = &[
     &["startup"],
     // Listeners.
     &["http", "native"],
+    // The etcd API, which shares the HTTP port.
+    &["etcd"],
     // The event loop.
     &["runtime"],
     // Connections and threads that the event loop uses.

@@ -11,6 +11,7 @@ pub mod config;
 pub mod data_directory;
 pub mod disk;
 mod error;
+mod etcd;
 mod http;
 #[cfg(test)]
 mod layers;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::http::StatusCode;
 
-use crate::metrics::{HttpStatistics, TlsStatistics};
+use crate::metrics::{CallCounts, HttpStatistics, TlsStatistics};
 
 /// Counters, shared by all clones.
 #[derive(Clone, Debug, Default)]
@@ -16,6 +16,7 @@ pub(super) struct Counts(Arc<Shared>);
 struct Shared {
     connections: AtomicUsize,
     refused: AtomicU64,
+    etcd_calls: CallCounts,
     /// Locked only by the HTTP thread, so there is no contention.
     answers: Mutex<BTreeMap<StatusCode, u64>>,
 }
@@ -42,11 +43,17 @@ impl Counts {
         *answers.entry(status).or_default() += 1;
     }
 
+    /// The counters of the etcd API.
+    pub(super) fn etcd_calls(&self) -> CallCounts {
+        self.0.etcd_calls.clone()
+    }
+
     /// The current values.
     pub(super) fn statistics(&self, tls: Option<TlsStatistics>) -> HttpStatistics {
         let answers = self.0.answers.lock().unwrap_or_else(PoisonError::into_inner);
         HttpStatistics {
             tls,
+            etcd_calls: self.0.etcd_calls.values(),
             connections: self.0.connections.load(Ordering::Relaxed),
             refused: self.0.refused.load(Ordering::Relaxed),
             answers: answers

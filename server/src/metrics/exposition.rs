@@ -59,6 +59,7 @@ impl Collector for StatisticsCollector {
         to.tls(self.http.tls)?;
         to.work(&statistics.work)?;
         to.files(&statistics.store)?;
+        to.etcd(statistics, &self.http.etcd_calls)?;
         to.process(&self.process)
     }
 }

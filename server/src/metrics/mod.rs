@@ -9,6 +9,7 @@
 //! Between scrapes, only the counters cost time.
 
 mod durations;
+mod etcd;
 mod events;
 mod exposition;
 mod process;
@@ -19,6 +20,7 @@ mod tests;
 mod writer;
 
 pub(crate) use durations::Durations;
+pub(crate) use etcd::{CallCounts, CountedCall, MethodName};
 pub(crate) use events::EventCounts;
 pub(crate) use exposition::{CONTENT_TYPE, text};
 pub(crate) use requests::{Asking, RequestKind, Requests};

@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use super::etcd::CallCount;
 use super::{Durations, EventCounts, Requests};
 use crate::replica::NodeStatistics;
 
@@ -37,6 +38,8 @@ pub(crate) struct HttpStatistics {
     pub(crate) refused: u64,
     /// Number of responses by status.
     pub(crate) answers: Vec<(u16, u64)>,
+    /// Number of calls of the etcd API.
+    pub(crate) etcd_calls: Vec<CallCount>,
 }
 
 /// Statistics of TLS on both ports.

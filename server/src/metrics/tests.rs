@@ -127,6 +127,7 @@ fn http() -> HttpStatistics {
         connections: 16,
         refused: 19,
         answers: vec![(200, 17), (404, 18)],
+        etcd_calls: Vec::new(),
     }
 }
 

@@ -1,0 +1,219 @@
+//! The services `Cluster`, `Maintenance`, `Auth` and `Health`.
+
+use std::time::Duration;
+
+use futures_util::stream::{self, Stream};
+use prost::Message;
+use raftkv_etcd::Code;
+use raftkv_etcd::messages::{
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, AuthStatusResponse,
+    AuthenticateRequest, AuthenticateResponse, Done, Empty, HashKvRequest, HashKvResponse,
+    HealthCheckResponse, Member, MemberListRequest, MemberListResponse, MoveLeaderRequest, ServingStatus,
+    StatusResponse,
+};
+use raftkv_protocol::{self as native, Address, At, KeySpan, MemberCommand, Request, RoleName};
+
+use super::call::login_refused;
+use super::range::Pages;
+use super::session::Session;
+use super::{CLUSTER_VERSION, Result, VERSION, errors, records};
+use crate::metrics::Statistics;
+
+/// Interval at which a health watch checks the node.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) async fn members(session: &Session, request: MemberListRequest) -> Result<MemberListResponse> {
+    if request.linearizable {
+        session.service.catch_up().await?;
+    }
+    let (header, status) = session.service.status().await?;
+    // Clients would replace their endpoints by an empty list.
+    header.cluster.ok_or(errors::NO_LEADER)?;
+    let scheme = if session.service.settings.has_tls {
+        "https"
+    } else {
+        "http"
+    };
+    let url = |address: &Address| format!("{scheme}://{address}");
+    let member = |member: &native::Member| Member {
+        id: member.identity.0,
+        name: member.name.to_string(),
+        peer_urls: vec![url(&member.address)],
+        client_urls: member.http.iter().map(url).collect(),
+        is_learner: !member.voter,
+    };
+    Ok(MemberListResponse {
+        header: records::header(&header),
+        members: status.members.iter().map(member).collect(),
+    })
+}
+
+/// The alarms of this node, with their names.
+fn alarms(statistics: &Statistics) -> impl Iterator<Item = (AlarmType, &'static str)> {
+    let raised = statistics.node.formed.iter().flat_map(|formed| {
+        [
+            formed.disk.is_low.then_some((AlarmType::NoSpace, "NOSPACE")),
+            formed.is_quarantined.then_some((AlarmType::Corrupt, "CORRUPT")),
+        ]
+    });
+    raised.flatten()
+}
+
+pub(super) async fn status(session: &Session, _: Empty) -> Result<StatusResponse> {
+    let (header, status) = session.service.status().await?;
+    let statistics = session.service.statistics().await?;
+    let leader = status
+        .members
+        .iter()
+        .find(|member| member.voter && Some(&member.name) == status.leader.as_ref());
+    let no_leader = leader.is_none().then(|| errors::NO_LEADER.to_string());
+    let alarms = alarms(&statistics).map(|(_, name)| format!("memberID:{} alarm:{name}", header.node.0));
+    let size = statistics.data_bytes().cast_signed();
+    Ok(StatusResponse {
+        header: records::header(&header),
+        version: VERSION.to_owned(),
+        db_size: size,
+        leader: leader.map_or(0, |leader| leader.identity.0),
+        raft_index: status.commit_index,
+        raft_term: status.term,
+        raft_applied_index: status.applied_index,
+        errors: no_leader.into_iter().chain(alarms).collect(),
+        db_size_in_use: size,
+        is_learner: status.role == RoleName::Learner,
+        storage_version: CLUSTER_VERSION.to_owned(),
+        db_size_quota: statistics.quota_bytes().unwrap_or(0).cast_signed(),
+        downgrade_info: Some(Empty {}),
+    })
+}
+
+pub(super) async fn alarm(session: &Session, request: AlarmRequest) -> Result<AlarmResponse> {
+    let (header, _) = session.service.status().await?;
+    let alarms = match AlarmAction::of(request.action) {
+        Some(AlarmAction::Get) => alarms(&*session.service.statistics().await?)
+            .map(|(alarm, _)| AlarmMember {
+                member_id: header.node.0,
+                alarm: alarm as i32,
+            })
+            .filter(|raised| [AlarmType::None as i32, raised.alarm].contains(&request.alarm))
+            .collect(),
+        // An alarm ends with its cause.
+        Some(AlarmAction::Deactivate) => Vec::new(),
+        Some(AlarmAction::Activate) | None => {
+            let message = "clients cannot raise alarms; `kvctl status` shows the problems of each node";
+            return Err(errors::own(Code::Unimplemented, message));
+        }
+    };
+    Ok(AlarmResponse {
+        header: records::header(&header),
+        alarms,
+    })
+}
+
+/// Succeeds at once: compactions of the LSM store free space continuously.
+pub(super) async fn defragment(session: &Session, _: Empty) -> Result<Done> {
+    Ok(Done {
+        header: records::header(&session.service.status().await?.0),
+    })
+}
+
+/// Hashes all records at a revision. The result is equal on all members, but differs from etcd's.
+pub(super) async fn hash(session: &Session, request: HashKvRequest) -> Result<HashKvResponse> {
+    let at = records::past(request.revision).map_or(At::Latest, At::Revision);
+    let mut pages = Pages::new(
+        session,
+        native::RangeRequest {
+            at,
+            ..native::RangeRequest::new(KeySpan::all())
+        },
+    )?;
+    let compacted = session.service.compacted_at().await?;
+    let mut response = HashKvResponse {
+        compact_revision: compacted.map_or(-1, |oldest| oldest.0.cast_signed()),
+        ..HashKvResponse::default()
+    };
+    while !pages.is_done() {
+        let (header, page) = pages.next(&session.service).await?;
+        (response.header, response.hash_revision) = (records::header(&header), page.at.0.cast_signed());
+        for kv in page.kvs.into_iter().map(records::key_value) {
+            response.hash = crc32c::crc32c_append(response.hash, &kv.encode_length_delimited_to_vec());
+        }
+    }
+    Ok(response)
+}
+
+pub(super) async fn move_leader(session: &Session, request: MoveLeaderRequest) -> Result<Done> {
+    let (mut header, status) = session.service.status().await?;
+    if status.role != RoleName::Leader {
+        return Err(errors::NOT_LEADER);
+    }
+    if request.target_id != header.node.0 {
+        let target = status
+            .members
+            .into_iter()
+            .find(|member| member.voter && member.identity.0 == request.target_id);
+        let to = Some(target.ok_or(errors::BAD_TRANSFEREE)?.name);
+        (header, _) = session
+            .ask(Request::Member(MemberCommand::TransferLeader { to }))
+            .await?;
+    }
+    Ok(Done {
+        header: records::header(&header),
+    })
+}
+
+/// Accepts a token as the password of its name. The token itself is returned, so it is valid on all nodes.
+pub(super) async fn authenticate(
+    session: &Session,
+    request: AuthenticateRequest,
+) -> Result<AuthenticateResponse> {
+    if !session.login.credentials().has_rules() {
+        return Err(errors::AUTH_NOT_ENABLED);
+    }
+    let login = session
+        .login
+        .credentials()
+        .log_in(Some(request.password.as_bytes()));
+    if login
+        .map_err(|error| login_refused(&error, errors::AUTH_FAILED))?
+        .name()
+        != Some(&request.name)
+    {
+        return Err(errors::AUTH_FAILED);
+    }
+    Ok(AuthenticateResponse {
+        header: records::header(&session.service.status().await?.0),
+        token: request.password,
+    })
+}
+
+pub(super) async fn auth_status(session: &Session, _: Empty) -> Result<AuthStatusResponse> {
+    Ok(AuthStatusResponse {
+        header: records::header(&session.service.status().await?.0),
+        enabled: session.login.credentials().has_rules(),
+        auth_revision: 1,
+    })
+}
+
+pub(super) async fn health(session: &Session, _: Empty) -> Result<HealthCheckResponse> {
+    let status = match session.service.status().await?.1.ready {
+        true => ServingStatus::Serving,
+        false => ServingStatus::NotServing,
+    };
+    Ok(HealthCheckResponse {
+        status: status as i32,
+    })
+}
+
+/// Sends the health of the node, and each change of it.
+pub(super) fn watch_health(session: Session, _: Empty) -> impl Stream<Item = Result<HealthCheckResponse>> {
+    stream::try_unfold((session, None), |(session, sent)| async move {
+        loop {
+            let response = health(&session, Empty {}).await?;
+            let status = Some(response.status);
+            if status != sent {
+                return Ok(Some((response, (session, status))));
+            }
+            tokio::time::sleep(HEALTH_INTERVAL).await;
+        }
+    })
+}

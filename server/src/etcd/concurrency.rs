@@ -1,0 +1,307 @@
+//! The services `Lock` and `Election`.
+//!
+//! Each participant has the key `NAME/LEASE`. The oldest key holds the lock or leads, and each other one waits
+//! for the end of its predecessor. etcd's client libraries use the same keys, so both kinds of participants
+//! exclude each other.
+
+use bytes::Bytes;
+use futures_util::stream::{self, Stream};
+use raftkv_etcd::messages::{
+    CampaignRequest, CampaignResponse, DeleteRangeRequest, Done, KeyValue, LeaderKey, LeaderRequest,
+    LeaderResponse, LeaseGrantRequest, LockRequest, LockResponse, ProclaimRequest, PutRequest, RangeRequest,
+    ResignRequest, ResponseHeader, SortOrder, SortTarget, UnlockRequest,
+};
+use raftkv_etcd::{Code, Status};
+use raftkv_protocol::{
+    Answer, Compare, KeySpan, Keys, Op, Previous, Relation, Request, Revision, Shape, Test, Txn,
+    WatchRequest, WatchStart,
+};
+
+use super::range::range;
+use super::session::Session;
+use super::txn::{execute, put_op};
+use super::{Result, errors, kv, lease, records};
+
+/// Time to live in seconds for a participant without a lease, as in etcd.
+const DEFAULT_TTL: i64 = 60;
+
+const EXPIRED: Status = Status::fixed(Code::Unknown, "mutex: session is expired");
+const NOT_LEADER: Status = Status::fixed(Code::Unknown, "election: not leader");
+const NO_LEADER: Status = Status::fixed(Code::Unknown, "election: no leader");
+const MISSING_LEADER: Status = Status::fixed(Code::Unknown, "\"leader\" field must be provided");
+
+pub(super) async fn lock(
+    session: &Session,
+    LockRequest { name, lease }: LockRequest,
+) -> Result<LockResponse> {
+    let (header, own) = acquire(
+        session,
+        CampaignRequest {
+            name,
+            lease,
+            value: Bytes::new(),
+        },
+    )
+    .await?;
+    Ok(LockResponse { header, key: own.key })
+}
+
+pub(super) async fn unlock(session: &Session, UnlockRequest { key }: UnlockRequest) -> Result<Done> {
+    let deleted = kv::delete_range(
+        session,
+        DeleteRangeRequest {
+            key,
+            ..DeleteRangeRequest::default()
+        },
+    )
+    .await?;
+    Ok(Done {
+        header: deleted.header,
+    })
+}
+
+pub(super) async fn campaign(session: &Session, request: CampaignRequest) -> Result<CampaignResponse> {
+    let (header, own) = acquire(session, request).await?;
+    Ok(CampaignResponse {
+        header,
+        leader: Some(own),
+    })
+}
+
+pub(super) async fn proclaim(session: &Session, request: ProclaimRequest) -> Result<Done> {
+    let own = request.leader.ok_or(MISSING_LEADER)?;
+    let put = PutRequest {
+        key: own.key.clone(),
+        value: request.value,
+        lease: own.lease,
+        ..PutRequest::default()
+    };
+    let (header, result) = execute(session, if_present(&own, vec![put_op(&put)])).await?;
+    result.succeeded().then_some(Done { header }).ok_or(NOT_LEADER)
+}
+
+pub(super) async fn resign(session: &Session, request: ResignRequest) -> Result<Done> {
+    let own = request.leader.ok_or(MISSING_LEADER)?;
+    let delete = Op::Delete {
+        keys: Keys::One(&own.key),
+        previous: Previous::Unwanted,
+    };
+    let (header, _) = execute(session, if_present(&own, vec![delete])).await?;
+    Ok(Done { header })
+}
+
+pub(super) async fn leader(session: &Session, request: LeaderRequest) -> Result<LeaderResponse> {
+    let response = leader_at(session, &request.name, 0).await?;
+    response.kv.is_some().then_some(response).ok_or(NO_LEADER)
+}
+
+/// Sends the record of the leader, and each later one.
+pub(super) fn observe(
+    session: Session,
+    LeaderRequest { name }: LeaderRequest,
+) -> impl Stream<Item = Result<LeaderResponse>> {
+    stream::try_unfold(
+        (session, name, 0, None::<KeyValue>),
+        |(session, name, mut seen, sent)| async move {
+            loop {
+                let changed = match seen {
+                    0 => 0,
+                    _ => next_change(&session, participants(&name), seen).await?,
+                };
+                let response = leader_at(&session, &name, changed).await?;
+                seen = if changed == 0 {
+                    records::revision_of(response.header.as_ref())
+                } else {
+                    changed
+                };
+                if response.kv.is_some() && response.kv != sent {
+                    let sent = response.kv.clone();
+                    return Ok(Some((response, (session, name, seen, sent))));
+                }
+            }
+        },
+    )
+}
+
+fn participants(name: &[u8]) -> KeySpan {
+    KeySpan::prefix(&[name, b"/"].concat())
+}
+
+/// A request for the participants, ordered by age.
+fn by_age(name: &[u8], order: SortOrder) -> RangeRequest {
+    let KeySpan { from, to } = participants(name);
+    RangeRequest {
+        key: from,
+        range_end: to.unwrap_or_default(),
+        sort_order: order as i32,
+        sort_target: SortTarget::Create as i32,
+        ..RangeRequest::default()
+    }
+}
+
+async fn leader_at(session: &Session, name: &[u8], revision: i64) -> Result<LeaderResponse> {
+    let mut oldest = range(
+        session,
+        RangeRequest {
+            limit: 1,
+            revision,
+            ..by_age(name, SortOrder::Ascend)
+        },
+    )
+    .await?;
+    Ok(LeaderResponse {
+        header: oldest.header,
+        kv: oldest.kvs.pop(),
+    })
+}
+
+/// A transaction that runs `then` if the participant's key still exists.
+fn if_present<'a>(own: &'a LeaderKey, then: Vec<Op<'a>>) -> Txn<'a> {
+    let test = Test::CreateRevision(Relation::Equal, Revision(own.rev.cast_unsigned()));
+    Txn {
+        compare: vec![Compare {
+            keys: Keys::One(&own.key),
+            test,
+        }],
+        then,
+        otherwise: Vec::new(),
+    }
+}
+
+/// Joins the queue and waits until all older participants have left.
+async fn acquire(session: &Session, request: CampaignRequest) -> Result<(Option<ResponseHeader>, LeaderKey)> {
+    // A task of its own completes the write if the call is cancelled, and then leaves the queue again.
+    let joined = tokio::spawn(join(session.clone(), request)).await;
+    let mut waiter = joined.map_err(|_| errors::STOPPED)??;
+    let own = waiter.own.clone();
+    loop {
+        let youngest = RangeRequest {
+            limit: 2,
+            keys_only: true,
+            max_create_revision: own.rev,
+            ..by_age(&own.name, SortOrder::Descend)
+        };
+        let found = range(session, youngest).await?;
+        match &found.kvs[..] {
+            [first] if first.key == own.key => {
+                waiter.leaves = false;
+                return Ok((found.header, own));
+            }
+            [first, predecessor] if first.key == own.key => {
+                let seen = records::revision_of(found.header.as_ref());
+                tokio::select! {
+                    changed = next_change(session, KeySpan::one(&predecessor.key), seen) => changed?,
+                    changed = next_change(session, KeySpan::one(&own.key), seen) => changed?,
+                };
+            }
+            _ => return Err(EXPIRED),
+        }
+    }
+}
+
+async fn join(
+    session: Session,
+    CampaignRequest {
+        name,
+        mut lease,
+        value,
+    }: CampaignRequest,
+) -> Result<Waiter> {
+    if lease == 0 {
+        lease = lease::grant(
+            &session,
+            LeaseGrantRequest {
+                ttl: DEFAULT_TTL,
+                id: 0,
+            },
+        )
+        .await?
+        .id;
+    }
+    let key = Bytes::from([&name, format!("/{lease:x}").as_bytes()].concat());
+    let put = PutRequest {
+        key: key.clone(),
+        value,
+        lease,
+        ..PutRequest::default()
+    };
+    let get = Op::Get {
+        keys: Keys::One(&key),
+        shape: Shape::KeysOnly,
+        limit: None,
+    };
+    // A repeated call keeps its place, because a put does not change the revision that created the key.
+    let txn = Txn {
+        compare: vec![Compare {
+            keys: Keys::One(&key),
+            test: Test::Value(Relation::Equal, &put.value),
+        }],
+        then: vec![get.clone()],
+        otherwise: vec![get, put_op(&put)],
+    };
+    let (_, result) = execute(&session, txn).await?;
+    let existing = result.read(0).first().map(|kv| kv.record.create_revision);
+    let rev = existing.unwrap_or(result.revision).0.cast_signed();
+    Ok(Waiter {
+        session,
+        own: LeaderKey {
+            name,
+            key,
+            rev,
+            lease,
+        },
+        leaves: existing.is_none(),
+    })
+}
+
+/// A place in the queue.
+struct Waiter {
+    session: Session,
+    own: LeaderKey,
+    /// The key is deleted if the call ends now. The key of an earlier call stays, because it may hold the lock.
+    leaves: bool,
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        // If the server stops or the delete fails, the key ends with its lease.
+        if self.leaves
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let (session, leader) = (self.session.clone(), Some(self.own.clone()));
+            runtime.spawn(async move { resign(&session, ResignRequest { leader }).await });
+        }
+    }
+}
+
+/// Waits for the first change of `span` after a revision. Returns its revision, or 0 if history has a gap.
+async fn next_change(session: &Session, span: KeySpan, after: i64) -> Result<i64> {
+    let request = WatchRequest {
+        start: WatchStart::Revision(Revision(after.cast_unsigned() + 1)),
+        ..WatchRequest::new(span)
+    };
+    session.admit(Request::Watch(request.clone()))?;
+    let service = &session.service;
+    let mut watch = service
+        .node
+        .watch(request, service.settings.request_timeout)
+        .map_err(errors::of_read)?;
+    loop {
+        match watch
+            .next()
+            .await
+            .ok_or(errors::STOPPED)?
+            .outcome
+            .map_err(errors::of_read)
+        {
+            Ok(Answer::Watch(part)) => {
+                if let Some(event) = part.events.first() {
+                    return Ok(event.revision().0.cast_signed());
+                }
+            }
+            Ok(other) => return Err(errors::unexpected(&other)),
+            Err(status) if status == errors::COMPACTED => return Ok(0),
+            Err(status) => return Err(status),
+        }
+    }
+}

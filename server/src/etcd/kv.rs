@@ -1,0 +1,176 @@
+//! `Put`, `DeleteRange` and `Compact`.
+
+use raftkv_etcd::messages::{
+    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, Done, PutRequest, PutResponse, RangeRequest,
+};
+use raftkv_protocol::{
+    self as native, Answer, CheckedCommand, Command, Compare, Condition, Keys, MAX_TXN_KEYS, Op, OpResult,
+    Relation, Request, Revision, Test, Txn,
+};
+use tokio::time::Instant;
+
+use super::range::{Pages, range};
+use super::session::Session;
+use super::txn::{check, execute, put_op};
+use super::{Result, errors, records};
+
+/// Keys in one portion of a large delete. Other clients may add as many again before it is applied.
+const PORTION_KEYS: u32 = MAX_TXN_KEYS as u32 / 2;
+
+pub(super) async fn put(session: &Session, request: PutRequest) -> Result<PutResponse> {
+    check::put(&request)?;
+    check::size(&request)?;
+    if request.lease != 0 || request.prev_kv || request.ignore_value || request.ignore_lease {
+        return Box::pin(put_with_options(session, request)).await;
+    }
+    let put = Command::Put {
+        key: &request.key,
+        value: &request.value,
+        condition: Condition::Always,
+        ttl_ms: None,
+    };
+    match session.write(&put).await? {
+        (header, Answer::Put { revision }) => Ok(PutResponse {
+            header: records::header_at(&header, revision),
+            prev_kv: None,
+        }),
+        (_, other) => Err(errors::unexpected(&other)),
+    }
+}
+
+async fn put_with_options(session: &Session, mut request: PutRequest) -> Result<PutResponse> {
+    let deadline = Instant::now() + session.service.settings.request_timeout;
+    // To keep the value, it is read and written again. This is repeated if the key changes in between.
+    while Instant::now() < deadline {
+        let mut test = request.ignore_lease.then_some(Test::Exists);
+        if request.ignore_value {
+            let read = RangeRequest {
+                key: request.key.clone(),
+                ..RangeRequest::default()
+            };
+            let current = range(session, read)
+                .await?
+                .kvs
+                .pop()
+                .ok_or(errors::KEY_NOT_FOUND)?;
+            request.value = current.value;
+            test = Some(Test::ModRevision(
+                Relation::Equal,
+                Revision(current.mod_revision.cast_unsigned()),
+            ));
+        }
+        let txn = Txn {
+            compare: Vec::from_iter(test.map(|test| Compare {
+                keys: Keys::One(&request.key),
+                test,
+            })),
+            then: vec![put_op(&request)],
+            otherwise: Vec::new(),
+        };
+        let (header, mut result) = execute(session, txn).await?;
+        if let Some(OpResult::Put { previous }) = result.results.pop() {
+            return Ok(PutResponse {
+                header,
+                prev_kv: previous.map(records::key_value),
+            });
+        }
+        if !request.ignore_value {
+            return Err(errors::KEY_NOT_FOUND);
+        }
+    }
+    Err(errors::TIMED_OUT)
+}
+
+pub(super) async fn delete_range(
+    session: &Session,
+    request: DeleteRangeRequest,
+) -> Result<DeleteRangeResponse> {
+    check::key(&request.key)?;
+    let mut response = DeleteRangeResponse::default();
+    let keys = records::keys(&request.key, &request.range_end);
+    let mut outcome = delete(session, keys, &request, &mut response).await;
+    if outcome == Err(errors::TOO_LARGE) && matches!(keys, Keys::Range { .. }) {
+        outcome = delete_in_portions(session, &request, &mut response).await;
+    }
+    match outcome {
+        Ok(()) => Ok(response),
+        // Most other errors would promise that nothing was changed.
+        Err(_) if response.deleted > 0 => Err(errors::TIMED_OUT),
+        Err(status) => Err(status),
+    }
+}
+
+/// Deletes a range that exceeds the limits of a transaction, with one revision for each portion.
+async fn delete_in_portions(
+    session: &Session,
+    request: &DeleteRangeRequest,
+    sum: &mut DeleteRangeResponse,
+) -> Result<()> {
+    let mut rest = records::span(&request.key, &request.range_end);
+    loop {
+        // The page contains the values, so that it also limits the size of the portion.
+        let portion = native::RangeRequest {
+            limit: Some(PORTION_KEYS),
+            ..native::RangeRequest::new(rest.clone())
+        };
+        let (_, page) = Pages::new(session, portion)?.next(&session.service).await?;
+        let end = page
+            .cursor
+            .and(page.kvs.last())
+            .map(|last| records::successor(&last.key));
+        let keys = Keys::Range {
+            from: &rest.from,
+            to: end.as_deref().or(rest.to.as_deref()),
+        };
+        delete(session, keys, request, sum).await?;
+        match end {
+            Some(end) => rest.from = end,
+            None => return Ok(()),
+        }
+    }
+}
+
+/// Deletes keys at one revision, and adds the result to `sum`.
+async fn delete(
+    session: &Session,
+    keys: Keys<'_>,
+    request: &DeleteRangeRequest,
+    sum: &mut DeleteRangeResponse,
+) -> Result<()> {
+    let then = vec![Op::Delete {
+        keys,
+        previous: records::previous(request.prev_kv),
+    }];
+    let (header, mut result) = execute(
+        session,
+        Txn {
+            then,
+            ..Txn::default()
+        },
+    )
+    .await?;
+    let Some(OpResult::Deleted { count, previous }) = result.results.pop() else {
+        return Err(errors::defect());
+    };
+    sum.header = header;
+    sum.deleted += count.cast_signed();
+    sum.prev_kvs.extend(previous.into_iter().map(records::key_value));
+    Ok(())
+}
+
+pub(super) async fn compact(session: &Session, request: CompactionRequest) -> Result<Done> {
+    let service = &session.service;
+    let oldest = Revision(u64::try_from(request.revision).map_err(|_| errors::COMPACTED)?);
+    let trim = session.admit(Request::Write(CheckedCommand::keep_history_from(oldest)))?;
+    if oldest > service.catch_up().await?.revision {
+        return Err(errors::FUTURE_REVISION);
+    }
+    if Some(oldest) <= service.compacted_at().await? {
+        return Err(errors::COMPACTED);
+    }
+    service.ask(trim).await?;
+    // Reads of the past are local, so a follower must apply the entry before the client continues.
+    Ok(Done {
+        header: records::header(&service.catch_up().await?),
+    })
+}

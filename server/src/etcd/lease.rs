@@ -1,0 +1,148 @@
+//! The service `Lease`. etcd counts in seconds, the store in milliseconds.
+
+use futures_util::FutureExt;
+use futures_util::stream::{self, Stream, TryStreamExt};
+use raftkv_etcd::messages::{
+    Done, Empty, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+};
+use raftkv_protocol::{Answer, Command, LeaseId, LeaseQuery, MAX_PAGE_LEASES, MAX_TTL_MS, Request};
+
+use super::call::Requests;
+use super::session::Session;
+use super::{Result, errors, records};
+
+/// etcd's bounds of a time to live, in seconds. A shorter one is raised, a longer one refused.
+const MIN_TTL: i64 = 2;
+const MAX_TTL: i64 = 9_000_000_000;
+
+/// Maximum number of renewals in one log entry.
+const RENEWALS_AT_ONCE: usize = 1000;
+
+/// Converts a granted time. It is rounded up, because 0 means that the lease has ended.
+fn granted_seconds(ttl_ms: u64) -> i64 {
+    ttl_ms.div_ceil(1000).cast_signed()
+}
+
+pub(super) async fn grant(session: &Session, request: LeaseGrantRequest) -> Result<LeaseResponse> {
+    if request.ttl > MAX_TTL {
+        return Err(errors::TTL_TOO_LARGE);
+    }
+    let ttl_ms = (request.ttl.max(MIN_TTL).cast_unsigned() * 1000).min(MAX_TTL_MS);
+    match session
+        .write(&Command::GrantLease {
+            id: records::lease(request.id),
+            ttl_ms,
+        })
+        .await?
+    {
+        (header, Answer::LeaseGranted { id, ttl_ms }) => Ok(LeaseResponse {
+            header: records::header(&header),
+            id: id.0.cast_signed(),
+            ttl: granted_seconds(ttl_ms),
+        }),
+        (_, other) => Err(errors::unexpected(&other)),
+    }
+}
+
+pub(super) async fn revoke(session: &Session, lease: Lease) -> Result<Done> {
+    match session
+        .write(&Command::RevokeLease {
+            id: LeaseId(lease.id.cast_unsigned()),
+        })
+        .await?
+    {
+        (header, Answer::LeaseRevoked { revision, .. }) => Ok(Done {
+            header: records::header_at(&header, revision),
+        }),
+        (_, other) => Err(errors::unexpected(&other)),
+    }
+}
+
+/// Answers each request in turn. Requests that have arrived together share one log entry.
+pub(super) fn keep_alive(
+    session: Session,
+    requests: Requests<Lease>,
+) -> impl Stream<Item = Result<LeaseResponse>> {
+    let batches = stream::try_unfold((session, requests), |(session, mut requests)| async move {
+        let Some(first) = requests.next().await? else {
+            return Result::Ok(None);
+        };
+        let mut leases = vec![first];
+        while leases.len() < RENEWALS_AT_ONCE
+            && let Some(Some(lease)) = requests.next().now_or_never().transpose()?
+        {
+            leases.push(lease);
+        }
+        let responses = renew(&session, &leases).await?;
+        Ok(Some((
+            stream::iter(responses.into_iter().map(Ok)),
+            (session, requests),
+        )))
+    });
+    batches.try_flatten()
+}
+
+async fn renew(session: &Session, leases: &[Lease]) -> Result<Vec<LeaseResponse>> {
+    let ids = leases
+        .iter()
+        .map(|lease| LeaseId(lease.id.cast_unsigned()))
+        .collect();
+    match session.write(&Command::RenewLeases { ids }).await {
+        Ok((header, Answer::LeasesRenewed(times))) => {
+            let response = |(lease, ttl_ms): (&Lease, Option<u64>)| LeaseResponse {
+                header: records::header(&header),
+                id: lease.id,
+                ttl: ttl_ms.map_or(0, granted_seconds),
+            };
+            Ok(leases.iter().zip(times).map(response).collect())
+        }
+        Ok((_, other)) => Err(errors::unexpected(&other)),
+        // Clients open another stream only after `Unavailable`.
+        Err(status) if status == errors::TOO_MANY_REQUESTS => Err(errors::TIMED_OUT),
+        Err(status) => Err(status),
+    }
+}
+
+pub(super) async fn time_to_live(
+    session: &Session,
+    request: LeaseTimeToLiveRequest,
+) -> Result<LeaseTimeToLiveResponse> {
+    let query = LeaseQuery::One(LeaseId(request.id.cast_unsigned()));
+    let (header, state) = match session.ask(Request::Lease(query)).await? {
+        (header, Answer::Lease(state)) => (header, state),
+        (_, other) => return Err(errors::unexpected(&other)),
+    };
+    Ok(LeaseTimeToLiveResponse {
+        header: records::header(&header),
+        id: request.id,
+        ttl: state
+            .as_ref()
+            .map_or(-1, |state| (state.remaining_ms / 1000).cast_signed()),
+        granted_ttl: state.as_ref().map_or(0, |state| granted_seconds(state.ttl_ms)),
+        keys: state
+            .filter(|_| request.keys)
+            .map(|state| state.keys)
+            .unwrap_or_default(),
+    })
+}
+
+pub(super) async fn list(session: &Session, _: Empty) -> Result<LeaseLeasesResponse> {
+    let mut leases: Vec<Lease> = Vec::new();
+    loop {
+        let after = LeaseId(leases.last().map_or(0, |last| last.id.cast_unsigned()));
+        let (header, page) = match session.ask(Request::Lease(LeaseQuery::After(after))).await? {
+            (header, Answer::Leases(page)) => (header, page),
+            (_, other) => return Err(errors::unexpected(&other)),
+        };
+        leases.extend(page.iter().map(|state| Lease {
+            id: state.id.0.cast_signed(),
+        }));
+        if page.len() < MAX_PAGE_LEASES {
+            return Ok(LeaseLeasesResponse {
+                header: records::header(&header),
+                leases,
+            });
+        }
+    }
+}

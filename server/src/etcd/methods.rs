@@ -1,0 +1,174 @@
+//! The table of all methods, and the choice among them.
+
+use std::sync::Arc;
+
+use axum::http::{self, Request, header};
+use axum::response::Response;
+use futures_util::future::BoxFuture;
+use hyper::body::Incoming;
+use raftkv_etcd::{CONTENT_TYPE, Code, Status};
+
+use super::call::Call;
+use super::pages::Page;
+use super::reply::Encoding;
+use super::{Service, cluster, concurrency, errors, kv, lease, range, txn, watch};
+use crate::access::Credentials;
+use crate::metrics::MethodName;
+
+/// A method that is served.
+#[derive(Debug)]
+struct Method {
+    name: MethodName,
+    /// Paths in the JSON gateway, after the version.
+    gateway: &'static [&'static str],
+    handler: fn(Call) -> BoxFuture<'static, Response>,
+}
+
+macro_rules! methods {
+    ($($service:literal { $($method:ident $gateway:tt $kind:ident $handler:path;)* })*) => {
+        static METHODS: &[Method] = &[$($(Method {
+            name: MethodName { service: $service, method: stringify!($method), kind: stringify!($kind) },
+            gateway: &$gateway,
+            handler: |call| Box::pin(call.$kind($handler)),
+        },)*)*];
+    };
+}
+
+methods! {
+    "etcdserverpb.KV" {
+        Range ["kv/range"] unary range::range;
+        Put ["kv/put"] unary kv::put;
+        Txn ["kv/txn"] unary txn::txn;
+        DeleteRange ["kv/deleterange"] unary kv::delete_range;
+        Compact ["kv/compaction"] unary kv::compact;
+        RangeStream [] server_stream range::stream;
+    }
+    "etcdserverpb.Watch" {
+        Watch ["watch"] bidi_stream watch::stream;
+    }
+    "etcdserverpb.Lease" {
+        LeaseGrant ["lease/grant"] unary lease::grant;
+        LeaseRevoke ["lease/revoke", "kv/lease/revoke"] unary lease::revoke;
+        LeaseKeepAlive ["lease/keepalive"] bidi_stream lease::keep_alive;
+        LeaseTimeToLive ["lease/timetolive", "kv/lease/timetolive"] unary lease::time_to_live;
+        LeaseLeases ["lease/leases", "kv/lease/leases"] unary lease::list;
+    }
+    "etcdserverpb.Cluster" {
+        MemberList ["cluster/member/list"] unary cluster::members;
+    }
+    "etcdserverpb.Maintenance" {
+        Status ["maintenance/status"] unary cluster::status;
+        Alarm ["maintenance/alarm"] unary cluster::alarm;
+        Defragment ["maintenance/defragment"] unary cluster::defragment;
+        HashKV ["maintenance/hashkv"] unary cluster::hash;
+        MoveLeader ["maintenance/transfer-leadership"] unary cluster::move_leader;
+    }
+    "etcdserverpb.Auth" {
+        Authenticate ["auth/authenticate"] unary cluster::authenticate;
+        AuthStatus ["auth/status"] unary cluster::auth_status;
+    }
+    "v3lockpb.Lock" {
+        Lock ["lock/lock"] unary concurrency::lock;
+        Unlock ["lock/unlock"] unary concurrency::unlock;
+    }
+    "v3electionpb.Election" {
+        Campaign ["election/campaign"] unary concurrency::campaign;
+        Proclaim ["election/proclaim"] unary concurrency::proclaim;
+        Leader ["election/leader"] unary concurrency::leader;
+        Observe ["election/observe"] server_stream concurrency::observe;
+        Resign ["election/resign"] unary concurrency::resign;
+    }
+    "grpc.health.v1.Health" {
+        Check [] unary cluster::health;
+        Watch [] server_stream cluster::watch_health;
+    }
+}
+
+/// Advice for methods that are not served, by a word in their path.
+const REPLACEMENTS: [(&str, &str); 5] = [
+    ("snapshot", "use `kvctl backup FILE`"),
+    ("hash", "use `kvctl scrub` to compare the data of the members"),
+    (
+        "downgrade",
+        "restart the nodes one by one with the former version, and check `kvctl status`",
+    ),
+    (
+        "member",
+        "use `kvctl member add`, `remove`, `promote` or `replace`",
+    ),
+    (
+        "auth",
+        "permissions are in the file of --access, and `kvctl token create` makes a password",
+    ),
+];
+
+fn not_served(path: &str) -> Status {
+    let lower_case = path.to_ascii_lowercase();
+    let advice = REPLACEMENTS.iter().find(|(word, _)| lower_case.contains(word));
+    let advice = advice.map_or("docs/etcd.md lists the methods", |(_, advice)| advice);
+    errors::own(Code::Unimplemented, &format!("{path} is not served; {advice}"))
+}
+
+/// The part of the etcd API that a request is for.
+#[derive(Debug)]
+pub(crate) struct Route(Target);
+
+#[derive(Debug)]
+enum Target {
+    Method(Encoding, &'static Method),
+    Refused(Encoding, Status),
+    Page(Page),
+}
+
+impl Route {
+    /// Finds the route of a request; `None`: it is not for the etcd API.
+    pub(crate) fn of(request: &Request<Incoming>) -> Option<Route> {
+        let path = request.uri().path();
+        let (first, rest) = path.strip_prefix('/')?.split_once('/').unwrap_or_default();
+        let content = request.headers().get(header::CONTENT_TYPE);
+        let is_grpc = content.is_some_and(|content| content.as_bytes().starts_with(CONTENT_TYPE.as_bytes()));
+        let mut methods = METHODS.iter();
+        let (encoding, method) = match first {
+            "v3" | "v3beta" | "v3alpha" => (
+                Encoding::Json,
+                methods.find(|method| method.gateway.contains(&rest)),
+            ),
+            // Values of `/v1/kv/` can have any media type.
+            _ if is_grpc && first.contains('.') => (
+                Encoding::Grpc,
+                methods.find(|method| (method.name.service, method.name.method) == (first, rest)),
+            ),
+            _ => return Page::of(path).map(|page| Route(Target::Page(page))),
+        };
+        Some(Route(match method {
+            Some(method) if request.method() == http::Method::POST => Target::Method(encoding, method),
+            Some(_) => Target::Refused(encoding, errors::own(Code::Unimplemented, "this call needs POST")),
+            None => Target::Refused(encoding, not_served(path)),
+        }))
+    }
+
+    /// Returns whether this is a health check, which reveals nothing of the stored data.
+    pub(crate) fn is_probe(&self) -> bool {
+        matches!(self.0, Target::Page(_))
+    }
+
+    /// Executes the request.
+    pub(crate) fn answer(
+        self,
+        service: &Arc<Service>,
+        credentials: &Credentials,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'static, Response> {
+        let (encoding, status) = match self.0 {
+            Target::Page(page) => return Box::pin(page.answer(service.clone(), request.uri().clone())),
+            Target::Refused(encoding, status) => (encoding, status),
+            Target::Method(encoding, method) => {
+                match Call::new(service, credentials, (encoding, &method.name), request) {
+                    Ok(call) => return (method.handler)(call),
+                    Err(status) => (encoding, status),
+                }
+            }
+        };
+        Box::pin(std::future::ready(encoding.refusal(&status)))
+    }
+}

@@ -1,0 +1,44 @@
+//! The etcd v3 API: translates its calls into requests of the node. It stores no data of its own.
+//! `docs/etcd.md` lists the differences from etcd.
+//!
+//! ```text
+//! methods.rs      table of all methods: gRPC path, gateway paths, handler
+//! call.rs         reads the requests of a call       reply.rs    writes responses and the status
+//! session.rs      the client, and access to the node errors.rs   etcd's codes and texts
+//! range.rs        Range, over pages of the store     select.rs   filters, order and limit of a range
+//! key_counts.rs   sizes of ranges being listed       records.rs  keys, records and headers
+//! kv.rs           Put, DeleteRange, Compact          txn/        Txn
+//! watch/          streams of watches                 lease.rs    leases
+//! cluster.rs      members, status, authentication    pages.rs    /version, /health, /livez
+//! concurrency.rs  locks and elections
+//! ```
+//! gRPC and the JSON gateway differ only in `call.rs` and `reply.rs`. All of it runs on the HTTP thread.
+
+mod call;
+mod cluster;
+mod concurrency;
+mod errors;
+mod key_counts;
+mod kv;
+mod lease;
+mod methods;
+mod pages;
+mod range;
+mod records;
+mod reply;
+mod select;
+mod session;
+mod txn;
+mod watch;
+
+pub(crate) use methods::Route;
+pub(crate) use reply::EndsWithClient;
+pub(crate) use session::{Service, Settings};
+
+/// The version of etcd whose API is served. Clients parse it, so it has only digits and two dots.
+const VERSION: &str = "3.6.14";
+
+/// [`VERSION`] without its patch level.
+const CLUSTER_VERSION: &str = "3.6.0";
+
+type Result<T> = std::result::Result<T, raftkv_etcd::Status>;

@@ -1,0 +1,275 @@
+//! `Range` and `RangeStream`. A response of any size is collected from pages of one revision.
+
+use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
+use raftkv_etcd::messages::{RangeRequest, RangeResponse, RangeStreamResponse};
+use raftkv_etcd::{Code, Status};
+use raftkv_protocol::{
+    self as native, Answer, At, Consistency, Cursor, Header, KeySpan, MAX_PAGE_BYTES, Order, RangePage,
+    Request, Revision, Shape,
+};
+
+use super::key_counts::KeyCount;
+use super::select::Selection;
+use super::session::Session;
+use super::{Result, Service, errors, records};
+
+/// Memory of a response from which it needs one of the few permits for large ones.
+const LARGE_BYTES: usize = 8 << 20;
+
+/// Maximum memory of a response.
+pub(super) const MAX_RESPONSE_BYTES: usize = 512 << 20;
+
+pub(super) async fn range(session: &Session, request: RangeRequest) -> Result<RangeResponse> {
+    let selection = Selection::new(&request)?;
+    if request.serializable {
+        session.check_leader().await?;
+    }
+    if request.range_end.is_empty() && request.revision <= 0 {
+        return get(session, &request, selection).await;
+    }
+    let pages = Pages::new(session, first_page(&request, &selection))?;
+    // The state of a listing would enlarge the future of each single read.
+    Box::pin(list(&session.service, pages, selection)).await
+}
+
+pub(super) fn response_too_large() -> Status {
+    let limit = MAX_RESPONSE_BYTES >> 20;
+    errors::own(
+        Code::ResourceExhausted,
+        &format!("the response would exceed {limit} MiB; read in pages with a limit"),
+    )
+}
+
+fn consistency(request: &RangeRequest) -> Consistency {
+    if request.serializable {
+        Consistency::Stale
+    } else {
+        Consistency::Linearizable
+    }
+}
+
+/// Reads the current record of one key. The node's header has the revision of the state that it has read.
+async fn get(
+    session: &Session,
+    request: &RangeRequest,
+    mut selection: Selection<'_>,
+) -> Result<RangeResponse> {
+    let key = request.key.clone();
+    session.limits().check_key(&key).map_err(errors::of_read)?;
+    let (header, answer) = session
+        .ask(Request::Get {
+            key: key.clone(),
+            consistency: consistency(request),
+        })
+        .await?;
+    let record = match answer {
+        Answer::Found(record) => Some(record),
+        Answer::NotFound => None,
+        Answer::Read { record, .. } => record,
+        other => return Err(errors::unexpected(&other)),
+    };
+    let count = u64::from(record.is_some());
+    selection.add(record.map(|record| native::KeyValue { key, record }));
+    Ok(RangeResponse {
+        header: records::header(&header),
+        ..selection.finish(count)
+    })
+}
+
+fn first_page(request: &RangeRequest, selection: &Selection<'_>) -> native::RangeRequest {
+    native::RangeRequest {
+        order: selection.plain_order().unwrap_or_default(),
+        shape: selection.shape(),
+        at: records::past(request.revision).map_or(At::Latest, At::Revision),
+        limit: selection.missing(),
+        consistency: consistency(request),
+        ..native::RangeRequest::new(records::span(&request.key, &request.range_end))
+    }
+}
+
+async fn list(service: &Service, mut pages: Pages, mut selection: Selection<'_>) -> Result<RangeResponse> {
+    let mut permit = None;
+    loop {
+        let (header, page) = pages.next(service).await?;
+        selection.add(page.kvs);
+        if pages.is_done() {
+            let count = pages.total(service, page.at).await?;
+            return Ok(RangeResponse {
+                header: records::header(&header),
+                ..selection.finish(count)
+            });
+        }
+        if selection.bytes() > MAX_RESPONSE_BYTES {
+            return Err(response_too_large());
+        }
+        if selection.bytes() > LARGE_BYTES && permit.is_none() {
+            permit = Some(service.large_ranges.acquire().await);
+        }
+    }
+}
+
+/// Sends a range page by page. One that must be sorted or filtered is collected first.
+pub(super) fn stream(
+    session: Session,
+    request: RangeRequest,
+) -> impl Stream<Item = Result<RangeStreamResponse>> {
+    let begin = async move {
+        let selection = Selection::new(&request)?;
+        if selection.plain_order().is_none() {
+            return Result::Ok(
+                stream::iter(split(range(&session, request).await?))
+                    .map(Ok)
+                    .boxed(),
+            );
+        }
+        let pages = Pages::new(&session, first_page(&request, &selection))?;
+        Ok(stream::try_unfold((session, pages), next_part).boxed())
+    };
+    stream::once(begin)
+        .try_flatten()
+        .map_ok(|part| RangeStreamResponse {
+            range_response: Some(part),
+        })
+}
+
+async fn next_part(
+    (session, mut pages): (Session, Pages),
+) -> Result<Option<(RangeResponse, (Session, Pages))>> {
+    if pages.is_done() {
+        return Ok(None);
+    }
+    let (header, page) = pages.next(&session.service).await?;
+    let mut part = RangeResponse {
+        kvs: page.kvs.into_iter().map(records::key_value).collect(),
+        ..RangeResponse::default()
+    };
+    if pages.is_done() {
+        let count = pages.total(&session.service, page.at).await?;
+        (part.header, part.more, part.count) =
+            (records::header(&header), count > pages.keys, count.cast_signed());
+    }
+    Ok(Some((part, (session, pages))))
+}
+
+fn split(mut whole: RangeResponse) -> Vec<RangeResponse> {
+    let pieces = records::split(std::mem::take(&mut whole.kvs), MAX_PAGE_BYTES as usize);
+    let parts = pieces.into_iter().map(|kvs| RangeResponse {
+        kvs,
+        ..RangeResponse::default()
+    });
+    parts.chain([whole]).collect()
+}
+
+/// The pages of a range, up to the limit of the request.
+pub(super) struct Pages {
+    /// Request for the next page.
+    request: native::RangeRequest,
+    /// Number of keys in the pages so far.
+    keys: u64,
+    is_begun: bool,
+}
+
+impl Pages {
+    /// Checks the permissions of the client.
+    pub(super) fn new(session: &Session, request: native::RangeRequest) -> Result<Pages> {
+        session.admit(Request::Range(request.clone()))?;
+        Ok(Pages {
+            request,
+            keys: 0,
+            is_begun: false,
+        })
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.is_begun && (self.request.cursor.is_none() || self.request.limit == Some(0))
+    }
+
+    /// Reads the next page. The header has the revision that was read, so that clients can watch from the next
+    /// one. For a past state it has the current revision.
+    pub(super) async fn next(&mut self, service: &Service) -> Result<(Header, RangePage)> {
+        let read = read_page(service, self.request.clone()).await;
+        let (mut header, page) = self.repeatable(read)?;
+        if self.request.at == At::Latest {
+            header.revision = page.at;
+        }
+        self.is_begun = true;
+        self.keys += page.count;
+        self.request.cursor.clone_from(&page.cursor);
+        self.request.limit = self
+            .request
+            .limit
+            .map(|limit| limit.saturating_sub(page.count as u32));
+        Ok((header, page))
+    }
+
+    /// Lets the client repeat a read of the latest state that a compaction has overtaken.
+    fn repeatable<T>(&self, outcome: Result<T>) -> Result<T> {
+        match outcome {
+            Err(status) if status == errors::COMPACTED && self.request.at == At::Latest => {
+                Err(errors::TIMED_OUT)
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Returns the number of keys in the whole range, including those beyond the limit.
+    async fn total(&self, service: &Service, at: Revision) -> Result<u64> {
+        let Some(cursor) = self.request.cursor().map_err(errors::of_read)? else {
+            return Ok(self.keys);
+        };
+        let span = self.request.span.clone();
+        if self.request.order == Order::Descending {
+            let rest = KeySpan {
+                to: Some(cursor.last),
+                ..span
+            };
+            return Ok(self.keys + self.repeatable(count(service, rest, at).await)?);
+        }
+        let rest = KeySpan {
+            from: records::successor(&cursor.last),
+            to: span.to.clone(),
+        };
+        let keys = match service.key_counts.enclosing(at, &span) {
+            Some(known) => {
+                // This range is empty, unless the client has read the previous page from another node.
+                let between = KeySpan {
+                    from: known.span.from,
+                    to: Some(span.from),
+                };
+                known.keys - self.repeatable(count(service, between, at).await)? - self.keys
+            }
+            None => self.repeatable(count(service, rest.clone(), at).await)?,
+        };
+        service.key_counts.remember(KeyCount { at, span: rest, keys });
+        Ok(self.keys + keys)
+    }
+}
+
+async fn read_page(service: &Service, request: native::RangeRequest) -> Result<(Header, RangePage)> {
+    let permit = tokio::time::timeout(service.settings.request_timeout, service.pages.acquire()).await;
+    let _permit = permit.map_err(|_| errors::TIMED_OUT)?;
+    match service.ask(Request::Range(request)).await? {
+        (header, Answer::Range(page)) if records::precedes_restore(page.at, &header) => {
+            Err(errors::COMPACTED)
+        }
+        (header, Answer::Range(page)) => Ok((header, page)),
+        (_, other) => Err(errors::unexpected(&other)),
+    }
+}
+
+/// Counts keys. It sends no cursor, because the node would then drop the snapshot view of the listing.
+async fn count(service: &Service, mut span: KeySpan, at: Revision) -> Result<u64> {
+    let mut keys = 0;
+    while !span.is_empty() {
+        let request = native::RangeRequest {
+            shape: Shape::CountOnly,
+            at: At::Revision(at),
+            ..native::RangeRequest::new(span.clone())
+        };
+        let (_, page) = read_page(service, request).await?;
+        keys += page.count;
+        let Some(cursor) = page.cursor else { break };
+        span.from = records::successor(&Cursor::decode(&cursor).map_err(errors::of_read)?.last);
+    }
+    Ok(keys)
+}

@@ -1,0 +1,223 @@
+//! Responses and the final status of a call, for gRPC and for the gateway.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use axum::body::{Body, HttpBody};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::Response;
+use bytes::{Bytes, BytesMut};
+use futures_util::stream::{self, Stream, StreamExt};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use raftkv_etcd::{CONTENT_TYPE, Code, Message, Status, write_frame};
+use serde_json::json;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::{Result, errors};
+use crate::metrics::CountedCall;
+
+/// Size up to which responses of a gRPC stream that are ready together are sent in one piece.
+const BATCH_BYTES: usize = 32 << 10;
+
+/// Form of the messages of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Encoding {
+    Grpc,
+    Json,
+}
+
+/// Marks a stream of the gateway. It sends nothing while it is idle, so only the connection can notice that
+/// the client has gone.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EndsWithClient;
+
+impl Encoding {
+    fn response(self, body: Body) -> Response {
+        let mut response = Response::new(body);
+        let content_type = match self {
+            Encoding::Grpc => CONTENT_TYPE,
+            Encoding::Json => HeaderValue::from_static("application/json"),
+        };
+        response.headers_mut().insert(header::CONTENT_TYPE, content_type);
+        response
+    }
+
+    /// The answer to a call that fails before its first response.
+    pub(super) fn refusal(self, status: &Status) -> Response {
+        let mut response = self.response(Body::empty());
+        match self {
+            Encoding::Grpc => status.write(response.headers_mut()),
+            Encoding::Json => {
+                let error =
+                    json!({"error": status.message, "message": status.message, "code": status.code as u8});
+                *response.body_mut() = error.to_string().into();
+                *response.status_mut() = http_status(status.code);
+            }
+        }
+        response
+    }
+
+    /// The last part of a stream.
+    fn end(self, status: &Status) -> Option<Frame<Bytes>> {
+        match self {
+            Encoding::Grpc => Some(trailers(status)),
+            Encoding::Json if status.code == Code::OK => None,
+            Encoding::Json => {
+                let (code, http) = (status.code as u8, http_status(status.code));
+                let error = json!({"error": {
+                    "grpc_code": code,
+                    "code": code,
+                    "http_code": http.as_u16(),
+                    "http_status": http.canonical_reason(),
+                    "message": status.message,
+                }});
+                Some(Frame::data(format!("{error}\n").into()))
+            }
+        }
+    }
+}
+
+fn trailers(status: &Status) -> Frame<Bytes> {
+    let mut fields = HeaderMap::with_capacity(1);
+    status.write(&mut fields);
+    Frame::trailers(fields)
+}
+
+fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::OK => StatusCode::OK,
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        Code::Canceled | Code::Unknown | Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+/// The answer that a call still has to get.
+pub(super) struct Reply {
+    pub(super) encoding: Encoding,
+    pub(super) count: CountedCall,
+}
+
+impl Reply {
+    pub(super) fn refuse(mut self, status: &Status) -> Response {
+        self.count.code = status.code;
+        self.encoding.refusal(status)
+    }
+
+    pub(super) fn one<R: Message>(mut self, outcome: Result<R>) -> Response {
+        let response = match outcome {
+            Ok(response) => response,
+            Err(status) => return self.refuse(&status),
+        };
+        self.count.code = Code::OK;
+        self.encoding.response(match self.encoding {
+            Encoding::Grpc => {
+                let mut data = BytesMut::new();
+                write_frame(&mut data, &response);
+                let frames = [Frame::data(data.freeze()), trailers(&Status::OK)];
+                Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Infallible>))))
+            }
+            Encoding::Json => {
+                let mut text = String::new();
+                R::write(&response, &mut text);
+                text.into()
+            }
+        })
+    }
+
+    /// Sends `responses` up to the first error. They are produced only as fast as the client reads.
+    pub(super) fn many<R: Message>(
+        self,
+        responses: impl Stream<Item = Result<R>> + Send + Unpin + 'static,
+        permits: &Arc<Semaphore>,
+    ) -> Response {
+        let encoding = self.encoding;
+        // A renewal is answered at once, and must not fail because watches have taken all permits.
+        let is_endless_json = encoding == Encoding::Json && self.count.method.method != "LeaseKeepAlive";
+        let Ok(permit) = is_endless_json
+            .then(|| permits.clone().try_acquire_owned())
+            .transpose()
+        else {
+            let message = "this node has reached its limit of HTTP watches; use gRPC or another node";
+            return self.refuse(&errors::own(Code::Unavailable, message));
+        };
+        let body = Streamed {
+            reply: self,
+            responses: Some(responses),
+            end: None,
+            _permit: permit,
+        };
+        let mut response = encoding.response(Body::new(body));
+        if is_endless_json {
+            response.extensions_mut().insert(EndsWithClient);
+        }
+        response
+    }
+}
+
+/// The body of a call with many responses.
+struct Streamed<S> {
+    reply: Reply,
+    /// `None` after the last response.
+    responses: Option<S>,
+    end: Option<Frame<Bytes>>,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl<R: Message, S: Stream<Item = Result<R>> + Unpin> Streamed<S> {
+    fn poll_response(&mut self, context: &mut Context<'_>) -> Poll<Option<R>> {
+        if let Some(responses) = &mut self.responses {
+            match ready!(responses.poll_next_unpin(context)).unwrap_or(Err(Status::OK)) {
+                Ok(response) => return Poll::Ready(Some(response)),
+                Err(status) => {
+                    self.responses = None;
+                    self.reply.count.code = status.code;
+                    self.end = self.reply.encoding.end(&status);
+                }
+            }
+        }
+        Poll::Ready(None)
+    }
+}
+
+impl<R: Message, S: Stream<Item = Result<R>> + Unpin> HttpBody for Streamed<S> {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<std::result::Result<Frame<Bytes>, Infallible>>> {
+        let Some(response) = ready!(self.poll_response(context)) else {
+            return Poll::Ready(self.end.take().map(Ok));
+        };
+        let data = match self.reply.encoding {
+            Encoding::Grpc => {
+                let mut data = BytesMut::new();
+                write_frame(&mut data, &response);
+                while data.len() < BATCH_BYTES
+                    && let Poll::Ready(Some(response)) = self.poll_response(context)
+                {
+                    write_frame(&mut data, &response);
+                }
+                data.freeze()
+            }
+            // Some clients parse each chunk as one document.
+            Encoding::Json => {
+                let mut line = String::from(r#"{"result":"#);
+                R::write(&response, &mut line);
+                (line + "}\n").into()
+            }
+        };
+        Poll::Ready(Some(Ok(Frame::data(data))))
+    }
+}

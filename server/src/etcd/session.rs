@@ -1,0 +1,138 @@
+//! The context of a call: its client, and access to the node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftkv_protocol::{
+    Answer, CheckedCommand, Command, Consistency, Failure, Header, Limits, Request, Revision, Status,
+};
+use tokio::sync::Semaphore;
+
+use super::key_counts::KeyCounts;
+use super::{Result, errors};
+use crate::access::Login;
+use crate::metrics::{CallCounts, Statistics};
+use crate::runtime::NodeHandle;
+
+/// Pages that are read at the same time: half of the node's limit. Further ones wait, where the node would
+/// refuse them.
+const CONCURRENT_PAGES: usize = 32;
+
+/// Large responses to `Range` that are collected at the same time.
+const CONCURRENT_LARGE_RANGES: usize = 4;
+
+/// Limits and properties of the port.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    pub(crate) limits: Limits,
+    pub(crate) request_timeout: Duration,
+    pub(crate) body_timeout: Duration,
+    pub(crate) has_tls: bool,
+    /// Permits for streams of the gateway, each of which occupies a connection.
+    pub(crate) endless_answers: Arc<Semaphore>,
+}
+
+/// The state that all calls share.
+#[derive(Debug)]
+pub(crate) struct Service {
+    pub(super) node: NodeHandle,
+    pub(super) settings: Settings,
+    pub(super) pages: Semaphore,
+    pub(super) large_ranges: Semaphore,
+    pub(super) key_counts: KeyCounts,
+    pub(super) calls: CallCounts,
+}
+
+impl Service {
+    pub(crate) fn new(node: NodeHandle, settings: Settings, calls: CallCounts) -> Service {
+        Service {
+            node,
+            settings,
+            pages: Semaphore::new(CONCURRENT_PAGES),
+            large_ranges: Semaphore::new(CONCURRENT_LARGE_RANGES),
+            key_counts: KeyCounts::default(),
+            calls,
+        }
+    }
+
+    /// Sends a request without a check of permissions.
+    pub(super) async fn ask(&self, request: Request) -> Result<(Header, Answer)> {
+        let translate: fn(Failure) -> _ = match request {
+            Request::Write(_) => errors::of_write,
+            _ => errors::of_read,
+        };
+        let response = self
+            .node
+            .call(request, self.settings.request_timeout)
+            .await
+            .map_err(translate)?;
+        Ok((response.header, response.outcome.map_err(translate)?))
+    }
+
+    /// Waits until the node has applied all acknowledged writes.
+    pub(super) async fn catch_up(&self) -> Result<Header> {
+        let read = Request::Get {
+            key: Bytes::from_static(b"\0"),
+            consistency: Consistency::Linearizable,
+        };
+        Ok(self.ask(read).await?.0)
+    }
+
+    pub(super) async fn status(&self) -> Result<(Header, Box<Status>)> {
+        match self.ask(Request::Status).await? {
+            (header, Answer::Status(status)) => Ok((header, status)),
+            (_, other) => Err(errors::unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn statistics(&self) -> Result<Box<Statistics>> {
+        self.node
+            .statistics(self.settings.request_timeout)
+            .await
+            .map_err(errors::of_read)
+    }
+
+    /// The oldest readable revision; `None`: history is complete.
+    pub(super) async fn compacted_at(&self) -> Result<Option<Revision>> {
+        let formed = self.statistics().await?.node.formed.ok_or(errors::NO_LEADER)?;
+        Ok(Some(formed.oldest_revision).filter(|oldest| *oldest > Revision(1)))
+    }
+}
+
+/// The client of one call.
+#[derive(Clone, Debug)]
+pub(super) struct Session {
+    pub(super) service: Arc<Service>,
+    pub(super) login: Login,
+    /// The client has sent `hasleader`: it wants an error from a node without a leader.
+    pub(super) requires_leader: bool,
+}
+
+impl Session {
+    pub(super) fn limits(&self) -> &Limits {
+        &self.service.settings.limits
+    }
+
+    /// Checks the permissions of the client.
+    pub(super) fn admit(&self, request: Request) -> Result<Request> {
+        self.login.admit(request, self.limits()).map_err(errors::of_read)
+    }
+
+    pub(super) async fn ask(&self, request: Request) -> Result<(Header, Answer)> {
+        self.service.ask(self.admit(request)?).await
+    }
+
+    pub(super) async fn write(&self, command: &Command<'_>) -> Result<(Header, Answer)> {
+        let command = CheckedCommand::new(command, self.limits()).map_err(errors::of_write)?;
+        self.ask(Request::Write(command)).await
+    }
+
+    /// Enforces `hasleader` for calls that would succeed without a leader.
+    pub(super) async fn check_leader(&self) -> Result<()> {
+        if self.requires_leader && self.service.status().await?.1.leader.is_none() {
+            return Err(errors::NO_LEADER);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,253 @@
+//! The service `Watch`: one stream carries many watches.
+//!
+//! Clients match `created` responses to their requests by order, so the next request is read only when the
+//! previous watch has begun. Events continue meanwhile.
+
+mod translate;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use futures_util::stream::{self, Stream};
+use raftkv_etcd::messages::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
+use raftkv_protocol::{
+    self as native, Answer, ErrorCode, Header, Request, RequestId, Response, Revision, WatchPart,
+};
+
+use super::call::Requests;
+use super::session::Session;
+use super::{Result, errors, records};
+use crate::runtime::WatchSet;
+use crate::workers::Delivery;
+
+/// Maximum number of watches on one stream.
+const MAX_WATCHES: usize = 20_000;
+
+/// The id in responses that belong to no single watch.
+const NO_WATCH: i64 = -1;
+
+pub(super) fn stream(
+    session: Session,
+    requests: Requests<WatchRequest>,
+) -> impl Stream<Item = Result<WatchResponse>> {
+    let watches = Box::new(Watches {
+        set: session.service.node.watch_set(),
+        session,
+        requests,
+        has_requests: true,
+        active: BTreeMap::new(),
+        by_id: BTreeMap::new(),
+        next_id: 0,
+        beginning: None,
+        unsent: VecDeque::new(),
+    });
+    stream::try_unfold(watches, |mut watches| async move {
+        Ok(Some((watches.next().await?, watches)))
+    })
+}
+
+struct Watch {
+    /// The id that the client knows. It may be used again after a cancellation; a [`RequestId`] never is.
+    id: i64,
+    /// First revision that was not sent; `None`: the watch has not begun, and starts with the next change.
+    next: Option<Revision>,
+    omits_all: bool,
+    allows_fragments: bool,
+}
+
+/// The state of a stream.
+struct Watches {
+    session: Session,
+    set: WatchSet,
+    requests: Requests<WatchRequest>,
+    /// The client may send more requests. Its watches continue when it has sent the last one.
+    has_requests: bool,
+    active: BTreeMap<RequestId, Watch>,
+    by_id: BTreeMap<i64, RequestId>,
+    next_id: i64,
+    /// The watch whose `created` response is due next.
+    beginning: Option<RequestId>,
+    unsent: VecDeque<WatchResponse>,
+}
+
+impl Watches {
+    async fn next(&mut self) -> Result<WatchResponse> {
+        loop {
+            if let Some(response) = self.unsent.pop_front() {
+                return Ok(response);
+            }
+            // The rare cases are boxed, because this future is created for each response.
+            tokio::select! {
+                delivery = self.set.next() => match delivery {
+                    Delivery::Part { request, response, .. } => {
+                        if let Some(header) = self.receive(request, response)? {
+                            Box::pin(self.end_compacted(request, &header)).await?;
+                        }
+                    }
+                    Delivery::Progress(header) => return Ok(response(&header, NO_WATCH)),
+                },
+                request = self.requests.next(), if self.has_requests && self.beginning.is_none() => {
+                    match request? {
+                        Some(request) => Box::pin(self.execute(request)).await?,
+                        None => self.has_requests = false,
+                    }
+                }
+            }
+        }
+    }
+
+    async fn execute(&mut self, request: WatchRequest) -> Result<()> {
+        let mut answer = WatchResponse {
+            watch_id: NO_WATCH,
+            ..WatchResponse::default()
+        };
+        if let Some(create) = request.create_request {
+            let watch = translate::request(&create);
+            let Some(reason) = self.refusal(&create, &watch) else {
+                return self.begin(&create, watch);
+            };
+            (answer.created, answer.canceled, answer.cancel_reason) = (true, true, reason);
+        } else if let Some(cancel) = request.cancel_request
+            && let Some(request) = self.by_id.get(&cancel.watch_id)
+        {
+            self.remove(*request);
+            (answer.canceled, answer.watch_id) = (true, cancel.watch_id);
+        } else if request.progress_request.is_none() {
+            return Ok(());
+        } else if !self.active.is_empty() {
+            self.set.request_progress();
+            return Ok(());
+        }
+        answer.header = records::header(&self.session.service.status().await?.0);
+        self.unsent.push_back(answer);
+        Ok(())
+    }
+
+    /// The reason why a watch cannot be created.
+    fn refusal(&self, create: &WatchCreateRequest, watch: &native::WatchRequest) -> Option<String> {
+        Some(if create.start_revision < 0 {
+            errors::COMPACTED.to_string()
+        } else if let Err(status) = self.session.admit(Request::Watch(watch.clone())) {
+            format!("rpc error: code = {} desc = {status}", status.code.name())
+        } else if watch.span.is_empty() {
+            "mvcc: watcher range is empty".to_owned()
+        } else if create.watch_id != 0 && self.by_id.contains_key(&create.watch_id) {
+            "mvcc: duplicate watch ID provided on the WatchStream".to_owned()
+        } else if self.active.len() >= MAX_WATCHES {
+            format!("raftkv: this stream has reached its limit of {MAX_WATCHES} watches; open another one")
+        } else {
+            watch.check(self.session.limits()).err()?.message
+        })
+    }
+
+    fn begin(&mut self, create: &WatchCreateRequest, watch: native::WatchRequest) -> Result<()> {
+        let timeout = self.session.service.settings.request_timeout;
+        let request = self.set.add(watch, timeout).map_err(errors::of_read)?;
+        let mut id = create.watch_id;
+        if id == 0 {
+            id = self.next_id;
+            while self.by_id.contains_key(&id) {
+                id += 1;
+            }
+            self.next_id = id + 1;
+        }
+        let watch = Watch {
+            id,
+            next: records::past(create.start_revision),
+            omits_all: translate::omits(create, FilterType::NoPut)
+                && translate::omits(create, FilterType::NoDelete),
+            allows_fragments: create.fragment,
+        };
+        self.active.insert(request, watch);
+        self.by_id.insert(id, request);
+        self.beginning = Some(request);
+        Ok(())
+    }
+
+    fn remove(&mut self, request: RequestId) -> Option<Watch> {
+        self.set.cancel(request);
+        let watch = self.active.remove(&request)?;
+        self.by_id.remove(&watch.id);
+        Some(watch)
+    }
+
+    /// Translates a response of the node. Returns its header if history lacks the next events of the watch.
+    /// Other failures end the stream, so that the client continues at another node.
+    fn receive(
+        &mut self,
+        request: RequestId,
+        Response { header, outcome }: Response,
+    ) -> Result<Option<Header>> {
+        let Some(watch) = self.active.get_mut(&request) else {
+            return Ok(None);
+        };
+        let part = match outcome {
+            Ok(Answer::Watch(part)) => Some(part),
+            Ok(other) => return Err(errors::unexpected(&other)),
+            Err(failure) if failure.code == ErrorCode::Compacted => None,
+            Err(failure) => return Err(errors::of_read(failure)),
+        };
+        let is_first = self
+            .beginning
+            .take_if(|beginning| *beginning == request)
+            .is_some();
+        if is_first {
+            // A compacted start also gets this response first: some clients wait for it.
+            self.unsent.push_back(WatchResponse {
+                created: true,
+                ..response(&header, watch.id)
+            });
+        }
+        let is_lost = watch
+            .next
+            .is_some_and(|next| records::precedes_restore(next, &header));
+        let Some(WatchPart { through, events, .. }) = part.filter(|_| !is_lost) else {
+            return Ok(Some(header));
+        };
+        watch.next = Some(Revision(through.0 + 1));
+        if is_first || (watch.omits_all && !events.is_empty()) {
+            return Ok(None);
+        }
+        let whole = WatchResponse {
+            events: events.into_iter().map(translate::event).collect(),
+            ..response(
+                &Header {
+                    revision: through,
+                    ..header
+                },
+                watch.id,
+            )
+        };
+        match watch.allows_fragments && !whole.events.is_empty() {
+            true => self.unsent.extend(translate::fragments(whole)),
+            false => self.unsent.push_back(whole),
+        }
+        Ok(None)
+    }
+
+    /// Ends a watch with a revision from which the client can start again.
+    async fn end_compacted(&mut self, request: RequestId, header: &Header) -> Result<()> {
+        let Some(watch) = self.remove(request) else {
+            return Ok(());
+        };
+        let agreed = self.session.service.compacted_at().await?.unwrap_or_default();
+        // This node may have less history than the members have agreed on.
+        let mut oldest = agreed.max(Revision(watch.next.unwrap_or_default().0 + 1));
+        if records::precedes_restore(oldest, header) {
+            oldest = header.revision;
+        }
+        self.unsent.push_back(WatchResponse {
+            canceled: true,
+            compact_revision: oldest.0.cast_signed(),
+            ..response(header, watch.id)
+        });
+        Ok(())
+    }
+}
+
+fn response(header: &Header, watch_id: i64) -> WatchResponse {
+    WatchResponse {
+        header: records::header(header),
+        watch_id,
+        ..WatchResponse::default()
+    }
+}

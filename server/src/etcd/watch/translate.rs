@@ -1,0 +1,78 @@
+//! Requests and events of one watch in both forms.
+
+use raftkv_etcd::messages::{Event, EventType, FilterType, KeyValue, WatchCreateRequest, WatchResponse};
+use raftkv_protocol::{self as native, EventFilter, WatchEvent, WatchRequest, WatchStart};
+
+use crate::etcd::records;
+
+/// Interval of `progress_notify`. It is the one that kubeadm configures; etcd's default is ten minutes.
+const PROGRESS_MS: u32 = 5000;
+
+/// Size of the events in a fragment, so that the response stays within 2 MiB.
+const FRAGMENT_BYTES: usize = (2 << 20) - 1024;
+
+pub(super) fn omits(create: &WatchCreateRequest, filter: FilterType) -> bool {
+    create.filters.contains(&(filter as i32))
+}
+
+/// Translates a request. If it omits both kinds of events, the caller must drop the deletes.
+pub(super) fn request(create: &WatchCreateRequest) -> WatchRequest {
+    let key = if create.key.is_empty() {
+        &[0][..]
+    } else {
+        &create.key
+    };
+    WatchRequest {
+        start: records::past(create.start_revision).map_or(WatchStart::Now, WatchStart::Revision),
+        previous: records::previous(create.prev_kv),
+        filter: match (
+            omits(create, FilterType::NoPut),
+            omits(create, FilterType::NoDelete),
+        ) {
+            (true, _) => EventFilter::Deletes,
+            (false, true) => EventFilter::Puts,
+            (false, false) => EventFilter::All,
+        },
+        progress_ms: create.progress_notify.then_some(PROGRESS_MS),
+        ..WatchRequest::new(records::span(key, &create.range_end))
+    }
+}
+
+pub(super) fn event(event: WatchEvent) -> Event {
+    let (kind, kv, previous) = match event {
+        WatchEvent::Put { kv, previous } => (EventType::Put, records::key_value(kv), previous),
+        WatchEvent::Delete {
+            key,
+            revision,
+            previous,
+        } => (
+            EventType::Delete,
+            KeyValue {
+                key,
+                mod_revision: revision.0.cast_signed(),
+                ..KeyValue::default()
+            },
+            previous,
+        ),
+    };
+    let previous = previous.map(|record| native::KeyValue {
+        key: kv.key.clone(),
+        record,
+    });
+    Event {
+        kind: kind as i32,
+        kv: Some(kv),
+        prev_kv: previous.map(records::key_value),
+    }
+}
+
+/// Divides a response with events. All fragments but the last one are marked.
+pub(super) fn fragments(mut whole: WatchResponse) -> impl Iterator<Item = WatchResponse> {
+    let pieces = records::split(std::mem::take(&mut whole.events), FRAGMENT_BYTES);
+    let count = pieces.len();
+    (1..).zip(pieces).map(move |(number, events)| WatchResponse {
+        events,
+        fragment: number < count,
+        ..whole.clone()
+    })
+}

@@ -1,0 +1,205 @@
+//! Metrics under the names that etcd's dashboards and alerts read.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use raftkv_etcd::Code;
+use raftkv_protocol::{ErrorCode, RoleName};
+
+use super::writer::Writer;
+use super::{RequestKind, Statistics};
+
+/// The labels of a gRPC method.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct MethodName {
+    pub(crate) service: &'static str,
+    pub(crate) method: &'static str,
+    pub(crate) kind: &'static str,
+}
+
+/// The number of calls of a method that have ended with a code; without a code, of those that have started.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct CallCount {
+    method: &'static MethodName,
+    code: Option<Code>,
+    calls: u64,
+}
+
+/// Counters of the calls of the etcd API, shared by all clones. Only the HTTP thread locks them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CallCounts(Arc<Mutex<Vec<CallCount>>>);
+
+impl CallCounts {
+    pub(crate) fn start(&self, method: &'static MethodName) -> CountedCall {
+        self.count(method, None);
+        CountedCall {
+            counts: self.clone(),
+            method,
+            code: Code::Canceled,
+        }
+    }
+
+    pub(crate) fn values(&self) -> Vec<CallCount> {
+        self.lock().clone()
+    }
+
+    fn count(&self, method: &'static MethodName, code: Option<Code>) {
+        let mut counts = self.lock();
+        match counts
+            .iter_mut()
+            .find(|count| std::ptr::eq(count.method, method) && count.code == code)
+        {
+            Some(count) => count.calls += 1,
+            None => counts.push(CallCount {
+                method,
+                code,
+                calls: 1,
+            }),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<CallCount>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A call under way. Dropping it counts its end with `code`.
+#[derive(Debug)]
+pub(crate) struct CountedCall {
+    counts: CallCounts,
+    pub(crate) method: &'static MethodName,
+    pub(crate) code: Code,
+}
+
+impl Drop for CountedCall {
+    fn drop(&mut self) {
+        self.counts.count(self.method, Some(self.code));
+    }
+}
+
+impl Statistics {
+    /// Size of the LSM store and the memtables, in bytes. It is never 0, because etcdctl divides by it.
+    pub(crate) fn data_bytes(&self) -> u64 {
+        let memtables = self
+            .node
+            .formed
+            .as_ref()
+            .map_or(0, |formed| formed.memtables.bytes);
+        (self.store.base_bytes + memtables).max(1)
+    }
+
+    /// The value of [`Statistics::data_bytes`] at which puts would be refused; `None`: free space is unknown.
+    pub(crate) fn quota_bytes(&self) -> Option<u64> {
+        let disk = self.node.formed.as_ref()?.disk;
+        Some(
+            self.data_bytes()
+                .saturating_add(disk.free_bytes?.saturating_sub(disk.reserve_bytes)),
+        )
+    }
+}
+
+impl Writer<'_> {
+    pub(super) fn etcd(&mut self, statistics: &Statistics, calls: &[CallCount]) -> fmt::Result {
+        let status = &statistics.node.status;
+        let last = statistics
+            .node
+            .formed
+            .as_ref()
+            .map_or(0, |formed| formed.log.last.get());
+        let size = statistics.data_bytes();
+        for (name, help, value) in [
+            (
+                "etcd_server_has_leader",
+                "1: this node knows a leader.",
+                u64::from(status.leader.is_some()),
+            ),
+            (
+                "etcd_server_is_leader",
+                "1: this node is the leader.",
+                u64::from(status.role == RoleName::Leader),
+            ),
+            (
+                "etcd_server_proposals_pending",
+                "Log entries that are not committed yet.",
+                last.saturating_sub(status.commit_index),
+            ),
+            (
+                "etcd_mvcc_db_total_size_in_bytes",
+                "Size of the LSM store and the memtables.",
+                size,
+            ),
+            (
+                "etcd_mvcc_db_total_size_in_use_in_bytes",
+                "Size of the LSM store and the memtables.",
+                size,
+            ),
+        ] {
+            self.gauge(name, help, value)?;
+        }
+        if let Some(quota) = statistics.quota_bytes() {
+            self.gauge(
+                "etcd_server_quota_backend_bytes",
+                "Size of the data plus the free space above the reserve.",
+                quota,
+            )?;
+        }
+        self.counter(
+            "etcd_server_leader_changes_seen_total",
+            "Changes of the leader.",
+            statistics.events.leader_changes,
+        )?;
+        self.counter(
+            "etcd_server_proposals_committed_total",
+            "Commit index.",
+            status.commit_index,
+        )?;
+        self.counter(
+            "etcd_server_proposals_applied_total",
+            "Applied index.",
+            status.applied_index,
+        )?;
+        let failed = statistics
+            .requests
+            .endings()
+            .filter_map(|(kind, _, ending, count)| {
+                (kind == RequestKind::Write
+                    && matches!(ending?, ErrorCode::NoLeader | ErrorCode::OutcomeUnknown))
+                .then_some(count)
+            });
+        self.counter(
+            "etcd_server_proposals_failed_total",
+            "Writes that found no leader or were not confirmed.",
+            failed.sum::<u64>(),
+        )?;
+        self.histogram(
+            "etcd_disk_wal_fsync_duration_seconds",
+            "Write and sync of one batch of log entries.",
+            &statistics.work.log_writes,
+        )?;
+        let labelled = |count: &CallCount| {
+            let MethodName {
+                service,
+                method,
+                kind,
+            } = *count.method;
+            let mut labels = vec![
+                ("grpc_type", kind),
+                ("grpc_service", service),
+                ("grpc_method", method),
+            ];
+            labels.extend(count.code.map(|code| ("grpc_code", code.name())));
+            (labels, count.calls)
+        };
+        let (ended, started): (Vec<_>, Vec<_>) = calls.iter().partition(|count| count.code.is_some());
+        self.counters(
+            "grpc_server_started_total",
+            "Calls of the etcd API that have started.",
+            started.into_iter().map(labelled),
+        )?;
+        self.counters(
+            "grpc_server_handled_total",
+            "Calls of the etcd API that have ended.",
+            ended.into_iter().map(labelled),
+        )
+    }
+}
