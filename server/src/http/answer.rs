@@ -8,6 +8,7 @@ use raftkv_protocol::{Header, LeaderHint, Member, Previous, ReadBasis, Record, S
 use serde::Serialize;
 
 use super::documents::{self, Nullable, Octets, Text, Word};
+use super::number::Seconds;
 use super::read_state::ReadState;
 use super::write::Written;
 
@@ -28,11 +29,12 @@ impl From<&LeaderHint> for documents::Leader {
     }
 }
 
-pub(super) fn found(header: &Header, key: &[u8], record: &Record) -> Response {
+pub(super) fn found(header: &Header, key: &[u8], record: &Record, remaining: Option<Seconds>) -> Response {
     let body = documents::Found {
         key: Octets::of(key),
         value: Octets::of(&record.value),
         revision: record.mod_revision.0,
+        remaining_seconds: remaining,
     };
     json(header, &body)
 }

@@ -29,12 +29,13 @@ const UNHEARD_TIME: Duration = Duration::from_millis(100);
 const SET_EXAMPLE: &str = r#"{"key":"k","value":"v"}"#;
 
 /// The parameters of `/get`.
-pub(super) static GET: [&Parameter; 5] = [
+pub(super) static GET: [&Parameter; 6] = [
     &parameter::KEY,
     &parameter::CONSISTENCY,
     &parameter::MAX_STALENESS_MS,
     &parameter::REVISION,
     &parameter::AGO,
+    &parameter::WITH_TTL,
 ];
 
 /// The parameters of `/delete`.
@@ -45,7 +46,7 @@ pub(super) async fn get_key(State(api): Shared, uri: Uri) -> Outcome {
     let key = query.required(&parameter::KEY)?;
     let reading = api.read(&key, ReadOf::parse(&query)?).await?;
     let response = match &reading.record {
-        Some(record) => answer::found(&reading.header, &key, record),
+        Some(record) => answer::found(&reading.header, &key, record, reading.remaining),
         None => HttpError::key_not_found(reading.header).into_response(),
     };
     Ok(answer::with_state(response, reading.basis, reading.at))

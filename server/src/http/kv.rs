@@ -23,7 +23,7 @@ use super::api::{Api, Outcome, Shared};
 use super::error::HttpError;
 use super::idempotency::IdempotencyKey;
 use super::list;
-use super::number::whole_ms;
+use super::number::{Seconds, whole_ms};
 use super::parameter::{self, Parameter};
 use super::query::{Query, decode_path, refused};
 use super::read::{ReadOf, Reading, previous};
@@ -36,12 +36,13 @@ const NEVER: Revision = Revision(u64::MAX);
 /// The prefix of paths that end in a key.
 pub(super) const ROOT: &str = "/v1/kv/";
 
-/// The parameters of `GET`: the first four for a key, all for a prefix.
-pub(super) static READ: [&Parameter; 10] = [
+/// The parameters of `GET`: the first five for a key, all for a prefix.
+pub(super) static READ: [&Parameter; 11] = [
     &parameter::CONSISTENCY,
     &parameter::MAX_STALENESS_MS,
     &parameter::REVISION,
     &parameter::AGO,
+    &parameter::WITH_TTL,
     &parameter::IS_PREFIX,
     &parameter::LIMIT,
     &parameter::CURSOR,
@@ -72,7 +73,7 @@ pub(super) async fn read(State(api): Shared, uri: Uri, headers: HeaderMap) -> Ou
     if query.is_set(&parameter::IS_PREFIX)? {
         return list::answer(api, &query, KeySpan::prefix(&key), &headers).await;
     }
-    if let Some(other) = query.first_of(&READ[5..]) {
+    if let Some(other) = query.first_of(&READ[6..]) {
         return Err(refused(
             other,
             "is only supported with ?prefix, because a single key is not a list",
@@ -280,6 +281,7 @@ fn respond(reading: Reading, known: &Tags) -> Response {
     let Reading {
         header,
         record,
+        remaining,
         basis,
         at,
     } = reading;
@@ -287,7 +289,10 @@ fn respond(reading: Reading, known: &Tags) -> Response {
         None => HttpError::key_not_found(header).into_response(),
         Some(record) => {
             let is_known = known.hold(header.epoch, record.mod_revision);
-            let fields = (answer::header_fields(&header), record_fields(&header, &record));
+            let fields = (
+                answer::header_fields(&header),
+                record_fields(&header, &record, remaining),
+            );
             match is_known {
                 true => (StatusCode::NOT_MODIFIED, fields.0, fields.1).into_response(),
                 false => (fields.0, fields.1, record.value).into_response(),
@@ -297,7 +302,7 @@ fn respond(reading: Reading, known: &Tags) -> Response {
     answer::with_state(response, basis, at)
 }
 
-fn record_fields(header: &Header, record: &Record) -> HeaderMap {
+fn record_fields(header: &Header, record: &Record, remaining: Option<Seconds>) -> HeaderMap {
     let mut fields = HeaderMap::with_capacity(8);
     let octets = HeaderValue::from_static("application/octet-stream");
     fields.insert(header::CONTENT_TYPE, octets);
@@ -314,6 +319,11 @@ fn record_fields(header: &Header, record: &Record) -> HeaderMap {
     if let Some(lease) = record.lease {
         let lease = HeaderValue::try_from(lease.to_string()).expect("digits are a header value");
         fields.insert(HeaderName::from_static("raftkv-lease"), lease);
+    }
+    if let Some(remaining) = remaining {
+        let seconds = serde_json::to_string(&remaining).expect("a number is plain data");
+        let seconds = HeaderValue::try_from(seconds).expect("digits are a header value");
+        fields.insert(HeaderName::from_static("raftkv-remaining-seconds"), seconds);
     }
     fields
 }

@@ -29,7 +29,7 @@ use super::read::{ReadOf, previous, shape};
 use super::read_state::ReadState;
 
 /// The parameters of `GET /v1/kv`.
-pub(super) static LIST: [&Parameter; 12] = [
+pub(super) static LIST: [&Parameter; 13] = [
     &parameter::PREFIX,
     &parameter::FROM,
     &parameter::TO,
@@ -42,6 +42,7 @@ pub(super) static LIST: [&Parameter; 12] = [
     &parameter::MAX_STALENESS_MS,
     &parameter::REVISION,
     &parameter::AGO,
+    &parameter::WITH_TTL,
 ];
 
 /// The parameters of `DELETE /v1/kv`.
@@ -130,7 +131,11 @@ fn range(query: &Query<'_>, span: KeySpan) -> Result<(RangeRequest, Extent), Htt
         true => Extent::Page,
         false => Extent::Whole,
     };
-    let ReadOf { at, consistency } = ReadOf::parse(query)?;
+    let ReadOf {
+        at,
+        consistency,
+        with_ttl,
+    } = ReadOf::parse(query)?;
     let request = RangeRequest {
         span,
         order: match query.is_set(&parameter::REVERSE)? {
@@ -146,7 +151,7 @@ fn range(query: &Query<'_>, span: KeySpan) -> Result<(RangeRequest, Extent), Htt
         },
         consistency,
         cursor,
-        with_lifetimes: false,
+        with_lifetimes: with_ttl,
     };
     Ok((request, extent))
 }

@@ -25,6 +25,7 @@ use super::api::Api;
 use super::documents::{self, Nullable, Record};
 use super::error::HttpError;
 use super::list::cursor_text;
+use super::read::remaining;
 
 /// Bytes of keys and values in a page of a streamed listing.
 pub(super) const STREAMED_PAGE_BYTES: u32 = 128 << 10;
@@ -94,12 +95,15 @@ impl Encoder {
     pub(super) fn page(&mut self, out: &mut Vec<u8>, page: &RangePage) {
         self.count += page.count;
         self.head(out);
-        for kv in &page.kvs {
+        for (index, kv) in page.kvs.iter().enumerate() {
             if self.format == Format::Json && self.state == Written::Records {
                 out.push(b',');
             }
             self.state = Written::Records;
-            let record = Record::of(kv, self.shape);
+            let record = Record {
+                remaining_seconds: remaining(page, index),
+                ..Record::of(kv, self.shape)
+            };
             serde_json::to_writer(&mut *out, &record).expect("memory takes plain data");
             if self.format == Format::Ndjson {
                 out.push(b'\n');

@@ -121,6 +121,12 @@ pub(super) static REVERSE: Parameter = parameter("reverse", Form::Flag, "true", 
 pub(super) static KEYS_ONLY: Parameter = parameter("keys_only", Form::Flag, "true", "Without the values.");
 pub(super) static COUNT_ONLY: Parameter =
     parameter("count_only", Form::Flag, "true", "Only the number of keys.");
+pub(super) static WITH_TTL: Parameter = parameter(
+    "with_ttl",
+    Form::Flag,
+    "true",
+    "With the remaining time to live of keys that have one.",
+);
 pub(super) static TTL: Parameter = parameter(
     "ttl",
     Form::Duration,

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, At, Consistency, Header, KeySpan, Previous, RangeRequest, ReadBasis, Record, Request, Revision,
-    Shape,
+    Answer, At, Consistency, Header, KeySpan, Previous, RangePage, RangeRequest, ReadBasis, Record, Request,
+    Revision, Shape,
 };
 
 use super::api::{Api, unexpected};
 use super::error::HttpError;
+use super::number::Seconds;
 use super::parameter;
 use super::query::{Query, refused};
 use super::read_state::ReadState;
@@ -17,6 +18,7 @@ use super::read_state::ReadState;
 pub(super) struct ReadOf {
     pub(super) at: At,
     pub(super) consistency: Consistency,
+    pub(super) with_ttl: bool,
 }
 
 impl ReadOf {
@@ -25,6 +27,7 @@ impl ReadOf {
         Ok(ReadOf {
             at: at(query)?,
             consistency: consistency(query)?,
+            with_ttl: query.is_set(&parameter::WITH_TTL)?,
         })
     }
 }
@@ -85,15 +88,22 @@ fn consistency(query: &Query<'_>) -> Result<Consistency, HttpError> {
     }
 }
 
+/// The remaining time to live of the key at `index` of a page, if it was requested and the key has one.
+pub(super) fn remaining(page: &RangePage, index: usize) -> Option<Seconds> {
+    page.remaining_ms.as_ref()?.get(index)?.map(Seconds)
+}
+
 /// The result of a read.
 #[derive(Debug)]
 pub(super) struct Reading {
     pub(super) header: Header,
     /// `None`: the key does not exist.
     pub(super) record: Option<Record>,
+    /// The remaining time to live, if it was requested and the key has one.
+    pub(super) remaining: Option<Seconds>,
     /// Method by which the read was served, unless it was linearizable.
     pub(super) basis: Option<ReadBasis>,
-    /// The state that was read, unless it was the latest.
+    /// The state that was read, unless it was a plain read of the latest.
     pub(super) at: Option<ReadState>,
 }
 
@@ -102,17 +112,23 @@ impl Api {
     pub(super) async fn read(&self, key: &Bytes, of: ReadOf) -> Result<Reading, HttpError> {
         self.limits.check_key(key)?;
         let request = match of.at {
-            At::Latest => Request::Get {
+            // Only pages contain times to live.
+            At::Latest if !of.with_ttl => Request::Get {
                 key: key.clone(),
                 consistency: of.consistency,
             },
             at => Request::Range(RangeRequest {
                 at,
                 consistency: of.consistency,
+                with_lifetimes: of.with_ttl,
                 ..RangeRequest::new(KeySpan::one(key))
             }),
         };
         let (header, answer) = self.ask(request).await?;
+        let remaining = match &answer {
+            Answer::Range(page) => remaining(page, 0),
+            _ => None,
+        };
         let (record, basis, at) = match answer {
             Answer::Found(record) => (Some(record), None, None),
             Answer::NotFound => (None, None, None),
@@ -127,6 +143,7 @@ impl Api {
         Ok(Reading {
             header,
             record,
+            remaining,
             basis,
             at,
         })

@@ -280,3 +280,56 @@ fn the_description_names_what_is_served() {
         assert_eq!(sorted(allowed), sorted(described), "{path}");
     }
 }
+
+#[test]
+fn reads_return_the_remaining_time_to_live_on_request() {
+    let cluster = start_nodes(1);
+    let read = |path: &str| Plain::get(&cluster.url(0, path), &[]);
+    for path in ["/v1/kv/k/a", "/v1/kv/k/b?ttl=1h"] {
+        assert_eq!(Plain::put(&cluster.url(0, path), &[], b"v").status, 200);
+    }
+    let is_an_hour = |seconds: Option<f64>| seconds > Some(3000.0) && seconds <= Some(3600.0);
+    for path in ["/v1/kv?with_ttl", "/v1/kv/k/?prefix&limit=5&keys_only&with_ttl"] {
+        let kvs = &read(path).json()["kvs"];
+        assert_eq!(kvs[0].get("remaining_seconds"), None, "{kvs}");
+        assert!(is_an_hour(kvs[1]["remaining_seconds"].as_f64()), "{kvs}");
+    }
+    assert!(is_an_hour(
+        read("/get?key=k/b&with_ttl").json()["remaining_seconds"].as_f64()
+    ));
+    let header = |path| read(path).header("raftkv-remaining-seconds")?.parse().ok();
+    assert!(is_an_hour(header("/v1/kv/k/b?with_ttl")));
+    assert_eq!(header("/v1/kv/k/a?with_ttl"), None);
+    assert_eq!(read("/get?key=k/b").json().get("remaining_seconds"), None);
+    assert_eq!(read("/v1/kv/k/c?with_ttl").status, 404);
+}
+
+#[test]
+fn json_is_read_as_editors_and_other_languages_write_it() {
+    let cluster = start_nodes(1);
+    assert_eq!(cluster.set(0, "k", "1").revision(), Some(2));
+    let body = concat!(
+        '\u{feff}',
+        r#"{"key":"k","value":"2","if_revision":2.0,"lease":null}"#,
+        "\r\n"
+    );
+    assert_eq!(post(&cluster.url(0, "/set"), body).status, 200);
+    assert_eq!(
+        post(&cluster.url(0, "/set"), body).status,
+        409,
+        "the condition counts"
+    );
+}
+
+#[test]
+fn a_write_through_a_proxy_that_drops_the_host_is_refused_with_the_fix() {
+    let cluster = start_nodes(1);
+    let (url, origin) = (cluster.url(0, "/v1/kv/k"), ("origin", "https://kv.example"));
+    let refused = Plain::put(&url, &[origin], b"v");
+    assert_eq!(refused.status, 403);
+    assert!(
+        refused.json()["error"]
+            .to_string()
+            .contains("proxy_set_header Host")
+    );
+}

@@ -41,6 +41,7 @@ documents! {
         key: Octets<'a> = "The key.",
         value: Octets<'a> = "The value.",
         revision: u64 = "The revision that last changed the key.",
+        remaining_seconds: Option<Seconds> = "With with_ttl: the remaining time to live, if the key has one.",
     }
     /// The body of `POST /set`.
     request Set<'n> {
@@ -73,6 +74,7 @@ documents! {
         mod_revision: u64 = "The revision that last changed the key.",
         version: u64 = "Number of writes since the key was created.",
         lease: Option<Text<LeaseId>> = "The lease that the key is attached to.",
+        remaining_seconds: Option<Seconds> = "With with_ttl: the remaining time to live, if the key has one.",
     }
     /// A listing is written in pieces, see [`super::listing`].
     answer Listing<'a> {
@@ -325,6 +327,7 @@ impl<'a> Record<'a> {
             mod_revision: record.mod_revision.0,
             version: record.version,
             lease: record.lease.map(Text),
+            remaining_seconds: None,
         }
     }
 
