@@ -153,4 +153,29 @@ mod tests {
         let (before, origin, after) = (read(), Reading::now().since_boot, read());
         assert!((before..=after).contains(&origin));
     }
+
+    /// On a machine that never slept, all monotonic clocks are equal. A time namespace adds an hour of sleep.
+    #[test]
+    fn the_clock_counts_sleep_on_a_machine_that_slept() {
+        let after_sleep = || {
+            let mut command = std::process::Command::new("unshare");
+            command.args(["--map-root-user", "--time", "--boottime", "3600", "--fork"]);
+            command
+        };
+        if !after_sleep()
+            .arg("true")
+            .status()
+            .is_ok_and(|status| status.success())
+        {
+            eprintln!("skipped: time namespaces are not available");
+            return;
+        }
+        let tests = std::env::current_exe().expect("the program of the tests");
+        let run = after_sleep()
+            .arg(tests)
+            .arg("the_clock_is_the_one_that_counts_sleep")
+            .output();
+        let printed = String::from_utf8(run.expect("it ran before").stdout).expect("text");
+        assert!(printed.contains("ok. 1 passed"), "{printed}");
+    }
 }

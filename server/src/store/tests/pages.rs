@@ -349,3 +349,30 @@ fn log_time_before_what_is_kept_is_refused() {
         );
     }
 }
+
+#[test]
+fn a_page_of_the_past_passes_a_limited_number_of_newer_keys() {
+    let mut applier = Applier::with_memtables(0);
+    applier.put(0, "old", None);
+    let at = applier.store.revision();
+    for number in 0..50 {
+        applier.put(1, &format!("new{number:02}"), None);
+    }
+    let mut wanted = PageWanted {
+        range: KeyRange::all(),
+        direction: Direction::Ascending,
+        shape: Shape::Records,
+        max_keys: 2,
+        max_bytes: 1000,
+        at: PageAt::Revision(at),
+    };
+    let read = |wanted: &PageWanted| read_page(&applier.hold(), applier.history(), wanted).expect("kept");
+    // In tests a page passes five keys.
+    for _ in 0..10 {
+        let page = read(&wanted);
+        assert_eq!(page.count, 0);
+        wanted.range.from = [&page.last.expect("more follows")[..], &[0]].concat().into();
+    }
+    let page = read(&wanted);
+    assert_eq!((&page.kvs[0].key[..], page.last), (&b"old"[..], None));
+}
