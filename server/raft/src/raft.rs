@@ -141,7 +141,7 @@ impl Raft {
         }
     }
 
-    /// Appends the queued proposals of a deposed leader under the newer term (R26): the planted bug of X29.
+    /// Appends the queued proposals of a deposed leader under the newer term (R26): a planted bug.
     fn append_as_follower(&mut self, proposals: Vec<Proposal>) -> EntryId {
         let first = self.shared.log.last().index.next();
         let entries = crate::role::entries_of(&self.shared, first, proposals);

@@ -143,7 +143,7 @@ impl Shared {
         }
     }
 
-    /// Takes the vote back: the planted bug of X03.
+    /// Takes the vote back: a planted bug.
     pub(crate) fn forget_vote(&mut self) {
         self.vote = None;
     }

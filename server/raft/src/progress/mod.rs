@@ -298,7 +298,7 @@ impl Progress {
         }
     }
 
-    /// Treats a refusal's hint as a match: the planted bug of X08.
+    /// Treats a refusal's hint as a match: a planted bug.
     pub(crate) fn take_hint_for_match(&mut self, hint: Index) {
         self.matched = self.matched.max(Some(hint));
         self.next = self.next.max(hint.next());

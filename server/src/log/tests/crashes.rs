@@ -289,7 +289,7 @@ fn p01_a_crash_at_any_operation_is_recoverable() {
     }
 }
 
-/// D01, D02, R37, R38: after any failure of the disk the log refuses all writes, and all synced ones survive.
+/// R37, R38: after any failure of the disk the log refuses all writes, and all synced ones survive.
 #[test]
 fn d01_d02_a_failing_disk_stops_the_log_and_loses_nothing_synced() {
     for seed in 0..1000 {
@@ -323,7 +323,7 @@ fn d01_d02_a_failing_disk_stops_the_log_and_loses_nothing_synced() {
     }
 }
 
-/// X10, X13, X21, X22: the tests above detect each planted bug of the log.
+/// The tests above detect each planted bug of the log.
 #[cfg(feature = "simulation")]
 #[test]
 fn every_planted_bug_of_the_log_is_seen() {

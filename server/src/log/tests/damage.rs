@@ -118,7 +118,7 @@ fn r41_rot_below_the_proven_point_is_refused_with_what_to_do() {
     assert!(refused.contains("kvctl member replace"), "{refused}");
 }
 
-/// D01: the log trusts no sync after a failed one.
+/// The log trusts no sync after a failed one.
 pub(super) fn a_failed_sync_is_final(seed: u64) {
     let disk = SimulatedDisk::new(seed);
     let mut model = Model::new();

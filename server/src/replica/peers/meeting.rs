@@ -167,7 +167,7 @@ impl Peers {
         let answer = match &self.meeting.bootstrap {
             Some(_) | None if !is_member => None,
             // The member had a log before, and has lost its votes and acknowledgements with it: under the
-            // same identity it must not return (R44, D07).
+            // same identity it must not return (R44).
             Some(_) | None if self.meeting.spoken.contains(&identity) || has_acknowledged() => {
                 mark("member came back without its log");
                 None

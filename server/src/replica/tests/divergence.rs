@@ -1,4 +1,4 @@
-//! D10: a replica whose state differs from the others is detected, stops serving, and reports since when.
+//! A replica whose state differs from the others is detected, stops serving, and reports since when.
 
 use std::time::Duration;
 
