@@ -13,8 +13,8 @@ use raftkv_protocol::{MAX_TTL_MS, complete_address};
 use raftkv_tls::token::Token;
 use raftkv_tls::{ClientTls, TlsError, TlsFiles};
 
-pub use self::deleting::delete_in_portions;
-pub use self::parsing::parse;
+pub use self::deleting::{delete_in_portions, delete_with_progress};
+pub use self::parsing::{parse, parse_line};
 use crate::token::{TOKEN_FILE_VARIABLE, TOKEN_VARIABLE, TokenSetting, TokenSource};
 use crate::{ClientBuilder, Error};
 

@@ -1,6 +1,9 @@
 //! Tests of `kvctl` beyond single keys: transactions, counters, export and import, and listings with an
 //! unambiguous format.
 
+#[path = "kvctl/every_day.rs"]
+mod every_day;
+
 use raftkv_tests::harness::{Cluster, Kvctl, ok};
 use serde_json::{Value, json};
 

@@ -1,12 +1,12 @@
 //! Deletion of more keys than one transaction can delete.
 
 use bytes::Bytes;
-use raftkv_protocol::{KeySpan, Revision, Shape};
+use raftkv_protocol::{ErrorCode, KeySpan, Revision, Shape};
 
 use crate::{Client, Error};
 
-/// Number of keys in a step. A transaction deletes up to 10,000 keys; the difference leaves room for keys
-/// that are written meanwhile.
+/// Maximum number of keys in a step. A transaction deletes up to 10,000 keys; the difference leaves room for
+/// keys that are written meanwhile.
 const STEP_KEYS: u64 = 5_000;
 
 /// Deletes all keys of `span` in steps, each at its own revision. Returns their number and the last revision,
@@ -14,31 +14,53 @@ const STEP_KEYS: u64 = 5_000;
 ///
 /// # Errors
 /// The same as any write. Earlier steps stay done.
-pub async fn delete_in_portions(
+pub async fn delete_in_portions(client: &Client, span: KeySpan) -> Result<(u64, Option<Revision>), Error> {
+    delete_with_progress(client, span, |_| {}).await
+}
+
+/// Like [`delete_in_portions`], and reports the total number of deleted keys after each step.
+///
+/// # Errors
+/// The same as any write. Earlier steps stay done.
+pub async fn delete_with_progress(
     client: &Client,
     mut span: KeySpan,
+    report: impl Fn(u64),
 ) -> Result<(u64, Option<Revision>), Error> {
     let (mut count, mut revision) = (0, None);
+    let mut step_keys = STEP_KEYS;
     loop {
         let mut keys = client
             .range(span.clone())
             .shape(Shape::KeysOnly)
-            .limit(STEP_KEYS)
+            .limit(step_keys)
             .stream();
-        let mut last = None;
+        let (mut last, mut listed) = (None, 0);
         while let Some(kv) = keys.next().await {
             last = Some(kv?.key);
+            listed += 1;
         }
         let Some(last) = last else {
             return Ok((count, revision));
         };
         let end = Bytes::from([&last[..], &[0]].concat());
         let step = KeySpan {
-            from: std::mem::replace(&mut span.from, end.clone()),
-            to: Some(end),
+            from: span.from.clone(),
+            to: Some(end.clone()),
         };
-        let deleted = client.delete_range(step).await?;
-        count += deleted.count;
-        revision = Some(deleted.revision);
+        match client.delete_range(step).await {
+            Ok(deleted) => {
+                count += deleted.count;
+                revision = Some(deleted.revision);
+                span.from = end;
+                step_keys = STEP_KEYS.min(step_keys + step_keys.div_ceil(8));
+                report(count);
+            }
+            // A transaction also limits the size of the values, which a listing of keys does not show.
+            Err(Error::Rejected(failure)) if failure.code == ErrorCode::TooLarge && listed > 1 => {
+                step_keys = listed / 2
+            }
+            Err(error) => return Err(error),
+        }
     }
 }

@@ -15,7 +15,11 @@ pub fn parse<P: Parser>() -> P {
     parse_line(std::env::args_os()).unwrap_or_else(|error| error.exit())
 }
 
-fn parse_line<P: Parser>(line: impl IntoIterator<Item = OsString>) -> Result<P, Error> {
+/// Parses a command line, which begins with the name of the program.
+///
+/// # Errors
+/// When the line is invalid, or asks for the help or the version.
+pub fn parse_line<P: Parser>(line: impl IntoIterator<Item = OsString>) -> Result<P, Error> {
     let mut program = P::command();
     let line = double_dashes(program.clone(), line);
     let matches = program.try_get_matches_from_mut(&line);

@@ -11,6 +11,7 @@ use crate::backup::Backup;
 use crate::certificate::CertificateArguments;
 use crate::completions::Completions;
 use crate::delete::Delete;
+use crate::edit::Edit;
 use crate::elect::Elect;
 use crate::export::Export;
 use crate::get::Get;
@@ -18,6 +19,8 @@ use crate::import::Import;
 use crate::increment::Increment;
 use crate::lease::LeaseArguments;
 use crate::lock::Lock;
+use crate::ls::Ls;
+use crate::man::Man;
 use crate::member::MemberArguments;
 use crate::scrub::ScrubArguments;
 use crate::set::Set;
@@ -61,7 +64,7 @@ pub(crate) struct Options {
     #[arg(long, global = true, value_name = "HOST[:PORT],...", value_delimiter = ',', value_parser = parse_endpoint)]
     endpoints: Vec<String>,
     /// Output format
-    #[arg(long, global = true, value_enum, default_value_t = Format::Text)]
+    #[arg(short, long, global = true, value_enum, default_value_t = Format::Text)]
     pub(crate) output: Format,
     /// Maximum duration of a request, including retries, such as 500ms or 5s
     #[arg(long, global = true, value_name = "DURATION", value_parser = parse_duration, default_value = "5s")]
@@ -109,11 +112,14 @@ impl From<ReadConsistency> for Consistency {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Get(Get),
+    #[command(alias = "list")]
+    Ls(Ls),
     // The aliases are the names of these commands in other stores.
     #[command(visible_alias = "put")]
     Set(Set),
-    #[command(visible_alias = "del")]
+    #[command(visible_alias = "del", alias = "rm")]
     Delete(Delete),
+    Edit(Edit),
     Watch(Watch),
     Increment(Increment),
     Txn(Txn),
@@ -128,6 +134,8 @@ pub(crate) enum Command {
     Status(Status),
     Certificate(CertificateArguments),
     Completions(Completions),
+    #[command(hide = true)]
+    Man(Man),
 }
 
 impl Options {
@@ -137,9 +145,9 @@ impl Options {
     }
 
     /// Returns a client for one command. Somebody waits for the result, so the client tries every endpoint
-    /// and makes two more attempts, but does not wait for servers that are down. It writes at most once,
-    /// without a session: opening one would be a second write, and the session would count against the limit
-    /// for another minute.
+    /// and makes two more attempts, but does not wait for servers that are down. It waits for a leader until
+    /// the time-out. It writes at most once, without a session: opening one would be a second write, and the
+    /// session would count against the limit for another minute.
     pub(crate) fn client(&self) -> Result<Client, Error> {
         self.client_with_time(Duration::ZERO)
     }
@@ -147,7 +155,11 @@ impl Options {
     /// Returns a client like [`Options::client`], with a time-out of at least `least`.
     pub(crate) fn client_with_time(&self, least: Duration) -> Result<Client, Error> {
         let attempts = NonZeroUsize::MIN.saturating_add(self.endpoints().len() + 2);
-        let builder = self.builder().attempts(attempts).writes(Writes::AtMostOnce);
+        let builder = self
+            .builder()
+            .attempts(attempts)
+            .wait_for_leader()
+            .writes(Writes::AtMostOnce);
         builder.timeout(self.timeout.max(least)).build()
     }
 

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use indicatif::HumanBytes;
 
 use crate::arguments::Options;
 use crate::copy::Copy;
 use crate::outcome::{Outcome, Trouble};
+use crate::progress;
 
 /// Minimum time-out: the server sends the first piece only after it has flushed its memory to disk.
 const LEAST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -29,8 +30,10 @@ pub(crate) struct Backup {
 impl Backup {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
         let client = options.client_with_time(LEAST_TIMEOUT)?;
-        // The file is created only when there is data to write.
+        let waiting = progress::activity("the server prepares the backup");
         let backup = client.backup().await?;
+        waiting.finish_and_clear();
+        // The file is created only when there is data to write.
         let mut copy = Copy::open(Some(&self.file))?;
         let size_bytes = copy_pieces(backup, &mut copy).await?;
         copy.finish()?;
@@ -41,8 +44,7 @@ impl Backup {
 
 /// Copies all pieces, each with its length before it, and returns their size in bytes.
 async fn copy_pieces(mut backup: raftkv_client::Backup, copy: &mut Copy<'_>) -> Result<u64, Trouble> {
-    let style = ProgressStyle::with_template("{spinner} {bytes}  {bytes_per_sec}");
-    let bar = ProgressBar::new_spinner().with_style(style.expect("the template is valid"));
+    let bar = progress::bytes();
     let broken = |source| Trouble::BackupBroken { source };
     while let Some(piece) = backup.next().await.map_err(broken)? {
         let length = u32::try_from(piece.len()).expect("a frame is far below 4 GiB");

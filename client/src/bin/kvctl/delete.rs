@@ -1,28 +1,36 @@
 //! `kvctl delete`
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 
 use clap::{ArgGroup, Args};
-use raftkv_client::command_line::delete_in_portions;
-use raftkv_client::{Client, DeletedRange, Error, ErrorCode, KeySpan, Revision};
+use raftkv_client::command_line::delete_with_progress;
+use raftkv_client::{
+    Client, DeletedRange, Error, ErrorCode, KeySpan, OpResult, Operation, Revision, Transaction,
+};
 
 use crate::arguments::{Format, Options};
 use crate::outcome::{Outcome, Trouble};
-use crate::output;
 use crate::span::SpanArguments;
+use crate::{output, progress};
 
-/// Delete a key, or a range of keys
+/// Delete keys, or a range of keys
 ///
-/// Prints the revision of the deletion. With --prefix, --from or --to all keys of the range are deleted at
-/// one revision, 10,000 keys at most; --in-portions deletes more.
+/// Prints the revision of the deletion. Several keys are deleted at one revision; missing ones are reported,
+/// and the exit code is 1 only if none existed. With --prefix, --from or --to all keys of the range are deleted
+/// at one revision, 10,000 keys at most; --in-portions deletes more.
 ///
 /// Example: kvctl delete --prefix session/
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("what").args(["key", "prefix", "from", "to", "all"]).required(true).multiple(true)))]
+#[command(group(ArgGroup::new("what").args(["keys", "prefix", "from", "to", "all"]).required(true).multiple(true)))]
 pub(crate) struct Delete {
-    /// Key to delete; put -- before a key that begins with a dash
-    #[arg(allow_negative_numbers = true, conflicts_with_all = ["prefix", "from", "to", "all", "in_portions"])]
-    pub(crate) key: Option<OsString>,
+    /// Keys to delete; put -- before a key that begins with a dash
+    #[arg(
+        value_name = "KEY",
+        allow_negative_numbers = true,
+        conflicts_with_all = ["prefix", "from", "to", "all", "in_portions"]
+    )]
+    pub(crate) keys: Vec<OsString>,
     /// Delete only if this revision was the last to change the key
     #[arg(
         long,
@@ -36,7 +44,7 @@ pub(crate) struct Delete {
     /// Confirm the deletion of all keys, when the range has no bounds
     #[arg(long)]
     pub(crate) all: bool,
-    /// Delete any number of keys, in steps of 5,000, each at its own revision
+    /// Delete any number of keys, in steps of up to 5,000, each at its own revision
     #[arg(long)]
     pub(crate) in_portions: bool,
 }
@@ -44,9 +52,11 @@ pub(crate) struct Delete {
 impl Delete {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
         let client = || options.client();
-        match &self.key {
-            Some(key) => self.delete_key(key, &client()?, options.output).await,
-            None => {
+        match &self.keys[..] {
+            [key] => self.delete_key(key, &client()?, options.output).await,
+            [_, _, ..] => self.delete_keys(&client()?, options.output).await,
+            [] => {
+                self.check_prefix()?;
                 let span = self.span.span()?;
                 if span.from.is_empty() && span.to.is_none() && !self.all {
                     return Err(Trouble::DeletesAll);
@@ -58,6 +68,48 @@ impl Delete {
                 print_range(&deleted, options.output)
             }
         }
+    }
+
+    /// Rejects `-pod`, which the parser reads as `-p od`: it may be a key or a misspelt flag.
+    fn check_prefix(&self) -> Result<(), Trouble> {
+        let mut joined = OsString::from("-p");
+        joined.extend(self.span.prefix.as_deref());
+        match joined != "-p" && std::env::args_os().any(|typed| typed == joined) {
+            true => Err(Trouble::Usage(
+                "put a space between -p and the prefix, or -- before a key that begins with a dash",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    async fn delete_keys(&self, client: &Client, format: Format) -> Result<Outcome, Trouble> {
+        if self.if_revision.is_some() {
+            return Err(Trouble::Usage(
+                "--if-revision applies to one key: give one, or use kvctl txn",
+            ));
+        }
+        let keys: BTreeSet<&OsString> = self.keys.iter().collect();
+        let deletes = keys
+            .iter()
+            .map(|key| Operation::delete(output::argument_bytes(key)));
+        let done = client.transact(Transaction::new().then(deletes)).await?;
+        let mut deleted = DeletedRange {
+            count: 0,
+            revision: done.revision,
+            previous: Vec::new(),
+        };
+        for (key, result) in keys.iter().zip(&done.results) {
+            if matches!(result, OpResult::Deleted { count: 1, .. }) {
+                deleted.count += 1;
+            } else if format != Format::Json {
+                eprintln!("kvctl: the key {key:?} does not exist");
+            }
+        }
+        output::write_change(&output::deleted_range(format, &deleted))?;
+        Ok(match deleted.count {
+            0 => Outcome::NotFound,
+            _ => Outcome::Done,
+        })
     }
 
     async fn delete_key(
@@ -93,7 +145,14 @@ async fn delete_at_once(span: KeySpan, client: &Client) -> Result<DeletedRange, 
 }
 
 async fn delete_steps(span: KeySpan, client: &Client) -> Result<DeletedRange, Trouble> {
-    let (count, revision) = delete_in_portions(client, span.clone()).await?;
+    let bar = progress::keys(None);
+    let done = delete_with_progress(client, span.clone(), |count| bar.set_position(count)).await;
+    let deleted = bar.position();
+    bar.finish_and_clear();
+    let (count, revision) = done.map_err(|source| match deleted {
+        0 => source.into(),
+        _ => Trouble::DeletedPart { deleted, source },
+    })?;
     match revision {
         Some(revision) => Ok(DeletedRange {
             count,

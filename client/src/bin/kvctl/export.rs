@@ -1,20 +1,18 @@
 //! `kvctl export`
 
 use std::ffi::OsString;
-use std::fmt;
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use indicatif::{HumanCount, ProgressBar, ProgressState, ProgressStyle};
 use raftkv_client::{Client, KeySpan, KeyValue, Lifetime, Range, Revision};
 use serde_json::json;
 
 use crate::arguments::Options;
 use crate::copy::Copy;
 use crate::outcome::{Outcome, Trouble};
-use crate::output;
+use crate::{output, progress};
 
 /// Field of the last line of an export. `import` warns if that line is missing.
 pub(crate) const END: &str = "end";
@@ -36,7 +34,7 @@ pub(crate) struct Export {
     /// Default: standard output, also as -
     pub(crate) file: Option<PathBuf>,
     /// Export only keys with this prefix. Default: all keys
-    #[arg(long, value_name = "PREFIX", default_value = "")]
+    #[arg(short, long, value_name = "PREFIX", default_value = "")]
     pub(crate) prefix: OsString,
     /// Export the state right after this revision, if history still holds it
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
@@ -48,10 +46,13 @@ impl Export {
         let client = options.client()?;
         // Counting scans the range in the cluster, so it is done only if a terminal shows the progress.
         let count = match io::stderr().is_terminal() {
-            true => Some(self.range(&client, options).count().await?),
+            true => {
+                let _shown = progress::activity("counting keys");
+                Some(self.range(&client, options).count().await?)
+            }
             false => None,
         };
-        let bar = progress(count);
+        let bar = progress::keys(count);
         let mut listing = self.range(&client, options).with_lifetimes().stream();
         let mut copy: Option<Copy<'_>> = None;
         let (mut exported, mut attached, mut expired) = (0_u64, 0_u64, 0_u64);
@@ -119,26 +120,4 @@ fn line(kv: &KeyValue, lifetime: Lifetime) -> Vec<u8> {
         object.insert(TTL.to_owned(), json!(remaining.as_secs_f64()));
     }
     output::document(&object.into())
-}
-
-/// Returns a progress bar on standard error, which is invisible if that is not a terminal.
-pub(crate) fn progress(keys: Option<u64>) -> ProgressBar {
-    let (bar, template) = match keys {
-        Some(keys) => (
-            ProgressBar::new(keys),
-            "{bar:20} {human_pos}/{human_len} keys  {speed}/s  {eta} left",
-        ),
-        None => (
-            ProgressBar::new_spinner(),
-            "{spinner} {human_pos} keys  {speed}/s",
-        ),
-    };
-    let style = ProgressStyle::with_template(template).expect("the template is valid");
-    bar.with_style(style.with_key("speed", speed))
-}
-
-/// Keys per second, as a whole number.
-fn speed(state: &ProgressState, out: &mut dyn fmt::Write) {
-    // A line that can not be written is drawn again soon.
-    let _ = write!(out, "{}", HumanCount(state.per_sec() as u64));
 }

@@ -5,36 +5,41 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use raftkv_client::command_line::parse_duration;
-use raftkv_client::{Order, Range, Revision, Shape};
+use raftkv_client::{At, KeySpan, Order, Range, Revision, Shape};
 
 use crate::arguments::{Format, Options};
 use crate::outcome::{Outcome, Trouble};
-use crate::output::{self, Printed, Reader};
+use crate::output::{self, Reader};
+use crate::progress;
+use crate::records::Records;
 use crate::span::SpanArguments;
-use crate::table::Table;
 
-/// Read a key, or list a range of keys
+/// Read keys, or list a range of keys
 ///
 /// Prints the value of the key, byte for byte, and a newline. Use --raw to copy a value to a file or another
 /// key: it adds no newline.
 ///
-/// With --prefix, --from or --to one line per key is printed: the key, a tab and the value. In these lines a
-/// tab, a newline and a backslash are printed as \t, \n and \\, other control characters and bytes that are
-/// not UTF-8 as \xNN.
+/// With several keys, --prefix, --from or --to one line per key is printed: the key, a tab and the value. All
+/// keys are read at one revision. In these lines a tab, a newline and a backslash are printed as \t, \n and
+/// \\, other control characters and bytes that are not UTF-8 as \xNN.
 ///
 /// Example: kvctl get --prefix user/ --limit 10
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("which").args(["key", "prefix", "from", "to"]).required(true).multiple(true)))]
+#[command(group(ArgGroup::new("which").args(["keys", "prefix", "from", "to"]).required(true).multiple(true)))]
 pub(crate) struct Get {
-    /// Key to read; put -- before a key that begins with a dash
+    /// Keys to read; put -- before a key that begins with a dash
     #[arg(
+        value_name = "KEY",
         allow_negative_numbers = true,
         conflicts_with_all = ["prefix", "from", "to", "limit", "keys_only", "count_only", "reverse"]
     )]
-    pub(crate) key: Option<OsString>,
+    pub(crate) keys: Vec<OsString>,
     /// Print the value without a newline after it
     #[arg(long, conflicts_with_all = ["prefix", "from", "to"])]
     pub(crate) raw: bool,
+    /// Print the remaining time to live between key and value: seconds, "lease", or "-" for none
+    #[arg(long, alias = "ttl", conflicts_with_all = ["raw", "count_only", "at_revision", "ago"])]
+    pub(crate) with_ttl: bool,
     #[command(flatten)]
     pub(crate) span: SpanArguments,
     /// Maximum number of keys to list. Default: no limit
@@ -52,16 +57,18 @@ pub(crate) struct Get {
     /// Read the state right after this revision, if history still holds it
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) at_revision: Option<u64>,
-    /// As it was so long ago, such as 5m, if that is still kept
+    /// Read the state of this long ago, such as 5m, if history still holds it
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "at_revision")]
     pub(crate) ago: Option<Duration>,
 }
 
 impl Get {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
-        match &self.key {
-            Some(key) => self.read(key, options).await,
-            None => self.list(options).await,
+        match &self.keys[..] {
+            [] => self.list(options).await,
+            [key] if !self.with_ttl => self.read(key, options).await,
+            _ if self.raw => Err(Trouble::Usage("--raw prints one value: give one key")),
+            _ => self.read_each(options).await,
         }
     }
 
@@ -83,6 +90,40 @@ impl Get {
         if record.is_some() {
             return Ok(Outcome::Done);
         }
+        self.report_missing(typed, options);
+        Ok(Outcome::NotFound)
+    }
+
+    /// Reads the first key, and the others at the same revision.
+    async fn read_each(&self, options: &Options) -> Result<Outcome, Trouble> {
+        if self.keys.iter().any(|key| key.is_empty()) {
+            return Err(Trouble::EmptyKey);
+        }
+        let client = options.client()?;
+        let mut records = Records::new(options.output, self.shape(), self.with_ttl);
+        let (mut at, mut outcome) = (None, Outcome::Done);
+        for typed in &self.keys {
+            let range = client.range(KeySpan::one(typed.as_encoded_bytes()));
+            let mut range = self.described(range.consistency(options.consistency.into()));
+            if let Some(revision) = at {
+                range = range.at(At::Revision(revision));
+            }
+            let mut found = range.stream();
+            if let Some((kv, lifetime)) = found.next_with_lifetime().await.transpose()? {
+                if records.push(&kv, lifetime)? == Reader::Gone {
+                    return Ok(outcome);
+                }
+            } else {
+                self.report_missing(typed, options);
+                outcome = Outcome::NotFound;
+            }
+            at = found.at();
+        }
+        records.finish(at)?;
+        Ok(outcome)
+    }
+
+    fn report_missing(&self, typed: &OsString, options: &Options) {
         if options.output != Format::Json {
             match (self.at_revision, self.ago) {
                 (Some(revision), _) => {
@@ -92,7 +133,6 @@ impl Get {
                 (None, None) => eprintln!("kvctl: the key {typed:?} does not exist"),
             }
         }
-        Ok(Outcome::NotFound)
     }
 
     async fn list(&self, options: &Options) -> Result<Outcome, Trouble> {
@@ -101,48 +141,32 @@ impl Get {
         let range = client.range(span).consistency(options.consistency.into());
         let range = self.described(range);
         if self.count_only {
-            output::write(&output::count(options.output, range.count().await?))?;
+            let counting = progress::activity("counting keys");
+            let count = range.count().await?;
+            counting.finish_and_clear();
+            output::write(&output::count(options.output, count))?;
             return Ok(Outcome::Done);
         }
         let mut listing = range.stream();
-        let mut printed = Printed::default();
-        let mut table = Table::new(&output::record_header(self.shape()));
-        let mut is_first = true;
-        while let Some(kv) = listing.next().await {
-            let kv = match kv {
-                Ok(kv) => kv,
-                Err(error) => {
-                    if options.output == Format::Table {
-                        printed.push(&table.take_rows());
-                    }
-                    printed.write()?;
-                    return Err(error.into());
-                }
+        let mut records = Records::new(options.output, self.shape(), self.with_ttl);
+        while let Some(next) = listing.next_with_lifetime().await {
+            let (kv, lifetime) = match next {
+                Ok(next) => next,
+                Err(error) => return records.abort().and(Err(error.into())),
             };
-            match options.output {
-                Format::Text => printed.push(&output::line(&kv, self.shape())),
-                Format::Json => printed.push(&output::list_item(&kv, self.shape(), is_first)),
-                Format::Table => {
-                    table.push(output::record_row(&kv.key, &kv.record, self.shape()));
-                    printed.push(&table.take_full());
-                }
-            }
-            is_first = false;
-            if printed.write_full()? == Reader::Gone {
+            if records.push(&kv, lifetime)? == Reader::Gone {
                 return Ok(Outcome::Done);
             }
         }
-        match options.output {
-            Format::Text => {}
-            Format::Table => printed.push(&table.take()),
-            Format::Json => printed.push(&output::list_end(listing.at(), is_first)),
-        }
-        printed.write()?;
+        records.finish(listing.at())?;
         Ok(Outcome::Done)
     }
 
     fn described<'a>(&self, range: Range<'a>) -> Range<'a> {
         let mut range = range.shape(self.shape());
+        if self.with_ttl {
+            range = range.with_lifetimes();
+        }
         if self.reverse {
             range = range.order(Order::Descending);
         }

@@ -15,10 +15,10 @@ use raftkv_protocol::MAX_TTL_MS;
 use serde_json::{Map, Value, json};
 
 use crate::arguments::{Format, Options};
-use crate::export::{END, TTL, progress};
+use crate::export::{END, TTL};
 use crate::outcome::{Outcome, Trouble};
-use crate::output;
 use crate::text_input::without_mark;
+use crate::{output, progress};
 
 /// Limits of one transaction, in keys and bytes: large enough that the fixed cost of
 /// a transaction does not matter.
@@ -89,7 +89,7 @@ enum Line {
 impl Import {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
         let client = options.lasting_client()?;
-        let bar = progress(None);
+        let bar = progress::keys(None);
         let mut batch = Batch::default();
         let (mut imported, mut skipped) = (0, 0);
         let mut number = 0;

@@ -5,15 +5,14 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use clap::Args;
-use raftkv_client::command_line::{ENDPOINTS_VARIABLE, parse_duration};
+use raftkv_client::command_line::parse_duration;
 use raftkv_client::{Error, LockGuard};
-use tokio::process::Command;
 
 use crate::arguments::Options;
 use crate::outcome::{Outcome, Trouble};
 use crate::output;
 use crate::running::signals::{Asked, Signals};
-use crate::running::{End, run_while_held};
+use crate::running::{self, End, run_while_held};
 
 /// Fraction of the time to live that a command has for cleaning up between SIGTERM and the loss of the lock.
 /// It is less than the time that remains at a renewal in normal operation.
@@ -60,7 +59,14 @@ impl Lock {
             Err(asked) => return Ok(Outcome::CommandEnded(code_of_signal(asked))),
         };
         let notice = self.ttl / NOTICE_PART;
-        match run_while_held(self.command(options), &guard, notice, &mut signals).await {
+        match run_while_held(
+            running::command(&self.command, options),
+            &guard,
+            notice,
+            &mut signals,
+        )
+        .await
+        {
             Ok(End::Exited(status)) => {
                 if let Err(error) = guard.release().await {
                     eprintln!(
@@ -76,17 +82,6 @@ impl Lock {
                 Err(trouble)
             }
         }
-    }
-
-    /// Returns the command to run. If it is kvctl, it connects to the same servers.
-    fn command(&self, options: &Options) -> Command {
-        let (program, arguments) = self.command.split_first().expect("the command line asks for one");
-        let mut command = Command::new(program);
-        command
-            .args(arguments)
-            .env(ENDPOINTS_VARIABLE, options.endpoints().join(","))
-            .envs(options.tls.environment());
-        command
     }
 
     /// Waits for the lock. Returns the signal if one arrives first.

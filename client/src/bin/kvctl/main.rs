@@ -7,18 +7,24 @@ mod completions;
 mod copy;
 mod delete;
 mod each;
+mod edit;
 mod elect;
 mod escape;
 mod export;
 mod get;
 mod guard;
+mod hints;
 mod import;
 mod increment;
 mod lease;
 mod lock;
+mod ls;
+mod man;
 mod member;
 mod outcome;
 mod output;
+mod progress;
+mod records;
 mod running;
 mod scrub;
 mod set;
@@ -37,7 +43,9 @@ use crate::arguments::{Arguments, Command};
 use crate::outcome::{Outcome, Trouble};
 
 fn main() -> ExitCode {
-    let arguments: Arguments = command_line::parse();
+    let line: Vec<_> = std::env::args_os().collect();
+    let parsed = command_line::parse_line(line.clone());
+    let arguments: Arguments = parsed.unwrap_or_else(|error| hints::with_hint(error, &line).exit());
     let outcome = run(&arguments);
     if let Err(trouble) = &outcome {
         eprintln!("kvctl: {trouble}");
@@ -53,6 +61,8 @@ fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
     let options = &arguments.options;
     match &arguments.command {
         Command::Get(get) => runtime.block_on(get.run(options)),
+        Command::Ls(ls) => runtime.block_on(ls.run(options)),
+        Command::Edit(edit) => runtime.block_on(edit.run(options)),
         Command::Set(set) => runtime.block_on(set.run(options)),
         Command::Delete(delete) => runtime.block_on(delete.run(options)),
         Command::Member(member) => runtime.block_on(member.run(options)),
@@ -69,5 +79,6 @@ fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
         Command::Import(import) => runtime.block_on(import.run(options)),
         Command::Certificate(certificate) => certificate.run(options),
         Command::Completions(completions) => completions.run(),
+        Command::Man(man) => man.run(),
     }
 }

@@ -3,7 +3,8 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{ExitCode, ExitStatus};
+use std::time::Duration;
 
 use raftkv_client::{Applied, Error, ErrorCode, LeaseId};
 use raftkv_tls::mint::MintError;
@@ -34,6 +35,16 @@ pub(crate) enum Trouble {
     EmptyInput,
     #[error("this range contains all keys: to delete all of them, add --all")]
     DeletesAll,
+    #[error("{0}")]
+    Usage(&'static str),
+    #[error("the deletion stopped after {deleted} keys: {source}; run it again to delete the rest")]
+    DeletedPart { deleted: u64, source: Error },
+    #[error("the editor {editor:?} failed ({status}); nothing was written")]
+    Editor { editor: OsString, status: ExitStatus },
+    #[error("{source}; the edited value is in {}", path.display())]
+    NotSaved { path: PathBuf, source: Box<Trouble> },
+    #[error("the cluster is not ready after {after:?}: {reason}")]
+    NotReady { after: Duration, reason: String },
     #[error("the key is empty")]
     EmptyKey,
     #[error("--to must be greater than --from: there is no key between them")]
@@ -142,10 +153,16 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
         Ok(Outcome::NotFound) => Exit::NotFound,
         Ok(Outcome::ConditionFailed) => Exit::ConditionFailed,
         Err(Trouble::Client(error) | Trouble::Import { source: error, .. }) => exit_of(error),
+        Err(Trouble::NotSaved { source, .. }) => match &**source {
+            Trouble::Client(error) => exit_of(error),
+            _ => Exit::Usage,
+        },
         Err(
             Trouble::NoValue
             | Trouble::EmptyInput
             | Trouble::DeletesAll
+            | Trouble::Usage(_)
+            | Trouble::Editor { .. }
             | Trouble::EmptyKey
             | Trouble::NothingBetween
             | Trouble::ReadFile { .. }
@@ -166,13 +183,14 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
             | Trouble::ReadInput(_),
         ) => Exit::Usage,
         // The write was applied, so exit code 3, which promises that nothing was changed, would be wrong.
-        Err(Trouble::WriteAfterChange(_)) => Exit::OutcomeUnknown,
+        Err(Trouble::WriteAfterChange(_) | Trouble::DeletedPart { .. }) => Exit::OutcomeUnknown,
         // The work done under the lock may be complete or not.
         Err(Trouble::LockLost | Trouble::LeadershipLost) => Exit::OutcomeUnknown,
         Err(
             Trouble::BackupBroken { .. }
             | Trouble::LeaseLost { .. }
             | Trouble::Write(_)
+            | Trouble::NotReady { .. }
             | Trouble::Copy(_)
             | Trouble::Runtime(_)
             | Trouble::NobodyAnswers,
@@ -232,7 +250,6 @@ fn exit_of_code(code: ErrorCode) -> Exit {
 mod tests {
     use super::*;
     use raftkv_client::{Failure, UnknownReason};
-    use std::time::Duration;
 
     #[test]
     fn each_kind_of_end_has_the_exit_code_that_the_help_documents() {

@@ -175,11 +175,9 @@ pub(crate) fn record_row(key: &[u8], record: &Record, shape: Shape) -> Vec<Strin
 
 /// Formats a record as a part of the listing's JSON document. The document is written in parts, because it
 /// may be larger than memory.
-pub(crate) fn list_item(kv: &KeyValue, shape: Shape, is_first: bool) -> Vec<u8> {
-    let mut object = Map::new();
-    insert_record(&mut object, &kv.key, &kv.record, shape);
+pub(crate) fn list_item(item: &Value, is_first: bool) -> Vec<u8> {
     let before = if is_first { LIST_BEGIN } else { "," };
-    format!("{before}{}", Value::Object(object)).into_bytes()
+    format!("{before}{item}").into_bytes()
 }
 
 const LIST_BEGIN: &str = "{\"kvs\":[";
@@ -374,8 +372,8 @@ mod tests {
         assert_eq!(line(&kv(b"k"), Shape::KeysOnly), b"k\n");
         let parse = |bytes: Vec<u8>| serde_json::from_slice::<Value>(&bytes).unwrap();
         let two = [
-            list_item(&kv(b"a"), Shape::Records, true),
-            list_item(&kv(b"b"), Shape::KeysOnly, false),
+            list_item(&kv_json(&kv(b"a"), Shape::Records), true),
+            list_item(&kv_json(&kv(b"b"), Shape::KeysOnly), false),
             list_end(Some(Revision(9)), false),
         ];
         assert_eq!(

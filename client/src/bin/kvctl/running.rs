@@ -1,12 +1,15 @@
-//! Running a command while a lock is held.
+//! Running the commands of `kvctl lock` and `kvctl watch`.
 
+use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::process::ExitStatus;
 use std::time::Duration;
 
 use raftkv_client::LockGuard;
+use raftkv_client::command_line::ENDPOINTS_VARIABLE;
 use tokio::process::{Child, Command};
 
+use crate::arguments::Options;
 use crate::guard::{KEY_VARIABLE, TOKEN_VARIABLE};
 use crate::outcome::Trouble;
 use crate::output;
@@ -23,15 +26,30 @@ pub(crate) enum End {
     LockLost,
 }
 
+/// Returns the command for a program and its arguments. If it is kvctl, it connects to the same servers.
+pub(crate) fn command(line: &[OsString], options: &Options) -> Command {
+    let (program, arguments) = line.split_first().expect("the command line asks for one");
+    let mut command = Command::new(program);
+    command
+        .args(arguments)
+        .env(ENDPOINTS_VARIABLE, options.endpoints().join(","))
+        .envs(options.tls.environment());
+    command
+}
+
 /// Runs the command, with the lock's key and fencing token in its environment. It receives SIGTERM `notice`
 /// before another client can get the lock, and is killed if it still runs at that time.
 pub(crate) async fn run_while_held(
-    command: Command,
+    mut command: Command,
     guard: &LockGuard,
     notice: Duration,
     signals: &mut Signals,
 ) -> Result<End, Trouble> {
-    let mut running = Running::start(command, guard)?;
+    let token = guard.token();
+    command
+        .env(KEY_VARIABLE, output::as_argument(token.key()))
+        .env(TOKEN_VARIABLE, token.revision().to_string());
+    let mut running = Running::start(command)?;
     loop {
         tokio::select! {
             ended = running.child.wait() => return ended.map(End::Exited).map_err(Trouble::Runtime),
@@ -50,8 +68,9 @@ pub(crate) async fn run_while_held(
     Ok(End::LockLost)
 }
 
-struct Running {
-    child: Child,
+/// Command that was started. It is killed when this value is dropped.
+pub(crate) struct Running {
+    pub(crate) child: Child,
     /// True if the command has its own process group, so that signals reach its children too. It has
     /// none if standard input is a terminal, because it could not read from the terminal then.
     has_group: bool,
@@ -59,13 +78,9 @@ struct Running {
 }
 
 impl Running {
-    fn start(mut command: Command, guard: &LockGuard) -> Result<Running, Trouble> {
+    pub(crate) fn start(mut command: Command) -> Result<Running, Trouble> {
         let has_group = !io::stdin().is_terminal();
-        let token = guard.token();
-        command
-            .env(KEY_VARIABLE, output::as_argument(token.key()))
-            .env(TOKEN_VARIABLE, token.revision().to_string())
-            .kill_on_drop(true);
+        command.kill_on_drop(true);
         #[cfg(unix)]
         if has_group {
             command.process_group(0);
@@ -83,7 +98,7 @@ impl Running {
     }
 
     /// Sends a signal to the command. It has no effect if the command has just ended.
-    fn pass_on(&mut self, asked: Asked) {
+    pub(crate) fn pass_on(&mut self, asked: Asked) {
         signals::send(self.pid, self.has_group, asked, &mut self.child);
     }
 }

@@ -13,7 +13,7 @@ use crate::output;
 #[derive(Args, Debug)]
 pub(crate) struct SpanArguments {
     /// All keys with this prefix; "" selects all keys
-    #[arg(long, value_name = "PREFIX", conflicts_with_all = ["from", "to"])]
+    #[arg(short, long, value_name = "PREFIX", conflicts_with_all = ["from", "to"])]
     pub(crate) prefix: Option<OsString>,
     /// First key of the range. Default: the first key of the store
     #[arg(long, value_name = "KEY")]

@@ -1,9 +1,13 @@
 //! `kvctl status`
 
+mod repeating;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use clap::Args;
-use raftkv_client::{ClusterId, Error, Member, RoleName, Status as NodeStatus};
+use raftkv_client::command_line::parse_duration;
+use raftkv_client::{ClusterId, Error, ErrorCode, Member, RoleName, Status as NodeStatus};
 use serde_json::{Value, json};
 
 use crate::arguments::{Format, Options};
@@ -16,7 +20,14 @@ use crate::table::{Table, columns};
 ///
 /// Asks every endpoint, and every member that they report, for its own status.
 #[derive(Args, Debug)]
-pub(crate) struct Status {}
+pub(crate) struct Status {
+    /// Wait up to this time, such as 30s, until there is a leader and all members are ready; else exit with 3
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    wait: Option<Duration>,
+    /// Ask every second and print the status when it has changed, until interrupted
+    #[arg(long, conflicts_with = "wait")]
+    watch: bool,
+}
 
 /// Status of the node at an address, or the reason why there is none.
 struct Found {
@@ -26,18 +37,15 @@ struct Found {
 
 impl Status {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
-        let mut found = ask(options, &options.endpoints()).await?;
-        let members = members(&found);
-        let unasked: Vec<String> = unasked(&found, &members);
-        found.extend(ask(options, &unasked).await?);
-        let nodes = once_per_node(found);
-        let cluster = main_cluster(&nodes);
-        let printed = match options.output {
-            Format::Text => text(&nodes, &members, cluster).into_bytes(),
-            Format::Table => table(&nodes, &members, cluster),
-            Format::Json => output::document(&json(&nodes, &members, cluster)),
-        };
-        output::write(&printed)?;
+        if let Some(limit) = self.wait {
+            return repeating::wait(options, limit).await;
+        }
+        if self.watch {
+            return repeating::watch(options).await;
+        }
+        let survey = Survey::take(options, options.timeout).await?;
+        output::write(&survey.formatted(options.output))?;
+        let nodes = survey.nodes;
         if options.output != Format::Json && !knows_leader(&nodes) {
             eprintln!(
                 "kvctl: no reachable node knows a leader: writes fail, and only stale reads are answered, until a majority of \
@@ -52,10 +60,73 @@ impl Status {
     }
 }
 
+/// Answers of all nodes.
+struct Survey {
+    nodes: Vec<Found>,
+    members: BTreeMap<String, Member>,
+    cluster: Option<ClusterId>,
+}
+
+impl Survey {
+    /// Asks the endpoints, and then the other members that they report. `limit` is the time for each answer.
+    async fn take(options: &Options, limit: Duration) -> Result<Survey, Error> {
+        Survey::take_knowing(options, limit, BTreeMap::new()).await
+    }
+
+    /// Like [`Survey::take`], but asks the `known` members if no endpoint reports any.
+    async fn take_knowing(
+        options: &Options,
+        limit: Duration,
+        known: BTreeMap<String, Member>,
+    ) -> Result<Survey, Error> {
+        let reported_or = |found: &[Found], known| {
+            Some(members(found))
+                .filter(|members| !members.is_empty())
+                .unwrap_or(known)
+        };
+        let mut found = ask(options, &options.endpoints(), limit).await?;
+        let members = reported_or(&found, known);
+        found.extend(ask(options, &unasked(&found, &members), limit).await?);
+        let members = reported_or(&found, members);
+        if let Some(refusal) = refusal(&found) {
+            return Err(refusal);
+        }
+        let nodes = once_per_node(found);
+        let cluster = main_cluster(&nodes);
+        Ok(Survey {
+            nodes,
+            members,
+            cluster,
+        })
+    }
+
+    fn formatted(&self, format: Format) -> Vec<u8> {
+        match format {
+            Format::Text => text(&self.nodes, &self.members, self.cluster).into_bytes(),
+            Format::Table => table(&self.nodes, &self.members, self.cluster),
+            Format::Json => output::document(&json(&self.nodes, &self.members, self.cluster)),
+        }
+    }
+}
+
+/// Returns the refusal of this client's credentials, if no node has accepted them. Waiting would not help.
+fn refusal(found: &[Found]) -> Option<Error> {
+    if found.iter().any(|node| node.outcome.is_ok()) {
+        return None;
+    }
+    found.iter().find_map(|node| match &node.outcome {
+        Err(Error::Rejected(failure)) if failure.code == ErrorCode::PermissionDenied => {
+            Some(Error::Rejected(failure.clone()))
+        }
+        _ => None,
+    })
+}
+
 /// Asks the nodes at all of these addresses in parallel.
-async fn ask(options: &Options, addresses: &[String]) -> Result<Vec<Found>, Error> {
+async fn ask(options: &Options, addresses: &[String], limit: Duration) -> Result<Vec<Found>, Error> {
     let answers = ask_each(options, addresses.iter().cloned(), |client| async move {
-        client.status().await
+        let answer = tokio::time::timeout(limit, client.status()).await;
+        answer.unwrap_or(Err(Error::TimedOut { after: limit }))
     });
     let found = |(address, outcome)| Found { address, outcome };
     Ok(answers.await?.into_iter().map(found).collect())

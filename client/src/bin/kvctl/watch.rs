@@ -1,5 +1,7 @@
 //! `kvctl watch`
 
+mod handler;
+
 use std::ffi::OsString;
 
 use clap::{ArgGroup, Args};
@@ -15,15 +17,20 @@ use crate::output::{self, Printed, Reader};
 /// output has one line per change: put or delete, the revision, the key and the value, separated by tabs.
 /// With --output json each line is a document.
 ///
+/// With a command after --, nothing is printed. The command runs once for each change, in order, with the value
+/// on standard input and the variables RAFTKV_WATCH_EVENT (put or delete), RAFTKV_WATCH_KEY (escaped if it
+/// contains a zero byte) and RAFTKV_WATCH_REVISION. The watch continues if the command fails.
+///
 /// Example: kvctl watch --prefix config/ --snapshot
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("which").args(["key", "prefix"]).required(true)))]
+#[command(override_usage = "kvctl watch [OPTIONS] <KEY|--prefix <PREFIX>> [-- <COMMAND>...]")]
+#[command(group(ArgGroup::new("which").args(["key", "prefix", "command"]).required(true).multiple(true)))]
 pub(crate) struct Watch {
     /// Key to watch; put -- before a key that begins with a dash
-    #[arg(allow_negative_numbers = true)]
+    #[arg(allow_negative_numbers = true, conflicts_with = "prefix")]
     pub(crate) key: Option<OsString>,
     /// Watch all keys with this prefix; "" selects all keys
-    #[arg(long, value_name = "PREFIX")]
+    #[arg(short, long, value_name = "PREFIX")]
     pub(crate) prefix: Option<OsString>,
     /// Begin with the changes of this revision, if history still holds it. Default: only new changes
     #[arg(long, value_name = "REVISION", conflicts_with = "snapshot", value_parser = clap::value_parser!(u64).range(1..))]
@@ -32,11 +39,15 @@ pub(crate) struct Watch {
     /// appears again, discard everything printed before it
     #[arg(long)]
     pub(crate) snapshot: bool,
+    /// Command to run for each change, with its arguments
+    #[arg(last = true)]
+    pub(crate) command: Vec<OsString>,
 }
 
 impl Watch {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
-        let mut watch = options.client()?.watch(self.span()?);
+        let (span, command) = self.span_and_command()?;
+        let mut watch = options.client()?.watch(span);
         if let Some(revision) = self.from_revision {
             watch = watch.from_revision(Revision(revision));
         }
@@ -44,6 +55,9 @@ impl Watch {
             watch = watch.from_snapshot();
         }
         let mut watch = watch.stream();
+        if !command.is_empty() {
+            return handler::run(watch, command, options).await;
+        }
         let interrupted = tokio::signal::ctrl_c();
         tokio::pin!(interrupted);
         let mut printed = Printed::default();
@@ -74,14 +88,18 @@ impl Watch {
         }
     }
 
-    fn span(&self) -> Result<KeySpan, Trouble> {
-        match (&self.key, &self.prefix) {
-            (Some(key), _) if key.is_empty() => Err(Trouble::EmptyKey),
-            (Some(key), _) => Ok(KeySpan::one(&output::argument_bytes(key))),
-            (None, prefix) => {
-                let prefix = prefix.as_ref().map(|typed| output::argument_bytes(typed));
-                Ok(KeySpan::prefix(&prefix.unwrap_or_default()))
-            }
+    fn span_and_command(&self) -> Result<(KeySpan, &[OsString]), Trouble> {
+        let (key, command) = match (&self.prefix, &self.key, &self.command[..]) {
+            (Some(prefix), _, command) => return Ok((KeySpan::prefix(prefix.as_encoded_bytes()), command)),
+            (None, Some(key), command) => (key, command),
+            // A key that begins with a dash follows the first `--`, and its command a second one.
+            (None, None, [key]) => (key, &[][..]),
+            (None, None, [key, dashes, command @ ..]) if dashes == "--" => (key, command),
+            (None, None, _) => return Err(Trouble::Usage("no key: use kvctl watch KEY -- COMMAND")),
+        };
+        match key.is_empty() {
+            true => Err(Trouble::EmptyKey),
+            false => Ok((KeySpan::one(key.as_encoded_bytes()), command)),
         }
     }
 }

@@ -1,0 +1,27 @@
+//! `kvctl man`
+
+use std::path::PathBuf;
+
+use clap::{Args, CommandFactory};
+
+use crate::arguments::Arguments;
+use crate::outcome::{Outcome, Trouble};
+
+/// Write a manual page for each command
+#[derive(Args, Debug)]
+pub(crate) struct Man {
+    /// Directory for the pages; it is created if it is missing
+    directory: PathBuf,
+}
+
+impl Man {
+    pub(crate) fn run(&self) -> Result<Outcome, Trouble> {
+        std::fs::create_dir_all(&self.directory)
+            .and_then(|()| clap_mangen::generate_to(Arguments::command(), &self.directory))
+            .map_err(|source| Trouble::WriteFile {
+                path: self.directory.clone(),
+                source,
+            })?;
+        Ok(Outcome::Done)
+    }
+}
