@@ -59,7 +59,11 @@ pub(super) fn deleted(header: &Header, key: &[u8], written: &Written, previous: 
 }
 
 pub(super) fn status(header: &Header, status: &Status) -> Response {
-    let body = documents::Status {
+    json(header, &status_document(status))
+}
+
+pub(super) fn status_document(status: &Status) -> documents::Status<'_> {
+    documents::Status {
         id: &status.name,
         role: Word(status.role),
         leader: Nullable(status.leader.as_ref()),
@@ -72,8 +76,7 @@ pub(super) fn status(header: &Header, status: &Status) -> Response {
         ready: status.ready,
         not_ready_because: status.not_ready_because.as_deref().filter(|_| !status.ready),
         members: member_list(&status.members),
-    };
-    json(header, &body)
+    }
 }
 
 pub(super) fn members(header: &Header, members: &[Member]) -> Response {

@@ -12,6 +12,7 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use raftkv_protocol::{Answer, CheckedCommand, Command, ErrorCode, Failure, Header, Limits, Request, Status};
 use tokio::sync::Semaphore;
 
+use super::cluster::LatestSurvey;
 use super::content;
 use super::counts::Counts;
 use super::error::HttpError;
@@ -19,6 +20,7 @@ use super::idempotency::IdempotencyKey;
 use super::json::{self, Node};
 use super::query::Query;
 use crate::access::Grants;
+use crate::metrics;
 use crate::runtime::NodeHandle;
 use crate::transport::Tls;
 
@@ -30,6 +32,7 @@ pub(super) struct Api {
     pub(super) request_timeout: Duration,
     pub(super) body_timeout: Duration,
     pub(super) counts: Counts,
+    pub(super) survey: Arc<LatestSurvey>,
     pub(super) tls: Option<Arc<Tls>>,
     /// Permits for watches, fewer than connections: a watch keeps its connection for ever.
     pub(super) watches: Arc<Semaphore>,
@@ -103,6 +106,13 @@ impl Api {
             (header, Answer::Status(status)) => Ok((header, status)),
             (_, other) => Err(unexpected(&other)),
         }
+    }
+
+    /// The metrics of this node in the Prometheus text format.
+    pub(super) async fn metrics(&self) -> Result<String, Failure> {
+        let statistics = self.node_handle.statistics(self.request_timeout).await?;
+        let tls = self.tls.as_ref().map(|tls| tls.statistics());
+        Ok(metrics::text(*statistics, self.counts.statistics(tls)))
     }
 
     /// Reads a write with a JSON body. `example` is a correct body, for error messages.

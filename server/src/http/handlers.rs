@@ -109,9 +109,7 @@ pub(super) async fn healthy(State(api): Shared) -> Outcome {
 
 /// Metrics. They only need the node's thread, no quorum and no disk.
 pub(super) async fn metrics(State(api): Shared) -> Outcome {
-    let statistics = api.node_handle.statistics(api.request_timeout).await?;
-    let tls = api.tls.as_ref().map(|tls| tls.statistics());
-    let text = metrics::text(*statistics, api.counts.statistics(tls));
+    let text = api.metrics().await?;
     let plain = HeaderValue::from_static(metrics::CONTENT_TYPE);
     Ok(([(header::CONTENT_TYPE, plain)], text).into_response())
 }

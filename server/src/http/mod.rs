@@ -15,6 +15,8 @@
 //! | `POST /v1/txn`, `POST /v1/increment` | transactions ([`txn`]) |
 //! | `/v1/leases` and below | leases ([`leases`]) |
 //! | `GET /v1/watch?prefix=P` and more, see [`watch`] | server-sent events |
+//! | `GET /v1/cluster` | status and metrics of all members ([`cluster`]) |
+//! | `GET /ui` | the console for browsers ([`console`]) |
 //! | `GET /openapi.json` | all of this for programs ([`calls`]) |
 //!
 //! - JSON documents are defined in [`documents`].
@@ -35,8 +37,10 @@ mod answer;
 mod api;
 mod backup;
 mod calls;
+mod cluster;
 mod connection;
 mod connection_limit;
+mod console;
 mod content;
 mod counts;
 mod documents;

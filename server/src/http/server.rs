@@ -103,6 +103,7 @@ impl HttpServer {
             request_timeout: settings.request_timeout,
             body_timeout: settings.body_timeout,
             counts: Counts::default(),
+            survey: Arc::default(),
             tls: settings.tls,
             // A quarter of the connections is reserved for requests that end.
             watches: Arc::new(Semaphore::new(connections - connections / 4)),

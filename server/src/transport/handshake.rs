@@ -155,13 +155,20 @@ pub(super) async fn greet(
     context: &NodeContext,
     speaker: Speaker,
 ) -> Result<(Welcome, Incoming), HandshakeError> {
-    let mut hello = BytesMut::new();
-    encode_hello(
-        &mut hello,
-        &Hello::new(speaker, context.cluster(), Some(context.identity)),
-    );
-    stream.write_all(&hello).await?;
-    let mut incoming = Incoming::new(context.bounds.max_peer_frame_bytes);
+    let hello = Hello::new(speaker, context.cluster(), Some(context.identity));
+    send_hello(stream, &hello, context.bounds.max_peer_frame_bytes).await
+}
+
+/// Like [`greet`], for threads without the context of the node.
+pub(super) async fn send_hello(
+    stream: &Stream,
+    hello: &Hello,
+    max_frame_bytes: usize,
+) -> Result<(Welcome, Incoming), HandshakeError> {
+    let mut frame = BytesMut::new();
+    encode_hello(&mut frame, hello);
+    stream.write_all(&frame).await?;
+    let mut incoming = Incoming::new(max_frame_bytes);
     match decode_handshake_reply(&incoming.first_frame(stream).await?)? {
         HandshakeReply::Welcome(welcome) => Ok((welcome, incoming)),
         HandshakeReply::Rejection(rejection) => Err(rejection.into()),

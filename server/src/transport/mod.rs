@@ -17,7 +17,7 @@
 //! node_context.rs  what the handshake contains  forward_link.rs    requests to the leader
 //! open_files.rs    budget of connections        backoff.rs         delays between attempts
 //! credentials.rs   identity of a client
-//! plain_http.rs    answer to HTTP on other ports
+//! plain_http.rs    answer to misdirected HTTP   survey.rs          status of other members
 //! ```
 
 mod backoff;
@@ -32,6 +32,7 @@ mod peer_link;
 mod peer_queue;
 mod plain_http;
 pub(crate) mod socket;
+pub(crate) mod survey;
 mod tls;
 
 pub(crate) use credentials::credentials;

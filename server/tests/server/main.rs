@@ -2,6 +2,7 @@
 //! used for settings without a flag.
 
 mod client;
+mod console;
 mod crowded;
 mod documentation;
 mod few_files;

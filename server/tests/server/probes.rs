@@ -38,7 +38,7 @@ fn probes_are_answered_there_and_nothing_else() {
         post(&format!("{all}/set"), r#"{"key":"a","value":"1"}"#).status,
         200
     );
-    for path in ["/get?key=a", "/v1/kv/a", "/status", "/openapi.json", "/"] {
+    for path in ["/get?key=a", "/v1/kv/a", "/status", "/openapi.json", "/ui/", "/"] {
         let refused = get(&probe(&server, path));
         assert_eq!(refused.status, 404, "{path}: {}", refused.body);
         let sentence = refused.body["error"].as_str().expect("a sentence");

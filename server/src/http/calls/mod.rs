@@ -19,6 +19,7 @@ use utoipa::openapi::RefOr;
 use utoipa::openapi::schema::Schema;
 
 use super::api::Api;
+use super::console;
 use super::documents::Schemas;
 use super::error::HttpError;
 use super::handlers;
@@ -102,7 +103,11 @@ impl Served {
 /// The router of all calls of a port.
 pub(super) fn router(api: Arc<Api>, served: Served) -> Router {
     let routed = |router: Router<Arc<Api>>, call: &Call| router.route(call.path, (call.handler)());
-    let calls = served.calls().fold(Router::new(), routed);
+    let pages = match served {
+        Served::All => console::add_routes(Router::new()),
+        Served::Probes | Served::ProbesWhenFull => Router::new(),
+    };
+    let calls = served.calls().fold(pages, routed);
     let with_options = |router: Router<Arc<Api>>, path: &'static str| {
         let allowed = methods(path) + ", OPTIONS";
         router.route(path, options(async move || allow(&allowed)))
@@ -145,7 +150,9 @@ pub(super) fn methods(path: &str) -> String {
 
 /// The paths of a port, for the message about an unknown path.
 pub(super) fn paths(served: Served) -> String {
-    served.paths().join(", ").replace("{*key}", "{key}")
+    let mut paths = served.paths();
+    paths.extend((served == Served::All).then_some("and the console at /ui"));
+    paths.join(", ").replace("{*key}", "{key}")
 }
 
 /// A call as a test sends it.

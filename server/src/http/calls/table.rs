@@ -3,7 +3,9 @@
 use axum::routing::{delete, get, post, put};
 
 use super::super::documents::{self as doc, Kind};
-use super::super::{backup, handlers, idempotency, kv, leases, list, members, parameter, scrub, txn, watch};
+use super::super::{
+    backup, cluster, handlers, idempotency, kv, leases, list, members, parameter, scrub, txn, watch,
+};
 use super::{Call, Content, Method, RequestHeader};
 
 static IDEMPOTENCY_KEY: RequestHeader = RequestHeader {
@@ -175,6 +177,15 @@ pub(super) static CALLS: &[Call] = &[
             Method::Post,
             "/v1/leases/{id}/renew",
             "Renews a lease for its full time to live.",
+        )
+    },
+    Call {
+        answers: Content::Json(doc::Cluster::schema),
+        handler: || get(cluster::read),
+        ..call(
+            Method::Get,
+            "/v1/cluster",
+            "Status and metrics of all members, collected by this node.",
         )
     },
     Call {

@@ -287,6 +287,20 @@ documents! {
         members: Vec<Member<'a>> =
             "The members as this node knows them. If it is not ready, they may have changed since.",
     }
+    answer Cluster<'a> {
+        time_ms: u64 = "Time at which the members were asked, in milliseconds since 1970.",
+        members: Vec<ClusterMember<'a>> = "The members as this node knows them.",
+    }
+    answer ClusterMember<'a> {
+        id: &'a NodeName = "The name of the node.",
+        address: &'a Address = "Its address for nodes and native clients.",
+        http: Nullable<&'a Address> = "The address of its HTTP API.",
+        voter: bool = "Whether it votes (voter) or only receives the log (learner).",
+        status: Option<Status<'a>> = "Its status, if it has answered.",
+        warning: Option<&'a str> = "A problem that it reports although it is ready.",
+        metrics: Option<&'a str> = "Its metrics in the Prometheus text format, if its HTTP port has answered.",
+        error: Option<&'a str> = "Reason why status or metrics are missing.",
+    }
     answer Ready {
         ready: bool = "The node knows a leader and has caught up.",
     }

@@ -1,0 +1,109 @@
+// Requests to the HTTP API of the node that served the page.
+
+import { field, toQuery } from './bytes.js';
+
+/** Relative, so that the console also works below a path of a proxy. */
+const ROOT = new URL('..', import.meta.url);
+const POLL_MS = 2000;
+const READ_TIMEOUT_MS = 10_000;
+const WRITE_TIMEOUT_MS = 60_000;
+const TOKEN = 'raftkv-token';
+
+/** Dispatches `unauthenticated` when the node refuses the token. */
+export const session = new EventTarget();
+
+export const token = () => sessionStorage.getItem(TOKEN);
+export const setToken = text => (text ? sessionStorage.setItem(TOKEN, text) : sessionStorage.removeItem(TOKEN));
+
+/** An error of the API. Its code is `unreachable` if the node did not answer. */
+export class ApiError extends Error {
+  constructor({ error, code }) {
+    super(error);
+    this.code = code;
+  }
+}
+
+async function request(target, options) {
+  const headers = { ...(token() && { Authorization: `Bearer ${token()}` }), ...options.headers };
+  const response = await fetch(new URL(target, ROOT), { ...options, headers });
+  if (response.ok) return response;
+  const body = await response.json();
+  if (!body.code) throw new Error(`status ${response.status} of a proxy`);
+  // The user may have entered another token since the request was sent.
+  if (response.status === 401 && headers.Authorization === `Bearer ${token()}`) {
+    session.dispatchEvent(new CustomEvent('unauthenticated', { detail: body.error }));
+  }
+  throw new ApiError(body);
+}
+
+async function json(target, options, silence) {
+  try {
+    return await (await request(target, options)).json();
+  } catch (error) {
+    throw error instanceof ApiError ? error : new ApiError({ error: silence, code: 'unreachable' });
+  }
+}
+
+export const get = (path, parameters = {}) =>
+  json(path + toQuery(parameters), { signal: AbortSignal.timeout(READ_TIMEOUT_MS) }, 'The node does not answer.');
+
+export const send = (method, target, body) =>
+  json(target, { method, body: JSON.stringify(body), signal: AbortSignal.timeout(WRITE_TIMEOUT_MS) },
+    'The node did not answer. The change may or may not have been applied.');
+
+/** Follows cursors until the list `name` has `limit` items or ends. A page can be short, or empty. */
+export async function collect(path, name, parameters) {
+  let page = await get(path, parameters);
+  const items = page[name];
+  while (page.cursor && items.length < parameters.limit) {
+    page = await get(path, { ...parameters, cursor: page.cursor, limit: parameters.limit - items.length });
+    items.push(...page[name]);
+  }
+  return { ...page, [name]: items };
+}
+
+/** A record with key and value as byte strings. */
+export const decoded = record => ({ ...record, key: field(record, 'key'), value: field(record, 'value') });
+
+/** The record of a key, or null. A key in a path would not work with segments such as `..`. */
+export async function readKey(key, options) {
+  const { kvs } = await get('v1/kv', { from: key, to: `${key}\0`, limit: 1, ...options });
+  return kvs.length ? decoded(kvs[0]) : null;
+}
+
+export const pause = ms => new Promise(resolve => setTimeout(resolve, ms));
+
+/** Runs `step` repeatedly while the page is visible, until the signal is aborted. */
+export async function poll(signal, step) {
+  while (!signal.aborted) {
+    if (!document.hidden) await step();
+    await pause(POLL_MS);
+  }
+}
+
+/** Yields server-sent events. `EventSource` cannot send a token, and does not notice a silent node. */
+export async function* events(target, { lastId, silenceMs, signal }) {
+  const end = new AbortController();
+  const startTimer = () => setTimeout(() => end.abort(), silenceMs);
+  let timer = startTimer();
+  try {
+    const headers = lastId ? { 'Last-Event-ID': lastId } : {};
+    const response = await request(target, { headers, signal: AbortSignal.any([signal, end.signal]) });
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    let rest = '';
+    for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+      clearTimeout(timer);
+      timer = startTimer();
+      const blocks = (rest + chunk.value).split('\n\n');
+      rest = blocks.pop();
+      for (const block of blocks) {
+        const { id, event, data } = Object.fromEntries(block.split('\n').map(line => line.split(/: (.*)/s)));
+        if (event === 'error') throw new ApiError(JSON.parse(data));
+        if (event) yield { id, event, data: JSON.parse(data) };
+      }
+    }
+  } finally {
+    clearTimeout(timer);
+    end.abort();
+  }
+}

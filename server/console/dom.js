@@ -1,0 +1,135 @@
+// Building blocks of the views. Strings always become text nodes; nothing in the console parses markup.
+
+import { folderOf, showKey, toQuery } from './bytes.js';
+
+const isPresent = value => value !== null && value !== undefined && value !== false;
+
+/** Replaces the children of an element. Lists are flattened; null, undefined and false are left out. */
+export function fill(element, ...children) {
+  element.replaceChildren(...children.flat(Infinity).filter(isPresent));
+  return element;
+}
+
+/** Creates an element: `h('a.class', { href, onclick }, children)`. The attributes are optional. */
+export function h(selector, ...children) {
+  const [tag, ...classes] = selector.split('.');
+  const element = document.createElement(tag);
+  if (classes.length) element.classList.add(...classes);
+  const attributes = children[0]?.constructor === Object ? children.shift() : {};
+  for (const [name, value] of Object.entries(attributes)) {
+    if (name.startsWith('on')) element.addEventListener(name.slice(2), value);
+    else if (isPresent(value)) element.setAttribute(name, value === true ? '' : value);
+  }
+  return fill(element, children);
+}
+
+/**
+ * Like `fill`, but keeps the nodes that have not changed, and with them focus, selection and the position of
+ * a screen reader. Listeners are kept too, so the label of a button must identify its effect.
+ */
+export function update(element, ...children) {
+  const wanted = [...fill(h('div'), children).childNodes];
+  wanted.forEach((node, at) => {
+    const old = element.childNodes[at];
+    if (!old) element.append(node);
+    else if (old.cloneNode().isEqualNode(node.cloneNode())) update(old, [...node.childNodes]);
+    else old.replaceWith(node);
+  });
+  while (element.childNodes.length > wanted.length) element.lastChild.remove();
+}
+
+export const href = (view, parameters = {}) => `#/${view}${toQuery(parameters)}`;
+
+/** Opens a view, or reloads it if it is open. */
+export function go(target = location.hash) {
+  if (target === location.hash) dispatchEvent(new Event('hashchange'));
+  else location.hash = target;
+}
+
+export const keyText = key => h('bdi.mono', showKey(key));
+export const keyLink = key => h('a', { href: href('keys', { prefix: folderOf(key), key }) }, keyText(key));
+export const badge = (text, kind = 'plain') => h(`span.badge.${kind}`, text);
+export const empty = (...text) => h('p.empty', text);
+export const labelled = (text, control) => h('label.field', h('span', text), control);
+export const input = attributes => h('input', { autocomplete: 'off', spellcheck: 'false', ...attributes });
+export const select = options =>
+  h('select', Object.entries(options).map(([value, text]) => h('option', { value }, text)));
+export const title = (text, ...more) => h('div.title', h('h1', { tabindex: -1 }, text), more);
+export const command = text => h('code.command', text);
+
+export const button = (text, onclick, { kind = 'plain', label } = {}) =>
+  h(`button.${kind}`, { type: 'button', onclick, 'aria-label': label }, text);
+
+export const sentence = text => text.replace(/^[a-z](?=[a-z]* )/, first => first.toUpperCase()).replace(/\.?$/, '.');
+export const problem = error => h('div.notice.bad', { role: 'alert' }, sentence(error.message));
+
+export function form(submit, ...children) {
+  const onsubmit = event => {
+    event.preventDefault();
+    submit();
+  };
+  return h('form', { onsubmit }, children);
+}
+
+export const row = cells => h('tr', cells.map(cell => h('td', cell)));
+
+export function table(label, columns, rows) {
+  const head = h('thead', h('tr', columns.map(column => h('th', { scope: 'col' }, column))));
+  return h('div.scroll', { tabindex: 0 }, h('table', { 'aria-label': label }, head, h('tbody', rows.map(row))));
+}
+
+export function facts(values) {
+  const given = Object.entries(values).filter(([, value]) => isPresent(value));
+  return h('dl.facts', given.map(([name, value]) => h('div', h('dt', name), h('dd', value))));
+}
+
+/** Fills an element with the result of an asynchronous function, or with its error. */
+export function load(element, content) {
+  content().then(
+    children => fill(element, children),
+    error => fill(element, problem(error)),
+  );
+  return element.hasChildNodes() ? element : fill(element, empty('Loading…'));
+}
+
+/** A button that is replaced by the next part of a list. */
+export function moreButton(text, content) {
+  return button(text, ({ currentTarget }) => {
+    const next = load(h('div.stack', { tabindex: -1 }), content);
+    currentTarget.replaceWith(next);
+    next.focus();
+  });
+}
+
+/** Reports the result of an action, also to screen readers. */
+export function announce(text) {
+  const message = h('p', text);
+  fill(document.getElementById('announcement'), message);
+  setTimeout(() => message.remove(), 6000);
+}
+
+/** Opens a modal form. It stays open if `submit` throws an error, which it shows, or returns false. */
+export function dialog({ heading, content, action, kind = 'primary', disabled = false, submit }) {
+  const errors = h('div');
+  // The second half of a double click must not confirm a question that the first half has raised.
+  const onclick = event => event.detail > 1 && event.preventDefault();
+  const confirm = h(`button.${kind}`, { disabled, onclick }, action);
+  const cancel = button('Cancel', () => element.close());
+  async function run() {
+    // A disabled button would lose the focus.
+    if (confirm.ariaDisabled) return;
+    confirm.ariaDisabled = 'true';
+    fill(errors);
+    try {
+      if ((await submit(confirm)) !== false) element.close();
+    } catch (error) {
+      fill(errors, problem(error)).scrollIntoView({ block: 'nearest' });
+    }
+    confirm.ariaDisabled = null;
+  }
+  const body = form(run, h('h2', heading), content, errors, h('div.actions', cancel, confirm));
+  const element = h('dialog', { 'aria-label': heading, onclose: () => element.remove() }, body);
+  document.body.append(element);
+  element.showModal();
+  return { confirm, cancel };
+}

@@ -1,0 +1,84 @@
+// Judges the state of a cluster: its quorum, and warnings with the commands that help.
+
+import { count, duration, number, shellWord, size } from './format.js';
+
+// The limits are those of the alerts in docs/prometheus/rules.yml.
+const MAX_LAG_ENTRIES = 100_000;
+const MAX_SYNC_SECONDS = 0.1;
+const MIN_CERTIFICATE_SECONDS = 14 * 86400;
+const MAX_SHARE_OF_FILES = 0.8;
+
+/** `spare` is the number of further voters that can fail. It is negative without a majority. */
+export function quorum(members) {
+  const voters = members.filter(member => member.voter);
+  const reachable = voters.filter(member => member.status).length;
+  const majority = Math.floor(voters.length / 2) + 1;
+  return { voters: voters.length, reachable, majority, spare: reachable - majority };
+}
+
+const warning = (kind, text, advice, command) => ({ kind, text, advice, command });
+
+function* memberWarnings(member, nowSeconds) {
+  const { id, status, metrics } = member;
+  const replace = `kvctl member replace ${shellWord(id)}`;
+  const rejoin = 'start it with --join on an empty data directory and run';
+  if (!status) {
+    yield warning('warn', `${id} does not answer: ${member.error}`,
+      `Start it again. If its data is lost, ${rejoin}`, replace);
+    return;
+  }
+  if (metrics.get('is_quarantined')) {
+    yield warning('bad', `The data of ${id} differs from the majority`, `Stop it, ${rejoin}`, replace);
+  } else if (!status.ready) {
+    yield warning('warn', `${id} is not ready: ${status.not_ready_because}`, 'Check it with', 'kvctl status');
+  }
+  if (metrics.get('disk_is_low')) {
+    yield warning('bad', `The disk of ${id} is nearly full: ${size(metrics.get('disk_free_bytes'))} are free`,
+      'Enlarge the disk, or delete keys with', 'kvctl delete --prefix PREFIX');
+  } else if (member.warning) {
+    yield warning('warn', `${id}: ${member.warning}`, 'Check it with', 'kvctl status');
+  }
+  if (metrics.get('damaged_files_total')) {
+    yield warning('bad', `${id} has found damaged files`, `Check its disk, ${rejoin}`, replace);
+  }
+  if (member.lag > MAX_LAG_ENTRIES) {
+    yield warning('warn', `${id} lags by ${number(member.lag)} log entries`,
+      `Check its disk and network. If the lag keeps growing, ${rejoin}`, replace);
+  }
+  if (status.role === 'leader' && (member.traffic.sync50 > MAX_SYNC_SECONDS || metrics.get('writes_slowed'))) {
+    yield warning('warn', `The disk of the leader ${id} delays writes`,
+      'If another voter has a faster disk, run', 'kvctl member transfer-leader');
+  }
+  const validSeconds = metrics.get('certificate_expires_timestamp_seconds') - nowSeconds;
+  if (validSeconds < MIN_CERTIFICATE_SECONDS) {
+    const host = member.address.replace(/:\d+$|[[\]]/g, '');
+    yield warning('warn', `The certificate of ${id} expires in ${duration(Math.max(0, validSeconds))}`,
+      'Replace its files with new ones from', `kvctl certificate node ${shellWord(id)} --host ${shellWord(host)}`);
+  }
+  if (metrics.get('process_open_fds') > MAX_SHARE_OF_FILES * metrics.get('process_max_fds')) {
+    yield warning('warn', `${id} is near its limit of open files`,
+      'Restart it with a higher LimitNOFILE, or after', 'ulimit -n 65536');
+  }
+  if (member.error) {
+    yield warning('info', `The metrics of ${id} are missing: ${member.error}`,
+      'Totals do not include it. Open its HTTP port to the other members with', '--http HOST:PORT');
+  }
+}
+
+/** All warnings of a cluster. `kind` is `bad`, `warn` or `info`. */
+export function* warnings({ self, members, leader, timeMs }) {
+  const { voters, reachable, spare } = quorum(members);
+  if (!members.some(member => member.id === self.id)) {
+    yield warning('bad', `${self.id} is not a member: ${self.not_ready_because}`, 'Check it with', 'kvctl status');
+  } else if (spare < 0) {
+    yield warning('bad', `No majority: ${self.id} reaches ${reachable} of ${count(voters, 'voter')}`,
+      'Start the missing nodes or repair the network. Only if they are lost permanently, copy a surviving ' +
+      'data directory and run', 'server recover --data-dir DIR --new-cluster');
+  } else if (!leader) {
+    yield warning('bad', 'No leader is reachable', 'An election takes some seconds. Check it with', 'kvctl status');
+  } else if (voters % 2 === 0) {
+    yield warning('info', `${voters} voters tolerate no more failures than ${voters - 1}`,
+      'Start another node with --join and run', 'kvctl member add NAME');
+  }
+  for (const member of members) yield* memberWarnings(member, timeMs / 1000);
+}

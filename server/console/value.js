@@ -1,0 +1,104 @@
+// Shows values as text, JSON or hexadecimal digits, and the difference between two values.
+
+import { isText, readable, toArray, toHex, toText } from './bytes.js';
+import { diffLines } from './diff.js';
+import { button, fill, h } from './dom.js';
+import { count, size } from './format.js';
+
+// Limits of the displayed part. The layout of a whole value of 2 MiB would take seconds.
+const MAX_SHOWN_BYTES = 64 * 1024;
+const MAX_DIFF_LINES = 200;
+const MAX_LINE_BYTES = 2000;
+const MAX_INDENT = 32;
+
+const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/gs;
+
+export const excerpt = (bytes, limit = 120) => readable(bytes.slice(0, limit)) + (bytes.length > limit ? '…' : '');
+
+export function isJson(bytes) {
+  try {
+    JSON.parse(toText(bytes) ?? '');
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** Is this a JSON object or array? */
+export const isDocument = bytes => /^\s*[{[]/.test(bytes) && isJson(bytes);
+
+/** The tokens of JSON with indentation between them. `JSON.stringify` would round numbers and reorder fields. */
+function indented(bytes) {
+  let depth = 0;
+  const newline = change => `\n${'  '.repeat(Math.min(MAX_INDENT, (depth += change)))}`;
+  return (bytes.match(JSON_TOKEN) ?? []).flatMap(token => {
+    if (token === '{' || token === '[') return [token, newline(1)];
+    if (token === '}' || token === ']') return [newline(-1), token];
+    if (token === ',') return [token, newline(0)];
+    return token === ':' ? ': ' : token;
+  });
+}
+
+function highlighted(bytes) {
+  const fragment = new DocumentFragment();
+  indented(bytes).forEach((token, at, tokens) => {
+    if (token[0] === '"') fragment.append(h(tokens[at + 1] === ': ' ? 'span.name' : 'span.string', readable(token)));
+    else fragment.append(/^[\w-]/.test(token) ? h('span.literal', token) : token);
+  });
+  return fragment;
+}
+
+function hexLines(bytes) {
+  return (bytes.match(/.{1,16}/gs) ?? []).map((part, at) =>
+    `${(at * 16).toString(16).padStart(6, '0')}  ${toHex(part).padEnd(47)}  ${part.replace(/[^ -~]/g, '.')}`);
+}
+
+function download(bytes) {
+  const url = URL.createObjectURL(new Blob([toArray(bytes)], { type: 'application/octet-stream' }));
+  h('a', { href: url, download: 'value.bin' }).click();
+  URL.revokeObjectURL(url);
+}
+
+/** `choice` keeps the selected format for the next value of the same key. */
+export function valueView(bytes, choice) {
+  const isWhole = bytes.length <= MAX_SHOWN_BYTES;
+  const formats = { Text: readable, JSON: highlighted, Hex: part => hexLines(part).join('\n') };
+  if (!isWhole || !isJson(bytes)) delete formats.JSON;
+  const output = h('pre.value', { tabindex: 0, role: 'group', 'aria-label': 'Stored value' });
+  const buttons = Object.keys(formats).map(format => button(format, () => show((choice.format = format))));
+  function show(format) {
+    for (const each of buttons) each.ariaPressed = each.textContent === format;
+    fill(output, formats[format](bytes.slice(0, MAX_SHOWN_BYTES)));
+  }
+  if (choice.format in formats) show(choice.format);
+  else if (formats.JSON && isDocument(bytes)) show('JSON');
+  else show(isText(bytes) ? 'Text' : 'Hex');
+  return [
+    h('div.bar', h('div.switch', { role: 'group', 'aria-label': 'Format' }, buttons),
+      button('Download', () => download(bytes), { kind: 'quiet' })),
+    output,
+    !isWhole && h('p.hint', `The first ${size(MAX_SHOWN_BYTES)} of ${size(bytes.length)} are shown.`),
+  ];
+}
+
+/** Chooses the form in which two values are compared. */
+function splitter(values) {
+  if (!values.every(isText)) return hexLines;
+  const asJson = bytes => indented(bytes).join('');
+  const areDocuments = values.every(bytes => bytes.length <= MAX_SHOWN_BYTES && isDocument(bytes));
+  // Indentation would hide a change of white space only.
+  if (areDocuments && new Set(values.map(asJson)).size === values.length) return bytes => asJson(bytes).split('\n');
+  return bytes => bytes.split('\n');
+}
+
+/** The difference between two values. Null stands for a missing key. */
+export function diffView(before, after) {
+  if (before === after) return h('p.hint', 'The value is the same.');
+  const split = splitter([before, after].filter(bytes => bytes !== null));
+  const lines = diffLines(...[before, after].map(bytes => (bytes === null ? [] : split(bytes))));
+  const tags = { removed: 'del', added: 'ins', same: 'span', skipped: 'span.hint' };
+  return h('pre.diff',
+    lines.slice(0, MAX_DIFF_LINES).map(({ kind, text }) =>
+      h(tags[kind], kind === 'skipped' ? text : excerpt(text, MAX_LINE_BYTES))),
+    lines.length > MAX_DIFF_LINES && h('span.hint', `and ${count(lines.length - MAX_DIFF_LINES, 'more line')}`));
+}

@@ -1,0 +1,123 @@
+// Creates, edits and deletes keys. Each write is conditional on the revision that the user has seen.
+
+import { readKey, send } from '../api.js';
+import { folderOf, fromHex, fromText, isText, parseKey, showKey, toHex, toQuery, toText } from '../bytes.js';
+import { announce, dialog, fill, go, h, href, input, keyText, labelled, problem, select } from '../dom.js';
+import { diffView, isDocument, isJson } from '../value.js';
+
+/** A text area would change carriage returns. */
+const isEditable = bytes => isText(bytes) && !bytes.includes('\r');
+
+function valueControl(initial) {
+  const area = h('textarea', { rows: 10, spellcheck: 'false' });
+  const format = select({ text: 'Text', json: 'JSON', hex: 'Hex' });
+  const errors = h('div');
+  let shown;
+  const bytes = () => (shown === 'hex' ? fromHex(area.value) : fromText(area.value));
+  function show(value, wanted) {
+    if (wanted !== 'hex' && !isEditable(value)) throw new Error('These bytes can only be edited in the format Hex.');
+    area.value = wanted === 'hex' ? toHex(value) : toText(value);
+    format.value = shown = wanted;
+  }
+  format.addEventListener('change', () => {
+    try {
+      show(bytes(), format.value);
+      fill(errors);
+    } catch (error) {
+      format.value = shown;
+      fill(errors, problem(error));
+    }
+  });
+  if (isEditable(initial)) show(initial, isDocument(initial) ? 'json' : 'text');
+  else show(initial, 'hex');
+  function read() {
+    if (shown !== 'json' || isJson(bytes())) return bytes();
+    throw new Error('The value is not valid JSON. Correct it, or choose the format Text.');
+  }
+  return { area: [labelled('Value', area), errors], format: labelled('Format', format), read };
+}
+
+function lifetimeControl(choices) {
+  const kind = select({ ...choices, none: 'Unlimited', ttl: 'Time to live', lease: 'Lease' });
+  const seconds = input({ type: 'number', min: 0.001, step: 'any', required: true });
+  const lease = input({ required: true });
+  const details = { ttl: labelled('Seconds', seconds), lease: labelled('Lease id', lease) };
+  const detail = h('div.field');
+  kind.addEventListener('change', () => fill(detail, details[kind.value]));
+  const read = exists => ({
+    keep: exists && { keep_lifetime: true },
+    ttl: { ttl_seconds: seconds.valueAsNumber },
+    lease: { lease: lease.value.trim() },
+  })[kind.value];
+  return { fields: [labelled('Lifetime', kind), detail], read };
+}
+
+/** Sets a key if it is still as in `seen`, a record or null. Returns false otherwise. */
+async function save(key, seen, value, lifetime) {
+  const body = { key_base64: btoa(key), value_base64: btoa(value), if_revision: seen?.mod_revision ?? 0 };
+  try {
+    const { revision } = await send('POST', 'set', { ...body, ...lifetime });
+    announce(`Saved at revision ${revision}.`);
+    return true;
+  } catch (error) {
+    if (error.code === 'revision_mismatch') return false;
+    throw error;
+  }
+}
+
+export function createKey(folder) {
+  const name = input({ value: showKey(folder), required: true });
+  const [value, lifetime] = [valueControl(''), lifetimeControl({})];
+  dialog({
+    heading: 'New key',
+    content: [labelled('Key', name), value.area, h('div.fields', value.format, lifetime.fields)],
+    action: 'Create',
+    async submit() {
+      const key = parseKey(name.value);
+      if (!(await save(key, null, value.read(), lifetime.read(false)))) {
+        throw new Error('This key exists already. Choose another name, or edit the key.');
+      }
+      go(href('keys', { prefix: folderOf(key), key }));
+    },
+  });
+  name.setSelectionRange(name.value.length, name.value.length);
+}
+
+export function editKey(record) {
+  const [value, lifetime] = [valueControl(record.value), lifetimeControl({ keep: 'Unchanged' })];
+  const conflict = h('div.stack', { tabindex: -1 });
+  let seen = record;
+  dialog({
+    heading: 'Edit key',
+    content: [keyText(record.key), value.area, h('div.fields', value.format, lifetime.fields), conflict],
+    action: 'Save',
+    async submit(confirm) {
+      if (await save(record.key, seen, value.read(), lifetime.read(seen !== null))) return go();
+      seen = await readKey(record.key);
+      const change = seen ? `changed at revision ${seen.mod_revision}` : 'deleted';
+      fill(conflict,
+        h('div.notice.warn', { role: 'alert' }, h('strong', 'Not saved. '),
+          `The key was ${change} while you were editing. This is the other change:`),
+        diffView(record.value, seen?.value ?? null));
+      fill(confirm, seen ? 'Overwrite' : 'Create again').className = 'danger';
+      conflict.focus();
+      return false;
+    },
+  });
+}
+
+export function deleteKey({ key, mod_revision }) {
+  dialog({
+    heading: 'Delete key',
+    content: keyText(key),
+    action: 'Delete',
+    kind: 'danger',
+    async submit() {
+      const { revision } = await send('DELETE', `delete${toQuery({ key, if_revision: mod_revision })}`).catch(error => {
+        throw error.code === 'revision_mismatch' ? new Error('Not deleted: the key has changed meanwhile.') : error;
+      });
+      announce(`Deleted at revision ${revision}.`);
+      go();
+    },
+  });
+}

@@ -1,0 +1,61 @@
+// The history of one key: each change with its difference to the previous value.
+
+import { may } from '../account.js';
+import { collect } from '../api.js';
+import { field } from '../bytes.js';
+import { badge, button, h, moreButton } from '../dom.js';
+import { time } from '../format.js';
+import { diffView, excerpt } from '../value.js';
+import { undo } from './undo.js';
+
+const PAGE_CHANGES = 10;
+
+export function changeBadge({ deleted, created }) {
+  if (deleted) return badge('deleted', 'bad');
+  return created ? badge('created', 'good') : badge('changed', 'info');
+}
+
+/** Time, author and lease of a change, as far as they are known. */
+export function origin({ time: at, author, lease }) {
+  const parts = [at && time(at), author && `by ${author}`, lease && `lease ${lease}`];
+  return h('span.hint', parts.filter(Boolean).join(' · '));
+}
+
+function difference(change, previous) {
+  const value = field(change, 'value');
+  if (previous || change.version === 1) return diffView(field(previous, 'value'), value);
+  return [
+    value !== null && h('pre.diff', h('span', excerpt(value, 2000))),
+    h('p.hint', 'The previous value is older than the history.'),
+  ];
+}
+
+/** "Undo" for the latest change, "Restore" for earlier values. */
+function action(key, change, previous, { latest, oldest }) {
+  const isLatest = change === latest;
+  const to = isLatest ? change.revision - 1 : Math.max(change.revision, oldest);
+  if (!may('write', key) || to < oldest || (!isLatest && change.deleted)) return null;
+  const text = isLatest ? 'Undo' : 'Restore';
+  const heading = `${text} revision ${change.revision}`;
+  const target = isLatest ? previous : change;
+  const open = () => undo(heading, { key_base64: btoa(key), to_revision: to, until_revision: latest.revision },
+    target && diffView(field(latest, 'value'), field(target, 'value')));
+  return button(text, open, { kind: 'quiet', label: heading });
+}
+
+/** A page of changes up to `revision`. `latest` is the first change of the first page. */
+export async function historyPage(key, revision, latest) {
+  // The additional change is the base of the last difference, and the start of the next page.
+  const page = await collect('v1/history', 'changes', { key, revision, limit: PAGE_CHANGES + 1 });
+  const { changes, oldest_revision: oldest } = page;
+  if (!changes.length) return h('p.hint', `No change since revision ${oldest}, where the history begins.`);
+  latest ??= changes[0];
+  const items = changes.slice(0, PAGE_CHANGES).map((change, at) => h('article.change',
+    h('div.bar',
+      h('div.buttons', h('strong', `Revision ${change.revision}`),
+        changeBadge({ deleted: change.deleted, created: change.version === 1 }), origin(change)),
+      action(key, change, changes[at + 1], { latest, oldest })),
+    difference(change, changes[at + 1])));
+  const next = changes[PAGE_CHANGES];
+  return [items, next && moreButton('Older changes', () => historyPage(key, next.revision, latest))];
+}

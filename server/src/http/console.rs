@@ -1,0 +1,98 @@
+//! `/ui`: the files of the console, which are part of the program. They contain no data and need no
+//! permission. The console is a client of the HTTP API like any other; its source is in `server/console`.
+
+use axum::Router;
+use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::{MethodRouter, get};
+
+use super::error::HttpError;
+
+/// The page can load only its own files and connect only to its own node. Trusted Types without a policy
+/// disable all functions that turn text into markup or code.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'; trusted-types 'none'";
+
+/// A file of the console.
+struct File {
+    name: &'static str,
+    content: &'static str,
+}
+
+macro_rules! files {
+    ($($name:literal,)*) => {
+        &[$(File { name: $name, content: include_str!(concat!("../../console/", $name)) },)*]
+    };
+}
+
+static FILES: &[File] = files![
+    "account.js",
+    "api.js",
+    "bytes.js",
+    "diff.js",
+    "dom.js",
+    "format.js",
+    "health.js",
+    "icon.svg",
+    "index.html",
+    "main.js",
+    "metrics.js",
+    "monitor.js",
+    "style.css",
+    "value.js",
+    "views/changes.js",
+    "views/cluster.js",
+    "views/editor.js",
+    "views/history.js",
+    "views/key.js",
+    "views/keys.js",
+    "views/live.js",
+    "views/locks.js",
+    "views/members.js",
+    "views/undo.js",
+];
+
+/// Adds the routes of the console.
+pub(super) fn add_routes<S: Clone + Send + Sync + 'static>(router: Router<S>) -> Router<S> {
+    // The target is relative, because a proxy can serve the API below a path.
+    let redirect = get(async || Redirect::temporary("ui/"));
+    let router = router.route("/ui", only_get(redirect));
+    FILES.iter().fold(router, |router, file| {
+        let path = format!("/ui/{}", file.name.trim_end_matches("index.html"));
+        let handler = get(async move |request: HeaderMap| file.answer(&request));
+        router.route(&path, only_get(handler))
+    })
+}
+
+fn only_get<S: Clone + Send + Sync + 'static>(handler: MethodRouter<S>) -> MethodRouter<S> {
+    handler.fallback(async |method: Method| HttpError::wrong_method(method.as_str(), "/ui", "GET, HEAD"))
+}
+
+impl File {
+    fn answer(&self, request: &HeaderMap) -> Response {
+        let tag = format!("\"{:08x}\"", crc32c::crc32c(self.content.as_bytes()));
+        let fields = [
+            (header::CONTENT_TYPE, self.content_type()),
+            (header::CONTENT_SECURITY_POLICY, POLICY),
+            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+            // Browsers ask each time, so an upgrade of the server takes effect at once.
+            (header::CACHE_CONTROL, "no-cache"),
+            (header::ETAG, &tag),
+        ];
+        match request.get(header::IF_NONE_MATCH) {
+            Some(known) if *known == tag => (StatusCode::NOT_MODIFIED, fields).into_response(),
+            _ => (fields, self.content).into_response(),
+        }
+    }
+
+    fn content_type(&self) -> &'static str {
+        match self.name.rsplit('.').next() {
+            Some("html") => "text/html; charset=utf-8",
+            Some("css") => "text/css; charset=utf-8",
+            Some("js") => "text/javascript; charset=utf-8",
+            Some("svg") => "image/svg+xml",
+            _ => "text/plain; charset=utf-8",
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Asks another member for its status and its metrics, each on a short connection of its own.
+//!
+//! The status comes from the native port, which every member can reach. Metrics exist only on the HTTP port,
+//! which can be disabled or closed to other machines. Both requests work with all released versions.
+
+use std::io;
+
+use bytes::BytesMut;
+use raftkv_protocol::{
+    Address, Answer, ClusterId, ConnectionContext, Hello, Member, Request, RequestId, Speaker, Status,
+    decode_response, encode_request,
+};
+use raftkv_tls::{Addresses, Stream};
+use tokio::net::TcpStream;
+
+use super::handshake::{self, closed, invalid};
+use super::socket::{self, Read};
+use super::tls::Tls;
+
+/// Size limit of an answer. The metrics of a node have less than a tenth of it.
+const MAX_ANSWER_BYTES: usize = 1 << 20;
+
+/// Time-out that the request states. A node answers it without waiting for anything.
+const STATUS_TIMEOUT_MS: u32 = 1000;
+
+/// Returns the status of a member. The caller limits the time.
+///
+/// # Errors
+/// When the member does not answer, or another node has its address.
+pub(crate) async fn status(
+    member: &Member,
+    cluster: Option<ClusterId>,
+    tls: Option<&Tls>,
+) -> io::Result<Box<Status>> {
+    let stream = connect(&member.address, tls).await?;
+    // Not as a peer: the end of a peer's connection means that its process has ended.
+    let hello = Hello::new(Speaker::Client, cluster, None);
+    let greeted = handshake::send_hello(&stream, &hello, MAX_ANSWER_BYTES).await;
+    let (welcome, mut incoming) = greeted.map_err(io::Error::other)?;
+    if welcome.node != member.identity {
+        return Err(io::Error::other(
+            "a node with another data directory has its address",
+        ));
+    }
+    let mut request = BytesMut::new();
+    encode_request(&mut request, RequestId(1), STATUS_TIMEOUT_MS, &Request::Status);
+    stream.write_all(&request).await?;
+    let frame = loop {
+        if let Some(frame) = incoming.next_frame()? {
+            break frame;
+        }
+        if let Read::End = incoming.buffer.fill(&stream).await? {
+            return Err(closed());
+        }
+    };
+    let (_, response) = decode_response(frame, &ConnectionContext::from(&welcome)).map_err(invalid)?;
+    match response.outcome.map_err(io::Error::other)? {
+        Answer::Status(status) => Ok(status),
+        _ => Err(io::Error::other("the answer is not a status")),
+    }
+}
+
+/// Returns the metrics of a member in the Prometheus text format. The caller limits the time.
+///
+/// # Errors
+/// When the member has no HTTP port that this node can reach.
+pub(crate) async fn metrics(member: &Member, tls: Option<&Tls>) -> io::Result<String> {
+    let address = http_address(member)?;
+    let stream = connect(address, tls).await?;
+    // An answer in HTTP/1.0 has no chunks, and ends with its connection.
+    let request = format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    let mut answer = BytesMut::new();
+    while answer.len() <= MAX_ANSWER_BYTES {
+        answer.reserve(16 << 10);
+        if stream.read(&mut answer).await? == 0 {
+            return metrics_in(&String::from_utf8_lossy(&answer), member);
+        }
+    }
+    Err(io::Error::other("the answer is too large"))
+}
+
+/// The HTTP address of a member, unless it has a meaning only on the machine of that member.
+fn http_address(member: &Member) -> io::Result<&Address> {
+    let is_loopback = |address: &Address| match address.0.parse::<std::net::SocketAddr>() {
+        Ok(address) => address.ip().is_loopback(),
+        Err(_) => address.0.starts_with("localhost:"),
+    };
+    match &member.http {
+        None => Err(io::Error::other("it has no HTTP port (--http)")),
+        Some(http) if is_loopback(http) && !is_loopback(&member.address) => Err(io::Error::other(
+            "its HTTP port is open to its own machine only (--http)",
+        )),
+        Some(http) => Ok(http),
+    }
+}
+
+/// The body of an HTTP answer, if it has the metrics of `member`. An advertised address can be that of a load
+/// balancer.
+fn metrics_in(answer: &str, member: &Member) -> io::Result<String> {
+    let (_, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
+    match body.contains(&format!("raftkv_info{{id=\"{}\"", member.name)) {
+        true => Ok(body.to_owned()),
+        false => Err(io::Error::other(
+            "its HTTP address did not return its metrics (--advertise-http)",
+        )),
+    }
+}
+
+async fn connect(address: &Address, tls: Option<&Tls>) -> io::Result<Stream> {
+    let addresses = Addresses::resolve(&address.0).await?;
+    let tcp = addresses.race(TcpStream::connect).await?;
+    socket::configure(&tcp)?;
+    match tls {
+        None => Ok(Stream::from(tcp)),
+        Some(tls) => tls.node().dial(tcp, &address.0).await.map_err(io::Error::other),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_protocol::NodeId;
+
+    use super::*;
+
+    fn member(address: &str, http: Option<&str>) -> Member {
+        Member {
+            name: "n1".into(),
+            identity: NodeId(1),
+            address: address.into(),
+            http: http.map(Address::from),
+            voter: true,
+        }
+    }
+
+    #[test]
+    fn a_loopback_address_of_another_machine_is_not_used() {
+        let is_used = |address, http| http_address(&member(address, http)).is_ok();
+        assert!(is_used("127.0.0.1:7000", Some("127.0.0.1:8080")));
+        assert!(is_used("n1.example:7000", Some("n1.example:8080")));
+        assert!(!is_used("n1.example:7000", Some("[::1]:8080")));
+        assert!(!is_used("n1.example:7000", None));
+    }
+
+    #[test]
+    fn only_the_metrics_of_the_member_are_passed_on() {
+        let member = member("n1.example:7000", None);
+        let read = |body: &str| metrics_in(&format!("HTTP/1.0 200 OK\r\n\r\n{body}"), &member).ok();
+        let own = "raftkv_info{id=\"n1\",version=\"1\"} 1\n";
+        assert_eq!(read(own).as_deref(), Some(own));
+        assert_eq!(read("raftkv_info{id=\"n10\",version=\"1\"} 1\n"), None);
+        assert_eq!(read("<html>"), None);
+    }
+}
