@@ -25,6 +25,7 @@ use crate::member::MemberArguments;
 use crate::scrub::ScrubArguments;
 use crate::set::Set;
 use crate::status::Status;
+use crate::token::TokenArguments;
 use crate::txn::Txn;
 use crate::watch::Watch;
 
@@ -133,6 +134,7 @@ pub(crate) enum Command {
     Scrub(ScrubArguments),
     Status(Status),
     Certificate(CertificateArguments),
+    Token(TokenArguments),
     Completions(Completions),
     #[command(hide = true)]
     Man(Man),

@@ -32,6 +32,7 @@ mod span;
 mod status;
 mod table;
 mod text_input;
+mod token;
 mod txn;
 mod watch;
 
@@ -78,6 +79,7 @@ fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
         Command::Export(export) => runtime.block_on(export.run(options)),
         Command::Import(import) => runtime.block_on(import.run(options)),
         Command::Certificate(certificate) => certificate.run(options),
+        Command::Token(token) => token.run(options),
         Command::Completions(completions) => completions.run(),
         Command::Man(man) => man.run(),
     }

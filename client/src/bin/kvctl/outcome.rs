@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use raftkv_client::{Applied, Error, ErrorCode, LeaseId};
 use raftkv_tls::mint::MintError;
+use raftkv_tls::token::TokenError;
 use thiserror::Error;
 
 use crate::txn::SyntaxError;
@@ -80,6 +81,8 @@ pub(crate) enum Trouble {
     NoAuthorityKey { key: PathBuf, certificate: PathBuf },
     #[error("{0}")]
     Mint(#[from] MintError),
+    #[error("{0}")]
+    Token(#[from] TokenError),
     #[error("no transaction: give a file, or the text on standard input; see kvctl txn --help")]
     NoTransaction,
     #[error("cannot read the transaction: {0}")]
@@ -172,6 +175,7 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
             | Trouble::CertificateThere { .. }
             | Trouble::NoAuthorityKey { .. }
             | Trouble::Mint(_)
+            | Trouble::Token(_)
             | Trouble::NoTransaction
             | Trouble::Encoding(_)
             | Trouble::TooManyKeys { .. }

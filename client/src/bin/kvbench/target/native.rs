@@ -14,6 +14,7 @@ use raftkv_protocol::{
     Relation, Request, RequestId, Response, SessionId, Test, Txn,
 };
 use raftkv_tls::ClientTls;
+use raftkv_tls::token::Token;
 use thiserror::Error;
 
 use super::{Answered, Asked, CONNECT_TIMEOUT, Found, Session, Swapped, Target};
@@ -26,6 +27,7 @@ const SESSION_TTL_MS: u64 = 60_000;
 pub(crate) struct Native {
     client: Client,
     tls: Option<ClientTls>,
+    token: Option<Token>,
     endpoints: Vec<Address>,
     next: Cell<usize>,
     route: Route,
@@ -58,6 +60,7 @@ impl Native {
         let client = tls.apply(builder).build()?;
         Ok(Native {
             client,
+            token: tls.token()?,
             tls: tls.dialler().map_err(|error| ClientError::Tls(Arc::new(error)))?,
             endpoints: endpoints
                 .iter()
@@ -104,8 +107,13 @@ impl Target for Native {
     }
 
     async fn connect(&self) -> Result<NativeSession, NativeError> {
-        let mut connection =
-            Connection::open(self.address().await?, self.tls.as_ref(), CONNECT_TIMEOUT).await?;
+        let mut connection = Connection::open_with_token(
+            self.address().await?,
+            self.tls.as_ref(),
+            self.token.as_ref(),
+            CONNECT_TIMEOUT,
+        )
+        .await?;
         let numbered = match self.writes {
             WriteOnce::AtMostOnce => None,
             WriteOnce::ExactlyOnce => Some(Numbered::new(open_session(&mut connection).await?)),
