@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::BytesMut;
 use raftkv_protocol::{
     Address, ConnectionContext, ErrorCode, FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError,
-    HANDSHAKE_BYTES, HandshakeReply, Hello, LIFETIMES, Limits, MAX_PAGE_BYTES, ProtocolError, RangeRequest,
-    Rejection, RejectionCode, Request, RequestId, Response, Speaker, decode_handshake_reply, decode_response,
-    encode_hello, encode_request,
+    HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, LIFETIMES, Limits, MAX_PAGE_BYTES, ProtocolError,
+    RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker, decode_handshake_reply,
+    decode_response, encode_hello, encode_request,
 };
 use raftkv_tls::token::{Token, is_loopback};
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
@@ -228,7 +228,8 @@ impl Connection {
     /// sends. Its answer has the same `id`.
     ///
     /// # Errors
-    /// `too_large` if the request exceeds the server's limit; nothing is enqueued then.
+    /// `too_large` if the request exceeds the server's limit, `bad_request` if the server is too old for it;
+    /// nothing is enqueued then.
     pub fn enqueue(&mut self, id: RequestId, timeout: Duration, request: &Request) -> Result<(), Failure> {
         let start = self.outgoing.len();
         // Otherwise the refusals that the server sends at the end of this time would arrive too late.
@@ -242,6 +243,13 @@ impl Connection {
                     ..range.clone()
                 };
                 encode_request(&mut self.outgoing, id, timeout_ms, &Request::Range(range));
+            }
+            Request::History(_) if self.features & HISTORY == 0 => {
+                let message = format!(
+                    "the server at {} is too old to list changes; upgrade all nodes",
+                    self.address
+                );
+                return Err(Failure::new(ErrorCode::BadRequest, message));
             }
             _ => encode_request(&mut self.outgoing, id, timeout_ms, request),
         }

@@ -153,6 +153,7 @@ mod error;
 #[cfg(test)]
 #[path = "../tests/fake_server/mod.rs"]
 mod fake_server;
+mod history;
 mod in_flight;
 mod lane;
 mod lease;
@@ -178,12 +179,14 @@ pub use coordination::{
 };
 pub use delete_range::{DeleteRange, DeletedRange};
 pub use error::{Applied, Error, UnknownReason};
+pub use history::{Diff, History, Undo, UndoPage};
 pub use lease::{KeepAlive, Lease};
 pub use raftkv_protocol::{
-    Address, At, Branch, CheckedFiles, ClusterId, Consistency, DifferingMember, ErrorCode, EventFilter,
-    Failure, Force, HistoryEpoch, KeySpan, KeyValue, LeaderHint, LeaseId, LeaseState, MAX_TXN_KEYS, Member,
-    MemberCommand, NodeName, OpResult, Order, Promotion, RangePage, ReadBasis, Record, Relation, Revision,
-    RoleName, ScrubPass, ScrubState, Shape, Status, TxnResult, WatchEvent, WhenSlow,
+    Address, At, Branch, Change, CheckedFiles, ClusterId, Consistency, DiffPage, Difference, DifferingMember,
+    ErrorCode, EventFilter, Failure, Force, HistoryEpoch, HistoryPage, KeySpan, KeyValue, LeaderHint,
+    LeaseId, LeaseState, MAX_TXN_KEYS, Member, MemberCommand, NodeName, OpResult, Order, Promotion,
+    RangePage, ReadBasis, Record, Relation, Revision, RoleName, ScrubPass, ScrubState, Shape, Status,
+    TxnResult, UndoAction, WatchEvent, WhenSlow,
 };
 pub use raftkv_tls::{TlsError, TlsFiles};
 pub use range::{Lifetime, Range, RangeStream};

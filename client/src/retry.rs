@@ -37,7 +37,8 @@ impl Kind {
             Request::Get { consistency, .. } if consistency.is_local() => Kind::Local,
             Request::Get { .. } => Kind::Read,
             Request::Range(range) if range.consistency.is_local() => Kind::Local,
-            Request::Range(_) | Request::Lease(_) => Kind::Read,
+            Request::History(history) if history.consistency.is_local() => Kind::Local,
+            Request::Range(_) | Request::History(_) | Request::Lease(_) => Kind::Read,
             Request::Watch(_)
             | Request::WatchControl(_)
             | Request::Status
@@ -226,6 +227,8 @@ pub(crate) fn name(answer: &Answer) -> &'static str {
         Answer::Read { .. } => "a read with its basis",
         Answer::Txn(_) => "the result of a transaction",
         Answer::Range(_) => "a page of a range",
+        Answer::History(_) => "the changes of a key",
+        Answer::Diff(_) => "differences",
         Answer::LeaseGranted { .. } => "a granted lease",
         Answer::LeasesRenewed(_) => "renewed leases",
         Answer::LeaseRevoked { .. } => "a revoked lease",

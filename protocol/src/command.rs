@@ -56,7 +56,7 @@ pub enum Command<'a> {
     /// Advances log time while keys with a time to live exist. Proposed only by the leader.
     Tick,
     /// Trims the history before `oldest`. Because this is a log entry, all nodes agree on which revisions can
-    /// no longer be read. Proposed only by the leader.
+    /// no longer be read. Proposed by the leader, or requested by an administrator.
     KeepHistoryFrom {
         /// The oldest revision that stays readable.
         oldest: Revision,
@@ -143,6 +143,23 @@ impl CheckedCommand {
     /// `bad_request` if the command does not decode, is reserved for the leader, or has invalid arguments;
     /// `too_large` if it exceeds a limit.
     pub fn from_client(encoded: Bytes, limits: &Limits) -> Result<CheckedCommand, Failure> {
+        CheckedCommand::received(encoded, limits, check)
+    }
+
+    /// Like [`CheckedCommand::from_client`], but also accepts a trim of history. That has no result which a
+    /// session or an idempotency key could store.
+    pub(crate) fn outside_session(encoded: Bytes, limits: &Limits) -> Result<CheckedCommand, Failure> {
+        CheckedCommand::received(encoded, limits, |command, limits| match command {
+            Command::KeepHistoryFrom { .. } => Ok(()),
+            _ => check(command, limits),
+        })
+    }
+
+    fn received(
+        encoded: Bytes,
+        limits: &Limits,
+        check: impl Fn(&Command<'_>, &Limits) -> Result<(), Failure>,
+    ) -> Result<CheckedCommand, Failure> {
         limits.check_request(&encoded)?;
         let command = decode_command(&encoded).map_err(|error| {
             Failure::new(
@@ -184,7 +201,7 @@ impl CheckedCommand {
         }
     }
 
-    /// Creates the leader's [`Command::KeepHistoryFrom`].
+    /// Creates a [`Command::KeepHistoryFrom`].
     #[must_use]
     pub fn keep_history_from(oldest: Revision) -> CheckedCommand {
         CheckedCommand {
@@ -295,7 +312,9 @@ fn check(command: &Command<'_>, limits: &Limits) -> Result<(), Failure> {
         }
         Command::Delete { key, .. } => limits.check_key(key),
         Command::Tick => refused("only the leader can advance log time"),
-        Command::KeepHistoryFrom { .. } => refused("only the leader can trim history"),
+        Command::KeepHistoryFrom { .. } => {
+            refused("history cannot be trimmed in a session or under an idempotency key")
+        }
         Command::Scrub { .. } => refused("only the leader can compare replicas"),
         Command::Txn(txn) => txn.check(limits),
         Command::Once {
@@ -480,10 +499,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_of_history_is_the_leaders_alone() {
+    fn a_trim_of_history_is_accepted_only_outside_sessions() {
         let command = Command::KeepHistoryFrom { oldest: Revision(7) };
         assert_eq!(refusal(&command).0, ErrorCode::BadRequest);
         let checked = CheckedCommand::keep_history_from(Revision(7));
+        let received = CheckedCommand::outside_session(encode(&command), &LIMITS);
+        assert_eq!(received.as_ref(), Ok(&checked));
         assert_eq!(decode_command(checked.encoded()), Ok(command));
     }
 

@@ -28,8 +28,11 @@ pub const ROOM_REPORTS: u64 = 1;
 /// [`RangeRequest::with_lifetimes`](crate::RangeRequest::with_lifetimes).
 pub const LIFETIMES: u64 = 2;
 
+/// Feature bit: the listener understands [`Request::History`](crate::Request::History).
+pub const HISTORY: u64 = 8;
+
 /// All features that this program supports.
-pub const KNOWN_FEATURES: u64 = ROOM_REPORTS | LIFETIMES;
+pub const KNOWN_FEATURES: u64 = ROOM_REPORTS | LIFETIMES | HISTORY;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.

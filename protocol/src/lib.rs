@@ -44,6 +44,7 @@ mod error_code;
 mod foreign;
 mod frame;
 mod handshake;
+mod history;
 mod kv;
 mod limits;
 mod membership;
@@ -55,6 +56,7 @@ mod request;
 mod scrub;
 mod txn;
 mod types;
+mod undo;
 mod watch;
 mod wire;
 
@@ -70,8 +72,12 @@ pub use frame::{
     FRAME_HEADER_BYTES, FrameDecoder, FrameError, HANDSHAKE_BYTES, RESERVE_STEP_BYTES, write_frame,
 };
 pub use handshake::{
-    HandshakeReply, Hello, KNOWN_FEATURES, LIFETIMES, MAGIC, PROTOCOL_VERSIONS, REQUIRED_FEATURES,
+    HISTORY, HandshakeReply, Hello, KNOWN_FEATURES, LIFETIMES, MAGIC, PROTOCOL_VERSIONS, REQUIRED_FEATURES,
     ROOM_REPORTS, Rejection, RejectionCode, Speaker, Welcome,
+};
+pub use history::{
+    Change, DiffPage, Difference, HistoryCursor, HistoryPage, HistoryRequest, HistorySubject,
+    MAX_PAGE_CHANGES,
 };
 pub use kv::{KeySpan, KeyValue, LeaseId, Once, SESSION_WINDOW, SessionId, prefix_end};
 pub use limits::Limits;
@@ -96,6 +102,7 @@ pub use txn::{
     MAX_TXN_RANGE_BYTES, Op, OpResult, Previous, Relation, Shape, Test, Txn, TxnResult,
 };
 pub use types::{Address, ClusterId, GroupId, HistoryEpoch, NodeId, NodeName, RequestId, Revision};
+pub use undo::{UndoAction, UndoOptions, undo_actions};
 pub use watch::{EventFilter, PartKind, WatchEvent, WatchPart, WatchRequest, WatchStart, WhenSlow};
 pub use wire::{
     ClientRequest, ConnectionContext, EncodedWatchPart, decode_handshake_reply, decode_hello, decode_peer,

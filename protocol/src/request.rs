@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    Address, BackupPiece, BackupRequest, CheckedCommand, ClusterId, ErrorCode, HistoryEpoch, LeaseId,
-    MemberCommand, NodeId, NodeName, RangePage, RangeRequest, Revision, ScrubCommand, ScrubState, SessionId,
-    TxnResult, WatchPart, WatchRequest,
+    Address, BackupPiece, BackupRequest, CheckedCommand, ClusterId, DiffPage, ErrorCode, HistoryEpoch,
+    HistoryPage, HistoryRequest, LeaseId, MemberCommand, NodeId, NodeName, RangePage, RangeRequest, Revision,
+    ScrubCommand, ScrubState, SessionId, TxnResult, WatchPart, WatchRequest,
 };
 
 /// Consistency of a read.
@@ -89,6 +89,8 @@ pub enum Request {
     Backup(BackupRequest),
     /// Grants credit to the watch with the same request id, or cancels it. Has no response.
     WatchControl(WatchControl),
+    /// Reads a page of the changes of a key, or of the differences between two revisions.
+    History(Box<HistoryRequest>),
 }
 
 /// Maximum number of leases in one answer. An answer with fewer is the last one.
@@ -215,6 +217,10 @@ pub enum Answer {
     Scrub(Box<ScrubState>),
     /// A chunk of a backup.
     Backup(BackupPiece),
+    /// A page of the changes of a key.
+    History(HistoryPage),
+    /// A page of the differences between two revisions.
+    Diff(DiffPage),
 }
 
 /// State of a lease.

@@ -4,6 +4,7 @@
 //! request    RequestHeader, then raw bytes    Get                            the key
 //!                                             Write, WriteOnce               the encoded command
 //!                                             Member, Range, Watch, Backup   the encoded arguments
+//!                                             History                        the encoded arguments
 //! response   ResponseHeader, then raw bytes   Found, Read                    the value
 //!                                             Members                        the list
 //!                                             Range                          remaining times to live, if requested
@@ -17,11 +18,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{append, expect_end, take};
 use crate::{
-    Answer, BackupPiece, BackupRequest, CheckedCommand, ClusterId, Consistency, ErrorCode, Failure, GroupId,
-    Header, HistoryEpoch, LeaseId, LeaseQuery, LeaseState, Limits, Member, NodeId, Once, ProtocolError,
-    RangePage, RangeRequest, ReadBasis, Record, Request, RequestId, Response, Revision, SESSION_WINDOW,
-    ScrubCommand, ScrubState, SessionId, Status, TxnResult, WatchControl, WatchPart, WatchRequest, Welcome,
-    write_frame,
+    Answer, BackupPiece, BackupRequest, CheckedCommand, ClusterId, Consistency, DiffPage, ErrorCode, Failure,
+    GroupId, Header, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, LeaseQuery, LeaseState, Limits,
+    Member, NodeId, Once, ProtocolError, RangePage, RangeRequest, ReadBasis, Record, Request, RequestId,
+    Response, Revision, SESSION_WINDOW, ScrubCommand, ScrubState, SessionId, Status, TxnResult, WatchControl,
+    WatchPart, WatchRequest, Welcome, write_frame,
 };
 
 /// Group of every client frame today.
@@ -55,6 +56,7 @@ enum RequestKind {
     Backup,
     /// A range with the remaining time to live of each key.
     RangeWithLifetimes,
+    History,
 }
 
 /// Header of a response. `O` borrows for encoding and owns for decoding.
@@ -113,6 +115,8 @@ enum Outcome<S, F, T, R, W> {
     Backup {
         next: Option<Bytes>,
     },
+    History(Box<HistoryPage>),
+    Diff(Box<DiffPage>),
 }
 
 /// A record without its value.
@@ -207,6 +211,10 @@ pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, reques
             };
             (kind, &encoded)
         }
+        Request::History(history) => {
+            encoded = postcard::to_allocvec(history).expect("plain data always encodes");
+            (RequestKind::History, &encoded)
+        }
         Request::Lease(query) => (RequestKind::Lease(*query), &[]),
         Request::Watch(watch) => {
             encoded = postcard::to_allocvec(watch).expect("plain data always encodes");
@@ -276,7 +284,7 @@ fn request(kind: RequestKind, raw: Bytes, limits: &Limits) -> Result<Request, Fa
                 consistency,
             })
         }
-        RequestKind::Write => CheckedCommand::from_client(raw, limits).map(Request::Write),
+        RequestKind::Write => CheckedCommand::outside_session(raw, limits).map(Request::Write),
         RequestKind::Status => Ok(Request::Status),
         RequestKind::Member => plain(&raw, "membership change").map(Request::Member),
         RequestKind::WriteOnce(once) => {
@@ -290,6 +298,12 @@ fn request(kind: RequestKind, raw: Bytes, limits: &Limits) -> Result<Request, Fa
             range.check(limits)?;
             range.with_lifetimes = matches!(kind, RequestKind::RangeWithLifetimes);
             Ok(Request::Range(range))
+        }
+        RequestKind::History => {
+            limits.check_request(&raw)?;
+            let history: HistoryRequest = plain(&raw, "history request")?;
+            history.check(limits)?;
+            Ok(Request::History(Box::new(history)))
         }
         RequestKind::Lease(query) => Ok(Request::Lease(query)),
         RequestKind::Watch => {
@@ -443,6 +457,8 @@ fn outcome(response: &Response) -> BorrowedOutcome<'_> {
             session: *session,
             ttl_ms: *ttl_ms,
         },
+        Ok(Answer::History(page)) => Outcome::History(Box::new(page.clone())),
+        Ok(Answer::Diff(page)) => Outcome::Diff(Box::new(page.clone())),
         Ok(Answer::SessionDone) => Outcome::SessionDone,
         Ok(Answer::Watch(part)) => Outcome::Watch(part),
         Ok(Answer::Scrub(state)) => Outcome::Scrub(state.clone()),
@@ -526,6 +542,8 @@ fn answer(
         Outcome::Lease(lease) => Ok(Answer::Lease(lease)),
         Outcome::Leases(leases) => Ok(Answer::Leases(leases)),
         Outcome::SessionOpened { session, ttl_ms } => Ok(Answer::SessionOpened { session, ttl_ms }),
+        Outcome::History(page) => Ok(Answer::History(*page)),
+        Outcome::Diff(page) => Ok(Answer::Diff(*page)),
         Outcome::SessionDone => Ok(Answer::SessionDone),
         Outcome::Watch(part) => Ok(Answer::Watch(part)),
         Outcome::Scrub(state) => Ok(Answer::Scrub(state)),

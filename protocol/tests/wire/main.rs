@@ -2,6 +2,7 @@
 
 mod frames;
 mod golden;
+mod history;
 mod hostile;
 mod messages;
 mod round_trip;

@@ -28,7 +28,7 @@ proptest! {
             | Request::Member(_)
             | Request::Scrub(_)
             | Request::Backup(_)
-            | Request::Range(_)
+            | Request::Range(_) | Request::History(_)
             | Request::Lease(_)
             | Request::Watch(_)
             | Request::WatchControl(_) => {}

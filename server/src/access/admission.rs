@@ -1,8 +1,8 @@
 //! Checks requests against the permissions of their client. Everything that is not granted is refused.
 
 use raftkv_protocol::{
-    CheckedCommand, Command, ErrorCode, Failure, KeySpan, Keys, LeaseId, LeaseQuery, Lifetime, Limits, Op,
-    Owner, Previous, Request, SessionId, Shape, Test, Txn, decode_command,
+    CheckedCommand, Command, ErrorCode, Failure, HistorySubject, KeySpan, Keys, LeaseId, LeaseQuery,
+    Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, Txn, decode_command,
 };
 
 use super::{Grants, Rank, is_within};
@@ -28,6 +28,10 @@ impl Grants {
             Request::Status | Request::WatchControl(_) => {}
             Request::Get { key, .. } => self.check(Right::Read, &Keys::One(key))?,
             Request::Range(range) => self.check(Right::Read, &keys(&range.span))?,
+            Request::History(history) => match &history.subject {
+                HistorySubject::Key(key) => self.check(Right::Read, &Keys::One(key))?,
+                HistorySubject::Diff { span, .. } => self.check(Right::Read, &keys(span))?,
+            },
             Request::Watch(watch) => self.check(Right::Read, &keys(&watch.span))?,
             Request::Lease(LeaseQuery::One(id)) if self.owns(Owner::of_lease(*id)) => {}
             Request::Lease(_) => self.check(Right::Read, &keys(&KeySpan::all()))?,
@@ -115,7 +119,8 @@ impl Grants {
             Command::OpenSessionAs { session, .. }
             | Command::RenewSession { session }
             | Command::CloseSession { session } => self.check_session(*session),
-            // The decoder refuses nested idempotency keys, and commands that only the leader writes.
+            // The decoder refuses nested idempotency keys, and commands that only the leader writes. A trim
+            // of history is reserved for administrators.
             Command::Once { .. }
             | Command::Tick
             | Command::KeepHistoryFrom { .. }

@@ -51,7 +51,7 @@ impl RequestKind {
         match request {
             Request::Write(_) => RequestKind::Write,
             Request::Get { .. } => RequestKind::Get,
-            Request::Range(_) => RequestKind::Range,
+            Request::Range(_) | Request::History(_) => RequestKind::Range,
             Request::Watch(_) | Request::WatchControl(_) => RequestKind::Watch,
             Request::Lease(_) => RequestKind::Lease,
             Request::Member(_) => RequestKind::Member,

@@ -76,7 +76,9 @@
 //! reads.rs           linearizable reads, and readiness
 //! consistency.rs     consistency levels of reads
 //! ranges.rs          range reads in pages
+//! ranges/requests.rs  checks of requests for pages
 //! page_read.rs       the request for one page
+//! history_read.rs    the request for one page of history, and its answer
 //! kept_states.rs     snapshot views kept between pages
 //! lookups.rs         lookups in the LSM store
 //! watches.rs         the start of a watch
@@ -118,6 +120,7 @@ mod flushes;
 mod formed;
 mod forwarding;
 mod history_age;
+mod history_read;
 mod integrity;
 mod kept_states;
 mod log_clock;

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    At, Cursor, ErrorCode, Failure, MAX_PAGE_BYTES, MAX_PAGE_KEYS, Order, RangeRequest, Revision, Shape,
+    At, Cursor, ErrorCode, Failure, HistoryEpoch, MAX_PAGE_BYTES, MAX_PAGE_KEYS, Order, RangeRequest,
+    Revision, Shape,
 };
 use raftkv_raft::simulation::{mark, mutant};
 
+use super::core::Core;
 use crate::store::history::{Direction, KeyRange};
 use crate::store::{PageAt, PageWanted};
 
@@ -172,4 +174,17 @@ impl Target {
 pub(super) fn future(at: Revision, current: Revision) -> Failure {
     let message = format!("revision {at} does not exist yet; the latest is revision {current}");
     Failure::new(ErrorCode::FutureRevision, message)
+}
+
+/// Checks that a cursor belongs to the history of this cluster.
+pub(super) fn check_epoch(core: &Core, of_cursor: HistoryEpoch) -> Result<(), Failure> {
+    let epoch = core.members.current().epoch;
+    if of_cursor == epoch {
+        return Ok(());
+    }
+    let message = format!(
+        "the listing was started in history epoch {of_cursor}, but this cluster is in epoch {epoch}: it was \
+         restored, recovered or recreated; start the listing again"
+    );
+    Err(Failure::new(ErrorCode::Compacted, message))
 }

@@ -13,22 +13,27 @@
 //! other waiting pages. So a long run of deleted keys delays no other listing. Empty parts of a range are
 //! remembered (`store/empty_ranges.rs`).
 
+mod requests;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use raftkv_protocol::{Answer, Cursor, ErrorCode, Failure, RangePage, RangeRequest, ReadBasis, Response};
+use raftkv_protocol::{Answer, Cursor, ErrorCode, Failure, RangePage, ReadBasis, Response};
 use raftkv_raft::Time;
-use raftkv_raft::simulation::{buggify, mark};
+use raftkv_raft::simulation::mark;
 
 use super::consistency::ReadConsistency;
 use super::core::Core;
 use super::expiry::Expiry;
 use super::kept_states::KeptStates;
 use super::outbox::Outbox;
-use super::page_read::{PageRead, Target, future};
+use super::page_read::{Target, future};
 use super::reads::{PendingRead, Wanted};
 use super::{Effect, Token};
-use crate::store::{BeforeFirstRecord, Keep, Page, PageAt, PageJob, PageNumber, PageOutcome, PageSource};
+use crate::store::{
+    BeforeFirstRecord, Keep, Page, PageAt, PageContent, PageJob, PageNumber, PageOutcome, PageSource,
+};
+pub(super) use requests::AskedPage;
 
 /// Maximum number of pending range reads. Further ones are refused as `Overloaded`. Each may return a page of
 /// 1 MiB.
@@ -37,15 +42,6 @@ pub(super) const MAX_RANGE_READS: usize = 64;
 /// Maximum number of listing pages that are read at the same time, and also of single keys. Each holds the
 /// memtables of the moment when its read started.
 const MAX_READING: usize = 4;
-
-/// A requested range read.
-#[derive(Debug)]
-pub(super) struct AskedRange {
-    pub(super) token: Token,
-    pub(super) range: RangeRequest,
-    pub(super) deadline: Time,
-    pub(super) leader_deadline: Time,
-}
 
 /// Kind of page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +53,7 @@ enum Kind {
 fn kind_of(read: &PendingRead) -> Kind {
     match &read.wanted {
         Wanted::Page(page) if !page.is_of_one_key() => Kind::Listing,
+        Wanted::History(_) => Kind::Listing,
         Wanted::Page(_) | Wanted::Record(_) | Wanted::Leases(_) | Wanted::Watch(_) | Wanted::Backup => {
             Kind::Key
         }
@@ -100,15 +97,6 @@ impl Ranges {
             until: Time::NEVER,
             places: Arc::new(()),
         }
-    }
-
-    fn place(&self) -> Option<Arc<()>> {
-        let most = if buggify("few range reads at once") {
-            1
-        } else {
-            MAX_RANGE_READS
-        };
-        (Arc::strong_count(&self.places) <= most).then(|| self.places.clone())
     }
 
     /// Adds a page that may be read from the present state.
@@ -177,79 +165,6 @@ impl Ranges {
 }
 
 impl Ranges {
-    /// Accepts a range read. Returns it if it has to be confirmed first.
-    pub(super) fn take_request(
-        &mut self,
-        core: &Core,
-        now: Time,
-        asked: AskedRange,
-        out: &mut Outbox,
-    ) -> Option<PendingRead> {
-        let AskedRange {
-            token,
-            range,
-            deadline,
-            leader_deadline,
-        } = asked;
-        let consistency = range.consistency;
-        let page = match self.checked_page(core, range) {
-            Ok(page) => page,
-            Err(failure) => {
-                let response = core.refusal(failure.code, &failure.message);
-                out.refuse(token, response);
-                return None;
-            }
-        };
-        out.take_request();
-        let revision = page.target.revision();
-        // The content of a revision never changes. Only its existence has to be confirmed.
-        let consistency = match revision {
-            Some(_) => ReadConsistency::Linearizable,
-            None => ReadConsistency::of(core, now, consistency),
-        };
-        let is_here = revision.is_some_and(|at| at <= core.store.revision());
-        let read = PendingRead {
-            token,
-            wanted: Wanted::Page(Box::new(page)),
-            deadline,
-            leader_deadline,
-            consistency,
-        };
-        match consistency {
-            ReadConsistency::Linearizable if is_here => self.push(read),
-            ReadConsistency::Linearizable | ReadConsistency::ByReadIndex => {
-                if revision.is_some() {
-                    mark("page waits for its revision");
-                }
-                return Some(read);
-            }
-            ReadConsistency::Local { .. } | ReadConsistency::Leased(_) => self.push(read),
-        }
-        None
-    }
-
-    fn checked_page(&self, core: &Core, asked: RangeRequest) -> Result<PageRead, Failure> {
-        asked.check(&core.config.limits)?;
-        let cursor = asked.cursor()?;
-        let epoch = core.members.current().epoch;
-        if let Some(cursor) = cursor.as_ref().filter(|cursor| cursor.epoch != epoch) {
-            let message = format!(
-                "the listing was started in history epoch {}, but this cluster is in epoch {epoch}: it was \
-                 restored, recovered or recreated; start the listing again",
-                cursor.epoch
-            );
-            return Err(Failure::new(ErrorCode::Compacted, message));
-        }
-        let Some(place) = self.place() else {
-            mark("range read refused: too many wait");
-            let message = format!(
-                "{MAX_RANGE_READS} range reads are already pending on this node; nothing was read, retry later"
-            );
-            return Err(Failure::new(ErrorCode::Overloaded, message));
-        };
-        Ok(PageRead::new(asked, cursor, place))
-    }
-
     /// Starts reading pages, up to the limits.
     pub(super) fn submit(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
         if core.space.is_low() {
@@ -262,6 +177,14 @@ impl Ranges {
     }
 
     fn submit_page(&mut self, core: &mut Core, now: Time, mut read: PendingRead, out: &mut Outbox) {
+        if let Wanted::History(history) = &read.wanted {
+            let wanted = match history.wanted(core, now) {
+                Ok(wanted) => PageContent::History(wanted),
+                Err(failure) => return refuse(core, &read, &failure, out),
+            };
+            let source = PageSource::Memory(Box::new(core.store.pin()));
+            return self.start_reading(core, (read, None), (source, wanted, Keep::Nothing), out);
+        }
         let Wanted::Page(page) = &mut read.wanted else {
             unreachable!("only pages are gathered here");
         };
@@ -280,7 +203,17 @@ impl Ranges {
             Target::Ago { ago_ms } => core.wall_time_ago(now, ago_ms.saturating_mul(1000)),
             Target::Latest | Target::Revision(_) | Target::Continued(_) => page.as_of_us,
         };
-        let wanted = page.wanted(at);
+        let wanted = PageContent::Records(page.wanted(at));
+        self.start_reading(core, (read, as_of_us), (source, wanted, keep), out);
+    }
+
+    fn start_reading(
+        &mut self,
+        core: &mut Core,
+        (read, as_of_us): (PendingRead, Option<u64>),
+        (source, wanted, keep): (PageSource, PageContent, Keep),
+        out: &mut Outbox,
+    ) {
         let number = core.next_page();
         let job = PageJob {
             page: number,
@@ -327,11 +260,13 @@ impl Ranges {
             }
             Target::Revision(at) | Target::Continued(at) => at,
         };
-        if let Some(kept) = self.kept.of_revision(at) {
+        let (oldest, current) = (core.store.oldest_kept(), core.store.revision());
+        // A listing may finish after a trim, but no new one begins at a trimmed revision.
+        let is_readable = at >= oldest || target == Target::Continued(at);
+        if is_readable && let Some(kept) = self.kept.of_revision(at) {
             mark("page read from a kept state");
             return Ok((PageSource::Kept(kept), PageAt::Held, Keep::Nothing));
         }
-        let (oldest, current) = (core.store.oldest_kept(), core.store.revision());
         if at > current {
             mark("page of a revision that has not come refused");
             return Err(future(at, current));
@@ -379,6 +314,19 @@ impl Ranges {
         outcome: PageOutcome,
         out: &mut Outbox,
     ) -> Option<PendingRead> {
+        if let Wanted::History(history) = &read.wanted {
+            match outcome {
+                PageOutcome::History(found) => {
+                    out.finish(read.token, core.respond(Ok(history.answer(core, now, &found))))
+                }
+                PageOutcome::Compacted { oldest_kept } => {
+                    refuse(core, &read, &history.compacted(oldest_kept), out)
+                }
+                PageOutcome::Overtaken => self.gathering.push_front(read),
+                other => unreachable!("a page of history at an existing revision ended as {other:?}"),
+            }
+            return None;
+        }
         let Wanted::Page(wanted) = &mut read.wanted else {
             unreachable!("only pages are read");
         };
@@ -401,6 +349,7 @@ impl Ranges {
                 mark("page overtaken by a flush");
                 self.gathering.push_front(read);
             }
+            PageOutcome::History(_) => unreachable!("records were requested"),
             PageOutcome::NotKept => self.gathering.push_front(read),
             PageOutcome::Compacted { oldest_kept } => {
                 target.mark_compacted();

@@ -15,6 +15,7 @@ use super::Token;
 use super::consistency::ReadConsistency;
 use super::core::Core;
 use super::expiry::Expiry;
+use super::history_read::HistoryRead;
 use super::outbox::Outbox;
 use super::page_read::PageRead;
 
@@ -39,6 +40,8 @@ pub(super) enum Wanted {
     Record(Bytes),
     /// A page of a range.
     Page(Box<PageRead>),
+    /// A page of history.
+    History(Box<HistoryRead>),
     /// Information about leases, all of which are in memory.
     Leases(LeaseQuery),
     /// The start of a watch. Nothing is read, but the state must contain everything that was acknowledged
@@ -54,7 +57,9 @@ impl PendingRead {
     pub(super) fn key(&self) -> Option<&Bytes> {
         match &self.wanted {
             Wanted::Record(key) => Some(key),
-            Wanted::Page(_) | Wanted::Leases(_) | Wanted::Watch(_) | Wanted::Backup => None,
+            Wanted::Page(_) | Wanted::History(_) | Wanted::Leases(_) | Wanted::Watch(_) | Wanted::Backup => {
+                None
+            }
         }
     }
 }

@@ -5,7 +5,7 @@ mod surveys;
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_protocol::{Address, Answer, CheckedCommand, ErrorCode, Response, Revision};
+use raftkv_protocol::{Address, Answer, Branch, CheckedCommand, ErrorCode, Response, Revision, TxnResult};
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{EntryId, EntryKind, Index, Proposal, ProposeError, RoleName, Stamp, Term, Time};
 
@@ -457,9 +457,7 @@ impl Writes {
         while let Some(settled) = self.settle(id) {
             match settled {
                 Settled::Applied(token) => {
-                    let outcome = outcome
-                        .take()
-                        .expect("every command that clients can propose has an outcome");
+                    let outcome = outcome.take().unwrap_or_else(|| Ok(without_result(core)));
                     let header = core.header();
                     out.finish(token, Response { header, outcome });
                 }
@@ -550,6 +548,15 @@ impl Writes {
         }
         core.unanswered(only_reads, "it timed out before a majority of nodes confirmed it")
     }
+}
+
+/// Answer to a command without a result of its own, which is a requested trim of history.
+fn without_result(core: &Core) -> Answer {
+    Answer::Txn(TxnResult {
+        revision: core.store.revision(),
+        branch: Branch::Then,
+        results: Vec::new(),
+    })
 }
 
 /// Creates the proposals of a batch. Their payloads are copied into one block, which releases the read

@@ -113,6 +113,7 @@ fn size_bytes(request: &Request) -> usize {
         Request::Write(command) => command.encoded().len(),
         Request::Get { key, .. } => key.len(),
         Request::Range(range) => range.span.from.len() + range.cursor.as_ref().map_or(0, bytes::Bytes::len),
+        Request::History(history) => history.cursor.as_ref().map_or(0, bytes::Bytes::len),
         Request::Watch(watch) => watch.span.from.len(),
         Request::Backup(_)
         | Request::Status

@@ -69,6 +69,7 @@
 //! scan.rs          scan that skips empty ranges
 //! empty_ranges.rs  key ranges that are known to be empty
 //! page.rs          one page of a range, from a snapshot view or from history
+//! history_page.rs  one page of the changes of a key, or of a diff
 //! scrub.rs         hash of stored records, for comparison with other replicas
 //! flush.rs         flush of a memtable to the LSM store
 //! pressure.rs      speed of a flush
@@ -99,6 +100,7 @@ mod flush;
 mod flush_metadata;
 mod held_rows;
 pub mod history;
+mod history_page;
 mod key;
 mod layer;
 mod leases;
@@ -137,6 +139,7 @@ pub use error::StoreError;
 pub use expiry::EXPIRIES_PER_ENTRY;
 pub use flush::{FlushReport, flush_memtable, rewrite_flush_metadata};
 pub use flush_metadata::{FlushMetadata, StoredConfiguration};
+pub use history_page::{Changed, HistoryFound, HistoryQuery, HistoryWanted, Since};
 pub use key::Key;
 pub use lookup::{BaseRecords, Looked, Missing};
 pub use machine::{Applied, Store};
@@ -144,7 +147,8 @@ pub use memtables::ImmutableMemtable;
 pub use merged::Records;
 pub use outcome::Outcome;
 pub use page::{
-    Keep, Page, PageAt, PageJob, PageNumber, PageOutcome, PageReader, PageSource, PageWanted, read_page,
+    Keep, Page, PageAt, PageContent, PageJob, PageNumber, PageOutcome, PageReader, PageSource, PageWanted,
+    read_page,
 };
 pub use pointer::{current_store, make_current};
 pub use prefetch::PREFETCHED_AT_ONCE;

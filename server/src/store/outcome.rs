@@ -134,6 +134,8 @@ fn version_1(outcome: &Outcome) -> Version1 {
             | Answer::Members(_)
             | Answer::Read { .. }
             | Answer::Range(_)
+            | Answer::History(_)
+            | Answer::Diff(_)
             | Answer::Lease(_)
             | Answer::Leases(_)
             | Answer::Watch(_)

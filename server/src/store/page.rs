@@ -15,6 +15,7 @@ use super::base::{Base, BaseView};
 use super::empty_ranges::{EmptyFinder, EmptyRange};
 use super::error::StoreError;
 use super::history::{Direction, History, HistoryError, KeyRange, Past};
+use super::history_page::{HistoryFound, HistoryWanted};
 use super::record::Stored;
 use super::scan::Scanned;
 use super::state::{MemoryView, State};
@@ -34,6 +35,15 @@ const MOST_PASSED: u64 = if cfg!(test) { 5 } else { 1 << 16 };
 pub struct PageNumber(pub u64);
 
 /// Requested content of a page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PageContent {
+    /// Records of a range.
+    Records(PageWanted),
+    /// Changes of a key, or differences between two revisions.
+    History(HistoryWanted),
+}
+
+/// Requested records of a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PageWanted {
     /// Range of keys.
@@ -105,7 +115,7 @@ pub struct PageJob {
     /// Source of the page.
     pub source: PageSource,
     /// Requested content.
-    pub wanted: PageWanted,
+    pub wanted: PageContent,
     /// Use of the snapshot view after the page.
     pub keep: Keep,
 }
@@ -115,6 +125,8 @@ pub struct PageJob {
 pub enum PageOutcome {
     /// The page.
     Read(Page),
+    /// The page of history.
+    History(Box<HistoryFound>),
     /// The LSM store already contains newer memtables than the snapshot view. Retry with a new one.
     Overtaken,
     /// No snapshot view is kept under this number.
@@ -179,9 +191,16 @@ impl<V: BaseView> PageReader<V> {
         history: &History<D>,
         state: State<V>,
         (page, keep): (PageNumber, Keep),
-        wanted: &PageWanted,
+        wanted: &PageContent,
     ) -> Result<PageOutcome, StoreError> {
-        let read = match read_page(&state, history, wanted) {
+        let read = match wanted {
+            PageContent::Records(wanted) => read_page(&state, history, wanted).map(PageOutcome::Read),
+            PageContent::History(wanted) => wanted
+                .read(&state, history)
+                .map(Box::new)
+                .map(PageOutcome::History),
+        };
+        let read = match read {
             Ok(read) => read,
             Err(HistoryError::Compacted { oldest_kept }) => {
                 return Ok(PageOutcome::Compacted { oldest_kept });
@@ -189,10 +208,10 @@ impl<V: BaseView> PageReader<V> {
             Err(HistoryError::Future { current }) => return Ok(PageOutcome::Future { current }),
             Err(HistoryError::Store(error)) => return Err(error),
         };
-        if keep == Keep::ForMore && read.last.is_some() {
+        if keep == Keep::ForMore && matches!(read, PageOutcome::Read(Page { last: Some(_), .. })) {
             self.kept.insert(page, state);
         }
-        Ok(PageOutcome::Read(read))
+        Ok(read)
     }
 
     /// Drops a snapshot view that was kept.

@@ -11,7 +11,7 @@ use super::base::{BaseView, RowAndTombstoneIter};
 use super::empty_ranges::EmptyRanges;
 use super::error::StoreError;
 use super::flush_metadata::{self, FlushMetadata};
-use super::history::{Direction, KeyRange, Known, Layers};
+use super::history::{Direction, KeyRange, Known, Layers, SortedKeys};
 use super::layer::Layer;
 use super::machine::Store;
 use super::memtable::Held;
@@ -209,6 +209,25 @@ impl<V: BaseView> State<V> {
                 .range_with_tombstones(&rows::record_row(from), Some(&end)),
         };
         Merged::new(runs, base)
+    }
+
+    /// Sorted lists with the keys of a range that the memtables may have changed after `from` up to `to`.
+    pub(super) fn keys_in_memtables(
+        &self,
+        range: &KeyRange,
+        (from, to): (Revision, Revision),
+    ) -> Vec<SortedKeys<'_>> {
+        let mut lists: Vec<SortedKeys<'_>> = Vec::new();
+        for layer in &self.layers {
+            for rows in layer.range(&range.from, range.to.as_deref()) {
+                let rows = rows
+                    .filter(move |row| row.held.slot.mod_revision() > from && row.held.first_revision <= to);
+                lists.push(Box::new(
+                    rows.map(|row| Ok(Bytes::copy_from_slice(row.key.as_bytes()))),
+                ));
+            }
+        }
+        lists
     }
 
     /// Ranges that were known to be empty at the moment of the snapshot.

@@ -94,6 +94,19 @@ impl WallClock {
         self.0.back().copied()
     }
 
+    /// The oldest record; `None` if there is none.
+    #[must_use]
+    pub fn oldest(&self) -> Option<WallTime> {
+        self.0.front().copied()
+    }
+
+    /// Wall-clock time at a log time; `None` before the first record.
+    #[must_use]
+    pub fn wall_at(&self, log_time_us: u64) -> Option<u64> {
+        let later = self.0.partition_point(|record| record.log_time_us <= log_time_us);
+        Some(self.0[later.checked_sub(1)?].wall_at(log_time_us))
+    }
+
     /// The last log time at which the wall clock was not after `wall_us`.
     ///
     /// # Errors
@@ -152,6 +165,8 @@ mod tests {
             assert_eq!(clock.log_time_at(wall_us), log_time_us, "at {wall_us}");
         }
         assert_eq!(clock.newest().unwrap().wall_at(201), 11_000);
+        let times = [49, 100, 101].map(|log_time_us| clock.wall_at(log_time_us));
+        assert_eq!(times, [None, Some(10_100), Some(10_900)]);
     }
 
     #[test]

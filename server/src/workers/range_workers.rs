@@ -10,7 +10,7 @@ use super::store_workers::{StoreFiles, worker};
 use crate::error::ServerError;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::Event;
-use crate::store::{PageJob, PageNumber, PageReader, PageSource, ScrubJob, StoreError};
+use crate::store::{PageContent, PageJob, PageNumber, PageReader, PageSource, ScrubJob, StoreError};
 
 enum RangeJob {
     Read(Box<PageJob>),
@@ -45,7 +45,8 @@ impl RangeWorkers {
     }
 
     pub(crate) fn read(&self, job: Box<PageJob>) {
-        let is_of_one_key = job.wanted.range.only_key().is_some();
+        let is_of_one_key =
+            matches!(&job.wanted, PageContent::Records(wanted) if wanted.range.only_key().is_some());
         let jobs = match job.source {
             PageSource::Memory(_) if is_of_one_key => &self.keys,
             PageSource::Memory(_) | PageSource::Kept(_) => &self.listings,

@@ -293,3 +293,18 @@ fn administrators_alone_change_members_and_take_backups() {
     let grant = write(&Command::GrantLease { id: None, ttl_ms: 9 });
     assert!(reader.admit(grant, &Limits::default()).is_err());
 }
+
+#[test]
+fn history_needs_the_permission_to_read() {
+    let request = |subject| Request::History(Box::new(raftkv_protocol::HistoryRequest::new(subject)));
+    let diff = |span| {
+        request(HistorySubject::Diff {
+            span,
+            from: raftkv_protocol::At::Latest,
+        })
+    };
+    assert_admitted(&request(HistorySubject::Key("public/k".into())));
+    assert_admitted(&diff(span("public/")));
+    assert_denied(request(HistorySubject::Key("drop/k".into())));
+    assert_denied(diff(span("app")));
+}

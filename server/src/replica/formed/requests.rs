@@ -11,7 +11,7 @@ use crate::replica::integrity::AskedScrub;
 use crate::replica::node::Asked;
 use crate::replica::outbox::Outbox;
 use crate::replica::peers::MAX_PENDING;
-use crate::replica::ranges::AskedRange;
+use crate::replica::ranges::AskedPage;
 use crate::replica::reads::{PendingRead, Wanted};
 use crate::replica::writes::WaitingWrite;
 use crate::replica::{Effect, LogEvent};
@@ -73,13 +73,13 @@ impl Formed {
                 }
             }
             Request::Range(range) => {
-                let asked = AskedRange {
-                    token,
-                    range,
-                    deadline,
-                    leader_deadline,
-                };
-                let read = self.ranges.take_request(&self.core, now, asked, out);
+                let (asked, page) = ((token, deadline, leader_deadline), AskedPage::Range(range));
+                let read = self.ranges.take_request(&self.core, now, asked, page, out);
+                read.into_iter().for_each(|read| self.reads.push(read));
+            }
+            Request::History(history) => {
+                let (asked, page) = ((token, deadline, leader_deadline), AskedPage::History(history));
+                let read = self.ranges.take_request(&self.core, now, asked, page, out);
                 read.into_iter().for_each(|read| self.reads.push(read));
             }
             Request::Watch(watch) => {
@@ -173,7 +173,7 @@ impl Formed {
     pub(super) fn answer_read(&mut self, now: Time, read: PendingRead, out: &mut Outbox) {
         match read.wanted {
             Wanted::Record(_) => self.lookups.answer(&mut self.core, now, read, out),
-            Wanted::Page(_) => self.ranges.push(read),
+            Wanted::Page(_) | Wanted::History(_) => self.ranges.push(read),
             Wanted::Leases(query) => out.finish(read.token, self.core.leases(now, query)),
             Wanted::Watch(request) => self.watches.begin(&self.core, read.token, *request, out),
             Wanted::Backup => {

@@ -346,3 +346,36 @@ fn a_listing_goes_on_after_deleted_keys_until_it_finds_one_that_is_there() {
         "an empty page is the last one"
     );
 }
+
+#[test]
+fn a_requested_trim_is_answered_and_only_begun_listings_outlast_it() {
+    let mut cluster = filled(8);
+    let follower = cluster.follower();
+    let range = RangeRequest {
+        limit: Some(4),
+        ..all()
+    };
+    let first = read(&mut cluster, follower, range.clone());
+    let latest = cluster.call(follower, put("key0", "new")).header.revision;
+    let trim = raftkv_protocol::CheckedCommand::keep_history_from(Revision(first.at.0 + 1));
+    let answer = cluster.call(follower, Request::Write(trim)).outcome;
+    assert!(
+        matches!(&answer, Ok(Answer::Txn(result)) if result.revision >= latest),
+        "{answer:?}"
+    );
+    // The linearizable read waits until the follower has applied the trim.
+    read(&mut cluster, follower, all());
+    let past = RangeRequest {
+        at: At::Revision(first.at),
+        ..all()
+    };
+    assert_eq!(
+        code(&cluster.call(follower, Request::Range(past))),
+        Some(ErrorCode::Compacted)
+    );
+    let next = RangeRequest {
+        cursor: first.cursor,
+        ..range
+    };
+    assert_eq!(read(&mut cluster, follower, next).at, first.at);
+}

@@ -19,7 +19,9 @@ use crate::replica::core::Core;
 use crate::replica::outbox::Outbox;
 use crate::replica::{Effect, Token};
 use crate::store::history::{Direction, KeyRange};
-use crate::store::{Keep, Page, PageAt, PageJob, PageNumber, PageOutcome, PageSource, PageWanted, ranges_of};
+use crate::store::{
+    Keep, Page, PageAt, PageContent, PageJob, PageNumber, PageOutcome, PageSource, PageWanted, ranges_of,
+};
 
 /// Number of tombstones in the LSM store below which every range is short.
 const MANY_TOMBSTONES: u64 = 50_000;
@@ -112,7 +114,7 @@ impl Writes {
         let job = PageJob {
             page,
             source: PageSource::Memory(Box::new(core.store.pin())),
-            wanted: PageWanted {
+            wanted: PageContent::Records(PageWanted {
                 range: survey.range.clone(),
                 direction: Direction::Ascending,
                 shape: Shape::CountOnly,
@@ -120,7 +122,7 @@ impl Writes {
                 max_keys: MAX_TXN_KEYS as u32,
                 max_bytes: u32::MAX,
                 at: PageAt::Held,
-            },
+            }),
             keep: Keep::Nothing,
         };
         core.store.expect_empty_ranges();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_protocol::Revision;
 
+use super::changes::Origin;
 use super::file::Scan;
 use super::format::{BLOCK_HEADER_BYTES, BlockHeader};
 use super::memtable::MemtableHistory;
@@ -13,6 +14,9 @@ use super::range::KeyRange;
 use super::view::decode_slot;
 use crate::disk::DiskFile;
 use crate::store::{Slot, StoreError};
+
+/// Distance in revisions up to which skipping blocks is cheaper than a new search.
+const NEAR_REVISIONS: u64 = 64;
 
 /// A change of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +100,22 @@ impl<F: DiskFile> Events<F> {
             }));
         }
         Ok(None)
+    }
+
+    /// Returns whether a later revision is in the current block or shortly after it.
+    pub(super) fn is_near(&self, revision: Revision) -> bool {
+        self.block
+            .is_some_and(|(header, _)| revision.0 <= header.last.0 + NEAR_REVISIONS)
+    }
+
+    /// Skips to the first event of a later revision, and returns its origin.
+    pub(super) fn origin(&mut self, revision: Revision) -> Result<Option<Origin>, StoreError> {
+        self.from = revision;
+        let event = self.advance()?.filter(|event| event.revision == revision);
+        Ok(event.map(|event| Origin {
+            log_time_us: event.log_time_us,
+            author: None,
+        }))
     }
 
     fn end(&mut self) {

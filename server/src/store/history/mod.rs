@@ -55,6 +55,7 @@
 //! names.rs       file names
 //! view.rs        HistoryView: history as of one moment, for readers
 //! events.rs      all events of a range of revisions
+//! changes.rs     keys changed between two revisions; time and author of a revision
 //! past.rs        Past: historical reads of records and ranges
 //! range.rs       key ranges and directions
 //! limits.rs      limits and statistics
@@ -65,6 +66,7 @@
 //! ```
 
 mod buffer;
+mod changes;
 mod error;
 mod events;
 mod file;
@@ -88,6 +90,8 @@ mod transfer;
 mod view;
 
 pub use buffer::{EventBlock, EventBuffer};
+pub use changes::Origin;
+pub(super) use changes::SortedKeys;
 pub use error::HistoryError;
 pub use events::{Event, Events};
 pub use handle::History;

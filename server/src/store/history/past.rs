@@ -169,7 +169,11 @@ impl<F: DiskFile, L: Layers> Past<F, L> {
         }
     }
 
-    fn resolve_slot(&self, key: &[u8], slot: Slot) -> Result<Option<Stored>, StoreError> {
+    pub(in crate::store) fn resolve_slot(
+        &self,
+        key: &[u8],
+        slot: Slot,
+    ) -> Result<Option<Stored>, StoreError> {
         let Slot::Live(stored) = slot else {
             return Ok(None);
         };

@@ -80,6 +80,17 @@ impl<F: DiskFile> HistoryView<F> {
         newest_of(self.readable(), key, at)
     }
 
+    /// Like [`HistoryView::newest_event`], but only for revisions after `from`.
+    pub(in crate::store) fn newest_event_after(
+        &self,
+        key: &[u8],
+        from: Revision,
+        at: Revision,
+    ) -> Result<Option<Slot>, StoreError> {
+        let newest = newest_of(self.changed_after(from), key, at)?;
+        Ok(newest.filter(|slot| slot.mod_revision() > from))
+    }
+
     /// Like [`HistoryView::newest_event`], but only for memtables after `flushed`, that is for changes
     /// missing in an LSM store that contains this one.
     ///
@@ -133,7 +144,7 @@ impl<F: DiskFile> HistoryView<F> {
         Ok(image.map(|image| image.map(Slot::Live)))
     }
 
-    fn changed_after(&self, at: Revision) -> &[Arc<MemtableHistory<F>>] {
+    pub(super) fn changed_after(&self, at: Revision) -> &[Arc<MemtableHistory<F>>] {
         let readable = self.readable();
         let start = readable.partition_point(|g| g.span().last <= at);
         &readable[start..]

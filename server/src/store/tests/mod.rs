@@ -3,6 +3,7 @@
 mod commands;
 mod empty;
 mod given_up;
+mod history_pages;
 mod leases;
 mod memory;
 mod model;

@@ -10,7 +10,8 @@ use super::rig::{Applier, delete, put};
 use crate::store::base::{Base, BaseConfig, LsmBase, TwinBase};
 use crate::store::history::{Direction, HistoryError, KeyRange};
 use crate::store::{
-    EmptyRange, Keep, Page, PageAt, PageNumber, PageOutcome, PageReader, PageSource, PageWanted, read_page,
+    EmptyRange, Keep, Page, PageAt, PageContent, PageNumber, PageOutcome, PageReader, PageSource, PageWanted,
+    read_page,
 };
 
 type Map = BTreeMap<Bytes, (Bytes, Revision)>;
@@ -208,7 +209,10 @@ impl<B: Base> World<B> {
         self.applier.store.expect_empty_ranges();
         let history = self.applier.history();
         let page = (open.number, keep);
-        match self.reader.read(history, state, page, &open.wanted) {
+        match self
+            .reader
+            .read(history, state, page, &PageContent::Records(open.wanted.clone()))
+        {
             Ok(PageOutcome::Read(page)) => {
                 self.empty.push((page.at, page.empty.clone()));
                 page

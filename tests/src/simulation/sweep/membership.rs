@@ -1,4 +1,4 @@
-//! Sweeps over changes of members (M02 to M06, R56 to R64). Wherever a node dies, the cluster ends with the
+//! Sweeps over changes of members (R56 to R64). Wherever a node dies, the cluster ends with the
 //! same voters.
 //!
 //! Operators repeat their requests, because a request may have been lost with the node that received it.
@@ -16,7 +16,7 @@ const ASKED_US: u64 = 700_000;
 const DONE_US: u64 = 1_350_000;
 const LENGTH_US: u64 = 3_000_000;
 
-/// The leader of a joint configuration dies, and the next leader completes the change (M03).
+/// The leader of a joint configuration dies, and the next leader completes the change.
 const JOINT_BUG: &str = "X17_joint_left_by_its_own_leader_alone";
 
 /// Marks of a node that was admitted and became a voter.

@@ -3,7 +3,7 @@
 
 use raftkv_server::replica::Event;
 use raftkv_server::store::base::TwinView;
-use raftkv_server::store::{Keep, PageJob, PageNumber, PageOutcome, PageWanted, State, StoreNumber};
+use raftkv_server::store::{Keep, PageContent, PageJob, PageNumber, PageOutcome, State, StoreNumber};
 
 use super::store::StoreStep;
 use super::{ProcessId, World};
@@ -17,7 +17,7 @@ pub(super) enum PageStep {
     IsRead {
         store: StoreNumber,
         page: (PageNumber, Keep),
-        wanted: Box<PageWanted>,
+        wanted: Box<PageContent>,
         state: Box<State<TwinView>>,
     },
     /// The node receives the page.

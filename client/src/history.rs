@@ -1,0 +1,251 @@
+//! History: the changes of a key, the differences between two revisions, and undo.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftkv_protocol::{
+    Answer, At, Consistency, DiffPage, Difference, HistoryPage, HistoryRequest, HistorySubject, KeySpan,
+    Request, Revision, UndoAction, UndoOptions, undo_actions,
+};
+
+use crate::client::{Client, unexpected};
+use crate::error::{Applied, Error};
+use crate::range::ago_of;
+use crate::request::NO_LIMITS;
+
+impl Client {
+    /// Reads the changes of a key, newest first, as far back as history is kept.
+    pub fn history(&self, key: impl AsRef<[u8]>) -> History<'_> {
+        let key = Bytes::copy_from_slice(key.as_ref());
+        History(Pages::new(self, HistorySubject::Key(key)))
+    }
+
+    /// Reads the keys of a range that differ from their state at revision `from`. [`Diff::undo`] restores
+    /// that state.
+    /// ```
+    /// use raftkv_client::{KeySpan, UndoAction};
+    ///
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/documented/example.rs"));
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), raftkv_client::Error> {
+    /// # let example = Example::start();
+    /// # let client = example.client();
+    /// let good = client.set("app/host", "db1").await?;
+    /// client.delete_prefix("app/").await?;
+    ///
+    /// let mut undo = client.diff(KeySpan::prefix(b"app/"), good).undo().apply(true);
+    /// while let Some(page) = undo.next_page().await? {
+    ///     for (difference, action) in page.keys {
+    ///         println!("{action} {:?}, changed by {:?}", difference.key, difference.change.author);
+    ///         # assert_eq!(action, UndoAction::Restore);
+    ///     }
+    /// }
+    /// assert!(client.get("app/host").await?.is_some());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn diff(&self, span: KeySpan, from: Revision) -> Diff<'_> {
+        let from = At::Revision(from);
+        Diff(Pages::new(self, HistorySubject::Diff { span, from }))
+    }
+
+    /// Like [`Client::diff`], from the state of this long ago by the leader's clock.
+    pub fn diff_ago(&self, span: KeySpan, ago: Duration) -> Diff<'_> {
+        let from = ago_of(ago);
+        Diff(Pages::new(self, HistorySubject::Diff { span, from }))
+    }
+}
+
+/// State for requesting the next page.
+#[derive(Clone, Debug)]
+struct Pages<'a> {
+    client: &'a Client,
+    request: HistoryRequest,
+    is_at_end: bool,
+}
+
+impl Pages<'_> {
+    fn new(client: &Client, subject: HistorySubject) -> Pages<'_> {
+        Pages {
+            client,
+            request: HistoryRequest::new(subject),
+            is_at_end: false,
+        }
+    }
+
+    async fn ask(&self) -> Result<Option<Answer>, Error> {
+        if self.is_at_end {
+            return Ok(None);
+        }
+        self.request.check(&NO_LIMITS).map_err(Error::Rejected)?;
+        let request = Request::History(Box::new(self.request.clone()));
+        self.client.execute(request).await.map(Some)
+    }
+
+    fn continue_at(&mut self, cursor: Option<Bytes>) {
+        self.is_at_end = cursor.is_none();
+        self.request.cursor = cursor;
+    }
+}
+
+/// Read of the changes of a key; see [`Client::history`].
+#[derive(Clone, Debug)]
+#[must_use = "changes are read by `next_page`"]
+pub struct History<'a>(Pages<'a>);
+
+impl<'a> History<'a> {
+    /// Sets the newest revision to include. Default: the latest.
+    pub fn until(mut self, revision: Revision) -> History<'a> {
+        self.0.request.to = Some(revision);
+        self
+    }
+
+    /// Sets the maximum number of changes in a page. Default and maximum: 1,000.
+    pub fn page_size(mut self, changes: u32) -> History<'a> {
+        self.0.request.limit = changes;
+        self
+    }
+
+    /// Sets the consistency level of the first page.
+    pub fn consistency(mut self, consistency: Consistency) -> History<'a> {
+        self.0.request.consistency = consistency;
+        self
+    }
+
+    /// Reads the next page; `None` after the last one. After an error the call can be repeated.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] with `compacted` if a revision is no longer kept, or with `future_revision` if it
+    /// does not exist yet; else the same as any read.
+    pub async fn next_page(&mut self) -> Result<Option<HistoryPage>, Error> {
+        match self.0.ask().await? {
+            None => Ok(None),
+            Some(Answer::History(page)) => {
+                self.0.continue_at(page.cursor.clone());
+                Ok(Some(page))
+            }
+            Some(other) => Err(unexpected("the changes of a key", &other, Applied::No)),
+        }
+    }
+}
+
+/// Read of the differences between two revisions; see [`Client::diff`].
+#[derive(Clone, Debug)]
+#[must_use = "differences are read by `next_page`"]
+pub struct Diff<'a>(Pages<'a>);
+
+impl<'a> Diff<'a> {
+    /// Sets the newer revision. Default: the latest one when the first page is read.
+    pub fn until(mut self, revision: Revision) -> Diff<'a> {
+        self.0.request.to = Some(revision);
+        self
+    }
+
+    /// Sets the maximum number of keys in a page. Default and maximum: 1,000.
+    pub fn page_size(mut self, keys: u32) -> Diff<'a> {
+        self.0.request.limit = keys;
+        self
+    }
+
+    /// Sets the consistency level of the first page.
+    pub fn consistency(mut self, consistency: Consistency) -> Diff<'a> {
+        self.0.request.consistency = consistency;
+        self
+    }
+
+    /// Takes back the differences that were not read yet. This is a dry run without [`Undo::apply`].
+    pub fn undo(self) -> Undo<'a> {
+        Undo {
+            diff: self,
+            options: UndoOptions::default(),
+        }
+    }
+
+    /// Reads the next page; `None` after the last one. After an error the call can be repeated.
+    ///
+    /// # Errors
+    /// The same as [`History::next_page`].
+    pub async fn next_page(&mut self) -> Result<Option<DiffPage>, Error> {
+        let page = self.peek().await?;
+        Ok(page.inspect(|page| self.0.continue_at(page.cursor.clone())))
+    }
+
+    /// Reads the next page without advancing. Later calls compare the same revisions.
+    async fn peek(&mut self) -> Result<Option<DiffPage>, Error> {
+        let page = match self.0.ask().await? {
+            None => return Ok(None),
+            Some(Answer::Diff(page)) => page,
+            Some(other) => return Err(unexpected("differences", &other, Applied::No)),
+        };
+        self.0.request.to = Some(page.to);
+        if let HistorySubject::Diff { from, .. } = &mut self.0.request.subject {
+            *from = At::Revision(page.from);
+        }
+        Ok(Some(page))
+    }
+}
+
+/// Undo of the differences between two revisions; see [`Diff::undo`].
+///
+/// Each page is one transaction, of up to 1,000 keys or 1 MiB. Other clients can see the state between pages.
+#[derive(Clone, Debug)]
+#[must_use = "an undo is carried out by `next_page`"]
+pub struct Undo<'a> {
+    diff: Diff<'a>,
+    options: UndoOptions,
+}
+
+/// Result of one transaction of an undo.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UndoPage {
+    /// Revision whose state is restored.
+    pub to: Revision,
+    /// Last revision that is taken back.
+    pub until: Revision,
+    /// The store's revision after the transaction.
+    pub revision: Revision,
+    /// The differences in key order, each with the effect on its key.
+    pub keys: Vec<(Difference, UndoAction)>,
+}
+
+impl<'a> Undo<'a> {
+    /// Writes the keys. Default: a dry run, which only reports the effects.
+    pub fn apply(mut self, apply: bool) -> Undo<'a> {
+        self.options.apply = apply;
+        self
+    }
+
+    /// Also overwrites keys that have changed again after the newer revision. Default: they are skipped as
+    /// [`UndoAction::Conflict`].
+    pub fn force(mut self, force: bool) -> Undo<'a> {
+        self.options.force = force;
+        self
+    }
+
+    /// Takes back the next page; `None` after the last one. After an error the call can be repeated, also
+    /// after an unknown outcome.
+    ///
+    /// # Errors
+    /// The same as [`Diff::next_page`] and [`Client::transact`].
+    pub async fn next_page(&mut self) -> Result<Option<UndoPage>, Error> {
+        let Some(page) = self.diff.peek().await? else {
+            return Ok(None);
+        };
+        let command = self.options.command(&page.differences, &NO_LIMITS);
+        let command = command.map_err(Error::Rejected)?;
+        let answer = self.diff.0.client.execute_write(command).await?;
+        let wrong = || unexpected("the result of an undo", &answer, Applied::Unknown);
+        let Answer::Txn(result) = &answer else {
+            return Err(wrong());
+        };
+        let actions = undo_actions(&page.differences, result).ok_or_else(wrong)?;
+        self.diff.0.continue_at(page.cursor);
+        Ok(Some(UndoPage {
+            to: page.from,
+            until: page.to,
+            revision: result.revision,
+            keys: page.differences.into_iter().zip(actions).collect(),
+        }))
+    }
+}

@@ -1,0 +1,107 @@
+//! Accepts requests for pages of ranges and of history.
+
+use std::sync::Arc;
+
+use raftkv_protocol::{Consistency, ErrorCode, Failure, HistoryRequest, RangeRequest, Revision};
+use raftkv_raft::Time;
+use raftkv_raft::simulation::{buggify, mark};
+
+use super::{MAX_RANGE_READS, Ranges};
+use crate::replica::Token;
+use crate::replica::consistency::ReadConsistency;
+use crate::replica::core::Core;
+use crate::replica::history_read::HistoryRead;
+use crate::replica::outbox::Outbox;
+use crate::replica::page_read::{PageRead, check_epoch};
+use crate::replica::reads::{PendingRead, Wanted};
+
+/// A request for a page.
+#[derive(Debug)]
+pub(in crate::replica) enum AskedPage {
+    Range(RangeRequest),
+    History(Box<HistoryRequest>),
+}
+
+impl Ranges {
+    /// Accepts a request. Returns the read if it has to be confirmed first.
+    pub(in crate::replica) fn take_request(
+        &mut self,
+        core: &Core,
+        now: Time,
+        (token, deadline, leader_deadline): (Token, Time, Time),
+        asked: AskedPage,
+        out: &mut Outbox,
+    ) -> Option<PendingRead> {
+        let (revision, consistency, wanted) = match self.checked(core, asked) {
+            Ok(checked) => checked,
+            Err(failure) => {
+                out.refuse(token, core.refusal(failure.code, &failure.message));
+                return None;
+            }
+        };
+        out.take_request();
+        // The content of a revision never changes. Only its existence has to be confirmed.
+        let consistency = match revision {
+            Some(_) => ReadConsistency::Linearizable,
+            None => ReadConsistency::of(core, now, consistency),
+        };
+        let is_here = revision.is_some_and(|at| at <= core.store.revision());
+        let read = PendingRead {
+            token,
+            wanted,
+            deadline,
+            leader_deadline,
+            consistency,
+        };
+        match consistency {
+            ReadConsistency::Linearizable if is_here => self.push(read),
+            ReadConsistency::Linearizable | ReadConsistency::ByReadIndex => {
+                if revision.is_some() {
+                    mark("page waits for its revision");
+                }
+                return Some(read);
+            }
+            ReadConsistency::Local { .. } | ReadConsistency::Leased(_) => self.push(read),
+        }
+        None
+    }
+
+    /// Checks a request. Returns the revision that it names, its consistency, and the page.
+    fn checked(
+        &self,
+        core: &Core,
+        asked: AskedPage,
+    ) -> Result<(Option<Revision>, Consistency, Wanted), Failure> {
+        match asked {
+            AskedPage::Range(range) => {
+                range.check(&core.config.limits)?;
+                let (cursor, consistency) = (range.cursor()?, range.consistency);
+                if let Some(cursor) = &cursor {
+                    check_epoch(core, cursor.epoch)?;
+                }
+                let page = Box::new(PageRead::new(range, cursor, self.place()?));
+                Ok((page.target.revision(), consistency, Wanted::Page(page)))
+            }
+            AskedPage::History(history) => {
+                let page = Box::new(HistoryRead::new(core, *history, self.place()?)?);
+                Ok((page.revision(), page.consistency(), Wanted::History(page)))
+            }
+        }
+    }
+
+    /// Takes one of the places for pending reads.
+    fn place(&self) -> Result<Arc<()>, Failure> {
+        let most = match buggify("few range reads at once") {
+            true => 1,
+            false => MAX_RANGE_READS,
+        };
+        if Arc::strong_count(&self.places) <= most {
+            return Ok(self.places.clone());
+        }
+        mark("range read refused: too many wait");
+        let message = format!(
+            "{MAX_RANGE_READS} range reads are already pending on this node; nothing was read, retry later"
+        );
+        Err(Failure::new(ErrorCode::Overloaded, message))
+    }
+}

@@ -1,0 +1,189 @@
+//! Tests of the changes of a key and of diffs, against a copy of the state at each revision.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use proptest::prelude::*;
+use raftkv_protocol::{Command, Condition, Keys, Op, Previous, Record, Revision, Txn};
+
+use super::rig::{Applier, put};
+use crate::store::history::{HistoryError, KeyRange};
+use crate::store::{HistoryFound, HistoryQuery, HistoryWanted, Since, Stored};
+
+const KEYS: u8 = 8;
+
+#[derive(Clone, Debug)]
+enum Step {
+    Put(u8, u8),
+    Delete { from: u8, keys: u8 },
+    Freeze,
+    Flush,
+    Restart,
+}
+
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let step = prop_oneof![
+        10 => (0..KEYS, 0..3u8).prop_map(|(key, value)| Step::Put(key, value)),
+        3 => (0..KEYS, 1..4u8).prop_map(|(from, keys)| Step::Delete { from, keys }),
+        2 => Just(Step::Freeze),
+        2 => Just(Step::Flush),
+        1 => Just(Step::Restart),
+    ];
+    proptest::collection::vec(step, 0..60)
+}
+
+/// Log time in microseconds, and the record of each key, at each revision.
+type States = BTreeMap<u64, (u64, Vec<Option<Record>>)>;
+
+fn run(steps: &[Step], memtables_bytes: u64) -> (Applier, States) {
+    let mut applier = Applier::with_memtables(memtables_bytes);
+    let mut states = States::from([(1, (0, vec![None; KEYS.into()]))]);
+    for (now_ms, step) in (1..).zip(steps) {
+        match *step {
+            Step::Put(key, value) => {
+                drop(applier.apply(now_ms, &put(&[key], &[value], Condition::Always, None)))
+            }
+            Step::Delete { from, keys } => {
+                let keys = Keys::Range {
+                    from: &[from],
+                    to: Some(&[from + keys]),
+                };
+                let then = vec![Op::Delete {
+                    keys,
+                    previous: Previous::Unwanted,
+                }];
+                applier.apply(
+                    now_ms,
+                    &Command::Txn(Txn {
+                        then,
+                        ..Txn::default()
+                    }),
+                );
+            }
+            Step::Freeze => applier.freeze(),
+            Step::Flush => applier.flush_memtable(),
+            Step::Restart => applier.restart(),
+        }
+        let records = (0..KEYS).map(|key| applier.get(&[key])).collect();
+        states
+            .entry(applier.store.revision().0)
+            .or_insert((now_ms * 1000, records));
+    }
+    (applier, states)
+}
+
+/// Reads all pages.
+pub(super) fn pages(
+    applier: &Applier,
+    query: HistoryQuery,
+    to: u64,
+) -> Result<Vec<HistoryFound>, HistoryError> {
+    let mut wanted = HistoryWanted {
+        query,
+        to: Revision(to),
+        oldest_kept: Revision(1),
+        max_items: 2,
+    };
+    let mut pages = Vec::new();
+    loop {
+        let page = wanted.read(&applier.hold(), applier.history())?;
+        assert!(page.items.len() <= 2, "{page:?}");
+        pages.push(page.clone());
+        let Some((key, to)) = page.next else {
+            return Ok(pages);
+        };
+        wanted.to = to;
+        if let HistoryQuery::Diff(range, _) = &mut wanted.query {
+            range.from = key;
+        }
+    }
+}
+
+fn diff(range: KeyRange, from: u64) -> HistoryQuery {
+    HistoryQuery::Diff(range, Since::Revision(Revision(from)))
+}
+
+fn record(stored: Option<&Stored>) -> Option<Record> {
+    stored.map(|stored| stored.record().expect("the lineage is resolved"))
+}
+
+proptest! {
+    #[test]
+    fn changes_and_differences_agree_with_the_states(
+        steps in steps(),
+        memtables_bytes in 0..3000u64,
+        revisions in any::<[u64; 3]>(),
+        first_key in 0..3u8,
+    ) {
+        let (applier, states) = run(&steps, memtables_bytes);
+        let mut revisions = revisions.map(|any| 1 + any % applier.store.revision().0);
+        revisions.sort_unstable();
+        let [oldest, from, to] = revisions;
+        applier.history().trim(Revision(oldest)).expect("a trim");
+        let state = |key: u8, at: u64| states[&at].1[usize::from(key)].clone();
+        let changes = |key| (oldest + 1..=to).rev().filter(move |at| state(key, *at) != state(key, at - 1));
+        let read = |query| {
+            let mut items = Vec::new();
+            for page in pages(&applier, query, to).expect("the revisions are kept") {
+                for item in page.items {
+                    let at = item.after.mod_revision();
+                    let time = page.origins.get(&at).map(|origin| origin.log_time_us);
+                    assert_eq!(time, (at.0 >= oldest).then_some(states[&at.0].0));
+                    items.push((item.key[0], record(item.before.as_ref()), at.0, record(item.after.live())));
+                }
+            }
+            items
+        };
+
+        for key in 0..KEYS {
+            let revisions = changes(key).chain(state(key, oldest).map(|first| first.mod_revision.0));
+            let expected: Vec<_> = revisions.map(|at| (key, None, at, state(key, at))).collect();
+            prop_assert_eq!(read(HistoryQuery::Key(vec![key].into())), expected);
+        }
+
+        let value = |key, at| state(key, at).map(|record| record.value);
+        let expected: Vec<_> = (first_key..KEYS - 1)
+            .filter(|key| value(*key, from) != value(*key, to))
+            .map(|key| (key, state(key, from), changes(key).next().expect("it differs"), state(key, to)))
+            .collect();
+        let range = KeyRange { from: vec![first_key].into(), to: Some(vec![KEYS - 1].into()) };
+        prop_assert_eq!(read(diff(range.clone(), from)), expected);
+        let refused = pages(&applier, diff(range, oldest - 1), to);
+        prop_assert!(matches!(refused, Err(HistoryError::Compacted { .. })), "{:?}", refused);
+    }
+}
+
+#[test]
+fn a_diff_does_not_visit_unchanged_keys() {
+    let mut applier = Applier::with_memtables(0);
+    for keys in [300, 2] {
+        for number in 0..300 {
+            applier.put(1, &format!("{keys}/{:03}", number % keys), None);
+        }
+        applier.freeze();
+        applier.flush_memtable();
+    }
+    // A page compares at most three keys in tests. The first interval is read from the events.
+    for (from, to, expected) in [(151, 153, ["300/150", "300/151"]), (301, 601, ["2/000", "2/001"])] {
+        let pages = pages(&applier, diff(KeyRange::all(), from), to).expect("all is kept");
+        assert_eq!(pages.len(), 1);
+        let keys: BTreeSet<_> = pages[0].items.iter().map(|item| item.key.clone()).collect();
+        assert_eq!(keys, expected.map(Bytes::from).into());
+    }
+}
+
+/// Commit 57e2480 records no wall-clock times. An undo by age must not take its keys for new ones.
+#[test]
+fn a_time_before_the_first_record_is_known_only_for_an_empty_store() {
+    let mut applier = Applier::new();
+    applier.put(5, "k", None);
+    let read = |log_time_us| {
+        pages(
+            &applier,
+            HistoryQuery::Diff(KeyRange::all(), Since::UpToLogTime(log_time_us)),
+            2,
+        )
+    };
+    assert_eq!(read(4_999).expect("it was empty")[0].from, Revision(1));
+    assert!(matches!(read(5_000), Err(HistoryError::Compacted { .. })));
+}
