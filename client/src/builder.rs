@@ -17,7 +17,7 @@ use crate::token::{TokenSetting, TokenSource};
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Upper limit of the time-out, so that a very long one does not overflow the clock.
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(86_400);
+pub(crate) const LONGEST_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// Default number of connections to each server. More connections do not increase throughput, and each costs
 /// the server a read and a write per batch.

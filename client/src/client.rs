@@ -4,7 +4,6 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use raftkv_protocol::{
     Address, Answer, CheckedCommand, Command, ErrorCode, KeySpan, Member, MemberCommand, Request, Response,
     ScrubCommand, ScrubState, Status,
@@ -14,12 +13,13 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::backoff::Backoff;
 use crate::backup::Backup;
-use crate::builder::{ClientBuilder, Writes};
+use crate::builder::{ClientBuilder, LONGEST_TIMEOUT, Writes};
 use crate::call::{Delivery, Undelivered};
 use crate::delete_range::DeleteRange;
 use crate::endpoint::{Dialling, Endpoint, LaneSender};
 use crate::endpoints::{Endpoints, Preference};
 use crate::error::{Applied, Error};
+use crate::into_bytes::{IntoBytes, bytes};
 use crate::per_runtime::PerRuntime;
 use crate::range::Range;
 use crate::request::{Delete, Get, NO_LIMITS};
@@ -49,12 +49,12 @@ const DIRECT_REDIRECTS: u32 = 3;
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
+    timeout: Duration,
 }
 
 #[derive(Debug)]
 struct Shared {
     endpoints: Mutex<Endpoints>,
-    timeout: Duration,
     attempts: Attempts,
     silence: Silence,
     /// Sessions that number the writes; `None` if writes are not numbered.
@@ -148,50 +148,60 @@ impl Client {
         Client {
             shared: Arc::new(Shared {
                 endpoints,
-                timeout,
                 attempts,
                 silence,
                 sessions: (writes == Writes::ExactlyOnce).then(PerRuntime::new),
             }),
+            timeout,
+        }
+    }
+
+    /// Returns a clone with another [time-out](ClientBuilder::timeout), for one request or many:
+    /// `client.with_timeout(limit).get(key).await`. The clone shares the connections and the session.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Client {
+        Client {
+            shared: Arc::clone(&self.shared),
+            timeout: timeout.min(LONGEST_TIMEOUT),
         }
     }
 
     /// Reads a key, and returns `None` if it does not exist. The read is linearizable unless another
-    /// consistency level is set.
-    pub fn get(&self, key: impl Into<Bytes>) -> Get<'_> {
-        Get::new(self, key.into())
+    /// consistency level is set. Pass a borrowed key as `&key`, even a `&str`; see [`IntoBytes`].
+    pub fn get<K>(&self, key: impl IntoBytes<K>) -> Get<'static> {
+        Get::new(self, bytes(key))
     }
 
     /// Reads a range of keys in order, all at one revision.
-    pub fn range(&self, span: KeySpan) -> Range<'_> {
+    pub fn range(&self, span: KeySpan) -> Range<'static> {
         Range::new(self, span)
     }
 
     /// Reads all keys that begin with `prefix`.
-    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range<'_> {
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range<'static> {
         self.range(KeySpan::prefix(prefix.as_ref()))
     }
 
     /// Sets a key and returns the revision of the write.
-    pub fn set(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Set<'_> {
-        Set::new(self, key.into(), value.into())
+    pub fn set<K, V>(&self, key: impl IntoBytes<K>, value: impl IntoBytes<V>) -> Set<'static> {
+        Set::new(self, bytes(key), bytes(value))
     }
 
     /// Deletes a key.
-    pub fn delete(&self, key: impl Into<Bytes>) -> Delete<'_> {
-        Delete::new(self, key.into())
+    pub fn delete<K>(&self, key: impl IntoBytes<K>) -> Delete<'static> {
+        Delete::new(self, bytes(key))
     }
 
     /// Deletes all keys of a range at one revision, or none of them. The limits of a transaction apply, such
     /// as [`MAX_TXN_KEYS`](crate::MAX_TXN_KEYS) keys: a larger range fails with [`Error::Rejected`]
     /// (`too_large`) and nothing is changed, so delete it in parts. To delete a range under conditions, use
     /// [`Operation::delete`](crate::Operation::delete) in a transaction.
-    pub fn delete_range(&self, span: KeySpan) -> DeleteRange<'_> {
+    pub fn delete_range(&self, span: KeySpan) -> DeleteRange<'static> {
         DeleteRange::new(self, span)
     }
 
     /// Deletes all keys that begin with `prefix`; see [`Client::delete_range`].
-    pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> DeleteRange<'_> {
+    pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> DeleteRange<'static> {
         self.delete_range(KeySpan::prefix(prefix.as_ref()))
     }
 
@@ -230,6 +240,11 @@ impl Client {
     /// ```
     pub fn watch(&self, span: KeySpan) -> WatchBuilder {
         WatchBuilder::new(self.clone(), span)
+    }
+
+    /// Watches all keys that begin with `prefix`; see [`Client::watch`].
+    pub fn watch_prefix(&self, prefix: impl AsRef<[u8]>) -> WatchBuilder {
+        self.watch(KeySpan::prefix(prefix.as_ref()))
     }
 
     /// Returns the status of a node and its cluster, from the first of the configured
@@ -304,7 +319,7 @@ impl Client {
         // the writes of others.
         let sessions = sessions.with(Arc::default, Arc::clone);
         // The time for opening a session counts towards the write's time-out.
-        let deadline = Instant::now() + self.shared.timeout;
+        let deadline = Instant::now() + self.timeout;
         let mut renewals_left = SESSION_RENEWALS;
         loop {
             let numbered = sessions.number(self, deadline).await?;
@@ -325,14 +340,14 @@ impl Client {
     /// Executes a command that changes nothing.
     pub(crate) async fn execute_read(&self, command: &Command<'_>) -> Result<Answer, Error> {
         let command = CheckedCommand::new(command, &NO_LIMITS).map_err(Error::Rejected)?;
-        let deadline = Instant::now() + self.shared.timeout;
+        let deadline = Instant::now() + self.timeout;
         self.execute_until(Kind::Read, Request::Write(command), deadline)
             .await
     }
 
     /// Executes a request, with as many attempts as are allowed and safe.
     pub(crate) async fn execute(&self, request: Request) -> Result<Answer, Error> {
-        let deadline = Instant::now() + self.shared.timeout;
+        let deadline = Instant::now() + self.timeout;
         self.execute_until(Kind::of(&request), request, deadline).await
     }
 
@@ -355,7 +370,7 @@ impl Client {
         request: Request,
         deadline: Instant,
     ) -> Result<(Answer, Arc<Endpoint>), Error> {
-        let timeout = self.shared.timeout;
+        let timeout = self.timeout;
         let mut patience = Patience::new(kind.last_start(deadline, timeout), self.shared.attempts);
         loop {
             let begun = Instant::now();
@@ -523,7 +538,7 @@ impl Client {
 
     /// Returns the time-out of requests.
     pub(crate) fn time_out(&self) -> Duration {
-        self.shared.timeout
+        self.timeout
     }
 
     fn endpoints<T>(&self, action: impl FnOnce(&mut Endpoints) -> T) -> T {

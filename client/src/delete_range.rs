@@ -2,21 +2,24 @@
 
 use std::future::IntoFuture;
 
+use bytes::Bytes;
 use raftkv_protocol::{
     Answer, Command, KeySpan, KeyValue, Keys, Op, OpResult, Previous, Revision, Txn, TxnResult,
 };
 
 use crate::client::{Client, unexpected};
 use crate::error::{Applied, Error};
-use crate::request::{Sending, write};
+use crate::into_bytes::{IntoBytes, bytes};
+use crate::request::{OwnedClient, Sending, write_once};
 
 /// Deletion of a range; see [`Client::delete_range`].
 #[derive(Clone, Debug)]
 #[must_use = "a delete begins when it is awaited"]
 pub struct DeleteRange<'a> {
-    client: &'a Client,
+    client: OwnedClient<'a>,
     span: KeySpan,
     previous: Previous,
+    idempotency_key: Option<Bytes>,
 }
 
 /// Result of the deletion of a range.
@@ -31,17 +34,24 @@ pub struct DeletedRange {
 }
 
 impl<'a> DeleteRange<'a> {
-    pub(crate) fn new(client: &'a Client, span: KeySpan) -> DeleteRange<'a> {
+    pub(crate) fn new(client: &Client, span: KeySpan) -> DeleteRange<'a> {
         DeleteRange {
-            client,
+            client: OwnedClient::new(client),
             span,
             previous: Previous::Unwanted,
+            idempotency_key: None,
         }
     }
 
     /// Also returns the deleted records.
     pub fn with_previous(mut self) -> DeleteRange<'a> {
         self.previous = Previous::Wanted;
+        self
+    }
+
+    /// Makes the deletion safe to repeat; see [`Set::idempotency_key`](crate::Set::idempotency_key).
+    pub fn idempotency_key<K>(mut self, key: impl IntoBytes<K>) -> DeleteRange<'a> {
+        self.idempotency_key = Some(bytes(key));
         self
     }
 
@@ -57,7 +67,7 @@ impl<'a> DeleteRange<'a> {
             then: vec![delete],
             ..Txn::default()
         };
-        match write(self.client, &Command::Txn(txn)).await? {
+        match write_once(&self.client, self.idempotency_key.as_deref(), &Command::Txn(txn)).await? {
             Answer::Txn(result) => deleted(result),
             other => Err(unexpected(
                 "the result of the deletion of a range",

@@ -32,8 +32,20 @@ impl Client {
     /// # Errors
     /// [`Error::Rejected`] if the time to live is zero.
     pub async fn grant_lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        self.grant(None, ttl).await
+    }
+
+    /// Grants a lease with a chosen id, such as that of a lease in another store.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] if the lease exists (`lease_exists`), or the client may not choose this id.
+    pub async fn grant_lease_with_id(&self, id: LeaseId, ttl: Duration) -> Result<Lease, Error> {
+        self.grant(Some(id), ttl).await
+    }
+
+    async fn grant(&self, id: Option<LeaseId>, ttl: Duration) -> Result<Lease, Error> {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        match write(self, &Command::GrantLease { id: None, ttl_ms }).await? {
+        match write(self, &Command::GrantLease { id, ttl_ms }).await? {
             Answer::LeaseGranted { id, ttl_ms } => Ok(Lease {
                 id,
                 ttl: Duration::from_millis(ttl_ms),

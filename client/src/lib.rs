@@ -30,78 +30,12 @@
 //! # }
 //! ```
 //!
-//! # Ranges and historical reads
-//! ```
-//! use std::time::Duration;
-//! use raftkv_client::{Client, KeySpan, Order};
+//! Further examples are at [`Range`] (listings and past states), [`Client::transact`], [`Client::watch`] and
+//! [`FencingToken`] (locks). [`IntoBytes`] lists the types of keys and values, [`TypedValue`] their conversions.
 //!
-//! # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/documented/example.rs"));
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), raftkv_client::Error> {
-//! # let example = Example::start();
-//! # let client = example.client();
-//! # for number in 0..101 {
-//! #     client.set(format!("user/{number:03}"), "x").await?;
-//! # }
-//! # client.set("colour", "blue").await?;
-//! // All keys are read at one revision, whatever is written meanwhile. At most two pages are in memory.
-//! // The stream also implements `futures_core::Stream`.
-//! let mut users = client.prefix("user/").stream();
-//! while let Some(user) = users.next().await {
-//!     let user = user?;
-//!     println!("{:?} was changed at revision {}", user.key, user.record.mod_revision);
-//! }
-//!
-//! // The last ten keys below "m", in their state of a moment ago.
-//! let below_m = KeySpan { from: "".into(), to: Some("m".into()) };
-//! let range = client.range(below_m).order(Order::Descending).limit(10).ago(Duration::from_millis(1));
-//! let then = range.collect_all(10).await?;
-//!
-//! // One page at a time. The cursor can be stored and used by another process.
-//! let page = client.prefix("user/").limit(100).page().await?;
-//! if let Some(cursor) = page.cursor {
-//!     let next = client.prefix("user/").limit(100).cursor(cursor).page().await?;
-//!     assert_eq!(next.at, page.at);
-//!     # assert_eq!(next.kvs.len(), 1);
-//! }
-//!
-//! let how_many = client.prefix("user/").count().await?;
-//! # assert_eq!(how_many, 101);
-//! // Deletes all keys at one revision, up to the limit of a transaction.
-//! let deleted = client.delete_prefix("session/").await?;
-//! println!("{} sessions ended at revision {}", deleted.count, deleted.revision);
-//! let before = client.get("colour").at_revision(page.at).await?;
-//! # assert!(before.is_some());
-//! # drop((then, how_many, before));
-//! # Ok(())
-//! # }
-//! ```
-//! History is kept for a limited time. A read of an older revision is rejected with `compacted`, and the
-//! message contains the oldest revision that can still be read.
-//!
-//! # Locks and fencing tokens
-//! [`Client::lock`], [`Client::semaphore`] and [`Client::election`] are fair queues of keys that are attached
-//! to leases. The holder has a [`FencingToken`]. A transaction that is [guarded by](Transaction::guarded_by)
-//! this token is refused as soon as another client may hold the lock. A holder that was paused or cut off can
-//! therefore do no harm, even if it does not know yet that the lock is lost.
-//! ```
-//! use raftkv_client::{Client, Error, Operation, Transaction};
-//!
-//! # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/documented/example.rs"));
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), raftkv_client::Error> {
-//! # let example = Example::start();
-//! # let client = example.client();
-//! let guard = client.lock("lock/report").acquire().await?;
-//! let write = Transaction::new().guarded_by(guard.token()).then([Operation::put("report", "done")]);
-//! client.transact(write.clone()).await?;
-//! guard.release().await?;
-//! match client.transact(write).await {
-//!     Err(Error::NotHeld { token }) => println!("too late: {token}"),
-//!     other => panic!("the lock was released, so this is not applied: {other:?}"),
-//! }
-//! # Ok(())
-//! # }
+#![doc = include_str!("programs.md")]
+//! ```python
+#![doc = include_str!("../examples/job_queue.py")]
 //! ```
 //!
 //! # Sharing a client
@@ -109,7 +43,8 @@
 //! connection per server (or a few, see [`ClientBuilder::connections`]) and sent in batches; answers arrive
 //! in any order. The number of requests in flight is limited, and further ones wait while their time-out
 //! runs. The future of a request can be dropped at any time: an unsent request is then not sent, and the
-//! answer to a sent one is ignored.
+//! answer to a sent one is ignored. Requests do not borrow the client, so they can be spawned:
+//! `tokio::spawn(client.get(key).into_future())`.
 //!
 //! # Retries
 //! Reads are always repeated if they fail. Writes are repeated too, and still applied only once: the client
@@ -118,7 +53,9 @@
 //! therefore cost time, but do not make the outcome uncertain. All attempts happen within the request's
 //! time-out, with a back-off, at the members that are available; the client keeps the list of members up to
 //! date. Only when the time-out passes is the result [`Error::OutcomeUnknown`]: the write may have been
-//! applied. For every error, [`Error::applied`] reports whether that is possible.
+//! applied. For every error, [`Error::applied`] reports whether that is possible. A write with an
+//! [idempotency key](Set::idempotency_key) can be repeated safely even then. [`Client::with_timeout`] sets the
+//! time-out of single requests.
 //!
 //! With [`Writes::AtMostOnce`] there is no session, and a write is repeated only if it is
 //! known not to have been applied.
@@ -155,9 +92,11 @@ mod error;
 mod fake_server;
 mod history;
 mod in_flight;
+mod into_bytes;
 mod lane;
 mod lease;
 mod members;
+mod mirror;
 #[doc(hidden)]
 pub mod numbering;
 mod per_runtime;
@@ -167,8 +106,10 @@ mod retry;
 mod session;
 mod set;
 mod silence;
+mod target;
 mod token;
 mod txn;
+mod typed;
 mod watch;
 
 pub use backup::Backup;
@@ -180,7 +121,9 @@ pub use coordination::{
 pub use delete_range::{DeleteRange, DeletedRange};
 pub use error::{Applied, Error, UnknownReason};
 pub use history::{Diff, History, Undo, UndoPage};
+pub use into_bytes::IntoBytes;
 pub use lease::{KeepAlive, Lease};
+pub use mirror::{Mirror, MirrorView};
 pub use raftkv_protocol::{
     Address, At, Branch, Change, CheckedFiles, ClusterId, Consistency, DiffPage, Difference, DifferingMember,
     ErrorCode, EventFilter, Failure, Force, HistoryEpoch, HistoryPage, KeySpan, KeyValue, LeaderHint,
@@ -192,5 +135,9 @@ pub use raftkv_tls::{TlsError, TlsFiles};
 pub use range::{Lifetime, Range, RangeStream};
 pub use request::{Delete, Deleted, Get};
 pub use set::Set;
-pub use txn::{Check, Operation, Target, Transaction};
+pub use target::Target;
+pub use txn::{Check, Operation, Transaction};
+#[cfg(feature = "json")]
+pub use typed::to_json;
+pub use typed::{TypedValue, ValueError};
 pub use watch::{Watch, WatchBuilder, WatchItem, WatchPosition};

@@ -15,23 +15,73 @@ use raftkv_protocol::{
 
 use crate::client::{Client, unexpected};
 use crate::error::{Applied, Error};
+use crate::request::OwnedClient;
 
 /// Read of a range of keys; see [`Client::range`].
 ///
 /// All pages show the same state, whatever is written meanwhile and whichever node answers: the latest state
 /// at the first page, or the requested revision.
+///
+/// # Ranges and historical reads
+/// ```
+/// use std::time::Duration;
+/// use raftkv_client::{Client, KeySpan, Order};
+///
+/// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/documented/example.rs"));
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), raftkv_client::Error> {
+/// # let example = Example::start();
+/// # let client = example.client();
+/// # for number in 0..101 {
+/// #     client.set(format!("user/{number:03}"), "x").await?;
+/// # }
+/// # client.set("colour", "blue").await?;
+/// // All keys are read at one revision, whatever is written meanwhile. At most two pages are in memory.
+/// // The stream also implements `futures_core::Stream`.
+/// let mut users = client.prefix("user/").stream();
+/// while let Some(user) = users.next().await {
+///     let user = user?;
+///     println!("{:?} was changed at revision {}", user.key, user.record.mod_revision);
+/// }
+///
+/// // The last ten keys below "m", in their state of a moment ago.
+/// let below_m = KeySpan { from: "".into(), to: Some("m".into()) };
+/// let range = client.range(below_m).order(Order::Descending).limit(10).ago(Duration::from_millis(1));
+/// let then = range.collect_all(10).await?;
+///
+/// // One page at a time. The cursor can be stored and used by another process.
+/// let page = client.prefix("user/").limit(100).page().await?;
+/// if let Some(cursor) = page.cursor {
+///     let next = client.prefix("user/").limit(100).cursor(cursor).page().await?;
+///     assert_eq!(next.at, page.at);
+///     # assert_eq!(next.kvs.len(), 1);
+/// }
+///
+/// let how_many = client.prefix("user/").count().await?;
+/// # assert_eq!(how_many, 101);
+/// // Deletes all keys at one revision, up to the limit of a transaction.
+/// let deleted = client.delete_prefix("session/").await?;
+/// println!("{} sessions ended at revision {}", deleted.count, deleted.revision);
+/// let before = client.get("colour").at_revision(page.at).await?;
+/// # assert!(before.is_some());
+/// # drop((then, how_many, before));
+/// # Ok(())
+/// # }
+/// ```
+/// History is kept for a limited time. A read of an older revision is rejected with `compacted`, and the
+/// message contains the oldest revision that can still be read.
 #[derive(Clone, Debug)]
 #[must_use = "a range is read by one of `page`, `stream`, `count` and `collect_all`"]
 pub struct Range<'a> {
-    client: &'a Client,
+    client: OwnedClient<'a>,
     request: RangeRequest,
     limit: Option<u64>,
 }
 
 impl<'a> Range<'a> {
-    pub(crate) fn new(client: &'a Client, span: KeySpan) -> Range<'a> {
+    pub(crate) fn new(client: &Client, span: KeySpan) -> Range<'a> {
         Range {
-            client,
+            client: OwnedClient::new(client),
             request: RangeRequest::new(span),
             limit: None,
         }
@@ -108,7 +158,7 @@ impl<'a> Range<'a> {
     pub async fn page(self) -> Result<RangePage, Error> {
         let mut request = self.request;
         request.limit = self.limit.map(page_limit);
-        ask(self.client, request).await
+        ask(&self.client, request).await
     }
 
     /// Returns a stream of the whole range. It reads one page ahead, so at most two pages are in memory.
@@ -194,7 +244,7 @@ struct Pages {
 impl Pages {
     fn new(range: Range<'_>) -> Pages {
         Pages {
-            client: range.client.clone(),
+            client: Client::clone(&range.client),
             request: range.request,
             left: range.limit,
             is_at_end: false,

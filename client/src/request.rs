@@ -1,6 +1,8 @@
 //! Requests with their options. A request is sent when it is awaited.
 
 use std::future::{Future, IntoFuture};
+use std::marker::PhantomData;
+use std::ops::Deref;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use raftkv_protocol::{
 
 use crate::client::{Client, unexpected};
 use crate::error::{Applied, Error};
+use crate::into_bytes::{IntoBytes, bytes};
 use crate::range::{ago_of, ask};
 
 /// Future of a request.
@@ -29,20 +32,39 @@ pub(crate) const NO_LIMITS: Limits = Limits {
 /// keep the whole buffer in memory. For larger values, copying would cost more than the rest of the buffer.
 const COPIED_VALUE_BYTES: usize = 16 << 10;
 
+/// The client of a request. A request owns a clone, so that it can be spawned. The lifetime borrows nothing; it
+/// exists because programs name types such as `Get<'_>`.
+#[derive(Clone, Debug)]
+pub(crate) struct OwnedClient<'a>(Client, PhantomData<&'a ()>);
+
+impl OwnedClient<'_> {
+    pub(crate) fn new(client: &Client) -> Self {
+        OwnedClient(client.clone(), PhantomData)
+    }
+}
+
+impl Deref for OwnedClient<'_> {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.0
+    }
+}
+
 /// Read of a key; see [`Client::get`].
 #[derive(Clone, Debug)]
 #[must_use = "a read begins when it is awaited"]
 pub struct Get<'a> {
-    client: &'a Client,
+    client: OwnedClient<'a>,
     key: Bytes,
     consistency: Consistency,
     at: At,
 }
 
 impl<'a> Get<'a> {
-    pub(crate) fn new(client: &'a Client, key: Bytes) -> Get<'a> {
+    pub(crate) fn new(client: &Client, key: Bytes) -> Get<'a> {
         Get {
-            client,
+            client: OwnedClient::new(client),
             key,
             consistency: Consistency::Linearizable,
             at: At::Latest,
@@ -83,7 +105,7 @@ impl<'a> Get<'a> {
                 consistency: self.consistency,
                 ..RangeRequest::new(KeySpan::one(&self.key))
             };
-            let page = ask(self.client, past).await?;
+            let page = ask(&self.client, past).await?;
             let found = page.kvs.into_iter().next();
             return Ok((found.map(|kv| kv.record), page.basis));
         }
@@ -120,9 +142,10 @@ impl<'a> IntoFuture for Get<'a> {
 #[derive(Clone, Debug)]
 #[must_use = "a delete begins when it is awaited"]
 pub struct Delete<'a> {
-    client: &'a Client,
+    client: OwnedClient<'a>,
     key: Bytes,
     condition: Condition,
+    idempotency_key: Option<Bytes>,
 }
 
 /// Result of the deletion of a key.
@@ -135,11 +158,12 @@ pub struct Deleted {
 }
 
 impl<'a> Delete<'a> {
-    pub(crate) fn new(client: &'a Client, key: Bytes) -> Delete<'a> {
+    pub(crate) fn new(client: &Client, key: Bytes) -> Delete<'a> {
         Delete {
-            client,
+            client: OwnedClient::new(client),
             key,
             condition: Condition::Always,
+            idempotency_key: None,
         }
     }
 
@@ -150,12 +174,18 @@ impl<'a> Delete<'a> {
         self
     }
 
+    /// Makes the deletion safe to repeat; see [`Set::idempotency_key`](crate::Set::idempotency_key).
+    pub fn idempotency_key<K>(mut self, key: impl IntoBytes<K>) -> Delete<'a> {
+        self.idempotency_key = Some(bytes(key));
+        self
+    }
+
     async fn run(self) -> Result<Deleted, Error> {
         let command = Command::Delete {
             key: &self.key,
             condition: self.condition,
         };
-        match write(self.client, &command).await? {
+        match write_once(&self.client, self.idempotency_key.as_deref(), &command).await? {
             Answer::Deleted { existed, revision } => Ok(Deleted { existed, revision }),
             other => Err(unexpected("the result of a delete", &other, Applied::Unknown)),
         }
@@ -177,6 +207,23 @@ pub(crate) fn unchanged_since(revision: Revision) -> Condition {
         Revision(0) => Condition::Absent,
         revision => Condition::ModRevision(revision),
     }
+}
+
+/// Executes a command, under an idempotency key if there is one.
+pub(crate) async fn write_once(
+    client: &Client,
+    idempotency_key: Option<&[u8]>,
+    command: &Command<'_>,
+) -> Result<Answer, Error> {
+    let Some(idempotency_key) = idempotency_key else {
+        return write(client, command).await;
+    };
+    let checked = CheckedCommand::new(command, &NO_LIMITS).map_err(Error::Rejected)?;
+    let once = Command::Once {
+        idempotency_key,
+        command: checked.encoded(),
+    };
+    write(client, &once).await
 }
 
 pub(crate) async fn write(client: &Client, command: &Command<'_>) -> Result<Answer, Error> {

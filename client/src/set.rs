@@ -9,7 +9,8 @@ use raftkv_protocol::{Answer, Command, Condition, LeaseId, Lifetime, Relation, R
 use crate::client::{Client, unexpected};
 use crate::coordination::FencingToken;
 use crate::error::{Applied, Error};
-use crate::request::{Sending, unchanged_since, write};
+use crate::into_bytes::{IntoBytes, bytes};
+use crate::request::{OwnedClient, Sending, unchanged_since, write_once};
 use crate::txn::{Check, Operation, Transaction};
 
 /// Write of a key; see [`Client::set`]. By default the key exists until it is deleted, even if it had a
@@ -18,23 +19,25 @@ use crate::txn::{Check, Operation, Transaction};
 #[derive(Clone, Debug)]
 #[must_use = "a write begins when it is awaited"]
 pub struct Set<'a> {
-    client: &'a Client,
+    client: OwnedClient<'a>,
     key: Bytes,
     value: Bytes,
     condition: Condition,
     lifetime: Lifetime,
     guard: Option<FencingToken>,
+    idempotency_key: Option<Bytes>,
 }
 
 impl<'a> Set<'a> {
-    pub(crate) fn new(client: &'a Client, key: Bytes, value: Bytes) -> Set<'a> {
+    pub(crate) fn new(client: &Client, key: Bytes, value: Bytes) -> Set<'a> {
         Set {
-            client,
+            client: OwnedClient::new(client),
             key,
             value,
             condition: Condition::Always,
             lifetime: Lifetime::Unlimited,
             guard: None,
+            idempotency_key: None,
         }
     }
 
@@ -79,6 +82,14 @@ impl<'a> Set<'a> {
         self
     }
 
+    /// Names the write, so that it can be repeated after [`Error::OutcomeUnknown`], also by another process.
+    /// For 24 hours, the same write with the same name is not applied again and returns the first result. A
+    /// different write with that name is rejected with `idempotency_conflict`. The name has 1 to 255 bytes.
+    pub fn idempotency_key<K>(mut self, key: impl IntoBytes<K>) -> Set<'a> {
+        self.idempotency_key = Some(bytes(key));
+        self
+    }
+
     async fn run(self) -> Result<Revision, Error> {
         let ttl_ms = match (self.lifetime, &self.guard) {
             (Lifetime::Unlimited, None) => None,
@@ -93,7 +104,7 @@ impl<'a> Set<'a> {
             condition: self.condition,
             ttl_ms,
         };
-        match write(self.client, &command).await? {
+        match write_once(&self.client, self.idempotency_key.as_deref(), &command).await? {
             Answer::Put { revision } => Ok(revision),
             other => Err(unexpected("the revision of a put", &other, Applied::Unknown)),
         }
@@ -114,6 +125,10 @@ impl<'a> Set<'a> {
             .otherwise([Operation::get(self.key).shape(Shape::KeysOnly)]);
         let transaction = match &self.guard {
             Some(token) => transaction.guarded_by(token),
+            None => transaction,
+        };
+        let transaction = match self.idempotency_key {
+            Some(key) => transaction.idempotency_key(key),
             None => transaction,
         };
         let done = self.client.transact(transaction).await?;

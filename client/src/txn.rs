@@ -4,65 +4,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, Command, Compare, KeySpan, Keys, LeaseId, Lifetime, Op, OpResult, Previous, Relation, Revision,
-    Shape, Test, Txn, TxnResult,
+    Answer, Command, Compare, Keys, LeaseId, Lifetime, Op, OpResult, Previous, Relation, Revision, Shape,
+    Test, Txn, TxnResult,
 };
 
 use crate::client::{Client, unexpected};
 use crate::coordination::FencingToken;
 use crate::error::{Applied, Error};
-use crate::request::write;
-
-/// Key or range of keys of an operation or a condition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Target {
-    /// Single key.
-    Key(Bytes),
-    /// All keys of a range.
-    Range(KeySpan),
-}
-
-impl From<KeySpan> for Target {
-    fn from(span: KeySpan) -> Target {
-        Target::Range(span)
-    }
-}
-
-impl From<Bytes> for Target {
-    fn from(key: Bytes) -> Target {
-        Target::Key(key)
-    }
-}
-
-impl From<&'static str> for Target {
-    fn from(key: &'static str) -> Target {
-        Target::Key(Bytes::from_static(key.as_bytes()))
-    }
-}
-
-impl From<String> for Target {
-    fn from(key: String) -> Target {
-        Target::Key(key.into())
-    }
-}
-
-impl Target {
-    /// Returns the range of all keys that begin with `prefix`. For other ranges use a [`KeySpan`].
-    #[must_use]
-    pub fn prefix(prefix: impl AsRef<[u8]>) -> Target {
-        Target::Range(KeySpan::prefix(prefix.as_ref()))
-    }
-
-    fn borrow(&self) -> Keys<'_> {
-        match self {
-            Target::Key(key) => Keys::One(key),
-            Target::Range(span) => Keys::Range {
-                from: &span.from,
-                to: span.to.as_deref(),
-            },
-        }
-    }
-}
+use crate::into_bytes::{IntoBytes, bytes};
+use crate::request::write_once;
+use crate::target::Target;
 
 /// Condition of a [`Transaction`]. On a range it must hold for every existing key; an empty range is treated
 /// like a single key that does not exist. The revisions and the version of a key that does not exist are 0.
@@ -97,10 +48,10 @@ impl Check {
     }
 
     /// Compares the value, byte by byte. Never holds for a key that does not exist.
-    pub fn value(target: impl Into<Target>, relation: Relation, value: impl Into<Bytes>) -> Check {
+    pub fn value<V>(target: impl Into<Target>, relation: Relation, value: impl IntoBytes<V>) -> Check {
         Check {
             target: target.into(),
-            test: Wanted::Value(relation, value.into()),
+            test: Wanted::Value(relation, bytes(value)),
         }
     }
 
@@ -167,18 +118,18 @@ enum Kind {
 impl Operation {
     /// Sets a key. The key exists until it is deleted, unless [`Operation::ttl`] or
     /// [`Operation::lease`] is called.
-    pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Operation {
+    pub fn put<K, V>(key: impl IntoBytes<K>, value: impl IntoBytes<V>) -> Operation {
         Operation(Kind::Put {
-            key: key.into(),
-            value: value.into(),
+            key: bytes(key),
+            value: bytes(value),
             lifetime: Lifetime::Unlimited,
             previous: Previous::Unwanted,
         })
     }
 
     /// Adds to the number stored in a key, in decimal digits. A key that does not exist counts as 0.
-    pub fn increment(key: impl Into<Bytes>, by: i64) -> Operation {
-        Operation(Kind::Increment { key: key.into(), by })
+    pub fn increment<K>(key: impl IntoBytes<K>, by: i64) -> Operation {
+        Operation(Kind::Increment { key: bytes(key), by })
     }
 
     /// Deletes a key or all keys of a range. The same transaction must not put any
@@ -299,6 +250,7 @@ pub struct Transaction {
     otherwise: Vec<Operation>,
     /// Tokens that must all be valid for the transaction to run.
     guards: Vec<FencingToken>,
+    idempotency_key: Option<Bytes>,
 }
 
 impl Transaction {
@@ -339,6 +291,14 @@ impl Transaction {
     #[must_use]
     pub fn guarded_by(mut self, token: &FencingToken) -> Transaction {
         self.guards.push(token.clone());
+        self
+    }
+
+    /// Makes the transaction safe to repeat; see [`Set::idempotency_key`](crate::Set::idempotency_key). The key
+    /// has no effect on a nested transaction, or on one that only reads.
+    #[must_use]
+    pub fn idempotency_key<K>(mut self, key: impl IntoBytes<K>) -> Transaction {
+        self.idempotency_key = Some(bytes(key));
         self
     }
 
@@ -395,11 +355,12 @@ impl Client {
     /// [`Error::Rejected`] if the whole transaction is rejected, [`Error::NotHeld`] if a token that guards it
     /// is no longer valid. Nothing is changed then.
     pub async fn transact(&self, transaction: Transaction) -> Result<TxnResult, Error> {
+        let once = transaction.idempotency_key.as_deref();
         if transaction.guards.is_empty() {
-            return run(self, transaction.borrow()).await;
+            return run(self, once, transaction.borrow()).await;
         }
         let inner = transaction.borrow().encode();
-        let done = run(self, guarded(&transaction.guards, &inner)).await?;
+        let done = run(self, once, guarded(&transaction.guards, &inner)).await?;
         within_guards(done, &transaction.guards)
     }
 
@@ -409,7 +370,7 @@ impl Client {
     /// # Errors
     /// [`Error::Rejected`] if the value is not a number, or the sum does not fit into 64
     /// bits. Nothing is changed then.
-    pub async fn increment(&self, key: impl Into<Bytes>, by: i64) -> Result<i64, Error> {
+    pub async fn increment<K>(&self, key: impl IntoBytes<K>, by: i64) -> Result<i64, Error> {
         let one = Transaction::new().then([Operation::increment(key, by)]);
         let done = self.transact(one).await?;
         match done.results.first() {
@@ -423,12 +384,16 @@ impl Client {
     }
 }
 
-async fn run(client: &Client, transaction: Txn<'_>) -> Result<TxnResult, Error> {
+async fn run(
+    client: &Client,
+    idempotency_key: Option<&[u8]>,
+    transaction: Txn<'_>,
+) -> Result<TxnResult, Error> {
     let is_read = only_reads(&transaction);
     let command = Command::Txn(transaction);
     let answer = match is_read {
         true => client.execute_read(&command).await?,
-        false => write(client, &command).await?,
+        false => write_once(client, idempotency_key, &command).await?,
     };
     match answer {
         Answer::Txn(result) => Ok(result),

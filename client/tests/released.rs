@@ -34,6 +34,11 @@ async fn replace<K: Into<Bytes>, V: Into<Bytes>>(client: &Client, key: K, value:
     before
 }
 
+/// Passes generic keys on unchanged, and names the type of a request.
+fn read(client: &Client, key: impl Into<Bytes>) -> raftkv_client::Get<'_> {
+    client.get(key)
+}
+
 fn on_target(target: impl Into<Target>) -> Check {
     Check::exists(target)
 }
@@ -92,6 +97,7 @@ async fn keys_are_written_and_read() -> Result<(), Error> {
         ("blue".into(), 1, None)
     );
 
+    assert!(read(&client, "colour").await?.is_some());
     let revision: Revision = client.set("colour", "green").await?;
     let refused = client.set("colour", "red").if_absent().await.unwrap_err();
     assert_eq!(

@@ -1,0 +1,123 @@
+//! Mirrors: local copies of a range of keys that follow a watch.
+
+mod follower;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use raftkv_protocol::{KeySpan, Record, Revision};
+use tokio::sync::watch;
+
+use crate::client::Client;
+use crate::error::Error;
+use follower::{Follower, State};
+
+/// Copy of a range of keys in memory; see [`Client::mirror`]. Clones share the copy and its task, which ends
+/// with the last of them. The task belongs to the runtime in which the mirror was created.
+#[derive(Clone, Debug)]
+pub struct Mirror {
+    state: watch::Receiver<State>,
+    /// Number of updates at the last return of [`Mirror::changed`].
+    seen_updates: u64,
+}
+
+/// The keys of a [`Mirror`] at one revision. A view never changes and never contains a part of a transaction.
+///
+/// Taking a view copies nothing. If it is still held at the next change, the mirror copies its index, but not
+/// the keys and values. Hold views of large mirrors only briefly.
+#[derive(Clone, Debug)]
+pub struct MirrorView {
+    records: Arc<BTreeMap<Bytes, Record>>,
+    revision: Revision,
+}
+
+impl Client {
+    /// Reads all keys that begin with `prefix` into memory, and keeps them up to date in the background.
+    ///
+    /// The mirror lags the cluster slightly, and keeps its last state while no node can be reached. If it has
+    /// missed changes that are no longer in history, or the cluster was restored, it reads all keys again. The
+    /// [front page](crate#live-configuration) has examples.
+    ///
+    /// # Errors
+    /// If the client may not read the keys, or the first reading makes no progress for the client's time-out.
+    pub async fn mirror(&self, prefix: impl AsRef<[u8]>) -> Result<Mirror, Error> {
+        self.mirror_range(KeySpan::prefix(prefix.as_ref())).await
+    }
+
+    /// Like [`Client::mirror`], for any range of keys.
+    ///
+    /// # Errors
+    /// The same as [`Client::mirror`].
+    pub async fn mirror_range(&self, span: KeySpan) -> Result<Mirror, Error> {
+        let (follower, state) = Follower::start(self.clone(), span).await?;
+        tokio::spawn(follower.run());
+        Ok(Mirror {
+            state,
+            seen_updates: 0,
+        })
+    }
+}
+
+impl Mirror {
+    /// Returns the current state, without a request.
+    #[must_use]
+    pub fn view(&self) -> MirrorView {
+        self.state.borrow().view.clone()
+    }
+
+    /// Waits until keys have changed since the last call, or since the mirror was created, and returns the
+    /// current state. A slow caller skips states. Dropping the future loses nothing.
+    ///
+    /// # Errors
+    /// If the mirror has stopped, for example because the client has lost its permission.
+    pub async fn changed(&mut self) -> Result<MirrorView, Error> {
+        let state = self.wait_for(|state| state.updates > self.seen_updates).await?;
+        self.seen_updates = state.updates;
+        Ok(state.view)
+    }
+
+    /// Waits until the mirror contains a revision, such as that of the program's own write. This can take three
+    /// seconds if the revision changed no key of the mirror. The wait has no time-out.
+    ///
+    /// # Errors
+    /// The same as [`Mirror::changed`].
+    pub async fn reached(&self, revision: Revision) -> Result<MirrorView, Error> {
+        Ok(self.wait_for(|state| state.view.revision >= revision).await?.view)
+    }
+
+    /// Returns the time at which a node last updated or confirmed the state. A connected node does so at least
+    /// every three seconds.
+    #[must_use]
+    pub fn last_contact(&self) -> Instant {
+        self.state.borrow().last_contact
+    }
+
+    async fn wait_for(&self, is_wanted: impl Fn(&State) -> bool) -> Result<State, Error> {
+        match self.state.clone().wait_for(is_wanted).await {
+            Ok(state) => Ok(state.clone()),
+            Err(_) => Err(self.state.borrow().failure.clone().unwrap_or(Error::Closed)),
+        }
+    }
+}
+
+impl MirrorView {
+    /// Returns the revision of the store that this view shows.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Returns the record of a key. The key includes the prefix.
+    #[must_use]
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Option<&Record> {
+        self.records.get(key.as_ref())
+    }
+
+    /// Returns all records, ordered by key.
+    #[must_use]
+    pub fn records(&self) -> &BTreeMap<Bytes, Record> {
+        &self.records
+    }
+}
