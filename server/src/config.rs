@@ -12,7 +12,7 @@ mod invocation;
 mod peers;
 mod settings;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use raftkv_protocol::{Address, Limits, NodeName};
@@ -66,6 +66,8 @@ pub struct Config {
     pub join: Option<HostPort>,
     /// TLS on both ports and to other nodes; `None`: connections are plain.
     pub tls: Option<TlsConfig>,
+    /// File of the clients' permissions, for a node without [`TlsConfig::access`].
+    pub access_without_tls: Option<PathBuf>,
     /// Directory of all data of this node.
     pub data_dir: PathBuf,
     /// Limits of connections, queues and waiting times.
@@ -168,6 +170,12 @@ impl Default for Bounds {
 }
 
 impl Config {
+    /// Path of the file of `--access`.
+    pub(crate) fn access_file(&self) -> Option<&Path> {
+        let with_tls = self.tls.as_ref().and_then(|tls| tls.access.as_deref());
+        with_tls.or(self.access_without_tls.as_deref())
+    }
+
     /// Settings for an embedded node: a cluster of one that listens on loopback ports chosen by the system.
     #[must_use]
     pub fn local(name: &str, data_dir: PathBuf) -> Config {
@@ -181,6 +189,7 @@ impl Config {
             peers: Vec::new(),
             join: None,
             tls: None,
+            access_without_tls: None,
             data_dir,
             bounds: Bounds::default(),
             limits: Limits::default(),
@@ -229,6 +238,10 @@ impl Config {
                 peers::by_convention(&name).ok_or_else(|| ConfigError::NoListen { name: name.clone() })?
             }
         };
+        let access_without_tls = flags.tls.access.clone().filter(|_| tls.is_none());
+        if access_without_tls.is_some() && !listen.is_loopback() {
+            return Err(ConfigError::AccessWithoutAuthority);
+        }
         let own_address = |flag, text: &Option<String>| {
             let address = text.as_deref().map(|text| address::parse_own(flag, text));
             address.map(|address| Ok(address?.or(anywhere))).transpose()
@@ -253,6 +266,7 @@ impl Config {
             peers: peers::parse(&flags.peers, &name, &own)?,
             join: join(flags)?,
             tls,
+            access_without_tls,
             data_dir: flags
                 .data_dir
                 .clone()
@@ -369,9 +383,6 @@ fn tls(flags: &Flags) -> Result<Option<TlsConfig>, ConfigError> {
         tls_client_certificates,
         access,
     } = &flags.tls;
-    if access.is_some() && tls_ca.is_none() {
-        return Err(ConfigError::AccessWithoutAuthority);
-    }
     if tls_crl.is_some() && tls_ca.is_none() {
         return Err(ConfigError::ListWithoutAuthority);
     }

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use raftkv_client::{Client, Error, ErrorCode};
+use raftkv_client::{Client, Error, ErrorCode, TypedValue, to_json};
 use raftkv_tests::harness::{
-    Certificates, Cluster, Deadline, Links, Printed, TLS_FLAGS, block_on, ok, wait_for,
+    Binaries, Certificates, Cluster, Deadline, Links, Printed, TLS_FLAGS, block_on, ok, wait_for,
 };
 
 /// Timeout in seconds for operations that take less than a second on an idle machine. Nodes check their files
@@ -203,4 +203,55 @@ fn a_client_that_may_do_less_from_now_on_goes_on_with_what_is_left() {
             }
         }
     });
+}
+
+#[test]
+fn a_token_from_kvctl_works_over_tls_beside_certificates() {
+    let flags = [
+        &TLS_FLAGS[..],
+        &["--access", "access", "--tls-client-certificates", "optional"],
+    ]
+    .concat();
+    let mut cluster = Cluster::prepare_with(1, Links::Direct, &flags);
+    let certificates = Certificates::make(&cluster.directory().join("certificates"));
+    let ports = cluster.native_ports();
+    let kvctl = |who, arguments: &[&str]| certificates.kvctl(&ports, who, arguments);
+    let created = ok(kvctl(None, &["token", "create", "alice", "--expires", "1d"]));
+    let (token, line) = created.split_once('\n').expect("two lines");
+    assert!(!line.contains(token) && line.contains(" expires="), "{line}");
+    write(cluster.directory(), &format!("{WHO_MAY}{line}"));
+    cluster.start_all();
+    block_on(async {
+        let builder = Client::builder()
+            .endpoints(cluster.endpoints())
+            .tls(certificates.files(None));
+        let client = builder
+            .token(token)
+            .timeout(Deadline::seconds(GENEROUS).left())
+            .build()
+            .expect("valid");
+        client
+            .set("app/a", to_json(&[1, 2]).expect("JSON"))
+            .await
+            .expect("permitted");
+        let record = client.get("app/a").await.expect("permitted").expect("set");
+        assert_eq!(record.json::<Vec<u8>>().expect("JSON"), [1, 2]);
+        assert!(record.json::<String>().is_err());
+    });
+    ok(kvctl(Some("client"), &["set", "secret", "1"]));
+    assert_denied(&kvctl(Some("client"), &["get", "secret", "--token", token]));
+    assert_denied(&kvctl(None, &["get", "app/a"]));
+    assert_eq!(kvctl(None, &["status", "--token", "wrong"]).code, DENIED);
+
+    // The command under a lock receives the token through the environment.
+    let file = certificates.path("token");
+    std::fs::write(&file, token).expect("written");
+    let program = Binaries::get().kvctl.to_str().expect("UTF-8");
+    for (flag, value) in [("--token", token), ("--token-file", &file)] {
+        let inner = kvctl(
+            None,
+            &["lock", flag, value, "app/lock", "--", program, "get", "app/a"],
+        );
+        assert_eq!(ok(inner), "[1,2]\n");
+    }
 }

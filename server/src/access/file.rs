@@ -112,6 +112,21 @@ impl AccessFile {
         }
         Ok(is_news)
     }
+
+    /// Like [`AccessFile::look`], and logs the result. Only for threads that may wait for a disk.
+    pub(crate) fn tend(&self) {
+        match self.look() {
+            Ok(false) => {}
+            Ok(true) => tracing::info!(
+                "file of --access reloaded: clients whose permissions changed are disconnected and can \
+                 reconnect"
+            ),
+            Err(error) => tracing::error!(
+                %error,
+                "failed to reload the file of --access: the previous permissions remain in force"
+            ),
+        }
+    }
 }
 
 fn read(path: &Path) -> Result<Access, AccessError> {

@@ -102,8 +102,8 @@ pub enum ConfigError {
     )]
     NoAuthorityForNodes,
     #[error(
-        "--access identifies clients by their certificates: name the authority that signs these with \
-         --tls-ca, and this node's own certificate with --tls-cert and --tls-key"
+        "--access without TLS needs a loopback address for --listen, because everybody who reaches that port can \
+         act as a node: enable TLS with --tls-cert, --tls-key and --tls-ca"
     )]
     AccessWithoutAuthority,
     #[error(

@@ -141,9 +141,10 @@ pub struct TlsFlags {
     #[arg(long, value_enum, value_name = "WHEN")]
     pub tls_client_certificates: Option<AskClients>,
 
-    /// Permissions of clients: one line for each name in a client certificate, such as `alice read,write app/
-    /// shared/` or `ops admin`. Without this file every client may do everything. Each node checks the file
-    /// for changes every second; use the same file on all nodes.
+    /// Permissions and tokens of clients: lines such as `alice read,write app/ shared/` or `ops admin`, and
+    /// those from `kvctl token create`. A client proves its name by a token or a certificate. Without this file
+    /// every client may do everything. Each node checks the file for changes every second; use the same file
+    /// on all nodes.
     #[arg(long, value_name = "FILE")]
     pub access: Option<PathBuf>,
 }

@@ -20,6 +20,7 @@ use super::api::{Api, Outcome, Shared, unexpected};
 use super::connection::Client;
 use super::error::HttpError;
 use super::foreign_page;
+use crate::access::Login;
 
 /// Time-out of a piece. The first one waits until the node has flushed its memory to disk.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -32,10 +33,16 @@ pub(super) const PATH: &str = "/v1/backup";
 pub(super) async fn read(
     State(api): Shared,
     client: Option<Extension<Client>>,
+    Extension(login): Extension<Login>,
     headers: HeaderMap,
 ) -> Outcome {
     foreign_page::refuse(&headers)?;
-    if let Some(Extension(Client(client))) = client {
+    if let Some(Extension(Client(address))) = client {
+        let address = address.map_or_else(|| "an unknown address".to_owned(), |address| address.to_string());
+        let client = match login.name() {
+            Some(name) => format!("{name} at {address}"),
+            None => address,
+        };
         tracing::info!(client, "a client has requested a backup over HTTP");
     }
     let (header, first) = api.piece(BackupRequest::Begin).await?;

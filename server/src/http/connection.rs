@@ -3,11 +3,11 @@
 
 use std::convert::Infallible;
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::{HeaderName, HeaderValue, Request, Response, Version, header};
 use axum::response::IntoResponse;
@@ -16,7 +16,6 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::Watcher;
-use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::backup;
@@ -25,12 +24,12 @@ use super::content;
 use super::counts::Counts;
 use super::error::HttpError;
 use super::foreign_page;
-use super::server::Services;
-use crate::access::Grants;
+use super::services::Services;
+use crate::access::Credentials;
 
-/// The client of a connection, for the log: its address, and the name in its certificate if it has one.
+/// The address of a connection's client, if the system knows it.
 #[derive(Clone, Debug)]
-pub(super) struct Client(pub(super) String);
+pub(super) struct Client(pub(super) Option<SocketAddr>);
 
 /// Resources of one connection.
 pub(super) struct Connection {
@@ -44,15 +43,15 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Answers the requests of one connection until it or the server ends. `grants` are the rights of its
-    /// client; `None`: no restrictions.
+    /// Answers the requests of one connection until it or the server ends.
     pub(super) async fn run(
         self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        grants: Option<Arc<Grants>>,
+        credentials: Credentials,
     ) -> io::Result<()> {
         let service = noted(
-            self.services.of(grants),
+            self.services,
+            credentials,
             self.counts,
             (self.activity.clone(), self.client),
         );
@@ -70,7 +69,8 @@ impl Connection {
 
 /// The service of one connection. It counts the answers and records the stage of the connection.
 fn noted(
-    service: TowerToHyperService<Router>,
+    services: Services,
+    credentials: Credentials,
     counts: Counts,
     (activity, client): (Arc<Activity>, Client),
 ) -> impl Service<Request<Incoming>, Response = Response<NotedBody>, Error = Infallible, Future: Send + 'static>
@@ -84,11 +84,11 @@ fn noted(
         if request.uri().path() == backup::PATH {
             request.extensions_mut().insert(client.clone());
         }
-        let answered = check(&request).map(|()| service.call(request));
+        let answered = check(&request).map(|()| services.call(&credentials, request));
         let counts = counts.clone();
         async move {
             let mut response = match answered {
-                Ok(answered) => answered.await?,
+                Ok(answered) => answered.await,
                 Err(refused) => refused.into_response(),
             };
             counts.answered(response.status());

@@ -28,6 +28,14 @@ impl HttpError {
         HttpError::from_code(ErrorCode::BadRequest, message)
     }
 
+    /// The request has no valid token. This code exists only in HTTP; the native protocol refuses the handshake.
+    pub(super) fn unauthenticated(message: String) -> HttpError {
+        let mut error = HttpError::bad_request(message);
+        error.status = StatusCode::UNAUTHORIZED;
+        error.body.code = "unauthenticated";
+        error
+    }
+
     /// The path does not exist.
     pub(super) fn unknown_path(path: &str, served: Served) -> HttpError {
         let mut error = HttpError::bad_request(format!(

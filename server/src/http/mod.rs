@@ -35,6 +35,7 @@
 
 mod answer;
 mod api;
+mod authentication;
 mod backup;
 mod calls;
 mod cluster;
@@ -62,6 +63,7 @@ mod read;
 mod read_state;
 mod scrub;
 mod server;
+mod services;
 mod tag;
 mod tls;
 mod txn;

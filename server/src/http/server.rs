@@ -6,26 +6,24 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use axum::Router;
 use hyper_util::rt::TokioExecutor;
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulShutdown;
-use hyper_util::service::TowerToHyperService;
 use raftkv_protocol::Limits;
-use raftkv_tls::common_name;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use super::api::Api;
-use super::calls::{Served, router};
+use super::calls::Served;
 use super::connection::{Client, Connection};
 use super::connection_limit::{ConnectionLimit, Slot};
 use super::counts::Counts;
-use crate::access::Grants;
+use super::services::Services;
+use crate::access::AccessFile;
 use crate::runtime::{NodeHandle, ReplyBatches};
-use crate::transport::{FileBudget, Tls, Trust, socket};
+use crate::transport::{FileBudget, Tls, Trust, credentials, socket};
 
 /// Connections above the limit of a port: health checks are answered on them, other requests are refused as
 /// overloaded.
@@ -59,6 +57,8 @@ pub(crate) struct HttpSettings {
     pub(crate) body_timeout: Duration,
     /// `None`: connections do not use TLS.
     pub(crate) tls: Option<Arc<Tls>>,
+    /// `None`: every client may do everything.
+    pub(crate) access: Option<Arc<AccessFile>>,
 }
 
 /// A port that is served.
@@ -116,7 +116,10 @@ impl HttpServer {
             let listener = listen(&runtime, port.listener)?;
             let tls = api.tls.clone().filter(|_| port.served == Served::All);
             let groups = ConnectionGroups::new(&api, port.served, (port.max_connections, port.files));
-            served.spawn_on(serve(listener, groups, tls, stopped.clone()), runtime.handle());
+            served.spawn_on(
+                serve(listener, groups, tls, settings.access.clone(), stopped.clone()),
+                runtime.handle(),
+            );
         }
         let thread = std::thread::Builder::new()
             .name("http".into())
@@ -137,37 +140,6 @@ fn listen(runtime: &Runtime, listener: StdListener) -> io::Result<TcpListener> {
     listener.set_nonblocking(true)?;
     let _inside = runtime.enter();
     TcpListener::from_std(listener)
-}
-
-/// Answers the requests of connections.
-#[derive(Clone, Debug)]
-pub(super) struct Services {
-    /// Service for clients without restrictions.
-    of_everybody: TowerToHyperService<Router>,
-    api: Arc<Api>,
-    served: Served,
-}
-
-impl Services {
-    fn new(api: &Arc<Api>, served: Served) -> Services {
-        Services {
-            of_everybody: TowerToHyperService::new(router(Arc::clone(api), served)),
-            api: Arc::clone(api),
-            served,
-        }
-    }
-
-    /// The service of a client with these rights. `None`: no restrictions.
-    pub(super) fn of(self, grants: Option<Arc<Grants>>) -> TowerToHyperService<Router> {
-        let Some(grants) = grants else {
-            return self.of_everybody;
-        };
-        let api = Api {
-            grants: Some(grants),
-            ..Api::clone(&self.api)
-        };
-        TowerToHyperService::new(router(Arc::new(api), self.served))
-    }
 }
 
 /// A group of connections with its limit, and the calls that are answered on them.
@@ -259,6 +231,7 @@ async fn serve(
     listener: TcpListener,
     mut groups: ConnectionGroups,
     tls: Option<Arc<Tls>>,
+    access: Option<Arc<AccessFile>>,
     mut stopped: watch::Receiver<()>,
 ) {
     let graceful = GracefulShutdown::new();
@@ -284,14 +257,17 @@ async fn serve(
             services: group.services.clone(),
             counts: groups.counts.clone(),
             activity: activity.clone(),
-            client: Client(address_of(&stream)),
+            client: Client(stream.peer_addr().ok()),
             watcher: graceful.watcher(),
         };
-        let (tls, open) = (tls.clone(), groups.counts.connection());
+        let (tls, access, open) = (tls.clone(), access.clone(), groups.counts.connection());
         let task = tokio::spawn(async move {
             let ended = match tls {
-                None => connection.run(stream, None).await,
-                Some(tls) => within_tls(&tls, stream, connection).await,
+                None => {
+                    let credentials = credentials(access.as_ref(), None, None, connection.client.0);
+                    connection.run(stream, credentials).await
+                }
+                Some(tls) => within_tls(&tls, access.as_ref(), stream, connection).await,
             };
             if let Err(error) = ended {
                 tracing::debug!(%error, "an HTTP connection ended early");
@@ -305,23 +281,20 @@ async fn serve(
 }
 
 /// Serves a TLS connection until it ends, or the certificate of the client is revoked.
-async fn within_tls(tls: &Arc<Tls>, stream: TcpStream, mut connection: Connection) -> io::Result<()> {
+async fn within_tls(
+    tls: &Arc<Tls>,
+    access: Option<&Arc<AccessFile>>,
+    stream: TcpStream,
+    connection: Connection,
+) -> io::Result<()> {
     let trust = Trust::begin(Some(tls));
     let stream = super::tls::accept(stream, tls, connection.http.is_http2_available()).await?;
     let presented = stream.get_ref().1.peer_certificates().map(Vec::from);
-    if let Some(name) = presented.as_ref().and_then(|chain| common_name(chain.first()?)) {
-        connection.client = Client(format!("{name} at {}", connection.client.0));
-    }
-    let grants = tls.grants_of(presented.as_deref());
+    let credentials = credentials(access, Some(tls), presented.as_deref(), connection.client.0);
     tokio::select! {
-        ended = connection.run(stream, grants.clone()) => ended,
-        error = trust.lost(presented, grants) => Err(error),
+        ended = connection.run(stream, credentials) => ended,
+        error = trust.lost(presented) => Err(error),
     }
-}
-
-fn address_of(stream: &TcpStream) -> String {
-    let address = stream.peer_addr();
-    address.map_or_else(|_| "an unknown address".to_owned(), |address| address.to_string())
 }
 
 async fn accept(listener: &TcpListener) -> TcpStream {

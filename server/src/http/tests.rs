@@ -96,6 +96,7 @@ impl Rote {
             request_timeout: Duration::from_millis(200),
             body_timeout: Duration::from_millis(200),
             tls: None,
+            access: None,
         };
         let server =
             HttpServer::start(vec![all(listener, 16)], settings, node_handle, batches).expect("starts");
@@ -427,6 +428,7 @@ fn a_write_whose_answer_is_lost_is_unknown() {
         request_timeout: Duration::from_secs(5),
         body_timeout: Duration::from_secs(5),
         tls: None,
+        access: None,
     };
     let rote = Rote {
         address,

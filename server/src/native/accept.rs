@@ -2,6 +2,7 @@
 
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_tls::{HandshakeError as TlsFailure, Stream};
@@ -10,6 +11,7 @@ use tokio::time::Instant;
 
 use super::connection_limit::{ConnectionLimit, Slot};
 use super::{client, peer};
+use crate::access::AccessFile;
 use crate::queues::LocalEvents;
 use crate::replica::Hop;
 use crate::runtime::{Clients, Inbox, WatchRegistry};
@@ -24,6 +26,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) struct ListenerContext {
     pub(crate) context: Rc<NodeContext>,
+    /// `None`: every client may do everything.
+    pub(crate) access: Option<Arc<AccessFile>>,
     pub(crate) clients: Rc<Clients>,
     pub(crate) local_events: Rc<LocalEvents>,
     pub(crate) inbox: Rc<Inbox>,
@@ -71,7 +75,7 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
         .map_err(handshake::invalid)?;
     let (presented, from) = (stream.peer_certificates(), stream.tcp().peer_addr().ok());
     let credentials = credentials(
-        context.tls.as_ref().and_then(|tls| tls.access()),
+        shared.access.as_ref(),
         context.tls.as_deref(),
         presented.as_deref(),
         from,
@@ -84,7 +88,7 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
         Err(error) => return Err(handshake::invalid(error)),
     };
     slot.greeted();
-    let trust_lost = trust.lost_in_node(presented);
+    let trust_lost = trust.lost(presented);
     let served = async {
         match speaks {
             Speaks::Client(login) => {

@@ -133,9 +133,19 @@ pub(super) fn announce(
         tracing::info!(%probes, "probes and metrics are served without TLS at this address, to everyone who \
              can reach it");
     }
+    if config.tls.is_none() && config.access_without_tls.is_some() {
+        tracing::warn!(
+            "--access without TLS: tokens are accepted only from this machine, and any program on it can act \
+             as a node on the port of --listen"
+        );
+    }
     let addresses = [("--listen", Some(native)), ("--http", http)];
     let protection = match &config.tls {
         None => "without TLS or a password: run this server only in a trusted network",
+        Some(tls) if tls.clients == ClientCertificates::Optional && tls.access.is_some() => {
+            tracing::info!("connections use TLS, and clients log in with a token or a certificate");
+            return;
+        }
         Some(tls) if tls.clients == ClientCertificates::Optional => {
             "with TLS, but clients need no certificate: run this server only in a trusted network, or see \
              --tls-ca"

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
 use super::storage::{Storage, full_path};
+use crate::access::AccessFile;
 use crate::config::Bounds;
 use crate::disk::{Disk, RealDisk};
 use crate::error::ServerError;
@@ -37,6 +38,7 @@ pub(super) struct NodeSetup {
     /// Budget of open files for clients' connections.
     pub(super) files: FileBudget,
     pub(super) tls: Option<Arc<Tls>>,
+    pub(super) access: Option<Arc<AccessFile>>,
     pub(super) log: LogConfig,
     pub(super) storage: Storage,
     pub(super) listener: StdListener,
@@ -144,7 +146,14 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     let tend =
         |tls: Arc<Tls>| Periodic::start("tls files", LOOK_INTERVAL, &setup.event_queue, move || tls.tend());
     let tls_files = context.tls.clone().map(tend).transpose()?;
+    let tend = |file: Arc<AccessFile>| {
+        Periodic::start("access file", LOOK_INTERVAL, &setup.event_queue, move || {
+            file.tend()
+        })
+    };
+    let access_file = setup.access.clone().map(tend).transpose()?;
     let shared = ListenerContext {
+        access: setup.access,
         context: context.clone(),
         clients: clients.clone(),
         local_events: local_events.clone(),
@@ -184,8 +193,8 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     }
     // The threads use the data directory until they have stopped.
     space.stop();
-    if let Some(tls_files) = tls_files {
-        tls_files.stop();
+    for reloading in [tls_files, access_file].into_iter().flatten() {
+        reloading.stop();
     }
     outcome
 }

@@ -11,6 +11,7 @@ use super::listeners::{self, Listeners};
 use super::node_thread::{self, NodeSetup};
 use super::signals::{self, StopSignals};
 use super::{storage, systemd};
+use crate::access::AccessFile;
 use crate::config::{Bounds, Config, Flags, HostPort};
 use crate::error::ServerError;
 use crate::http::{self, HttpPort, HttpServer, HttpSettings, Served};
@@ -63,6 +64,11 @@ impl Server {
         let native = listeners.native_address()?;
         let (http, probes) = (listeners.http_address()?, listeners.probes_address()?);
         let tls = config.tls.as_ref().map(Tls::new).transpose()?.map(Arc::new);
+        let access = config
+            .access_file()
+            .map(AccessFile::open)
+            .transpose()?
+            .map(Arc::new);
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
         listeners::announce(config, native, http, probes);
         let storage = storage::open(config)?;
@@ -93,6 +99,7 @@ impl Server {
             request_timeout: config.bounds.request_timeout,
             body_timeout: config.bounds.http_body_timeout,
             tls: tls.clone(),
+            access: access.clone(),
         };
         let http_server =
             (!ports.is_empty()).then(|| HttpServer::start(ports, settings, node_handle, batches));
@@ -105,6 +112,7 @@ impl Server {
             bounds,
             files,
             tls,
+            access,
             log: config.log,
             storage,
             listener: listeners.native,
@@ -185,6 +193,7 @@ impl Drop for ServerHandle {
 /// Reads the certificates and permissions as a start does, without using ports or the data directory.
 pub(crate) fn check_files(config: &Config) -> Result<(), ServerError> {
     config.tls.as_ref().map(Tls::new).transpose()?;
+    config.access_file().map(AccessFile::open).transpose()?;
     Ok(())
 }
 

@@ -181,7 +181,7 @@ impl ForwardLink {
         let error = tokio::select! {
             Err(error) = self.write_rest(&stream) => error,
             error = self.read_answers(&stream, incoming, &context) => error,
-            error = trust.lost_in_node(stream.peer_certificates()) => error,
+            error = trust.lost(stream.peer_certificates()) => error,
         };
         tracing::debug!(leader = %self.address, %error, "a connection that forwards requests ended");
         let lost = self.state.borrow_mut().disconnect();

@@ -9,10 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use raftkv_protocol::Address;
-use raftkv_tls::{CertificateDer, Reload, ServerTls, common_name};
+use raftkv_tls::{CertificateDer, Reload, ServerTls};
 use tokio::sync::watch;
 
-use crate::access::{AccessFile, Grants};
 use crate::config::TlsConfig;
 use crate::error::ServerError;
 use crate::metrics::TlsStatistics;
@@ -31,7 +30,6 @@ const REFUSAL_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct Tls {
     node: ServerTls,
-    access: Option<Arc<AccessFile>>,
     /// Signals that the files were read again.
     renewals: watch::Sender<()>,
     warned_at: Mutex<Option<Instant>>,
@@ -46,10 +44,8 @@ impl Tls {
     /// # Errors
     /// When a file can not be used.
     pub(crate) fn new(config: &TlsConfig) -> Result<Tls, ServerError> {
-        let access = config.access.as_deref().map(AccessFile::open);
         Ok(Tls {
             node: ServerTls::new(config.files.clone(), config.clients)?,
-            access: access.transpose()?.map(Arc::new),
             renewals: watch::Sender::new(()),
             warned_at: Mutex::default(),
             refused: AtomicU64::new(0),
@@ -60,11 +56,6 @@ impl Tls {
     /// Settings of TLS with the last valid content of the certificate files. Never waits for a disk.
     pub(crate) fn node(&self) -> &ServerTls {
         &self.node
-    }
-
-    /// Access rules of the node.
-    pub(crate) fn access(&self) -> Option<&Arc<AccessFile>> {
-        self.access.as_ref()
     }
 
     /// Reads changed files again. Only for threads that may wait for a disk.
@@ -80,34 +71,6 @@ impl Tls {
                 "failed to reload the certificate files: new connections use the previous ones"
             ),
         }
-        self.look_at_access();
-    }
-
-    fn look_at_access(&self) {
-        match self.access.as_deref().map_or(Ok(false), AccessFile::look) {
-            Ok(false) => {}
-            Ok(true) => {
-                tracing::info!(
-                    "file of --access reloaded: clients whose permissions changed are disconnected and can \
-                     reconnect"
-                );
-                self.renewals.send_replace(());
-            }
-            Err(error) => tracing::error!(
-                %error,
-                "failed to reload the file of --access: the previous permissions remain in force"
-            ),
-        }
-    }
-
-    /// Permissions of a client with this certificate chain; `None`: unlimited.
-    pub(crate) fn grants_of(&self, chain: Option<&[CertificateDer<'static>]>) -> Option<Arc<Grants>> {
-        let access = self.access.as_ref()?.access();
-        if chain.is_some_and(|chain| self.node.is_nodes(chain)) {
-            return Some(Arc::new(Grants::of_a_node()));
-        }
-        let name = chain.and_then(|chain| common_name(chain.first()?));
-        Some(access.of(name.as_deref()))
     }
 
     /// Is the other side of this connection a node?
@@ -184,29 +147,15 @@ impl Trust {
         Trust(tls.map(|tls| (tls.clone(), tls.renewals.subscribe())))
     }
 
-    /// Waits like [`Trust::lost`], for a connection that this node opened.
-    pub(crate) async fn lost_in_node(self, chain: Option<Vec<CertificateDer<'static>>>) -> io::Error {
-        let tls = self.0.as_ref().map(|(tls, _)| tls.clone());
-        let grants = tls.and_then(|tls| tls.grants_of(chain.as_deref()));
-        self.lost(chain, grants).await
-    }
-
-    /// Waits until `chain` is not accepted any more, or its holder's permissions differ from `grants`.
-    pub(crate) async fn lost(
-        self,
-        chain: Option<Vec<CertificateDer<'static>>>,
-        grants: Option<Arc<Grants>>,
-    ) -> io::Error {
-        if let Trust(Some((tls, mut renewals))) = self {
+    /// Waits until `chain` is not accepted any more, or not in the same role.
+    pub(crate) async fn lost(self, chain: Option<Vec<CertificateDer<'static>>>) -> io::Error {
+        if let (Trust(Some((tls, mut renewals))), Some(chain)) = (self, chain) {
+            let was_node = tls.node.is_nodes(&chain);
             while renewals.changed().await.is_ok() {
-                let reason = if chain.as_ref().is_some_and(|chain| !tls.node.still_accepts(chain)) {
-                    "the other side's certificate is no longer accepted"
-                } else if tls.grants_of(chain.as_deref()) != grants {
-                    "the other side's permissions have changed"
-                } else {
-                    continue;
-                };
-                return io::Error::new(io::ErrorKind::PermissionDenied, reason);
+                if !tls.node.still_accepts(&chain) || tls.node.is_nodes(&chain) != was_node {
+                    let reason = "the other side's certificate is no longer accepted";
+                    return io::Error::new(io::ErrorKind::PermissionDenied, reason);
+                }
             }
         }
         pending().await

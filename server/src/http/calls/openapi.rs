@@ -7,6 +7,7 @@ use utoipa::openapi::path::{
 };
 use utoipa::openapi::request_body::{RequestBody, RequestBodyBuilder};
 use utoipa::openapi::schema::{Schema, Type};
+use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{
     ComponentsBuilder, ContentBuilder, InfoBuilder, OpenApiBuilder, PathItem, PathsBuilder, RefOr, Required,
     ResponseBuilder,
@@ -38,9 +39,17 @@ static DESCRIPTION: LazyLock<String> = LazyLock::new(|| {
         ));
     let description = OpenApiBuilder::new()
         .info(info.build())
+        // The empty requirement makes the token optional.
+        .security(Some([
+            SecurityRequirement::default(),
+            SecurityRequirement::new("token", [""; 0]),
+        ]))
         .paths(paths.build())
         .components(Some(
-            ComponentsBuilder::new().schemas_from_iter(schemas.0).build(),
+            ComponentsBuilder::new()
+                .schemas_from_iter(schemas.0)
+                .security_scheme("token", SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer)))
+                .build(),
         ))
         .build();
     let mut text = description.to_json().expect("plain data");

@@ -4,7 +4,8 @@ use axum::routing::{delete, get, post, put};
 
 use super::super::documents::{self as doc, Kind};
 use super::super::{
-    backup, cluster, handlers, idempotency, kv, leases, list, members, parameter, scrub, txn, watch,
+    authentication, backup, cluster, handlers, idempotency, kv, leases, list, members, parameter, scrub, txn,
+    watch,
 };
 use super::{Call, Content, Method, RequestHeader};
 
@@ -68,6 +69,15 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::Status::schema),
         handler: || get(handlers::status),
         ..call(Method::Get, "/status", "The state of this node, and the members.")
+    },
+    Call {
+        answers: Content::Json(doc::Identity::schema),
+        handler: || get(authentication::whoami),
+        ..call(
+            Method::Get,
+            authentication::WHOAMI,
+            "The name and the permissions of the client.",
+        )
     },
     Call {
         parameters: &list::LIST,

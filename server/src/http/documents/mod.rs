@@ -304,6 +304,17 @@ documents! {
     answer Ready {
         ready: bool = "The node knows a leader and has caught up.",
     }
+    /// The answer of `GET /v1/whoami`.
+    answer Identity {
+        name: Nullable<String> = "The name of the client; null if it is anonymous.",
+        method: &'static str = "The proof of the name: token, certificate or none.",
+        access_control: bool = "The node has access rules.",
+        tokens: bool = "The access rules contain tokens.",
+        admin: bool = "The client may do everything.",
+        read: Vec<String> = "The prefixes that the client may read, if they are UTF-8. An empty one is all keys.",
+        write: Vec<String> = "The prefixes that the client may write, in the same form.",
+        expires: Nullable<String> = "The expiry of the token, in UTC.",
+    }
     answer Healthy {
         healthy: bool = "The process and its threads run.",
     }

@@ -1,0 +1,99 @@
+//! Passes each request to a router that has the permissions of its client.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::{Request, header};
+use axum::response::Response;
+use hyper::body::Incoming;
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+
+use super::api::{Api, discard};
+use super::authentication::{self, Challenge};
+use super::calls::{Served, router};
+use crate::access::{Credentials, Grants, Login};
+
+/// Maximum number of clients whose routers are kept. Building a router costs more than a request.
+const KEPT_ROUTERS: usize = 256;
+
+type Routes = TowerToHyperService<Router>;
+
+/// Routers by the name of the client, each with the permissions that it enforces.
+type ByName = BTreeMap<String, (Arc<Grants>, Routes)>;
+
+/// Answers the requests of connections.
+#[derive(Clone, Debug)]
+pub(super) struct Services {
+    /// Router of a node without access rules.
+    unrestricted: Routes,
+    restricted: Arc<Mutex<ByName>>,
+    api: Arc<Api>,
+    served: Served,
+}
+
+impl Services {
+    pub(super) fn new(api: &Arc<Api>, served: Served) -> Services {
+        Services {
+            unrestricted: TowerToHyperService::new(router(Arc::clone(api), served)),
+            restricted: Arc::default(),
+            api: Arc::clone(api),
+            served,
+        }
+    }
+
+    /// Answers a request. Each one has its own login, because a proxy uses one connection for many clients.
+    pub(super) fn call(
+        &self,
+        credentials: &Credentials,
+        mut request: Request<Incoming>,
+    ) -> impl Future<Output = Response> + use<> {
+        let challenge = Challenge::new(credentials, request.headers());
+        let called = match authentication::log_in(credentials, request.uri().path(), request.headers()) {
+            Ok(login) => {
+                if [authentication::WHOAMI, super::backup::PATH].contains(&request.uri().path()) {
+                    request.extensions_mut().insert(login.clone());
+                }
+                Ok((self.routes(&login).call(request), login))
+            }
+            Err(reason) => Err((reason, self.api.limits.request_bytes, Box::new(request))),
+        };
+        async move {
+            match called {
+                Ok((answered, login)) => {
+                    let Ok(response) = answered.await;
+                    authentication::complete(response, login, challenge)
+                }
+                Err((reason, limit, request)) => {
+                    // A client that still sends would see a reset connection instead of the refusal.
+                    if !request.headers().contains_key(header::EXPECT) {
+                        discard(&mut Body::new(request.into_body()), limit).await;
+                    }
+                    challenge.refuse(reason)
+                }
+            }
+        }
+    }
+
+    fn routes(&self, login: &Login) -> Routes {
+        let Some(grants) = login.grants() else {
+            return self.unrestricted.clone();
+        };
+        let name = login.name().unwrap_or_default();
+        let mut kept = self.restricted.lock().unwrap_or_else(PoisonError::into_inner);
+        match kept.get(name) {
+            Some((enforced, routes)) if enforced == grants => return routes.clone(),
+            None if kept.len() >= KEPT_ROUTERS => kept.clear(),
+            Some(_) | None => {}
+        }
+        let api = Api {
+            grants: Some(Arc::clone(grants)),
+            ..Api::clone(&self.api)
+        };
+        let routes = TowerToHyperService::new(router(Arc::new(api), self.served));
+        kept.insert(name.to_owned(), (Arc::clone(grants), routes.clone()));
+        routes
+    }
+}
