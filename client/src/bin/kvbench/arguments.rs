@@ -10,6 +10,7 @@ use raftkv_client::command_line::{TlsOptions, endpoints_of_environment, parse_du
 use crate::amount;
 use crate::clean::CleanArguments;
 use crate::compare::CompareArguments;
+use crate::describe::Describe;
 use crate::distribution::Distribution;
 use crate::load::{KEY_PREFIX, STAMP_BYTES};
 use crate::settings::{Length, ReadConsistency, Route, Settings, WorkloadName, WriteOnce};
@@ -54,6 +55,8 @@ pub(crate) enum CommandLine {
     Compare(CompareArguments),
     /// Delete the keys left by earlier loads: all keys that begin with kvbench/
     Clean(CleanArguments),
+    #[command(flatten)]
+    Describe(Describe),
 }
 
 /// Flags of a load.
@@ -301,7 +304,10 @@ pub(crate) fn settings(line: &[&str]) -> Result<Settings, Trouble> {
         CommandLine::Txn(arguments) => (WorkloadName::Txn, arguments),
         CommandLine::Lease(arguments) => (WorkloadName::Lease, arguments),
         CommandLine::Scan(arguments) => (WorkloadName::Scan, arguments),
-        CommandLine::Watch(_) | CommandLine::Compare(_) | CommandLine::Clean(_) => {
+        CommandLine::Watch(_)
+        | CommandLine::Compare(_)
+        | CommandLine::Clean(_)
+        | CommandLine::Describe(_) => {
             panic!("{line:?} is no load")
         }
     };

@@ -9,6 +9,7 @@ mod arguments;
 mod clean;
 mod compare;
 mod cpu;
+mod describe;
 mod distribution;
 mod driver;
 mod ledger;
@@ -57,6 +58,7 @@ fn main() -> ExitCode {
         CommandLine::Scan(arguments) => benchmark(WorkloadName::Scan, arguments),
         CommandLine::Compare(arguments) => compare(arguments),
         CommandLine::Clean(arguments) => on_one_thread(clean::run(arguments)).map(|()| ExitCode::SUCCESS),
+        CommandLine::Describe(describe) => describe.run().map(|()| ExitCode::SUCCESS),
     };
     outcome.unwrap_or_else(|trouble| {
         eprintln!("kvbench: {trouble}");
