@@ -103,6 +103,7 @@ fn introduce(nodes: &[DevNode]) {
         ));
     }
     if let (Some(first), Some(last)) = (nodes.first(), nodes.last()) {
+        tell(format_args!("Console: http://127.0.0.1:{}/ui", first.http));
         tell(format_args!("Try this in another terminal:"));
         tell(format_args!(
             "  curl -X POST http://127.0.0.1:{}/set -d '{{\"key\":\"greeting\",\"value\":\"hello\"}}'",

@@ -20,7 +20,6 @@ such as RAFTKV_DATA_DIR. A flag overrides a variable, and a variable overrides t
 
 /// Subcommands that use no data directory and no port.
 #[derive(Clone, Debug, Subcommand)]
-#[command(about = None, long_about = None)]
 #[non_exhaustive]
 pub enum Describe {
     /// Print the settings that a node would use, and the source of each: flag, variable, file or default.
@@ -100,7 +99,7 @@ pub(crate) fn grammar(program: &'static str) -> clap::Command {
         .help_heading(None)
         .display_order(0)
         .help(CONFIG_HELP);
-    let describe = Describe::augment_subcommands(clap::Command::new(program));
+    let describe = Describe::augment_subcommands(clap::Command::new(program).next_display_order(None));
     let node = Flags::command().name(program);
     let examples = node.get_after_help().map(ToString::to_string).unwrap_or_default();
     node.after_help(examples.replace("    server ", &format!("    {program} ")))

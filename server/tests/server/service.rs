@@ -5,7 +5,9 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Command;
 
-use raftkv_harness::{Binaries, Cluster, Deadline, Links, PATIENCE, agent, get};
+use raftkv_harness::{
+    Binaries, Cluster, Deadline, Exit, Links, Node, NodeFlags, PATIENCE, PortBlock, agent, get,
+};
 
 use crate::program::Program;
 use crate::start_nodes;
@@ -89,6 +91,29 @@ fn a_node_uses_the_file_and_the_variables() {
         "{metrics}"
     );
     assert!(metrics.contains("raftkv_disk_reserve_bytes 1048576"), "{metrics}");
+}
+
+#[test]
+fn a_local_cluster_ignores_the_variables_of_a_service() {
+    let (directory, ports) = (
+        tempfile::tempdir().expect("a directory"),
+        PortBlock::take().expect("ports"),
+    );
+    let (native_port, http_port) = (ports.port(0), ports.port(1));
+    let arguments = format!("dev --nodes 1 --port {native_port} --http-port {http_port}");
+    let arguments = arguments.split(' ').map(str::to_owned).collect();
+    let flags = NodeFlags {
+        name: "dev".to_owned(),
+        arguments,
+        http_port,
+        native_port,
+    };
+    let mut command = Command::new(env!("CARGO_BIN_EXE_server"));
+    command.env("RAFTKV_CONFIG", "missing.toml");
+    let mut cluster = Node::new(flags, directory.path());
+    cluster.start_with(command);
+    cluster.wait_until_ready(Deadline::after(PATIENCE));
+    assert_eq!(cluster.stop(), Exit::Code(0));
 }
 
 fn text(url: &str) -> String {
