@@ -1,0 +1,14 @@
+# docker build -t raftkv:0.1.0 .
+FROM rust:1.95-bookworm AS build
+WORKDIR /source
+COPY . .
+RUN cargo build --release --locked --bin server --bin kvctl
+RUN packaging/image/root target/release /image
+
+FROM scratch
+COPY --from=build /image /
+ENV PATH=/usr/bin RAFTKV_CONFIG=/etc/raftkv/raftkv.toml
+USER 10001:10001
+VOLUME /var/lib/raftkv
+EXPOSE 7001 8080
+ENTRYPOINT ["raftkv"]

@@ -1,0 +1,50 @@
+# Three nodes on one machine: docker compose -f deploy/compose.yaml up --wait
+# Build the image first: docker build -t raftkv:0.1.0 .
+name: raftkv
+
+x-node: &node
+  image: raftkv:0.1.0
+  pull_policy: never
+  restart: unless-stopped
+  stop_grace_period: 30s
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  healthcheck:
+    # A linearizable read at this node. No key needs to exist.
+    test: [CMD, kvctl, get, --prefix, health, --count-only]
+    interval: 5s
+    start_period: 60s
+
+x-peers: &peers node1=node1:7001,node2=node2:7001,node3=node3:7001
+
+services:
+  node1:
+    <<: *node
+    environment:
+      RAFTKV_ID: node1
+      RAFTKV_ADVERTISE: node1:7001
+      RAFTKV_PEERS: *peers
+    ports: ["127.0.0.1:8080:8080"]
+    volumes: ["node1:/var/lib/raftkv"]
+  node2:
+    <<: *node
+    environment:
+      RAFTKV_ID: node2
+      RAFTKV_ADVERTISE: node2:7001
+      RAFTKV_PEERS: *peers
+    ports: ["127.0.0.1:8081:8080"]
+    volumes: ["node2:/var/lib/raftkv"]
+  node3:
+    <<: *node
+    environment:
+      RAFTKV_ID: node3
+      RAFTKV_ADVERTISE: node3:7001
+      RAFTKV_PEERS: *peers
+    ports: ["127.0.0.1:8082:8080"]
+    volumes: ["node3:/var/lib/raftkv"]
+
+volumes:
+  node1:
+  node2:
+  node3:

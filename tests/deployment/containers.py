@@ -1,0 +1,169 @@
+#!/usr/bin/env python3
+"""Tests the Dockerfile, deploy/compose.yaml and deploy/kubernetes.yaml without a container engine.
+
+Each node runs in the read-only file system of the image and in its own network namespace, with the user, entry
+point, variables, volume and health checks of these files. A hosts file stands for DNS.
+
+Usage, as root:  pip install pyyaml kubernetes-validate && tests/deployment/containers.py
+Also needs Docker Compose (no engine), iproute2 and curl. BINARIES is as in common.sh.
+"""
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+import yaml
+
+REPOSITORY = Path(__file__).resolve().parents[2]
+FINAL_STAGE = (REPOSITORY / "Dockerfile").read_text().split("FROM scratch\n")[1]
+IMAGE = dict(line.split(" ", 1) for line in FINAL_STAGE.splitlines())
+NETWORK = "10.0.0"
+
+
+def run(*command):
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def eventually(action, *arguments):
+    deadline = time.monotonic() + 60
+    while time.monotonic() < deadline:
+        try:
+            return action(*arguments)
+        except subprocess.CalledProcessError:
+            time.sleep(0.2)
+    return action(*arguments)
+
+
+class Container:
+    """A copy of the image with a volume and an address."""
+
+    count = 0
+
+    def __init__(self, host, variables, volume, is_healthy):
+        Container.count += 1
+        self.name, self.address = f"c{Container.count}", f"{NETWORK}.{Container.count}"
+        self.variables = dict(pair.split("=") for pair in IMAGE["ENV"].split()) | variables
+        self.is_healthy = is_healthy
+        self.volume = Path(f"{self.name}-volume")
+        self.process = None
+        with open("image/etc/hosts", "a") as hosts:
+            print(self.address, host, file=hosts)
+        run("sh", "-ec", f"""
+            mkdir {self.name}
+            mount --bind -o ro image {self.name}
+            mount -t proc proc {self.name}/proc
+            cp -a image{volume} {self.volume}
+            mount --bind {self.volume} {self.name}{volume}
+            ip netns add {self.name}
+            ip link add {self.name} up master switch type veth peer eth0 netns {self.name}
+            ip -n {self.name} address add {self.address}/24 dev eth0
+            ip -n {self.name} link set eth0 up
+            ip -n {self.name} link set lo up""")
+
+    def command(self, *words):
+        variables = [f"{name}={value}" for name, value in self.variables.items()]
+        return ["ip", "netns", "exec", self.name, "env", "-i", *variables,
+                shutil.which("chroot"), f"--userspec={IMAGE['USER']}", self.name, *words]
+
+    def start(self):
+        with open("nodes.log", "a") as log:
+            self.process = subprocess.Popen(self.command(*json.loads(IMAGE["ENTRYPOINT"])), stderr=log)
+
+    def stop(self):
+        self.process.terminate()
+        assert self.process.wait(30) == 0
+
+    def get(self, port, path):
+        return run("curl", "-sf", "--noproxy", "*", f"{self.address}:{port}{path}")
+
+
+def image_alone():
+    yield Container("alone", {}, IMAGE["VOLUME"], lambda node: node.get(8080, "/readyz"))
+
+
+def compose():
+    program = ["docker-compose"] if shutil.which("docker-compose") else ["docker", "compose"]
+    project = json.loads(run(*program, "-f", REPOSITORY / "deploy/compose.yaml", "config", "--format", "json"))
+    for name, service in project["services"].items():
+        def is_healthy(node, service=service):
+            node.get(service["ports"][0]["target"], "/healthz")
+            run(*node.command(*service["healthcheck"]["test"][1:]))
+
+        yield Container(name, service["environment"], service["volumes"][0]["target"], is_healthy)
+
+
+def kubernetes():
+    manifest = REPOSITORY / "deploy/kubernetes.yaml"
+    print(run("kubernetes-validate", "--strict", manifest), end="")
+    stateful_set = next(item for item in yaml.safe_load_all(manifest.read_text()) if item["kind"] == "StatefulSet")
+    pod = stateful_set["spec"]["template"]["spec"]
+    container = pod["containers"][0]
+    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+
+    def is_healthy(node):
+        for probe in "startupProbe", "livenessProbe", "readinessProbe":
+            call = container[probe]["httpGet"]
+            node.get(ports[call["port"]], call["path"])
+
+    for number in range(stateful_set["spec"]["replicas"]):
+        name = f"{stateful_set['metadata']['name']}-{number}"
+        fields = {"metadata.name": name, "metadata.namespace": "test"}
+        # Kubernetes adds such variables for the service raftkv-http.
+        variables = {"RAFTKV_HTTP_PORT": f"tcp://{NETWORK}.99:8080", "RAFTKV_HTTP_SERVICE_HOST": f"{NETWORK}.99"}
+        for variable in container["env"]:
+            value = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+            variables[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda match: variables[match[1]], value)
+        host = f"{name}.{stateful_set['spec']['serviceName']}.test.svc"
+        node = Container(host, variables, container["volumeMounts"][0]["mountPath"], is_healthy)
+        os.chown(node.volume, 0, pod["securityContext"]["fsGroup"])
+        node.volume.chmod(0o2775)
+        yield node
+
+
+def check(nodes):
+    for node in nodes:
+        node.start()
+    for node in nodes:
+        eventually(node.is_healthy, node)
+    for node in nodes:
+        run(*node.command("kvctl", "set", "last", node.name))
+        node.stop()
+        node.start()
+        eventually(node.is_healthy, node)
+        for reader in nodes:
+            assert json.loads(reader.get(8080, "/get?key=last"))["value"] == node.name
+    for node in nodes:
+        node.stop()
+
+
+def check_all(work):
+    binaries = Path(os.environ.get("BINARIES", REPOSITORY / "target/release")).resolve()
+    os.chdir(work)
+    run(REPOSITORY / "packaging/image/root", binaries, "image")
+    run("sh", "-ec", f"""
+        mkdir image/proc
+        touch nodes.log
+        mount -t tmpfs tmpfs /run
+        ip link add switch up type bridge
+        ip address add {NETWORK}.254/24 dev switch""")
+    for deployment in image_alone, compose, kubernetes:
+        try:
+            check(list(deployment()))
+        except Exception:
+            print(run("tail", "-n30", "nodes.log"))
+            raise
+        print(f"ok      {deployment.__name__}: health checks, writes, reads and a restart of each node")
+
+
+if os.getpid() == 1 and len(sys.argv) == 2:
+    check_all(sys.argv[1])
+else:
+    # All processes, mounts and addresses end with these namespaces.
+    with tempfile.TemporaryDirectory() as directory:
+        sys.exit(subprocess.call(["unshare", "--net", "--mount-proc", "--pid", "--kill-child",
+                                  sys.executable, __file__, directory]))

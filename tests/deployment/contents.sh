@@ -1,0 +1,37 @@
+#!/usr/bin/env bash
+# Builds the Debian package and the archive, and checks their contents. Installs nothing.
+#
+# Usage:  apt-get install dpkg-dev && cargo build && BINARIES=target/debug tests/deployment/contents.sh
+source "$(dirname "$0")/common.sh"
+make_work_directory
+"$repository/packaging/build" --binaries "$binaries" --out "$work" >/dev/null
+cd "$work"
+dpkg-deb --raw-extract raftkv_*.deb package
+mkdir archive
+tar -C archive --strip-components=1 -xf raftkv-*.tar.gz
+
+# has_program PREFIX NAME
+has_program() {
+    prints "$2 $(dpkg-deb --field raftkv_*.deb Version)" "$1/bin/$2" --version &&
+        prints ".TH $2 1" zcat "$1/share/man/man1/$2.1.gz" &&
+        prints "-F _$2 $2" bash -c "source $1/share/bash-completion/completions/$2 && complete -p $2" &&
+        grep -qx "#compdef $2" "$1"/share/zsh/*/"_$2" &&
+        grep -q "complete -c $2" "$1/share/fish/vendor_completions.d/$2.fish"
+}
+for prefix in package/usr archive; do
+    for program in raftkv kvctl kvbench; do
+        check "$prefix: $program runs and has a manual page and completions" has_program $prefix $program
+    done
+done
+unit=lib/systemd/system/raftkv.service
+check "the unit of the package uses /usr" grep -q '^ExecStart=/usr/bin/raftkv ' package/usr/$unit
+check "the unit of the archive uses /usr/local" grep -q '^ExecStart=/usr/local/bin/raftkv ' archive/$unit
+for file in package/etc/raftkv/raftkv.toml "$repository/packaging/image/raftkv.toml"; do
+    check "$file is valid" prints "are valid" archive/bin/raftkv config --check --config "$file"
+done
+check "upgrades keep the settings" grep -qx /etc/raftkv/raftkv.toml package/DEBIAN/conffiles
+check "dpkg does not own the data" test ! -e package/var
+check "the package depends on its C library" prints "libc6 (>=" dpkg-deb --field raftkv_*.deb Depends
+check "all users can read the files, only root can write" \
+    test -z "$(dpkg-deb --contents raftkv_*.deb | grep -v '^.rw.r-.r-. root/root')"
+for script in postinst prerm postrm; do check "$script is valid" sh -n package/DEBIAN/$script; done
