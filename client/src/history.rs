@@ -10,14 +10,14 @@ use raftkv_protocol::{
 
 use crate::client::{Client, unexpected};
 use crate::error::{Applied, Error};
+use crate::into_bytes::{IntoBytes, bytes};
 use crate::range::ago_of;
 use crate::request::NO_LIMITS;
 
 impl Client {
     /// Reads the changes of a key, newest first, as far back as history is kept.
-    pub fn history(&self, key: impl AsRef<[u8]>) -> History<'_> {
-        let key = Bytes::copy_from_slice(key.as_ref());
-        History(Pages::new(self, HistorySubject::Key(key)))
+    pub fn history<K>(&self, key: impl IntoBytes<K>) -> History<'_> {
+        History(Pages::new(self, HistorySubject::Key(bytes(key))))
     }
 
     /// Reads the keys of a range that differ from their state at revision `from`. [`Diff::undo`] restores

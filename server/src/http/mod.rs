@@ -13,6 +13,7 @@
 //! | `GET`, `PUT`, `DELETE /v1/kv/K` | a key, its value as the body ([`kv`]) |
 //! | `GET`, `DELETE /v1/kv?prefix=P` and more | ranges of keys ([`list`]) |
 //! | `POST /v1/txn`, `POST /v1/increment` | transactions ([`txn`]) |
+//! | `GET /v1/history`, `GET /v1/diff`, `POST /v1/undo` | changes and their undo ([`history`]) |
 //! | `/v1/leases` and below | leases ([`leases`]) |
 //! | `GET /v1/watch?prefix=P` and more, see [`watch`] | server-sent events |
 //! | `GET /v1/cluster` | status and metrics of all members ([`cluster`]) |
@@ -48,6 +49,7 @@ mod documents;
 mod error;
 mod foreign_page;
 mod handlers;
+mod history;
 mod idempotency;
 mod json;
 mod json_text;

@@ -32,7 +32,7 @@ impl ReadState {
 }
 
 /// Formats a time as in RFC 3339, with milliseconds.
-fn utc(since_1970_us: u64) -> String {
+pub(super) fn utc(since_1970_us: u64) -> String {
     let (seconds, ms) = (since_1970_us / 1_000_000, since_1970_us / 1000 % 1000);
     let (days, second) = (seconds / 86_400, seconds % 86_400);
     let (year, month, day) = date(days);

@@ -7,6 +7,7 @@ mod crowded;
 mod documentation;
 mod everyday;
 mod few_files;
+mod history;
 mod http_input;
 mod kv_http;
 mod locks;

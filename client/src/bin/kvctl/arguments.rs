@@ -15,6 +15,7 @@ use crate::edit::Edit;
 use crate::elect::Elect;
 use crate::export::Export;
 use crate::get::Get;
+use crate::history::{Diff, History, Undo};
 use crate::import::Import;
 use crate::increment::Increment;
 use crate::lease::LeaseArguments;
@@ -41,9 +42,10 @@ Exit codes:
   4  a condition does not hold (--if-revision, --if-absent, --guarded, or the
      conditions of a txn), the value is not a number, the lock was not acquired
      in time, or a membership change was refused; nothing was changed, except
-     by the else branch of a txn
+     by the else branch of a txn; or undo skipped keys that have changed again
   5  the outcome of the write is unknown: read the key (or list the members)
-     before trying again; or the lock was lost while the command ran
+     before trying again; or the lock was lost while the command ran; or
+     an undo stopped halfway
   lock returns the exit code of its command, if that ran to its end.";
 
 /// Command-line client of raftkv, a distributed key-value store
@@ -122,6 +124,9 @@ pub(crate) enum Command {
     Delete(Delete),
     Edit(Edit),
     Watch(Watch),
+    History(History),
+    Diff(Diff),
+    Undo(Undo),
     Increment(Increment),
     Txn(Txn),
     Lease(LeaseArguments),

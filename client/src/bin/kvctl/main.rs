@@ -14,6 +14,7 @@ mod export;
 mod get;
 mod guard;
 mod hints;
+mod history;
 mod import;
 mod increment;
 mod lease;
@@ -70,6 +71,9 @@ fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
         Command::Scrub(scrub) => runtime.block_on(scrub.run(options)),
         Command::Status(status) => runtime.block_on(status.run(options)),
         Command::Watch(watch) => runtime.block_on(watch.run(options)),
+        Command::History(history) => runtime.block_on(history.run(options)),
+        Command::Diff(diff) => runtime.block_on(diff.run(options)),
+        Command::Undo(undo) => runtime.block_on(undo.run(options)),
         Command::Increment(increment) => runtime.block_on(increment.run(options)),
         Command::Txn(txn) => runtime.block_on(txn.run(options)),
         Command::Lease(lease) => runtime.block_on(lease.run(options)),

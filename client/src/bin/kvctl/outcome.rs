@@ -105,6 +105,12 @@ pub(crate) enum Trouble {
         "the import stopped before line {line}: {source}; {imported} keys were imported, and it can be run again"
     )]
     Import { line: u64, imported: u64, source: Error },
+    #[error("the undo stopped after {keys}: {source}; to complete it, use {flags}")]
+    UndoStopped {
+        keys: String,
+        flags: String,
+        source: Box<Trouble>,
+    },
     #[error("the backup failed before it was complete: {source}; run it again")]
     BackupBroken { source: Error },
     #[error(
@@ -187,7 +193,9 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
             | Trouble::ReadInput(_),
         ) => Exit::Usage,
         // The write was applied, so exit code 3, which promises that nothing was changed, would be wrong.
-        Err(Trouble::WriteAfterChange(_) | Trouble::DeletedPart { .. }) => Exit::OutcomeUnknown,
+        Err(Trouble::WriteAfterChange(_) | Trouble::UndoStopped { .. } | Trouble::DeletedPart { .. }) => {
+            Exit::OutcomeUnknown
+        }
         // The work done under the lock may be complete or not.
         Err(Trouble::LockLost | Trouble::LeadershipLost) => Exit::OutcomeUnknown,
         Err(

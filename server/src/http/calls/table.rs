@@ -4,8 +4,8 @@ use axum::routing::{delete, get, post, put};
 
 use super::super::documents::{self as doc, Kind};
 use super::super::{
-    authentication, backup, cluster, handlers, idempotency, kv, leases, list, members, parameter, scrub, txn,
-    watch,
+    authentication, backup, cluster, handlers, history, idempotency, kv, leases, list, members, parameter,
+    scrub, txn, watch,
 };
 use super::{Call, Content, Method, RequestHeader};
 
@@ -147,6 +147,36 @@ pub(super) static CALLS: &[Call] = &[
             Method::Post,
             "/v1/increment",
             "Adds to a number. A key that does not exist counts as 0.",
+        )
+    },
+    Call {
+        parameters: &history::HISTORY,
+        answers: Content::Json(doc::history::History::schema),
+        handler: || get(history::history),
+        ..call(
+            Method::Get,
+            "/v1/history",
+            "Lists the changes of a key in pages, newest first.",
+        )
+    },
+    Call {
+        parameters: &history::DIFF,
+        answers: Content::Json(doc::history::Diff::schema),
+        handler: || get(history::diff),
+        ..call(
+            Method::Get,
+            "/v1/diff",
+            "Lists the keys that differ between two revisions, in pages.",
+        )
+    },
+    Call {
+        takes: Content::Json(doc::history::Undo::schema),
+        answers: Content::Json(doc::history::Undone::schema),
+        handler: || post(history::undo),
+        ..call(
+            Method::Post,
+            "/v1/undo",
+            "Puts one page of keys back to an earlier revision. A dry run without apply.",
         )
     },
     Call {

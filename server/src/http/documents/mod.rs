@@ -5,6 +5,7 @@
 //! `Option` can be missing, a [`Nullable`] can be null. [`Octets`] that are not UTF-8 are written as base64,
 //! in a second field with the suffix `_base64`.
 
+pub(super) mod history;
 mod kinds;
 
 use raftkv_protocol::{

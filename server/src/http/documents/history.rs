@@ -1,0 +1,63 @@
+//! The documents of history, diff and undo.
+
+use raftkv_protocol::{KeySpan, LeaseId, Limits, UndoAction};
+use serde::ser::{Serialize, SerializeMap, Serializer};
+use utoipa::openapi::RefOr;
+use utoipa::openapi::schema::Schema;
+
+use super::super::json::{Node, Parse, Read};
+use super::super::number::Seconds;
+use super::kinds::{answer, documents, json_name, request};
+use super::{Kind, Nullable, Octets, Record, Schemas, Text};
+
+documents! {
+    answer History<'a> {
+        key: Octets<'a> = "The key.",
+        changes: Vec<Change<'a>> = "The changes, newest first.",
+        oldest_revision: u64 = "The oldest readable revision.",
+        cursor: Nullable<String> = "Cursor of the next page; null: this is the last page.",
+    }
+    answer Change<'a> {
+        revision: u64 = "The revision of the change.",
+        time: Option<String> = "The time of the change (UTC), if history contains it.",
+        author: Option<&'a str> = "The name of the client that made the change, if it was recorded.",
+        deleted: bool = "Was the key deleted, or did it expire?",
+        value: Option<Octets<'a>> = "The new value.",
+        create_revision: Option<u64> = "The revision that created the key.",
+        version: Option<u64> = "Number of writes since the key was created.",
+        lease: Option<Text<LeaseId>> = "The lease that the key was attached to.",
+        remaining_seconds: Option<Seconds> = "Time until the value's time to live ends; 0 if it has passed.",
+    }
+    answer Diff<'a> {
+        from_revision: u64 = "The older revision.",
+        to_revision: u64 = "The newer revision.",
+        differences: Vec<Difference<'a>> = "The keys that differ, in order.",
+        cursor: Nullable<String> = "Cursor of the next page; null: this is the last page.",
+    }
+    answer Difference<'a> {
+        key: Octets<'a> = "The key.",
+        before: Nullable<Record<'a>> = "The record at the older revision; null if there was none.",
+        change: Change<'a> = "The last change up to the newer revision.",
+    }
+    request Undo<'n> {
+        key: Option<Octets<'n>> = "The key.",
+        prefix: Option<KeySpan> = "Instead of a key: all keys with this prefix.",
+        to_revision: u64 = "The revision whose state is restored.",
+        until_revision: Option<u64> = "The last revision to take back. Default: the latest.",
+        apply: Option<bool> = "Write the keys. Default: a dry run.",
+        force: Option<bool> = "Also overwrite keys that have changed again after until_revision.",
+        cursor: Option<&'n str> = "The cursor of the previous page. All other fields must be the same.",
+    }
+    answer Undone<'a> {
+        applied: bool = "False: this was a dry run.",
+        to_revision: u64 = "The revision whose state is restored.",
+        until_revision: u64 = "The last revision that is taken back.",
+        revision: u64 = "The store's revision after this operation.",
+        keys: Vec<UndoneKey<'a>> = "The keys that differ between the two revisions, in order.",
+        cursor: Nullable<String> = "Cursor of the next page; null: this is the last page.",
+    }
+    answer UndoneKey<'a> {
+        key: Octets<'a> = "The key.",
+        action: Text<UndoAction> = "restore or delete; for a skipped key none, conflict, leased or expired.",
+    }
+}

@@ -1,0 +1,221 @@
+//! `GET /v1/history`, `GET /v1/diff` and `POST /v1/undo`. Each call handles one page.
+
+use axum::extract::{Request as HttpRequest, State};
+use axum::http::Uri;
+use bytes::Bytes;
+use raftkv_protocol::{
+    Answer, At, Change, DiffPage, Header, HistoryRequest, HistorySubject, KeySpan, Request, Revision, Shape,
+    UndoOptions, undo_actions,
+};
+
+use super::answer;
+use super::api::{Api, Outcome, Shared, unexpected};
+use super::documents::{Nullable, Octets, Record, Text, history as doc};
+use super::error::HttpError;
+use super::json::Parse;
+use super::list::{self, cursor_of, cursor_text};
+use super::number::Seconds;
+use super::parameter::{self, Necessity, Parameter};
+use super::query::Query;
+use super::read::ReadOf;
+use super::read_state::utc;
+
+static ONE_KEY: Parameter = Parameter {
+    about: "Instead of a range: this key.",
+    necessity: Necessity::Optional,
+    ..parameter::KEY
+};
+static LIMIT: Parameter = Parameter {
+    about: "Maximum number of items in the page. Default and maximum: 1000.",
+    ..parameter::LIMIT
+};
+static NEWEST: Parameter = Parameter {
+    about: "The newest revision to include. Default: the latest.",
+    ..parameter::REVISION
+};
+static FROM_REVISION: Parameter = Parameter {
+    name: "from_revision",
+    about: "The older revision.",
+    ..parameter::REVISION
+};
+static AGO: Parameter = Parameter {
+    about: "Instead of from_revision: the state of this long ago, a number with its unit (ms, s, m, h, d).",
+    ..parameter::AGO
+};
+static TO_REVISION: Parameter = Parameter {
+    name: "to_revision",
+    about: "The newer revision. Default: the latest.",
+    ..parameter::REVISION
+};
+
+/// The parameters of `GET /v1/history`.
+pub(super) static HISTORY: [&Parameter; 6] = [
+    &parameter::KEY,
+    &NEWEST,
+    &LIMIT,
+    &parameter::CURSOR,
+    &parameter::CONSISTENCY,
+    &parameter::MAX_STALENESS_MS,
+];
+
+/// The parameters of `GET /v1/diff`.
+pub(super) static DIFF: [&Parameter; 11] = [
+    &ONE_KEY,
+    &parameter::PREFIX,
+    &parameter::FROM,
+    &parameter::TO,
+    &FROM_REVISION,
+    &AGO,
+    &TO_REVISION,
+    &LIMIT,
+    &parameter::CURSOR,
+    &parameter::CONSISTENCY,
+    &parameter::MAX_STALENESS_MS,
+];
+
+/// A correct body of `/v1/undo`, for error messages.
+const UNDO_EXAMPLE: &str = r#"{"prefix":"app/","to_revision":7}"#;
+
+/// `GET /v1/history`
+pub(super) async fn history(State(api): Shared, uri: Uri) -> Outcome {
+    let query = Query::parse(uri.query(), &HISTORY)?;
+    let key = query.required(&parameter::KEY)?;
+    let request = request(&query, HistorySubject::Key(key.clone()), &NEWEST)?;
+    let (header, page) = match api.ask(Request::History(Box::new(request))).await? {
+        (header, Answer::History(page)) => (header, page),
+        (_, other) => return Err(unexpected(&other)),
+    };
+    let body = doc::History {
+        key: Octets::of(&key),
+        changes: page.changes.iter().map(change).collect(),
+        oldest_revision: page.oldest.0,
+        cursor: cursor(page.cursor.as_ref()),
+    };
+    Ok(answer::json(&header, &body))
+}
+
+/// `GET /v1/diff`
+pub(super) async fn diff(State(api): Shared, uri: Uri) -> Outcome {
+    let query = Query::parse(uri.query(), &DIFF)?;
+    let from = match (query.whole(&FROM_REVISION)?, query.duration_ms(&AGO)?) {
+        (Some(revision), None) => At::Revision(Revision(revision)),
+        (None, Some(ago_ms)) => At::Ago { ago_ms },
+        _ => {
+            let message = "give the older state either as from_revision=R or as an age such as ago=10m";
+            return Err(HttpError::bad_request(message));
+        }
+    };
+    let span = api.key_or_span(query.get(&ONE_KEY), list::span(&query)?)?;
+    let request = request(&query, HistorySubject::Diff { span, from }, &TO_REVISION)?;
+    let (header, page) = api.diff(request).await?;
+    let differences = page.differences.iter().map(|difference| {
+        let before = difference.before.as_ref();
+        doc::Difference {
+            key: Octets::of(&difference.key),
+            before: Nullable(before.map(|record| Record::without_key(record, Shape::Records))),
+            change: change(&difference.change),
+        }
+    });
+    let body = doc::Diff {
+        from_revision: page.from.0,
+        to_revision: page.to.0,
+        differences: differences.collect(),
+        cursor: cursor(page.cursor.as_ref()),
+    };
+    Ok(answer::json(&header, &body))
+}
+
+/// `POST /v1/undo`
+pub(super) async fn undo(State(api): Shared, request: HttpRequest) -> Outcome {
+    let (node, once) = api.read_json(request, UNDO_EXAMPLE).await?;
+    if once.is_some() {
+        let message = "an undo takes no Idempotency-Key; with until_revision it can be repeated safely";
+        return Err(HttpError::bad_request(message));
+    }
+    let undo = doc::Undo::parse(&node, &api.limits)?;
+    let span = api.key_or_span(undo.key.as_deref(), undo.prefix)?;
+    let from = At::Revision(Revision(undo.to_revision));
+    let request = HistoryRequest {
+        to: undo.until_revision.map(Revision),
+        cursor: undo.cursor.map(|text| cursor_of(text.as_bytes())).transpose()?,
+        ..HistoryRequest::new(HistorySubject::Diff { span, from })
+    };
+    let options = UndoOptions {
+        apply: undo.apply.unwrap_or(false),
+        force: undo.force.unwrap_or(false),
+    };
+    let (_, page) = api.diff(request).await?;
+    let command = options.command(&page.differences, &api.limits)?;
+    let (header, answer) = api.ask(Request::Write(command)).await?;
+    let Answer::Txn(result) = &answer else {
+        return Err(unexpected(&answer));
+    };
+    let actions = undo_actions(&page.differences, result).ok_or_else(|| unexpected(&answer))?;
+    let keys = page.differences.iter().zip(actions);
+    let keys = keys.map(|(difference, action)| doc::UndoneKey {
+        key: Octets::of(&difference.key),
+        action: Text(action),
+    });
+    let body = doc::Undone {
+        applied: options.apply,
+        to_revision: page.from.0,
+        until_revision: page.to.0,
+        revision: result.revision.0,
+        keys: keys.collect(),
+        cursor: cursor(page.cursor.as_ref()),
+    };
+    Ok(answer::json(&header, &body))
+}
+
+impl Api {
+    async fn diff(&self, request: HistoryRequest) -> Result<(Header, DiffPage), HttpError> {
+        match self.ask(Request::History(Box::new(request))).await? {
+            (header, Answer::Diff(page)) => Ok((header, page)),
+            (_, other) => Err(unexpected(&other)),
+        }
+    }
+
+    fn key_or_span(&self, key: Option<&[u8]>, span: Option<KeySpan>) -> Result<KeySpan, HttpError> {
+        match (key, span) {
+            (Some(key), None) => {
+                self.limits.check_key(key)?;
+                Ok(KeySpan::one(key))
+            }
+            (None, Some(span)) => Ok(span),
+            _ => Err(HttpError::bad_request(
+                "give either key or prefix; an empty prefix selects all keys",
+            )),
+        }
+    }
+}
+
+/// The request with the options of a query; `to` names its newest revision.
+fn request(query: &Query<'_>, subject: HistorySubject, to: &Parameter) -> Result<HistoryRequest, HttpError> {
+    let limit = query.whole(&LIMIT)?.and_then(|limit| limit.try_into().ok());
+    Ok(HistoryRequest {
+        subject,
+        to: query.whole(to)?.map(Revision),
+        limit: limit.unwrap_or(u32::MAX),
+        consistency: ReadOf::parse(query)?.consistency,
+        cursor: query.get(&parameter::CURSOR).map(cursor_of).transpose()?,
+    })
+}
+
+fn cursor(cursor: Option<&Bytes>) -> Nullable<String> {
+    Nullable(cursor.map(|cursor| cursor_text(cursor)))
+}
+
+fn change(change: &Change) -> doc::Change<'_> {
+    let record = change.record.as_ref();
+    doc::Change {
+        revision: change.revision.0,
+        time: change.time_us.map(utc),
+        author: change.author.as_deref(),
+        deleted: record.is_none(),
+        value: record.map(|record| Octets::of(&record.value)),
+        create_revision: record.map(|record| record.create_revision.0),
+        version: record.map(|record| record.version),
+        lease: record.and_then(|record| record.lease).map(Text),
+        remaining_seconds: change.remaining_ms.map(Seconds),
+    }
+}
