@@ -26,6 +26,7 @@ use super::error::HttpError;
 use super::foreign_page;
 use super::services::Services;
 use crate::access::Credentials;
+use crate::etcd::EndsWithClient;
 
 /// The address of a connection's client, if the system knows it.
 #[derive(Clone, Debug)]
@@ -93,10 +94,16 @@ fn noted(
             };
             counts.answered(response.status());
             add_proxy_fields(&mut response);
-            if let Some(client) = response.extensions_mut().remove::<ClientEnd>() {
+            let marks = response.extensions_mut();
+            let ends_with = marks.remove::<EndsWithClient>().map(|_| ClientEnd::default());
+            if let Some(client) = marks.remove::<ClientEnd>().or_else(|| ends_with.clone()) {
                 open.0.begin_endless_answer(client);
             }
-            Ok(response.map(|body| NotedBody { body, _open: open }))
+            Ok(response.map(|body| NotedBody {
+                body,
+                ends_with,
+                _open: open,
+            }))
         }
     })
 }
@@ -117,8 +124,11 @@ fn check(request: &Request<Incoming>) -> Result<(), HttpError> {
     content::check_condition(method, path, fields)
 }
 
-/// Adds header fields for caches and proxies, unless the answer has its own.
+/// Adds header fields for caches and proxies, unless the answer has its own. gRPC needs none.
 fn add_proxy_fields(response: &mut Response<Body>) {
+    if response.headers().get(header::CONTENT_TYPE) == Some(&raftkv_etcd::CONTENT_TYPE) {
+        return;
+    }
     let is_stream = response.body().size_hint().exact().is_none();
     let fields = response.headers_mut();
     // Without it a cache may keep an answer and serve it after later writes; Varnish does so for two minutes.
@@ -228,6 +238,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for NotedStream<S> {
 /// The body of an answer. Dropping it ends the request.
 struct NotedBody {
     body: Body,
+    /// Ends a body that cannot notice the end of its client.
+    ends_with: Option<ClientEnd>,
     _open: OpenRequest,
 }
 
@@ -239,6 +251,9 @@ impl HttpBody for NotedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        if self.ends_with.as_ref().is_some_and(ClientEnd::has_come) {
+            return Poll::Ready(None);
+        }
         Pin::new(&mut self.body).poll_frame(context)
     }
 

@@ -297,6 +297,21 @@ mod tests {
     }
 
     #[test]
+    fn an_http2_connection_is_idle_after_its_last_stream_and_has_no_time_out() {
+        let now = Instant::now();
+        let (activity, later) = (Activity::new(now), now + 1000 * SECOND);
+        activity.multiplex();
+        activity.asked();
+        activity.asked();
+        activity.answered();
+        activity.sent();
+        assert_eq!(activity.waited(later), None);
+        activity.answered();
+        activity.received();
+        assert!(activity.waited(later).is_some() && !activity.is_overdue(later));
+    }
+
+    #[test]
     fn the_next_request_may_take_long_to_begin_but_not_to_arrive() {
         let now = Instant::now();
         let activity = Activity::new(now);

@@ -1,4 +1,4 @@
-//! Passes each request to a router that has the permissions of its client.
+//! Passes each request to the etcd API, or to a router that has the permissions of its client.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,6 +7,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, header};
 use axum::response::Response;
+use futures_util::future::Either;
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
@@ -15,6 +16,7 @@ use super::api::{Api, discard};
 use super::authentication::{self, Challenge};
 use super::calls::{Served, router};
 use crate::access::{Credentials, Grants, Login};
+use crate::etcd;
 
 /// Maximum number of clients whose routers are kept. Building a router costs more than a request.
 const KEPT_ROUTERS: usize = 256;
@@ -31,12 +33,25 @@ pub(super) struct Services {
     unrestricted: Routes,
     restricted: Arc<Mutex<ByName>>,
     api: Arc<Api>,
+    etcd: Arc<etcd::Service>,
     served: Served,
 }
 
 impl Services {
     pub(super) fn new(api: &Arc<Api>, served: Served) -> Services {
+        let settings = etcd::Settings {
+            limits: api.limits,
+            request_timeout: api.request_timeout,
+            body_timeout: api.body_timeout,
+            has_tls: api.tls.is_some(),
+            endless_answers: api.watches.clone(),
+        };
         Services {
+            etcd: Arc::new(etcd::Service::new(
+                api.node_handle.clone(),
+                settings,
+                api.counts.etcd_calls(),
+            )),
             unrestricted: TowerToHyperService::new(router(Arc::clone(api), served)),
             restricted: Arc::default(),
             api: Arc::clone(api),
@@ -46,6 +61,17 @@ impl Services {
 
     /// Answers a request. Each one has its own login, because a proxy uses one connection for many clients.
     pub(super) fn call(
+        &self,
+        credentials: &Credentials,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Response> + use<> {
+        match etcd::Route::of(&request).filter(|route| self.served == Served::All || route.is_probe()) {
+            Some(route) => Either::Left(route.answer(&self.etcd, credentials, request)),
+            None => Either::Right(self.call_router(credentials, request)),
+        }
+    }
+
+    fn call_router(
         &self,
         credentials: &Credentials,
         mut request: Request<Incoming>,
