@@ -51,8 +51,7 @@ impl TokenSource {
                 let unusable =
                     |error| invalid(format!("cannot use the token file {}: {error}", path.display()));
                 let token = read(&path).map_err(unusable)?;
-                // A pipe can be read only once.
-                (token, path.is_file().then_some(path))
+                (token, Some(path))
             }
         };
         Ok(TokenSource {
@@ -74,6 +73,11 @@ impl TokenSource {
 }
 
 fn read(path: &Path) -> io::Result<Token> {
+    if !path.metadata()?.is_file() {
+        return Err(io::Error::other(
+            "it must be a regular file, because each connection reads it again",
+        ));
+    }
     let text = io::read_to_string(File::open(path)?.take(READ_BYTES))?;
     text.parse().map_err(io::Error::other)
 }

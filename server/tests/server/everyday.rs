@@ -143,6 +143,12 @@ fn a_mirror_reads_all_keys_again_when_its_history_is_gone() -> Outcome {
         let view = timeout(PATIENCE, mirror.changed()).await??;
         assert_eq!(view.records().keys().collect::<Vec<_>>(), ["m/new"]);
         assert!(mirror.last_contact() > contact);
+        let outside = client(&cluster).set("other", "1").await?;
+        assert_eq!(
+            timeout(PATIENCE, mirror.reached(outside)).await??.revision(),
+            outside
+        );
+        assert!(timeout(Duration::ZERO, mirror.changed()).await.is_err());
         Ok(())
     })
 }

@@ -173,6 +173,8 @@ fn a_client_follows_its_token_file_and_keeps_its_leases() {
     let file = NamedTempFile::new().expect("a file");
     let build = || nodes.client().token_file(file.path()).build();
     assert_eq!(build().expect_err("empty").code(), Some(ErrorCode::BadRequest));
+    let device = nodes.client().token_file("/dev/null").build();
+    assert!(device.expect_err("a device").to_string().contains("regular file"));
     fs::write(&file, "rkv_old\n").expect("written");
     run(async {
         let anonymous = nodes.client().build().expect("valid");

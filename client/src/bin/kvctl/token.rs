@@ -1,5 +1,6 @@
 //! `kvctl token`
 
+use std::io::{self, IsTerminal};
 use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
@@ -49,11 +50,15 @@ impl TokenArguments {
             output::write(&output::document(&created))?;
             return Ok(Outcome::Done);
         }
-        eprintln!("Token of {name}, for KVCTL_TOKEN or --token-file. It is shown only once:");
-        output::write(format!("{token}\n").as_bytes())?;
-        eprintln!("\nLine for the file of --access on every node:");
-        output::write(format!("{line}\n").as_bytes())?;
-        eprintln!("\nThe file also needs permissions, such as: {name} read,write app/");
+        let text = match io::stdout().is_terminal() {
+            true => format!(
+                "Token of {name}, for KVCTL_TOKEN or --token-file. It is shown only once:\n{token}\n\n\
+                 Line for the file of --access on every node:\n{line}\n\n\
+                 The file also needs permissions, such as: {name} read,write app/\n"
+            ),
+            false => format!("{token}\n{line}\n"),
+        };
+        output::write(text.as_bytes())?;
         Ok(Outcome::Done)
     }
 }
