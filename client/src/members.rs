@@ -21,9 +21,16 @@ impl Client {
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         let deadline = Instant::now() + self.time_out();
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LONGEST);
+        let mut reported = None;
         loop {
             let asked = self.execute_at(&Asked::Anyone, Kind::Read, Request::Status, deadline);
-            let (answer, endpoint) = asked.await?;
+            let (answer, endpoint) = match (asked.await, reported) {
+                // An earlier answer is more informative than a member that is down when the time ends.
+                (Err(Error::Unreachable(_) | Error::TimedOut { .. }), Some(reported)) => {
+                    return Err(reported);
+                }
+                (outcome, _) => outcome?,
+            };
             let Answer::Status(status) = answer else {
                 return Err(unexpected("a status", &answer, Applied::No));
             };
@@ -34,6 +41,7 @@ impl Client {
             if next >= deadline {
                 return Err(no_leader(&status));
             }
+            reported = Some(no_leader(&status));
             if !self.learn_leader(&status, endpoint.address()) {
                 sleep_until(next).await;
             }
