@@ -46,7 +46,8 @@ first_key() { curl -sS --max-time 60 "localhost:$((port + 1))/v1/kv?prefix=&limi
 took() {
     local since
     since=$(now_ms)
-    "$@" >/dev/null
+    # Status 1 of kvctl means that there was no key.
+    "$@" >/dev/null || [ $? -eq 1 ] || return 1
     echo $(($(now_ms) - since))
 }
 
