@@ -302,7 +302,7 @@ mod tests {
         };
         assert_eq!(heading("if-absent"), None);
         assert_eq!(heading("timeout"), Some("Global options"));
-        assert_eq!(heading("tls-ca"), Some("TLS"));
+        assert_eq!(heading("tls-ca"), Some("TLS and tokens"));
     }
 
     #[test]
