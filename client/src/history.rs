@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_protocol::{
     Answer, At, Consistency, DiffPage, Difference, HistoryPage, HistoryRequest, HistorySubject, KeySpan,
-    Request, Revision, UndoAction, UndoOptions, undo_actions,
+    Request, Revision, UndoAction, UndoOptions, decode_command, undo_actions,
 };
 
 use crate::client::{Client, unexpected};
@@ -234,7 +234,15 @@ impl<'a> Undo<'a> {
         };
         let command = self.options.command(&page.differences, &NO_LIMITS);
         let command = command.map_err(Error::Rejected)?;
-        let answer = self.diff.0.client.execute_write(command).await?;
+        let client = self.diff.0.client;
+        let answer = match self.options.apply {
+            true => client.execute_write(command).await?,
+            // A read needs no session, which only clients that may write can open.
+            false => {
+                let command = decode_command(command.encoded()).expect("it was just encoded");
+                client.execute_read(&command).await?
+            }
+        };
         let wrong = || unexpected("the result of an undo", &answer, Applied::Unknown);
         let Answer::Txn(result) = &answer else {
             return Err(wrong());

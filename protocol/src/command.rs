@@ -7,7 +7,9 @@ use thiserror::Error;
 
 use crate::owner::OWNED_KEY_BYTES;
 use crate::wire::append;
-use crate::{ErrorCode, Failure, LeaseId, Limits, MAX_TXN_KEYS, Once, Owner, Revision, SessionId, Txn};
+use crate::{
+    Author, ErrorCode, Failure, LeaseId, Limits, MAX_TXN_KEYS, Once, Owner, Revision, SessionId, Txn,
+};
 
 /// Maximum length of an `Idempotency-Key`, in bytes.
 pub const MAX_IDEMPOTENCY_KEY_BYTES: usize = 255;
@@ -133,6 +135,7 @@ pub enum Command<'a> {
 pub struct CheckedCommand {
     encoded: Bytes,
     once: Option<Once>,
+    author: Option<Author>,
     only_reads: bool,
 }
 
@@ -172,6 +175,7 @@ impl CheckedCommand {
         Ok(CheckedCommand {
             encoded,
             once: None,
+            author: None,
             only_reads,
         })
     }
@@ -185,6 +189,7 @@ impl CheckedCommand {
         let checked = CheckedCommand {
             encoded: encode(command),
             once: None,
+            author: None,
             only_reads: only_reads(command),
         };
         limits.check_request(&checked.encoded)?;
@@ -197,6 +202,7 @@ impl CheckedCommand {
         CheckedCommand {
             encoded: encode(&Command::Tick),
             once: None,
+            author: None,
             only_reads: false,
         }
     }
@@ -207,6 +213,7 @@ impl CheckedCommand {
         CheckedCommand {
             encoded: encode(&Command::KeepHistoryFrom { oldest }),
             once: None,
+            author: None,
             only_reads: false,
         }
     }
@@ -222,6 +229,7 @@ impl CheckedCommand {
         CheckedCommand {
             encoded: encode(&command),
             once: None,
+            author: None,
             only_reads: false,
         }
     }
@@ -251,6 +259,17 @@ impl CheckedCommand {
     #[must_use]
     pub fn once(&self) -> Option<Once> {
         self.once
+    }
+
+    /// Replaces the author, which is not part of the encoding.
+    pub fn set_author(&mut self, author: Option<Author>) {
+        self.author = author;
+    }
+
+    /// The client that sent the command; `None`: it has no name.
+    #[must_use]
+    pub fn author(&self) -> Option<&Author> {
+        self.author.as_ref()
     }
 
     /// The encoding that is written to the log.

@@ -31,8 +31,11 @@ pub const LIFETIMES: u64 = 2;
 /// Feature bit: the listener understands [`Request::History`](crate::Request::History).
 pub const HISTORY: u64 = 8;
 
+/// Feature bit: the listener understands forwarded writes with an [`Author`](crate::Author).
+pub const AUTHORS: u64 = 16;
+
 /// All features that this program supports.
-pub const KNOWN_FEATURES: u64 = ROOM_REPORTS | LIFETIMES | HISTORY;
+pub const KNOWN_FEATURES: u64 = ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.

@@ -36,6 +36,7 @@
 //! `raftkv-tls`.
 #![forbid(unsafe_code)]
 
+mod author;
 mod backup;
 mod command;
 mod convention;
@@ -60,6 +61,7 @@ mod undo;
 mod watch;
 mod wire;
 
+pub use author::Author;
 pub use backup::{BackupPiece, BackupRequest};
 pub use command::{
     CheckedCommand, Command, CommandError, Condition, MAX_IDEMPOTENCY_KEY_BYTES, MAX_TTL_MS, decode_command,
@@ -72,8 +74,8 @@ pub use frame::{
     FRAME_HEADER_BYTES, FrameDecoder, FrameError, HANDSHAKE_BYTES, RESERVE_STEP_BYTES, write_frame,
 };
 pub use handshake::{
-    HISTORY, HandshakeReply, Hello, KNOWN_FEATURES, LIFETIMES, MAGIC, PROTOCOL_VERSIONS, REQUIRED_FEATURES,
-    ROOM_REPORTS, Rejection, RejectionCode, Speaker, Welcome,
+    AUTHORS, HISTORY, HandshakeReply, Hello, KNOWN_FEATURES, LIFETIMES, MAGIC, PROTOCOL_VERSIONS,
+    REQUIRED_FEATURES, ROOM_REPORTS, Rejection, RejectionCode, Speaker, Welcome,
 };
 pub use history::{
     Change, DiffPage, Difference, HistoryCursor, HistoryPage, HistoryRequest, HistorySubject,

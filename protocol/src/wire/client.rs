@@ -3,6 +3,7 @@
 //! ```text
 //! request    RequestHeader, then raw bytes    Get                            the key
 //!                                             Write, WriteOnce               the encoded command
+//!                                             WriteBy                        the author, the encoded command
 //!                                             Member, Range, Watch, Backup   the encoded arguments
 //!                                             History                        the encoded arguments
 //! response   ResponseHeader, then raw bytes   Found, Read                    the value
@@ -18,11 +19,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{append, expect_end, take};
 use crate::{
-    Answer, BackupPiece, BackupRequest, CheckedCommand, ClusterId, Consistency, DiffPage, ErrorCode, Failure,
-    GroupId, Header, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, LeaseQuery, LeaseState, Limits,
-    Member, NodeId, Once, ProtocolError, RangePage, RangeRequest, ReadBasis, Record, Request, RequestId,
-    Response, Revision, SESSION_WINDOW, ScrubCommand, ScrubState, SessionId, Status, TxnResult, WatchControl,
-    WatchPart, WatchRequest, Welcome, write_frame,
+    Answer, Author, BackupPiece, BackupRequest, CheckedCommand, ClusterId, Consistency, DiffPage, ErrorCode,
+    Failure, GroupId, Header, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, LeaseQuery, LeaseState,
+    Limits, Member, NodeId, Once, ProtocolError, RangePage, RangeRequest, ReadBasis, Record, Request,
+    RequestId, Response, Revision, SESSION_WINDOW, ScrubCommand, ScrubState, SessionId, Status, TxnResult,
+    WatchControl, WatchPart, WatchRequest, Welcome, write_frame,
 };
 
 /// Group of every client frame today.
@@ -57,6 +58,8 @@ enum RequestKind {
     /// A range with the remaining time to live of each key.
     RangeWithLifetimes,
     History,
+    /// A write with the name of its client.
+    WriteBy(Option<Once>),
 }
 
 /// Header of a response. `O` borrows for encoding and owns for decoding.
@@ -187,6 +190,7 @@ impl From<&Welcome> for ConnectionContext {
 /// Appends a request as one frame. `timeout_ms` is the time that the client waits for the response.
 pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, request: &Request) {
     let encoded: Vec<u8>;
+    let mut author = None;
     let (kind, raw): (RequestKind, &[u8]) = match request {
         Request::Get { key, consistency } => (
             RequestKind::Get {
@@ -194,10 +198,14 @@ pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, reques
             },
             key,
         ),
-        Request::Write(command) => (
-            command.once().map_or(RequestKind::Write, RequestKind::WriteOnce),
-            command.encoded(),
-        ),
+        Request::Write(command) => {
+            author = command.author();
+            let kind = match author {
+                None => command.once().map_or(RequestKind::Write, RequestKind::WriteOnce),
+                Some(_) => RequestKind::WriteBy(command.once()),
+            };
+            (kind, command.encoded())
+        }
         Request::Status => (RequestKind::Status, &[]),
         Request::Member(command) => {
             encoded = postcard::to_allocvec(command).expect("plain data always encodes");
@@ -235,6 +243,9 @@ pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, reques
     };
     write_frame(out, |out| {
         append(out, &header);
+        if let Some(author) = author {
+            append(out, &author.name());
+        }
         out.extend_from_slice(raw);
     });
 }
@@ -284,13 +295,16 @@ fn request(kind: RequestKind, raw: Bytes, limits: &Limits) -> Result<Request, Fa
                 consistency,
             })
         }
-        RequestKind::Write => CheckedCommand::outside_session(raw, limits).map(Request::Write),
+        RequestKind::Write => command(None, raw, limits).map(Request::Write),
         RequestKind::Status => Ok(Request::Status),
         RequestKind::Member => plain(&raw, "membership change").map(Request::Member),
-        RequestKind::WriteOnce(once) => {
-            let once = checked_once(once)?;
-            let command = CheckedCommand::from_client(raw, limits)?;
-            Ok(Request::Write(command.within(once)))
+        RequestKind::WriteOnce(once) => command(Some(once), raw, limits).map(Request::Write),
+        RequestKind::WriteBy(once) => {
+            let (name, rest) = postcard::take_from_bytes(&raw)
+                .map_err(|_| Failure::new(ErrorCode::BadRequest, "the author cannot be decoded"))?;
+            let mut command = command(once, raw.slice_ref(rest), limits)?;
+            command.set_author(Author::new(name));
+            Ok(Request::Write(command))
         }
         RequestKind::Range | RequestKind::RangeWithLifetimes => {
             limits.check_request(&raw)?;
@@ -318,6 +332,13 @@ fn request(kind: RequestKind, raw: Bytes, limits: &Limits) -> Result<Request, Fa
             limits.check_request(&raw)?;
             plain::<BackupRequest>(&raw, "backup request").map(Request::Backup)
         }
+    }
+}
+
+fn command(once: Option<Once>, raw: Bytes, limits: &Limits) -> Result<CheckedCommand, Failure> {
+    match once.map(checked_once).transpose()? {
+        None => CheckedCommand::outside_session(raw, limits),
+        Some(once) => Ok(CheckedCommand::from_client(raw, limits)?.within(once)),
     }
 }
 

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, At, Change, DiffPage, Difference, HistoryPage, HistoryRequest, HistorySubject, KeySpan, Limits,
-    Request, RequestId, Revision, decode_request, decode_response, encode_request, encode_response,
+    Answer, At, Author, Change, CheckedCommand, Command, Condition, DiffPage, Difference, HistoryPage,
+    HistoryRequest, HistorySubject, KeySpan, Limits, Once, Request, RequestId, Revision, SessionId,
+    decode_request, decode_response, encode_request, encode_response,
 };
 
 use crate::body;
@@ -69,4 +70,32 @@ fn the_bytes_of_history_never_change() {
         Answer::Diff(page),
         b"\x16\x05\x08\x01\x01k\0\x01\x04\x07\0\0\x01\x09\x01\x01x\0",
     );
+}
+
+#[test]
+fn only_a_write_with_an_author_differs_from_those_of_57e2480() {
+    let delete = Command::Delete {
+        key: b"k",
+        condition: Condition::Always,
+    };
+    let mut command = CheckedCommand::new(&delete, &Limits::default()).expect("a command");
+    command.set_author(Author::new(""));
+    assert_request(Request::Write(command.clone()), b"\x01\x01\x01k\0");
+    command.set_author(Author::new("x"));
+    assert_request(Request::Write(command.clone()), b"\x0d\0\x01x\x01\x01k\0");
+    let once = Once {
+        session: SessionId(7),
+        sequence: 6,
+        first_unacknowledged: 5,
+    };
+    assert_request(
+        Request::Write(command.within(once)),
+        b"\x0d\x01\x07\x06\x05\x01x\x01\x01k\0",
+    );
+}
+
+#[test]
+fn a_long_name_is_cut_between_characters() {
+    let author = Author::new(&"\u{e9}".repeat(200)).expect("a name");
+    assert_eq!(author.name().len(), Author::MAX_BYTES - 1);
 }

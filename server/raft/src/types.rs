@@ -149,7 +149,8 @@ pub struct HardState {
 /// Kind of entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum EntryKind {
-    /// The first entry of each leader's term (paper §8); empty.
+    /// The first entry of each leader's term (paper §8), which is empty, or a proposed entry that changes no
+    /// state.
     Noop,
     /// A command for the state machine.
     Command,

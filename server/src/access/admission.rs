@@ -1,7 +1,7 @@
 //! Checks requests against the permissions of their client. Everything that is not granted is refused.
 
 use raftkv_protocol::{
-    CheckedCommand, Command, ErrorCode, Failure, HistorySubject, KeySpan, Keys, LeaseId, LeaseQuery,
+    Author, CheckedCommand, Command, ErrorCode, Failure, HistorySubject, KeySpan, Keys, LeaseId, LeaseQuery,
     Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, Txn, decode_command,
 };
 
@@ -16,11 +16,22 @@ enum Right {
 
 impl Grants {
     /// Checks a request. Returns it as the node shall execute it: new leases and sessions get ids that belong
-    /// to the client.
+    /// to the client, and a write gets the name of the client as its author.
     ///
     /// # Errors
     /// `permission_denied`, with the missing permission.
     pub fn admit(&self, request: Request, limits: &Limits) -> Result<Request, Failure> {
+        let mut request = self.permitted(request, limits)?;
+        // A node has no name, so a forwarded write keeps its author.
+        if let Request::Write(command) = &mut request
+            && let Some(author) = Author::new(&self.name)
+        {
+            command.set_author(Some(author));
+        }
+        Ok(request)
+    }
+
+    fn permitted(&self, request: Request, limits: &Limits) -> Result<Request, Failure> {
         if self.rank == Rank::Administrator {
             return Ok(request);
         }

@@ -105,7 +105,12 @@ impl Reader<'_> {
             .request
             .as_ref()
             .map_or(RequestKind::Unread, RequestKind::of);
-        let admitted = request.request.and_then(|request| match &self.grants {
+        let mut received = request.request;
+        // Only nodes name the author of a write.
+        if let (Hop::First, Ok(Request::Write(command))) = (self.hop, &mut received) {
+            command.set_author(None);
+        }
+        let admitted = received.and_then(|request| match &self.grants {
             Some(grants) => grants.admit(request, &self.shared.context.limits),
             None => Ok(request),
         });

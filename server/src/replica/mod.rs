@@ -71,6 +71,7 @@
 //! Requests
 //! writes.rs          pending and proposed writes
 //! forwarding.rs      writes forwarded to the leader
+//! writes/proposals.rs  log entries for a batch of writes
 //! writes/surveys.rs  scans of long ranges before a write
 //! throttle.rs        writes delayed during a flush
 //! reads.rs           linearizable reads, and readiness

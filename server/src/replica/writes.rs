@@ -1,13 +1,13 @@
 //! Pending writes: first they wait until they are proposed, and then until their log entry is applied.
 
+mod proposals;
 mod surveys;
 
 use std::collections::VecDeque;
 
-use bytes::{Bytes, BytesMut};
 use raftkv_protocol::{Address, Answer, Branch, CheckedCommand, ErrorCode, Response, Revision, TxnResult};
 use raftkv_raft::simulation::{mark, mutant};
-use raftkv_raft::{EntryId, EntryKind, Index, Proposal, ProposeError, RoleName, Stamp, Term, Time};
+use raftkv_raft::{EntryId, Index, Proposal, ProposeError, RoleName, Term, Time};
 
 use super::core::Core;
 use super::expiry::Expiry;
@@ -382,14 +382,19 @@ impl Writes {
         if batch.is_empty() {
             return;
         }
-        let mut proposals = proposals(&batch, core.stamp(now));
+        let stamp = core.stamp(now);
+        let mut proposals = proposals::of_writes(&batch, stamp);
         let is_history_given_up = core.space.is_low();
         if is_history_given_up {
             proposals = self.without_history(core, now, proposals);
         }
+        let apart = 1 + u64::from(is_history_given_up);
+        let authors = proposals::of_authors(&batch, apart, stamp);
+        let before_first = u64::from(authors.is_some());
+        proposals.splice(..0, authors);
         match core.raft.propose(now, proposals) {
-            Ok(first) => {
-                let apart = 1 + u64::from(is_history_given_up);
+            Ok(mut first) => {
+                first.index = first.index.plus(before_first);
                 self.proposed_batch(core, (first, apart), &batch, out);
                 self.give_back(batch);
             }
@@ -557,27 +562,4 @@ fn without_result(core: &Core) -> Answer {
         branch: Branch::Then,
         results: Vec::new(),
     })
-}
-
-/// Creates the proposals of a batch. Their payloads are copied into one block, which releases the read
-/// buffers they arrived in and costs one allocation per batch. The block lives until its last entry leaves
-/// the in-memory tail of the log.
-fn proposals(batch: &[WaitingWrite], stamp: Stamp) -> Vec<Proposal> {
-    let size = batch.iter().map(|write| write.command.encoded().len()).sum();
-    let mut block = BytesMut::with_capacity(size);
-    for write in batch {
-        block.extend_from_slice(write.command.encoded());
-    }
-    let mut block: Bytes = block.freeze();
-    let proposal = |write: &WaitingWrite| Proposal {
-        kind: EntryKind::Command,
-        stamp: write.command.once().map_or(stamp, |once| Stamp {
-            session: once.session.0,
-            sequence: once.sequence,
-            first_unacknowledged: once.first_unacknowledged,
-            ..stamp
-        }),
-        payload: block.split_to(write.command.encoded().len()),
-    };
-    batch.iter().map(proposal).collect()
 }

@@ -7,7 +7,8 @@
 //! FlushMetadata  the fields without `skip`, in postcard
 //! 0, 0           two bytes
 //! names_from     version 2 only
-//! wall_times     missing if there are none; commit 57e2480 ignores them
+//! wall_times     missing if there are none and nothing follows; commit 57e2480 ignores them
+//! authors        missing if there are none; commit 57e2480 ignores them
 //! ```
 //! The first version is written while `names_from` is 0. A released struct never changes: new fields are
 //! skipped, and follow at the end.
@@ -17,6 +18,7 @@ use raftkv_protocol::Revision;
 use raftkv_raft::EntryId;
 use serde::{Deserialize, Serialize};
 
+use super::authors::BatchAuthors;
 use super::record::MemtableNumber;
 use super::wall_clock::WallTime;
 
@@ -54,6 +56,9 @@ pub struct FlushMetadata {
     /// Wall-clock times that leaders recorded, oldest first.
     #[serde(skip)]
     pub wall_times: Vec<WallTime>,
+    /// Authors of the entries after `applied`, if the memtable ends within a batch with named clients.
+    #[serde(skip)]
+    pub authors: Option<BatchAuthors>,
 }
 
 /// A configuration entry of the log in encoded form.
@@ -67,16 +72,16 @@ pub struct StoredConfiguration {
 }
 
 /// Encoding of an entry's id: term and index.
-mod entry_id {
+pub(super) mod entry_id {
     use raftkv_raft::{EntryId, Index, Term};
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    pub(super) fn serialize<S: Serializer>(id: &EntryId, serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(id: &EntryId, serializer: S) -> Result<S::Ok, S::Error> {
         (id.term.0, id.index.get()).serialize(serializer)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<EntryId, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<EntryId, D::Error> {
         let (term, index) = Deserialize::deserialize(deserializer)?;
         let index = Index::new(index).ok_or_else(|| D::Error::custom("an entry has index 0"))?;
         let term = Term(term);
@@ -98,8 +103,11 @@ impl FlushMetadata {
             if self.names_from != 0 {
                 encoded = postcard::to_extend(&self.names_from, encoded)?;
             }
-            if !self.wall_times.is_empty() {
+            if !self.wall_times.is_empty() || self.authors.is_some() {
                 encoded = postcard::to_extend(&self.wall_times, encoded)?;
+            }
+            if let Some(authors) = &self.authors {
+                encoded = postcard::to_extend(authors, encoded)?;
             }
             postcard::Result::Ok(encoded)
         };
@@ -121,7 +129,10 @@ impl FlushMetadata {
                 (read.names_from, rest) = postcard::take_from_bytes(rest)?;
             }
             if !rest.is_empty() {
-                read.wall_times = postcard::from_bytes(rest)?;
+                (read.wall_times, rest) = postcard::take_from_bytes(rest)?;
+            }
+            if !rest.is_empty() {
+                read.authors = Some(postcard::from_bytes(rest)?);
             }
             postcard::Result::Ok(read)
         };
@@ -158,6 +169,7 @@ mod tests {
             bootstrap: Some(configuration),
             names_from: 0,
             wall_times: Vec::new(),
+            authors: None,
         }
     }
 

@@ -6,6 +6,7 @@ use raftkv_protocol::{Command, Revision, decode_command};
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{Entry, EntryId, EntryKind, Index};
 
+use super::authors::BatchAuthors;
 use super::cache::Cache;
 use super::config::StoreConfig;
 use super::deadlines::Deadlines;
@@ -82,6 +83,8 @@ pub struct Store {
     /// Highest log time applied, in microseconds.
     pub(super) log_time_us: u64,
     wall_clock: WallClock,
+    /// Authors of the latest batch with named clients.
+    authors: Option<BatchAuthors>,
     /// Log time of the first event that was not taken yet.
     events_since_us: Option<u64>,
     pub(super) effects: EffectsHash,
@@ -113,6 +116,7 @@ impl Store {
             oldest_kept: Revision(1),
             log_time_us: 0,
             wall_clock: WallClock::default(),
+            authors: None,
             events_since_us: None,
             effects: EffectsHash::EMPTY,
             names_from: 0,
@@ -141,6 +145,7 @@ impl Store {
             oldest_kept: flush_metadata.oldest_kept,
             log_time_us: flush_metadata.log_time_us,
             wall_clock: WallClock::restored(&flush_metadata.wall_times),
+            authors: flush_metadata.authors.clone(),
             effects: EffectsHash::restored(flush_metadata.effects),
             names_from: flush_metadata.names_from,
             ..Store::new(flush_metadata.applied.index.next(), config)
@@ -186,12 +191,26 @@ impl Store {
         self.effects
             .add(kind::ENTRY ^ (id.index.get() << 8), self.log_time_us);
         self.expire_due();
-        let outcome = command.and_then(|command| self.execute_entry(entry, &command));
+        let outcome = command.and_then(|command| self.execute_with_author(entry, &command));
+        if entry.kind == EntryKind::Noop {
+            self.authors = BatchAuthors::announced_by(entry);
+        }
         self.gathered.passed(id.index);
         if self.events_since_us.is_none() && !self.events.is_empty() {
             self.events_since_us = Some(log_time_us);
         }
         Applied::Done(outcome)
+    }
+
+    /// Executes the command of an entry, and records its author with its events.
+    fn execute_with_author(&mut self, entry: &Entry, command: &Command<'_>) -> Option<Outcome> {
+        let Some(author) = self.authors.as_ref().and_then(|authors| authors.of(entry.id)) else {
+            return self.execute_entry(entry, command);
+        };
+        self.events.set_author(author);
+        let outcome = self.execute_entry(entry, command);
+        self.events.set_author("");
+        outcome
     }
 
     /// Returns whether events must be taken before `entry` is applied. All events of a block have one log
@@ -344,9 +363,10 @@ impl Store {
             self.events.is_empty(),
             "events are taken before a memtable is frozen"
         );
+        let applied = self.applied.expect("a memtable is frozen after an entry");
         let flush_metadata = FlushMetadata {
             memtable: self.memtables.active().number(),
-            applied: self.applied.expect("a memtable is frozen after an entry"),
+            applied,
             revision: self.revision,
             log_time_us: self.log_time_us,
             effects: self.effects.value(),
@@ -355,6 +375,10 @@ impl Store {
             bootstrap,
             names_from: self.names_from,
             wall_times: self.wall_clock.records(),
+            authors: self
+                .authors
+                .clone()
+                .filter(|authors| authors.continues_after(applied)),
         };
         self.deleted = DeletedBytes::default();
         let tables = ChangedTables {

@@ -78,6 +78,7 @@
 //! flush_metadata.rs  flush metadata
 //! pointer.rs       number of the current store in the data directory
 //! wall_clock.rs    wall-clock times recorded in the log
+//! authors.rs       names of clients recorded in the log
 //! key.rs           in-memory representation of keys
 //! effects.rs       chained hash of all applied effects
 //! config.rs        settings
@@ -87,6 +88,7 @@
 //! snapshot/        copies of LSM store and history for other nodes and for backups
 //! ```
 
+mod authors;
 pub mod base;
 mod cache;
 mod config;
@@ -133,6 +135,7 @@ mod txn;
 mod wall_clock;
 mod written;
 
+pub use authors::BatchAuthors;
 pub use config::StoreConfig;
 pub use empty_ranges::EmptyRange;
 pub use error::StoreError;

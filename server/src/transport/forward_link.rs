@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use raftkv_protocol::{
-    Address, ConnectionContext, Request, RequestId, Response, decode_response, encode_request,
+    AUTHORS, Address, ConnectionContext, Request, RequestId, Response, decode_response, encode_request,
 };
 use raftkv_raft::Time;
 use raftkv_tls::{Flushed, Stream};
@@ -99,6 +99,8 @@ struct State {
     unanswered: BTreeMap<RequestId, Token>,
     last_id: u64,
     stream: Option<Rc<Stream>>,
+    /// Protocol features that the leader supports.
+    features: u64,
     is_listed: bool,
     failed: Option<io::Error>,
 }
@@ -128,7 +130,7 @@ impl ForwardLink {
             self.wanted.notify_one();
             return false;
         }
-        state.encode(&forward, now);
+        state.encode(forward, now);
         !std::mem::replace(&mut state.is_listed, true)
     }
 
@@ -171,9 +173,13 @@ impl ForwardLink {
             incoming,
             context,
             trust,
+            features,
             ..
         } = dialled;
-        let late = self.state.borrow_mut().connect(stream.clone(), clock.now());
+        let late = self
+            .state
+            .borrow_mut()
+            .connect(stream.clone(), features, clock.now());
         for token in late {
             self.report(token, ForwardOutcome::NotSent);
         }
@@ -240,7 +246,12 @@ impl ForwardLink {
 }
 
 impl State {
-    fn encode(&mut self, forward: &Forward, now: Time) {
+    fn encode(&mut self, mut forward: Forward, now: Time) {
+        if self.features & AUTHORS == 0
+            && let Request::Write(command) = &mut forward.request
+        {
+            command.set_author(None);
+        }
         self.last_id += 1;
         let id = RequestId(self.last_id);
         let left = forward.deadline.since(now).as_millis();
@@ -250,14 +261,15 @@ impl State {
     }
 
     /// Sends the waiting requests on the new connection, except those that have timed out, which it returns.
-    fn connect(&mut self, stream: Rc<Stream>, now: Time) -> Vec<Token> {
+    fn connect(&mut self, stream: Rc<Stream>, features: u64, now: Time) -> Vec<Token> {
         self.stream = Some(stream);
+        self.features = features;
         let mut late = Vec::new();
         for forward in std::mem::take(&mut self.waiting) {
             if forward.deadline <= now {
                 late.push(forward.token);
             } else {
-                self.encode(&forward, now);
+                self.encode(forward, now);
             }
         }
         late

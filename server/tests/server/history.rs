@@ -2,8 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use raftkv_client::{KeySpan, Operation, Revision, Transaction, UndoAction};
-use raftkv_harness::{Cluster, Kvctl, PATIENCE, delete, eventually, get, ok, post};
+use raftkv_client::connection::Connection;
+use raftkv_client::{Client, KeySpan, Operation, Revision, Transaction, UndoAction};
+use raftkv_harness::{Cluster, Kvctl, PATIENCE, agent, delete, eventually, get, ok, post};
+use raftkv_protocol::{Author, CheckedCommand, Command, Condition, Limits, Request, RequestId};
+use raftkv_tls::token::TokenHash;
 use serde_json::{Value, json};
 
 use crate::client::{client, run};
@@ -176,6 +179,91 @@ fn the_library_restores_more_than_one_transaction_holds() {
         let age = soon.duration_since(page.changes[0].time().expect("a time"));
         assert!(age.expect("it is past") < 2 * PATIENCE);
     });
+}
+
+#[test]
+fn every_node_knows_the_author_of_each_write_also_after_a_crash() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let token = |name: &str| {
+        format!(
+            "{name} token {}\n",
+            TokenHash::of(format!("rkv_{name}").as_bytes())
+        )
+    };
+    let rules = [
+        "app read,write k\nops admin\n* read k\n",
+        &token("app"),
+        &token("ops"),
+    ];
+    std::fs::write(&file, rules.concat()).expect("written");
+    let mut cluster = start_nodes_with(3, &["--access", file.path().to_str().expect("UTF-8")]);
+    // Each client writes its own name. Followers forward the writes over HTTP.
+    std::thread::scope(|scope| {
+        for (node, name) in (0..3).flat_map(|node| [(node, "app"), (node, "ops")]) {
+            let (url, endpoints) = (cluster.url(node, "/v1/kv/k"), cluster.endpoints());
+            scope.spawn(move || {
+                let token = format!("rkv_{name}");
+                let request = agent()
+                    .put(url)
+                    .header("Authorization", format!("Bearer {token}"));
+                let request = request.header("Idempotency-Key", format!("{name}{node}"));
+                assert_eq!(request.send(name).expect("an answer").status(), 200);
+                let client = Client::builder()
+                    .endpoints(endpoints)
+                    .timeout(PATIENCE)
+                    .token(token);
+                run(client.build().expect("a client").set("k", name).into_future()).expect("written");
+            });
+        }
+    });
+    cluster.kill9_all();
+    cluster.start_all();
+    cluster.wait_until_ready();
+    for node in 0..3 {
+        let changes = &read(&cluster, node, "/v1/history?key=k")["changes"];
+        assert_eq!(changes[0]["version"], 12);
+        assert_eq!(column(changes, "/author"), column(changes, "/value"));
+    }
+    let printed = ok(Kvctl::new(&cluster.native_ports()).run(&["history", "k"]));
+    assert_eq!(printed.matches(", by app\n").count(), 6, "{printed}");
+    let undo = post(
+        &cluster.url(0, "/v1/undo"),
+        r#"{"key":"k","to_revision":1,"apply":true}"#,
+    );
+    assert!([401, 403].contains(&undo.status), "{}", undo.body);
+    let reader = client(&cluster);
+    let dry = run(reader.diff(KeySpan::one(b"k"), Revision(1)).undo().next_page());
+    assert_eq!(
+        dry.expect("a reader may try").expect("a page").keys[0].1,
+        UndoAction::Delete
+    );
+}
+
+#[test]
+fn a_client_cannot_name_itself() {
+    let cluster = start_nodes(1);
+    let put = Command::Put {
+        key: b"k",
+        value: b"v",
+        condition: Condition::Always,
+        ttl_ms: None,
+    };
+    let mut command = CheckedCommand::new(&put, &Limits::default()).expect("a put");
+    command.set_author(Author::new("ops"));
+    run(async {
+        let address = cluster.endpoints()[0].as_str().into();
+        let mut connection = Connection::open(address, None, PATIENCE)
+            .await
+            .expect("a connection");
+        connection
+            .enqueue(RequestId(1), PATIENCE, &Request::Write(command))
+            .expect("it is small");
+        while connection.next_response().expect("a valid answer").is_none() {
+            connection.drive().await.expect("an open connection");
+        }
+    });
+    let changes = &read(&cluster, 0, "/v1/history?key=k")["changes"];
+    assert_eq!(column(changes, "/author"), json!([null]));
 }
 
 /// Removes the times from the output of kvctl.

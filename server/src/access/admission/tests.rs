@@ -43,10 +43,11 @@ fn txn(op: Op<'_>) -> Command<'_> {
 
 #[track_caller]
 fn assert_admitted(request: &Request) {
-    assert_eq!(
-        alice().admit(request.clone(), &Limits::default()),
-        Ok(request.clone())
-    );
+    let mut expected = request.clone();
+    if let Request::Write(command) = &mut expected {
+        command.set_author(Author::new("alice"));
+    }
+    assert_eq!(alice().admit(request.clone(), &Limits::default()), Ok(expected));
 }
 
 #[track_caller]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftkv_protocol::Revision;
 
 use super::events::Event;
-use super::format::{BLOCK_HEADER_BYTES, BlockHeader, Entry, key_hash, short};
+use super::format::{AUTHOR_REVISION, BLOCK_HEADER_BYTES, BlockHeader, Entry, key_hash, short};
 use super::index::Pointer;
 use crate::store::{MemtableNumber, Slot, SlotRef};
 
@@ -23,9 +23,23 @@ pub struct EventBuffer {
     bytes: Vec<u8>,
     pointers: Vec<Pointer>,
     revisions: Option<(Revision, Revision)>,
+    authors: Authors,
     /// Recently taken blocks, oldest first.
     recent: VecDeque<Bytes>,
     recent_bytes: usize,
+}
+
+/// Authors within the current block. An empty name stands for none.
+#[derive(Debug, Default)]
+struct Authors {
+    /// Author of the next event.
+    next: String,
+    /// Author of the last event.
+    last: String,
+    /// True if the two differ.
+    has_changed: bool,
+    /// Number of entries that name an author.
+    entries: usize,
 }
 
 impl Default for EventBuffer {
@@ -34,6 +48,7 @@ impl Default for EventBuffer {
             bytes: vec![0; BLOCK_HEADER_BYTES],
             pointers: Vec::new(),
             revisions: None,
+            authors: Authors::default(),
             recent: VecDeque::new(),
             recent_bytes: 0,
         }
@@ -52,11 +67,34 @@ impl EventBuffer {
             first
         });
         self.revisions = Some((first, revision));
+        if self.authors.has_changed {
+            self.push_author();
+        }
         self.pointers
             .push(Pointer::new(key_hash(key), short(self.bytes.len())));
         Entry::put(&mut self.bytes, revision, key, slot.encoded_len(), |out| {
             slot.encode(out);
         });
+    }
+
+    /// Sets the author of the following events of this block; empty: none.
+    pub(in crate::store) fn set_author(&mut self, name: &str) {
+        name.clone_into(&mut self.authors.next);
+        self.authors.has_changed = self.authors.last != name;
+    }
+
+    fn push_author(&mut self) {
+        let authors = &mut self.authors;
+        Entry::put(
+            &mut self.bytes,
+            AUTHOR_REVISION,
+            authors.next.as_bytes(),
+            0,
+            |_| {},
+        );
+        authors.last.clone_from(&authors.next);
+        authors.has_changed = false;
+        authors.entries += 1;
     }
 
     /// Number of events since the last [`EventBuffer::take`].
@@ -88,7 +126,7 @@ impl EventBuffer {
             last,
             log_time_us,
             body_bytes: short(bytes.len() - BLOCK_HEADER_BYTES),
-            entries: short(pointers.len()),
+            entries: short(pointers.len() + mem::take(&mut self.authors).entries),
         };
         header.write(&mut bytes);
         let bytes = Bytes::from(bytes);
@@ -163,6 +201,9 @@ impl EventBlock {
         while !rest.is_empty() {
             let length = Entry::length(&rest).expect("apply wrote it");
             let entry = Entry::decode(rest.split_to(length)).expect("apply wrote it");
+            if entry.revision == AUTHOR_REVISION {
+                continue;
+            }
             events.push(Event {
                 revision: entry.revision,
                 key: entry.key,

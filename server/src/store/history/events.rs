@@ -8,7 +8,7 @@ use raftkv_protocol::Revision;
 
 use super::changes::Origin;
 use super::file::Scan;
-use super::format::{BLOCK_HEADER_BYTES, BlockHeader};
+use super::format::{AUTHOR_REVISION, BLOCK_HEADER_BYTES, BlockHeader};
 use super::memtable::MemtableHistory;
 use super::range::KeyRange;
 use super::view::decode_slot;
@@ -38,6 +38,8 @@ pub struct Events<F> {
     scans: VecDeque<Scan<F>>,
     /// Header of the current block, and the number of its remaining entries.
     block: Option<(BlockHeader, u32)>,
+    /// Author of the last event; empty: none.
+    author: Bytes,
     from: Revision,
     to: Revision,
     keys: KeyRange,
@@ -54,6 +56,7 @@ impl<F: DiskFile> Events<F> {
             memtables: memtables.into(),
             scans: VecDeque::new(),
             block: None,
+            author: Bytes::new(),
             from,
             to,
             keys,
@@ -74,6 +77,7 @@ impl<F: DiskFile> Events<F> {
                     scan.skip(u64::from(header.body_bytes));
                 } else {
                     self.block = Some((header, header.entries));
+                    self.author = Bytes::new();
                 }
                 continue;
             };
@@ -84,6 +88,10 @@ impl<F: DiskFile> Events<F> {
             *left -= 1;
             let log_time_us = header.log_time_us;
             let entry = scan.entry()?;
+            if entry.revision == AUTHOR_REVISION {
+                self.author = entry.key;
+                continue;
+            }
             if entry.revision > self.to {
                 self.end();
                 return Ok(None);
@@ -114,7 +122,7 @@ impl<F: DiskFile> Events<F> {
         let event = self.advance()?.filter(|event| event.revision == revision);
         Ok(event.map(|event| Origin {
             log_time_us: event.log_time_us,
-            author: None,
+            author: (!self.author.is_empty()).then(|| String::from_utf8_lossy(&self.author).into_owned()),
         }))
     }
 

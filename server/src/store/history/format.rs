@@ -38,6 +38,10 @@
 //! before-images, it is the revision of the memtable's first change of the key, and the record is empty if
 //! the key did not exist.
 //!
+//! An entry with revision 0 is no event, and is not in the index. Its key is the author of the following events
+//! of its block, or empty if they have none. Commit 57e2480 skips it, like all entries below the revision that it
+//! searches.
+//!
 //! # Index page, 4096 bytes
 //! ```text
 //!   0  checksum of the rest           4       8  511 times: CRC-32C of the key           4
@@ -93,6 +97,9 @@ const _: () = assert!(PAGE_ENTRIES == 511, "entries fill a page except for its h
 
 /// Distance between two strides of events, in bytes. Needs 256 KiB of memory for 1 GiB of events.
 pub(super) const EVENT_STRIDE_BYTES: u64 = 64 << 10;
+
+/// Revision of an entry that names an author.
+pub(super) const AUTHOR_REVISION: Revision = Revision(0);
 
 const EVENTS_MAGIC: &[u8; 8] = b"raftkvHE";
 const IMAGES_MAGIC: &[u8; 8] = b"raftkvHI";

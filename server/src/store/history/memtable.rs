@@ -192,7 +192,7 @@ impl<F: DiskFile> MemtableHistory<F> {
             }
             open.span.last = last;
             open.span.last_log_time_us = block.header.log_time_us;
-            open.events += u64::from(block.header.entries);
+            open.events += block.count();
             let offset = open.end;
             open.end += block.size_bytes();
             assert!(

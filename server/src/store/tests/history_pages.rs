@@ -73,11 +73,7 @@ fn run(steps: &[Step], memtables_bytes: u64) -> (Applier, States) {
 }
 
 /// Reads all pages.
-pub(super) fn pages(
-    applier: &Applier,
-    query: HistoryQuery,
-    to: u64,
-) -> Result<Vec<HistoryFound>, HistoryError> {
+fn pages(applier: &Applier, query: HistoryQuery, to: u64) -> Result<Vec<HistoryFound>, HistoryError> {
     let mut wanted = HistoryWanted {
         query,
         to: Revision(to),

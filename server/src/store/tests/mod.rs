@@ -1,5 +1,6 @@
 //! Tests of the store as a whole.
 
+mod authors;
 mod commands;
 mod empty;
 mod given_up;

@@ -340,7 +340,11 @@ impl World {
             | Asked::ListAgo { .. }
             | Asked::GetPast { .. } => unreachable!("a listing has its request"),
         };
-        let checked = CheckedCommand::new(&command, &Limits::default()).expect("drawn within the limits");
+        let mut checked = CheckedCommand::new(&command, &Limits::default()).expect("drawn within the limits");
+        // Batches mix writes with and without an author.
+        if matches!(command, Command::Delete { .. }) {
+            checked.set_author(raftkv_protocol::Author::new("client"));
+        }
         Some(Request::Write(checked))
     }
 

@@ -74,7 +74,7 @@ impl Undo {
     }
 
     async fn run_pages(&self, options: &Options, totals: &mut Totals) -> Result<(), Trouble> {
-        // A client with a session survives a change of leader, but needs the permission to write.
+        // With a session, the writes survive a change of leader.
         let client = match self.apply {
             true => options.lasting_client()?,
             false => options.client()?,

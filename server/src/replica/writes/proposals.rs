@@ -1,0 +1,45 @@
+//! The log entries for a batch of writes.
+
+use std::iter;
+
+use bytes::{Bytes, BytesMut};
+use raftkv_protocol::Author;
+use raftkv_raft::{EntryKind, Proposal, Stamp};
+
+use super::WaitingWrite;
+use crate::store::BatchAuthors;
+
+/// Creates the proposals of a batch. Their payloads are copied into one block, which releases the read
+/// buffers they arrived in and costs one allocation per batch. The block lives until its last entry leaves
+/// the in-memory tail of the log.
+pub(super) fn of_writes(batch: &[WaitingWrite], stamp: Stamp) -> Vec<Proposal> {
+    let size = batch.iter().map(|write| write.command.encoded().len()).sum();
+    let mut block = BytesMut::with_capacity(size);
+    for write in batch {
+        block.extend_from_slice(write.command.encoded());
+    }
+    let mut block: Bytes = block.freeze();
+    let proposal = |write: &WaitingWrite| Proposal {
+        kind: EntryKind::Command,
+        stamp: write.command.once().map_or(stamp, |once| Stamp {
+            session: once.session.0,
+            sequence: once.sequence,
+            first_unacknowledged: once.first_unacknowledged,
+            ..stamp
+        }),
+        payload: block.split_to(write.command.encoded().len()),
+    };
+    batch.iter().map(proposal).collect()
+}
+
+/// Creates the entry that precedes a batch and names its authors; `None` if there are none. The entries of the
+/// writes are `apart` indices from each other.
+pub(super) fn of_authors(batch: &[WaitingWrite], apart: u64, stamp: Stamp) -> Option<Proposal> {
+    let authors = batch.iter().map(|write| write.command.author().map(Author::name));
+    let is_named = authors.clone().any(|author| author.is_some());
+    is_named.then(|| Proposal {
+        kind: EntryKind::Noop,
+        stamp,
+        payload: BatchAuthors::payload(authors.flat_map(|author| iter::repeat_n(author, apart as usize))),
+    })
+}
