@@ -23,6 +23,7 @@ use crate::lock::Lock;
 use crate::ls::Ls;
 use crate::man::Man;
 use crate::member::MemberArguments;
+use crate::migrate::Migrate;
 use crate::scrub::ScrubArguments;
 use crate::set::Set;
 use crate::status::Status;
@@ -135,6 +136,7 @@ pub(crate) enum Command {
     Backup(Backup),
     Export(Export),
     Import(Import),
+    Migrate(Migrate),
     Member(MemberArguments),
     Scrub(ScrubArguments),
     Status(Status),

@@ -22,6 +22,7 @@ mod lock;
 mod ls;
 mod man;
 mod member;
+mod migrate;
 mod outcome;
 mod output;
 mod progress;
@@ -82,6 +83,7 @@ fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
         Command::Backup(backup) => runtime.block_on(backup.run(options)),
         Command::Export(export) => runtime.block_on(export.run(options)),
         Command::Import(import) => runtime.block_on(import.run(options)),
+        Command::Migrate(migrate) => runtime.block_on(migrate.run(options)),
         Command::Certificate(certificate) => certificate.run(options),
         Command::Token(token) => token.run(options),
         Command::Completions(completions) => completions.run(),

@@ -11,6 +11,7 @@ use raftkv_tls::mint::MintError;
 use raftkv_tls::token::TokenError;
 use thiserror::Error;
 
+use crate::migrate::MigrationError;
 use crate::txn::SyntaxError;
 
 /// Result of a command that did its work.
@@ -30,6 +31,8 @@ pub(crate) enum Outcome {
 pub(crate) enum Trouble {
     #[error(transparent)]
     Client(#[from] Error),
+    #[error(transparent)]
+    Migration(#[from] MigrationError),
     #[error("no value: give it as an argument, on standard input with -, or in a file with --file PATH")]
     NoValue,
     #[error("no value: standard input is empty; to set an empty value, give \"\" or -")]
@@ -162,6 +165,9 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
         Ok(Outcome::NotFound) => Exit::NotFound,
         Ok(Outcome::ConditionFailed) => Exit::ConditionFailed,
         Err(Trouble::Client(error) | Trouble::Import { source: error, .. }) => exit_of(error),
+        Err(Trouble::Migration(MigrationError::Flags(_))) => Exit::Usage,
+        Err(Trouble::Migration(MigrationError::Source(_))) => Exit::Unavailable,
+        Err(Trouble::Migration(_)) => Exit::ConditionFailed,
         Err(Trouble::NotSaved { source, .. }) => match &**source {
             Trouble::Client(error) => exit_of(error),
             _ => Exit::Usage,

@@ -1,0 +1,90 @@
+//! Reads the keys of both stores side by side.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use indicatif::ProgressBar;
+use raftkv_client::{KeySpan, KeyValue, RangeStream};
+use raftkv_etcd::messages as etcd;
+
+use super::destination::{Destination, is_checkpoint};
+use super::source::Source;
+use crate::outcome::Trouble;
+use crate::progress;
+
+/// A key that at least one of the stores has.
+pub(super) struct Pair {
+    pub(super) key: Bytes,
+    /// The record in etcd.
+    pub(super) original: Option<etcd::KeyValue>,
+    /// The copy has the same value, and no lease yet.
+    pub(super) is_equal: bool,
+}
+
+pub(super) struct Comparison<'s> {
+    source: &'s mut Source,
+    revision: i64,
+    originals: VecDeque<etcd::KeyValue>,
+    /// The range after `originals`; `None`: etcd has no more keys.
+    unread: Option<KeySpan>,
+    copies: RangeStream,
+    next_copy: Option<KeyValue>,
+    /// Number of keys in etcd.
+    pub(super) keys: u64,
+    shown: ProgressBar,
+}
+
+impl<'s> Comparison<'s> {
+    /// Compares a revision of etcd with the present state of the destination. Later writes are not seen.
+    pub(super) async fn begin(
+        source: &'s mut Source,
+        destination: &Destination,
+        revision: i64,
+    ) -> Result<Comparison<'s>, Trouble> {
+        let mut copies = destination.records();
+        let (page, unread) = source.page(destination.span.clone(), revision).await?;
+        let keys = page.count.cast_unsigned();
+        Ok(Comparison {
+            source,
+            revision,
+            originals: page.kvs.into(),
+            unread,
+            next_copy: copies.next().await.transpose()?,
+            copies,
+            keys,
+            shown: progress::keys(Some(keys)),
+        })
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Option<Pair>, Trouble> {
+        loop {
+            if let Some(span) = self.unread.take_if(|_| self.originals.is_empty()) {
+                let (page, unread) = self.source.page(span, self.revision).await?;
+                (self.originals, self.unread) = (page.kvs.into(), unread);
+            }
+            let keys = [
+                self.originals.front().map(|kv| &kv.key),
+                self.next_copy.as_ref().map(|kv| &kv.key),
+            ];
+            let Some(key) = keys.into_iter().flatten().min().cloned() else {
+                return Ok(None);
+            };
+            let original = self.originals.pop_front_if(|kv| kv.key == key);
+            let copy = self.next_copy.take_if(|kv| kv.key == key);
+            if copy.is_some() {
+                self.next_copy = self.copies.next().await.transpose()?;
+            }
+            self.shown.inc(u64::from(original.is_some()));
+            if !is_checkpoint(&key) {
+                let is_equal = original.as_ref().zip(copy).is_some_and(|(original, copy)| {
+                    original.value == copy.record.value && copy.record.lease.is_none()
+                });
+                return Ok(Some(Pair {
+                    key,
+                    original,
+                    is_equal,
+                }));
+            }
+        }
+    }
+}
