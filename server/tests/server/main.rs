@@ -5,6 +5,7 @@ mod client;
 mod console;
 mod crowded;
 mod documentation;
+mod etcd;
 mod everyday;
 mod few_files;
 mod history;

@@ -117,9 +117,9 @@ impl Destination {
         match self.client.grant_lease_with_id(id, ttl).await {
             // It comes from an interrupted run, or from the migration of another prefix.
             Err(error) if error.code() == Some(ErrorCode::LeaseExists) => {
-                drop(self.client.renew_lease(id).await?)
+                _ = self.client.renew_lease(id).await?
             }
-            granted => drop(granted?),
+            granted => _ = granted?,
         }
         // From now on keys can expire here without a change in etcd.
         self.checkpoint.etcd_revision = None;

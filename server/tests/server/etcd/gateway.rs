@@ -1,0 +1,63 @@
+//! The JSON gateway and etcd's pages.
+
+use std::io::{BufRead, BufReader};
+
+use raftkv_harness::{agent, get, post};
+use serde_json::{Value, json};
+
+use super::wait_for_metric;
+use crate::start_nodes;
+
+#[test]
+fn a_watch_of_the_gateway_sees_native_writes_and_ends_with_its_client() {
+    let cluster = start_nodes(1);
+    let answer = agent()
+        .post(cluster.url(0, "/v3/watch"))
+        .send(r#"{"create_request":{"key":"aw=="}}"#)
+        .unwrap();
+    let mut lines = BufReader::new(answer.into_body().into_reader()).lines();
+    let mut next =
+        || serde_json::from_str::<Value>(&lines.next().unwrap().unwrap()).unwrap()["result"].take();
+    assert_eq!(next()["created"], true);
+    cluster.set(0, "k", "v");
+    let kv =
+        json!({"key": "aw==", "value": "dg==", "create_revision": "2", "mod_revision": "2", "version": "1"});
+    assert_eq!(next()["events"], json!([{"kv": kv}]));
+    drop(lines);
+    wait_for_metric(&cluster, "raftkv_watches 0");
+}
+
+#[test]
+fn errors_name_the_cause_or_the_command_to_use() {
+    let cluster = start_nodes(1);
+    for (path, body, status, text) in [
+        ("/v3/kv/put", "{", 400, "invalid JSON"),
+        (
+            "/v3beta/kv/put",
+            r#"{"key":"plain text"}"#,
+            400,
+            "key: expected bytes in base64",
+        ),
+        ("/v3/kv/put", "", 400, "etcdserver: key is not provided"),
+        ("/v3/lease/grant", r#"{"ID":-5}"#, 400, "between 1 and 2^62 - 1"),
+        ("/v3/maintenance/snapshot", "{}", 501, "kvctl backup"),
+        ("/v3/cluster/member/add", "{}", 501, "kvctl member add"),
+        ("/v3/auth/user/add", "{}", 501, "kvctl token create"),
+    ] {
+        let reply = post(&cluster.url(0, path), body);
+        assert!(
+            reply.status == status && reply.body["message"].as_str().unwrap().contains(text),
+            "{path}: {reply:?}"
+        );
+    }
+    let foreign = agent()
+        .post(cluster.url(0, "/v3/kv/put"))
+        .header("sec-fetch-site", "cross-site")
+        .send(r#"{"key":"aw=="}"#);
+    assert_eq!(foreign.unwrap().status(), 403);
+    assert_eq!(get(&cluster.url(0, "/version")).body["etcdcluster"], "3.6.0");
+    let labels =
+        r#"grpc_type="unary",grpc_service="etcdserverpb.KV",grpc_method="Put",grpc_code="InvalidArgument""#;
+    wait_for_metric(&cluster, &format!("grpc_server_handled_total{{{labels}}} 3"));
+    wait_for_metric(&cluster, "etcd_server_has_leader 1");
+}

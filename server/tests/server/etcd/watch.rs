@@ -1,0 +1,193 @@
+//! Streams of watches: progress, slow readers, large revisions, and their ends.
+
+use raftkv_etcd::messages::*;
+use raftkv_etcd::{COMPACTED, Code};
+use raftkv_harness::{Binaries, Kvctl, block_on, ok};
+
+use super::{Etcd, WATCH, filled, message, next, wait_for_metric};
+use crate::start_nodes;
+
+fn from(revision: i64) -> WatchCreateRequest {
+    message!(WatchCreateRequest {
+        key: "k",
+        range_end: "l",
+        start_revision: revision
+    })
+}
+
+#[test]
+fn progress_never_overtakes_the_events_of_a_slow_reader() {
+    let cluster = start_nodes(1);
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        let mut stream = etcd.watch(from(0)).await;
+        stream
+            .send(&message!(WatchRequest {
+                create_request: message!(WatchCreateRequest { key: "idle" })
+            }))
+            .unwrap();
+        assert!(next(&mut stream).await.created);
+        // More than the window of the stream and the queue of the server, so the first watch lags.
+        etcd.fill(160, 100_000).await;
+        let last = etcd.put("other", "").await;
+        let mut keys = Vec::new();
+        let progress = loop {
+            stream
+                .send(&message!(WatchRequest {
+                    progress_request: Empty {}
+                }))
+                .unwrap();
+            // A request is dropped while a watch lags, so clients repeat it.
+            match tokio::time::timeout(std::time::Duration::from_millis(100), next(&mut stream)).await {
+                Ok(response) if response.watch_id == -1 => break response,
+                Ok(response) => keys.extend(response.events.into_iter().map(|event| event.kv.unwrap().key)),
+                Err(_) => {}
+            }
+        };
+        assert_eq!(
+            keys,
+            Vec::from_iter((0..160).map(|number| format!("k{number:05}")))
+        );
+        assert_eq!(progress.header.unwrap().revision, last);
+    });
+}
+
+#[test]
+fn a_revision_of_any_size_arrives_whole_or_in_fragments() {
+    let cluster = start_nodes(1);
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        etcd.fill(10, 1_000_000).await;
+        let create = WatchCreateRequest {
+            prev_kv: true,
+            ..from(0)
+        };
+        let mut whole = etcd.watch(create.clone()).await;
+        let mut fragments = etcd
+            .watch(WatchCreateRequest {
+                fragment: true,
+                ..create
+            })
+            .await;
+        etcd.call::<Done>(
+            "KV/DeleteRange",
+            message!(DeleteRangeRequest {
+                key: "k",
+                range_end: "l"
+            }),
+        )
+        .await
+        .unwrap();
+        let events = next(&mut whole).await.events;
+        assert_eq!(events.len(), 10);
+        for (number, expected) in events.chunks(2).enumerate() {
+            let fragment = next(&mut fragments).await;
+            assert!(fragment.events == expected && fragment.fragment == (number < 4));
+        }
+    });
+}
+
+#[test]
+fn one_connection_carries_many_streams_whose_watches_end_with_it() {
+    let cluster = start_nodes(1);
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        let mut streams = futures_util::future::join_all((0..1000).map(|_| etcd.watch(from(0)))).await;
+        etcd.put("k", "v").await;
+        for stream in &mut streams {
+            assert_eq!(next(stream).await.events.len(), 1);
+        }
+        wait_for_metric(&cluster, "raftkv_watches 1000");
+    });
+    wait_for_metric(&cluster, "raftkv_watches 0");
+}
+
+#[test]
+fn only_streams_that_require_a_leader_end_with_no_leader() {
+    let mut cluster = start_nodes(2);
+    block_on(async {
+        let plain = Etcd::of(&cluster, 0).await;
+        let mut strict = plain.clone();
+        strict.0.metadata.insert("hasleader", "true".parse().unwrap());
+        let streams = [
+            (plain.watch(from(0)).await, "request timed out"),
+            (strict.watch(from(0)).await, "no leader"),
+        ];
+        cluster.node_mut(1).kill9();
+        for (mut stream, text) in streams {
+            let status = stream.next::<WatchResponse>().await.unwrap_err();
+            assert_eq!(
+                (status.code, status.to_string()),
+                (Code::Unavailable, format!("etcdserver: {text}"))
+            );
+        }
+        assert_eq!(
+            strict.0.stream(WATCH, &Empty {}).await.unwrap_err().message,
+            "etcdserver: no leader"
+        );
+        let mut renewals = plain
+            .0
+            .stream("/etcdserverpb.Lease/LeaseKeepAlive", &Lease { id: 1 })
+            .await
+            .unwrap();
+        assert_eq!(
+            renewals.next::<LeaseResponse>().await.unwrap_err().code,
+            Code::Unavailable
+        );
+        let status: StatusResponse = plain.call("Maintenance/Status", Empty {}).await.unwrap();
+        assert_eq!(
+            (status.leader, status.errors),
+            (0, vec!["etcdserver: no leader".to_owned()])
+        );
+        plain
+            .range(RangeRequest {
+                serializable: true,
+                ..filled()
+            })
+            .await;
+    });
+    let health = |query| raftkv_harness::get(&cluster.url(0, query)).status;
+    assert_eq!(
+        [health("/health"), health("/health?serializable=true")],
+        [503, 200]
+    );
+}
+
+#[test]
+fn revisions_from_before_a_restore_are_compacted() {
+    let mut cluster = start_nodes(1);
+    cluster.set(0, "k", "saved");
+    let backup = cluster.directory().join("backup");
+    ok(Kvctl::new(&cluster.native_ports()).run(&["backup", backup.to_str().unwrap()]));
+    let lost = cluster.set(0, "k", "lost").revision().unwrap().cast_signed();
+    cluster.stop(0);
+    std::fs::remove_dir_all(cluster.data_directory(0)).unwrap();
+    let mut restore = std::process::Command::new(&Binaries::get().server);
+    restore
+        .arg("restore")
+        .arg(backup)
+        .args(["--id", cluster.node(0).name(), "--data-dir"])
+        .arg(cluster.data_directory(0));
+    assert!(restore.output().unwrap().status.success());
+    cluster.start_node(0);
+    cluster.wait_until_ready();
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        assert_eq!(
+            etcd.call::<Done>(
+                "KV/Range",
+                RangeRequest {
+                    revision: lost,
+                    ..filled()
+                }
+            )
+            .await,
+            Err(COMPACTED)
+        );
+        let end = next(&mut etcd.watch(from(lost + 1)).await).await;
+        assert!(end.canceled);
+        let mut again = etcd.watch(from(end.compact_revision)).await;
+        etcd.put("k", "new").await;
+        assert_eq!(next(&mut again).await.events[0].kv.as_ref().unwrap().value, "new");
+    });
+}
