@@ -101,6 +101,7 @@ mod mirror;
 pub mod numbering;
 mod per_runtime;
 mod range;
+mod range_page;
 mod request;
 mod retry;
 mod session;
@@ -128,11 +129,12 @@ pub use raftkv_protocol::{
     Address, At, Branch, Change, CheckedFiles, ClusterId, Consistency, DiffPage, Difference, DifferingMember,
     ErrorCode, EventFilter, Failure, Force, HistoryEpoch, HistoryPage, KeySpan, KeyValue, LeaderHint,
     LeaseId, LeaseState, MAX_TXN_KEYS, Member, MemberCommand, NodeName, OpResult, Order, Promotion,
-    RangePage, ReadBasis, Record, Relation, Revision, RoleName, ScrubPass, ScrubState, Shape, Status,
-    TxnResult, UndoAction, WatchEvent, WhenSlow,
+    ReadBasis, Record, Relation, Revision, RoleName, ScrubPass, ScrubState, Shape, Status, TxnResult,
+    UndoAction, WatchEvent, WhenSlow,
 };
 pub use raftkv_tls::{TlsError, TlsFiles};
 pub use range::{Lifetime, Range, RangeStream};
+pub use range_page::RangePage;
 pub use request::{Delete, Deleted, Get};
 pub use set::Set;
 pub use target::Target;

@@ -135,14 +135,13 @@ impl<'a> Range<'a> {
         self
     }
 
-    /// Reads the remaining time to live of each key as well: [`RangeStream::next_with_lifetime`],
-    /// [`RangePage::remaining_ms`].
+    /// Reads the remaining time to live of each key as well: [`RangeStream::next_with_lifetime`].
     pub fn with_lifetimes(mut self) -> Range<'a> {
         self.request.with_lifetimes = true;
         self
     }
 
-    /// Continues after an earlier page of the same range; see [`RangePage::cursor`].
+    /// Continues after an earlier page of the same range; see [`crate::RangePage::cursor`].
     pub fn cursor(mut self, cursor: impl Into<Bytes>) -> Range<'a> {
         self.request.cursor = Some(cursor.into());
         self
@@ -155,10 +154,10 @@ impl<'a> Range<'a> {
     /// [`Error::Rejected`] with `compacted` if the state is no longer kept (the message contains
     /// the oldest available revision), or with `future_revision` if the revision does not exist
     /// yet; else the same as any read.
-    pub async fn page(self) -> Result<RangePage, Error> {
+    pub async fn page(self) -> Result<crate::RangePage, Error> {
         let mut request = self.request;
         request.limit = self.limit.map(page_limit);
-        ask(&self.client, request).await
+        ask(&self.client, request).await.map(Into::into)
     }
 
     /// Returns a stream of the whole range. It reads one page ahead, so at most two pages are in memory.

@@ -334,3 +334,25 @@ async fn clients_are_built_and_ask_about_the_cluster() -> Result<(), Error> {
     assert!(backup.next().await?.is_some());
     Ok(())
 }
+
+#[test]
+fn a_page_can_be_built_from_its_fields() {
+    fn is_last(
+        raftkv_client::RangePage {
+            at: _,
+            kvs: _,
+            count: _,
+            cursor,
+            basis: _,
+        }: &raftkv_client::RangePage,
+    ) -> bool {
+        cursor.is_none()
+    }
+    assert!(is_last(&raftkv_client::RangePage {
+        at: Revision(1),
+        kvs: Vec::new(),
+        count: 0,
+        cursor: None,
+        basis: None
+    }));
+}
