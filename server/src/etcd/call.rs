@@ -166,7 +166,8 @@ async fn begin_stream<R: Message>(
             },
         )
         .boxed();
-    let mut ended = Box::pin(session.login.ended());
+    // A task that has used up its budget would skip the check, and still send data.
+    let mut ended = Box::pin(tokio::task::unconstrained(session.login.ended()));
     let responses = stream::poll_fn(move |context| match ended.as_mut().poll(context).is_ready() {
         true => Some(Err(errors::own(
             Code::Unavailable,

@@ -18,6 +18,7 @@ use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::Watcher;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::authority::AuthorityFilter;
 use super::backup;
 use super::connection_limit::{Activity, ClientEnd};
 use super::content;
@@ -61,7 +62,7 @@ impl Connection {
             stream,
             activity,
             ahead: None,
-            is_new: true,
+            filter: AuthorityFilter::new(),
         });
         let connection = self.http.serve_connection(stream, service);
         self.watcher.watch(connection).await.map_err(io::Error::other)
@@ -78,7 +79,6 @@ fn noted(
 {
     service_fn(move |mut request: Request<Incoming>| {
         if request.version() == Version::HTTP_2 {
-            activity.multiplex();
             add_host(&mut request);
         }
         let open = OpenRequest::new(&activity);
@@ -143,17 +143,13 @@ fn add_proxy_fields(response: &mut Response<Body>) {
 
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
-/// First bytes of an HTTP/2 connection. gRPC clients send them long before their first request.
-const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0";
-
 /// The byte stream of a connection.
 struct NotedStream<S> {
     stream: S,
     activity: Arc<Activity>,
     /// The first byte of the next request, if it was read while checking whether the client still sends.
     ahead: Option<u8>,
-    /// No byte was received yet.
-    is_new: bool,
+    filter: AuthorityFilter,
 }
 
 impl<S: AsyncRead + Unpin> NotedStream<S> {
@@ -191,7 +187,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for NotedStream<S> {
             None => Pin::new(&mut self.stream).poll_read(context, buffer),
         };
         if buffer.filled().len() > before {
-            if std::mem::take(&mut self.is_new) && buffer.filled().starts_with(HTTP2_PREFACE) {
+            self.filter.pass(&mut buffer.filled_mut()[before..]);
+            if self.filter.is_http2() {
                 self.activity.multiplex();
             }
             self.activity.received();

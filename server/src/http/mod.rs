@@ -37,6 +37,7 @@
 mod answer;
 mod api;
 mod authentication;
+mod authority;
 mod backup;
 mod calls;
 mod cluster;

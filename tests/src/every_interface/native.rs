@@ -195,7 +195,6 @@ impl State {
             kvs,
             count,
             cursor,
-            ..
         } = range.page().await?;
         self.cursors.note(place, cursor.clone());
         Ok(Observed::Page {
