@@ -195,6 +195,7 @@ impl State {
             kvs,
             count,
             cursor,
+            basis: _,
         } = range.page().await?;
         self.cursors.note(place, cursor.clone());
         Ok(Observed::Page {
