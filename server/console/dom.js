@@ -87,7 +87,7 @@ export function facts(values) {
 export function load(element, content) {
   content().then(
     children => fill(element, children),
-    error => fill(element, problem(error)),
+    error => fill(element, problem(error), h('div', button('Try again', () => load(fill(element), content)))),
   );
   return element.hasChildNodes() ? element : fill(element, empty('Loading…'));
 }

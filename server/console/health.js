@@ -23,7 +23,7 @@ function* memberWarnings(member, nowSeconds) {
   const replace = `kvctl member replace ${shellWord(id)}`;
   const rejoin = 'start it with --join on an empty data directory and run';
   if (!status) {
-    yield warning('warn', `${id} does not answer: ${member.error}`,
+    yield warning('warn', `${id} is unreachable: ${member.error}`,
       `Start it again. If its data is lost, ${rejoin}`, replace);
     return;
   }
@@ -53,7 +53,8 @@ function* memberWarnings(member, nowSeconds) {
   if (validSeconds < MIN_CERTIFICATE_SECONDS) {
     const host = member.address.replace(/:\d+$|[[\]]/g, '');
     yield warning('warn', `The certificate of ${id} expires in ${duration(Math.max(0, validSeconds))}`,
-      'Replace its files with new ones from', `kvctl certificate node ${shellWord(id)} --host ${shellWord(host)}`);
+      'Replace its files with new ones from',
+      `kvctl certificate node ${shellWord(id)} --host ${shellWord(host)} --renew`);
   }
   if (metrics.get('process_open_fds') > MAX_SHARE_OF_FILES * metrics.get('process_max_fds')) {
     yield warning('warn', `${id} is near its limit of open files`,

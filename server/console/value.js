@@ -2,14 +2,14 @@
 
 import { isText, readable, toArray, toHex, toText } from './bytes.js';
 import { diffLines } from './diff.js';
-import { button, fill, h } from './dom.js';
+import { button, fill, h, moreButton } from './dom.js';
 import { count, size } from './format.js';
 
 // Limits of the displayed part. The layout of a whole value of 2 MiB would take seconds.
 const MAX_SHOWN_BYTES = 64 * 1024;
 const MAX_DIFF_LINES = 200;
 const MAX_LINE_BYTES = 2000;
-const MAX_INDENT = 32;
+const MAX_INDENT = 16;
 
 const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/gs;
 
@@ -91,9 +91,15 @@ function splitter(values) {
   return bytes => bytes.split('\n');
 }
 
-/** The difference between two values. Null stands for a missing key. */
+/** The difference between two values. Null stands for a missing key. Large values are compared on request. */
 export function diffView(before, after) {
   if (before === after) return h('p.hint', 'The value is the same.');
+  const largest = Math.max(before?.length ?? 0, after?.length ?? 0);
+  if (largest <= MAX_SHOWN_BYTES) return comparison(before, after);
+  return moreButton(`Compare ${size(largest)}`, async () => comparison(before, after));
+}
+
+function comparison(before, after) {
   const split = splitter([before, after].filter(bytes => bytes !== null));
   const lines = diffLines(...[before, after].map(bytes => (bytes === null ? [] : split(bytes))));
   const tags = { removed: 'del', added: 'ins', same: 'span', skipped: 'span.hint' };
