@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use raftkv_harness::{agent, eventually, get, post};
+use raftkv_harness::{Binaries, Certificates, Cluster, Links, TLS_FLAGS, agent, eventually, get, post};
 
 use crate::start_nodes;
 
@@ -51,5 +51,18 @@ fn one_node_reports_all_members_also_without_a_majority() {
         let members = &get(&url).body["members"];
         let is_missing = |at: usize| members[at]["status"].is_null() && members[at]["error"].is_string();
         members[0]["status"]["id"] == "n1" && is_missing(1) && is_missing(2)
+    });
+}
+
+#[test]
+fn members_are_asked_with_the_certificate_of_the_node() {
+    Binaries::use_server(env!("CARGO_BIN_EXE_server"));
+    let flags = [&TLS_FLAGS[..], &["--log-segment-mib", "1"]].concat();
+    let mut cluster = Cluster::prepare_with(2, Links::Direct, &flags);
+    let certificates = Certificates::make(&cluster.directory().join("certificates"));
+    cluster.start_all();
+    eventually("the metrics of the other node arrive", || {
+        let answer = certificates.https(Some("client"), cluster.node(0).http_port(), "GET /v1/cluster", "");
+        answer.is_ok_and(|(_, body)| body.contains(r#"raftkv_info{id=\"n2\""#))
     });
 }

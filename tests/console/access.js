@@ -1,0 +1,64 @@
+// Sign-in and permissions.
+
+import assert from 'node:assert/strict';
+import { createHash, randomBytes } from 'node:crypto';
+import { renameSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { it } from 'node:test';
+
+import { open } from './browser.js';
+import { directory, startNodes } from './servers.js';
+
+const newToken = () => `rkv_${randomBytes(32).toString('hex')}`;
+
+function writeAccess(tokens) {
+  const path = join(directory, 'access');
+  const lines = Object.entries(tokens).map(([name, token]) =>
+    `${name} token sha256:${createHash('sha256').update(token).digest('hex')}\n`);
+  writeFileSync(`${path}.new`, `ops admin\nalice read,write app/\nalice read shared/\n${lines.join('')}`);
+  renameSync(`${path}.new`, path);
+  return path;
+}
+
+export default () => {
+  it('a token gives the rights of its name until it is revoked', async test => {
+    const [ops, alice, renewed] = [newToken(), newToken(), newToken()];
+    const [node] = await startNodes(1, ['--access', writeAccess({ ops, alice })]);
+    node.headers = { Authorization: `Bearer ${ops}` };
+    for (const key of ['app/a', 'shared/b', 'secret']) await node.set(key, 'stored');
+    const ui = await open(test, node, 'keys');
+    async function enter(token) {
+      await ui.page.getByLabel('Token').fill(token);
+      await ui.page.keyboard.press('Enter');
+    }
+    await enter(newToken());
+    await ui.sees(/token/, ui.dialog.getByRole('alert'));
+    await enter(alice);
+    await ui.lists('.tree li', ['app/', 'shared/']);
+
+    await ui.visit('keys?key=secret');
+    await ui.sees(/alice/i, ui.role('region', 'Selected key').getByRole('alert'));
+    await ui.visit('keys?key=shared/b');
+    await ui.lists('.value', ['stored']);
+    assert.equal(await ui.role('button', 'Edit').count(), 0);
+    await ui.follow('Members');
+    await ui.sees('for administrators');
+    await ui.follow('Live');
+    await ui.sees('watching');
+
+    await ui.visit('keys?key=app/a');
+    await ui.page.reload();
+    await ui.click('Edit');
+    await ui.type('Value', 'unsaved text');
+    writeAccess({ ops, alice: renewed });
+    await enter(renewed);
+    await ui.role('dialog', 'Sign in').waitFor({ state: 'detached' });
+    await ui.confirm('Save');
+    await ui.sees(/by alice.*unsaved text.*by ops/, ui.role('region', 'History'));
+
+    await ui.click('Sign out');
+    await ui.role('dialog', 'Sign in').waitFor();
+    assert.equal(await ui.page.evaluate(() => sessionStorage.length), 0);
+    await ui.lists('.value', []);
+  });
+};

@@ -1,0 +1,136 @@
+// The views Cluster, Members and Locks, and nodes that die.
+
+import assert from 'node:assert/strict';
+import { statfsSync } from 'node:fs';
+import { it } from 'node:test';
+
+import { open } from './browser.js';
+import { Node, directory, eventually, sharedNode, startNodes } from './servers.js';
+
+/** Three nodes, the leader first. */
+async function startCluster(test) {
+  const nodes = await startNodes(3);
+  test.after(() => Promise.all(nodes.map(node => node.kill())));
+  const { leader } = await nodes[0].call('GET', '/status');
+  return nodes.sort((a, b) => (b.id === leader) - (a.id === leader));
+}
+
+export default () => {
+  it('a follower shows the traffic of all nodes, a dead leader and a lost majority', async test => {
+    const [leader, own, third] = await startCluster(test);
+    const ui = await open(test, own, 'cluster');
+    await ui.sees('3 of 3 tolerates 1 failure');
+    await ui.sees(/leader ready 0 .* [GMT]iB/);
+    await eventually(async () => {
+      await third.set('traffic', '');
+      assert.match(await ui.role('region', 'Write latency, p99').innerText(), /median \d/);
+    });
+    await leader.kill();
+    await ui.sees(`kvctl member replace ${leader.id}`, ui.role('status', 'Warnings'));
+    await ui.sees('2 of 3 tolerates 0 failures');
+    await ui.isAccessible();
+
+    await ui.follow('Members');
+    await ui.click(`Remove: ${third.id}`);
+    await ui.sees('would have no majority');
+    assert.ok(await ui.role('button', 'Remove').isDisabled());
+    await third.kill();
+    await ui.visit('cluster');
+    await ui.sees(/No majority.*server recover/);
+  });
+
+  it('the page survives the death of its own node and misses no change', async test => {
+    const [leader, own] = await startCluster(test);
+    const ui = await open(test, own, 'live?prefix=a/');
+    await ui.sees(/via node.*watching/);
+    await leader.set('a/before', '');
+    await ui.lists('td a', ['a/before']);
+    await own.kill();
+    await ui.sees(new RegExp(`${own.id} does not answer.*reconnecting`));
+    assert.equal(await ui.role('link', leader.id).getAttribute('href'), `${leader.url}/ui/#/live?prefix=a/`);
+    await leader.set('b/other', '');
+    await leader.set('a/during', '');
+    await own.start().ready();
+    await leader.set('a/after', '');
+    await ui.lists('td a', ['a/after', 'a/during', 'a/before']);
+    await ui.lists('#connection', ['']);
+    await ui.isAccessible();
+  });
+
+  it('members are added, promoted, made leader, replaced and removed after a preview', async test => {
+    const [own] = await startCluster(test);
+    const join = async () => {
+      const node = (await Node.prepare('node4')).start(['--join', own.address]);
+      await eventually(async () => assert.match((await node.call('GET', '/status')).not_ready_because, /kvctl member/));
+      return node;
+    };
+    const first = await join();
+    const ui = await open(test, own, 'members');
+    await ui.sees('leader ready');
+    await ui.click('Add member');
+    await ui.type('Name', 'node4');
+    await ui.sees('Voters 3 4');
+    await ui.choose('Role', 'Learner');
+    await ui.sees('Voters 3 3');
+    await ui.confirm('Add');
+    await ui.sees('node4 learner ready');
+    await ui.isAccessible();
+    await ui.click('Promote: node4');
+    await ui.sees('Majority 2 3 Tolerated failures 1 1');
+    await ui.confirm('Promote');
+    await ui.click('Make leader: node4');
+    await ui.confirm('Transfer');
+    await ui.sees('node4 leader');
+
+    await first.kill();
+    await ui.sees(/node[1-3] leader ready/);
+    const second = await join();
+    await ui.click('Replace: node4');
+    await ui.sees('Tolerated failures 0 1');
+    await ui.confirm('Replace');
+    await ui.sees(`node4 voter ready ${second.address}`);
+    await ui.click('Remove: node4');
+    await ui.sees('Voters 4 3');
+    await ui.confirm('Remove');
+    assert.equal((await own.call('GET', '/v1/members')).members.length, 3);
+  });
+
+  it('a full disk causes a warning', async test => {
+    const { bavail, bsize } = statfsSync(directory);
+    if (bavail * bsize >= 2 ** 40) return test.skip('the free space exceeds the largest reserve');
+    const [node] = await startNodes(1, ['--disk-reserve-mib', String(2 ** 20)]);
+    const ui = await open(test, node, 'cluster');
+    await ui.sees(/The disk of node1 is nearly full.*kvctl delete/);
+  });
+
+  it('rates and quantiles come from the increase of the counters', async test => {
+    const ui = await open(test, await sharedNode(), 'cluster');
+    const [running, restarted] = await ui.page.evaluate(async () => {
+      const { Metrics, traffic } = await import('./metrics.js');
+      const reading = (start, fast, all) => new Metrics([
+        `process_start_time_seconds ${start}`,
+        `raftkv_requests_total{kind="write",from="client",code="ok"} ${all}`,
+        `raftkv_requests_total{kind="write",from="node",code="ok"} ${all}`,
+        `raftkv_requests_total{kind="status",from="client",code="ok"} ${all}`,
+        ...Object.entries({ 1: fast, 3: all, '+Inf': all }).map(([bound, count]) =>
+          `raftkv_request_duration_seconds_bucket{le="${bound}",kind="write",from="client"} ${count}`),
+      ].join('\n'));
+      return [5, 9].map(start => traffic(reading(start, 1050, 1100).since(reading(5, 1000, 1000)), 2));
+    });
+    assert.deepEqual([running.requests, running.write50, running.write99, running.read50], [50, 1, 2.96, NaN]);
+    assert.deepEqual(restarted, {});
+  });
+
+  it('a lock lists its holder and the waiting clients in order', async test => {
+    const node = await sharedNode();
+    const holder = await node.lock('jobs/nightly', 'first', 'f3');
+    await node.lock('jobs/nightly', 'second', 'f1');
+    await node.lock('jobs/nightly', 'third', 'f2');
+    await node.set('jobs/nightly/data', 'no client');
+    const ui = await open(test, node, 'locks');
+    await ui.sees(/jobs\/nightly 2 waiting.*holds first.*waits \(1\) second.*waits \(2\) third/);
+    await node.call('DELETE', `/v1/leases/${holder}`);
+    await ui.isAccessible();
+    await ui.sees(/holds second.*waits \(1\) third/);
+  });
+};

@@ -1,0 +1,76 @@
+// History, differences, undo and live changes.
+
+import assert from 'node:assert/strict';
+import { it } from 'node:test';
+
+import { open } from './browser.js';
+import { sharedNode, startNodes } from './servers.js';
+
+export default () => {
+  it('the history shows differences, undoes a deletion and restores an old value', async test => {
+    const node = await sharedNode();
+    const valueAt = at => JSON.stringify({ first: at, same: true, last: -at });
+    const revisions = [];
+    for (let at = 1; at <= 12; at++) revisions.push(await node.set('past', valueAt(at)));
+    const { revision } = await node.call('DELETE', '/delete?key=past');
+    const ui = await open(test, node, 'keys?prefix=past&key=past');
+    await ui.lists('article:nth-child(2) :is(del, ins)',
+      ['  "first": 11,', '  "first": 12,', '  "last": -11', '  "last": -12']);
+    await ui.click(`Undo revision ${revision}`);
+    await ui.sees('This changes 1 key');
+    assert.equal(await node.value('past'), undefined);
+    await ui.confirm('Apply');
+    assert.equal(await node.value('past'), valueAt(12));
+    await ui.click('Older changes');
+    await ui.click(`Restore revision ${revisions[0]}`);
+    await ui.confirm('Apply');
+    assert.equal(await node.value('past'), valueAt(1));
+  });
+
+  it('the undo of a prefix keeps a key that changed after the preview', async test => {
+    const [node] = await startNodes(1);
+    await node.set('undo/changed', 'old');
+    const since = await node.set('undo/contested', 'old');
+    for (const key of ['undo/changed', 'undo/contested', 'outside']) await node.set(key, 'new');
+    await node.setAll(1500, at => `undo/new/${at}`);
+    const ui = await open(test, node, 'changes?prefix=undo/');
+    await ui.sees('undo/changed created');
+    await ui.type(/Since/, String(since));
+    await ui.click('Compare');
+    await ui.sees(/undo\/changed changed .*? old new/);
+    await ui.isAccessible();
+    await ui.click('More keys');
+    await ui.page.locator('article').nth(49).waitFor();
+    await ui.click('Undo all');
+    await ui.sees('This changes 1,502 keys');
+    await node.set('undo/contested', 'newest');
+    await ui.click('Apply');
+    await ui.sees(/Changed 1,501 keys, skipped 1 key.*undo\/contested skip: changed meanwhile/);
+    const { kvs } = await node.call('GET', '/v1/kv?prefix=');
+    assert.deepEqual(kvs.map(({ key, value }) => `${key}=${value}`),
+      ['outside=new', 'undo/changed=old', 'undo/contested=newest']);
+  });
+
+  it('a failed read shows its cause and can be repeated', async test => {
+    const [node] = await startNodes(1);
+    const ui = await open(test, node, 'changes?since=2');
+    await ui.sees(/revision 2/i, ui.page.locator('main').getByRole('alert'));
+    for (const value of ['old', 'new']) await node.set('key', value);
+    await ui.click('Try again');
+    await ui.lists('del, ins', ['old', 'new']);
+  });
+
+  it('live changes can be paused, and their list is limited', async test => {
+    const node = await sharedNode();
+    const ui = await open(test, node, 'live?prefix=live/');
+    await ui.sees('watching');
+    await ui.click('Pause');
+    await node.setAll(2000, at => `live/${at}`, 'a\u2028b: c');
+    await node.call('DELETE', '/delete?key=live/7');
+    await ui.sees('2,001 changes');
+    await ui.lists('tbody tr', []);
+    await ui.click('Resume');
+    await ui.sees('deleted live/7', ui.page.locator('tbody tr').first());
+    assert.equal(await ui.page.locator('tbody tr').count(), 200);
+  });
+};

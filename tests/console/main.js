@@ -1,0 +1,15 @@
+// All tests, in one browser. Several run at a time, because they mostly wait for the next poll of their page.
+
+import { after, describe } from 'node:test';
+
+import access from './access.js';
+import { browser } from './browser.js';
+import cluster from './cluster.js';
+import history from './history.js';
+import keys from './keys.js';
+import { stopServers } from './servers.js';
+
+describe('console', { concurrency: 3 }, () => {
+  after(() => Promise.all([browser.close(), stopServers()]));
+  for (const addTests of [cluster, keys, history, access]) addTests();
+});
