@@ -1,0 +1,164 @@
+# shellcheck shell=bash
+# Functions that the scripts in tests/etcd share: processes, clusters and checks. Must be sourced.
+# README.md in that folder lists the settings.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
+
+here=$PWD/tests/etcd
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+cache=$target/etcd-clients
+store=${STORE:-raftkv}
+mkdir -p "$cache"
+work=$(mktemp -d "${WORK_PARENT:-$cache}/run.XXXXXX")
+export PYTHONDONTWRITEBYTECODE=1 no_proxy="127.0.0.1,localhost${no_proxy:+,$no_proxy}"
+# These variables could direct a client to a real cluster.
+unset "${!ETCD_@}" "${!ETCDCTL_@}" "${!PATRONI_@}" KUBECONFIG
+source tests/etcd/lib/install.sh
+
+fail() { echo "FAILED  $*" >&2; exit 1; }
+skip() { echo "skipped $(basename "$0"): $*"; exit 0; }
+
+# start NAME COMMAND...: runs the command in the background, with its output in $work/NAME.log.
+declare -A pid
+start() {
+    local name=$1
+    shift
+    "$@" >>"$work/$name.log" 2>&1 &
+    pid[$name]=$!
+}
+
+# stop NAME [SIGNAL]: ends a process, by default with SIGKILL, and waits for it.
+stop() {
+    { kill "-${2:-KILL}" "${pid[$1]}" && wait "${pid[$1]}"; } 2>/dev/null || true
+    unset "pid[$1]"
+}
+
+# finish NAME: waits until a process ends by itself, and returns its status.
+finish() {
+    local process=${pid[$1]}
+    unset "pid[$1]"
+    wait "$process"
+}
+
+# A script redefines this function if its processes have children.
+before_exit() { :; }
+
+clean_up() {
+    local status=$? name
+    before_exit || true
+    for name in "${!pid[@]}"; do stop "$name"; done
+    if [ "$status" -eq 0 ]; then rm -rf "$work"; else echo "The logs are in $work" >&2; fi
+}
+trap clean_up EXIT
+trap 'exit 130' INT TERM
+
+# free_port VARIABLE: assigns a port without a listener, below the range of outgoing connections.
+last_port=$((12000 + RANDOM % 18000))
+free_port() {
+    until last_port=$((last_port + 1)) && ! (: <"/dev/tcp/127.0.0.1/$last_port") 2>/dev/null; do :; done
+    printf -v "$1" %d "$last_port"
+}
+
+# eventually COMMAND...: retries the command for $patience seconds, then fails the script.
+patience=60
+eventually() {
+    local deadline=$((SECONDS + patience))
+    until ("$@") >"$work/attempt" 2>&1; do
+        [ "$SECONDS" -lt "$deadline" ] || fail "no success in $patience s: $*: $(tail -n 5 "$work/attempt")"
+        sleep 0.2
+    done
+}
+
+# prints PATTERN COMMAND...: the command must succeed, and its lines, joined by spaces, must match the glob.
+prints() {
+    local pattern=$1 output
+    shift
+    output=$("$@" 2>&1) || fail "$*: $output"
+    output=$(tr -s '\n' ' ' <<<"$output")
+    # shellcheck disable=SC2053
+    [[ ${output% } == $pattern ]] || fail "$*: expected '$pattern', got '${output% }'"
+}
+
+# refuses TEXT COMMAND...: the command must fail with a message that contains the text.
+refuses() {
+    local text=$1 output
+    shift
+    if output=$("$@" 2>&1); then fail "$*: succeeded: $output"; fi
+    [[ $output == *"$text"* ]] || fail "$*: expected '$text', got '$output'"
+}
+
+# check FUNCTION...: runs the tests. The first failure ends the script.
+check() {
+    local name
+    for name; do
+        "$name"
+        echo "ok      ${name//_/ }"
+    done
+}
+
+need_raftkv() {
+    if [ -z "${RAFTKV_BIN_DIR:-}" ]; then
+        cargo build --release --quiet --package raftkv-server --bin server
+        export RAFTKV_BIN_DIR=$target/release
+    fi
+    [ -x "$RAFTKV_BIN_DIR/server" ] || fail "RAFTKV_BIN_DIR has no program 'server': $RAFTKV_BIN_DIR"
+}
+
+# start_cluster [raftkv|etcd [SIZE [NAME]]]: starts the nodes NAME1, NAME2, ... and waits until they serve.
+# Sets `nodes` to their names and `endpoints` to their client addresses, separated by commas.
+declare -A address peer_address kind members
+start_cluster() {
+    local program=${1:-$store} size=${2:-3} name=${3:-node} node port
+    "need_$program"
+    mapfile -t nodes < <(seq -f "$name%g" "$size")
+    endpoints=
+    for node in "${nodes[@]}"; do
+        free_port port && address[$node]=127.0.0.1:$port
+        free_port port && peer_address[$node]=127.0.0.1:$port
+        kind[$node]=$program
+        members[$node]=${nodes[*]}
+        endpoints+=${endpoints:+,}${address[$node]}
+    done
+    for node in "${nodes[@]}"; do start_node "$node"; done
+    for node in "${nodes[@]}"; do eventually serves "$node"; done
+}
+
+# start_node NAME: starts a node, or restarts it with its data.
+start_node() {
+    local node=$1 peers='' other
+    for other in ${members[$node]}; do
+        if [ "$other" != "$node" ]; then peers+=${peers:+,}$other=${peer_address[$other]}; fi
+    done
+    if [ "${kind[$node]}" = raftkv ]; then
+        start "$node" "$RAFTKV_BIN_DIR/server" --id "$node" --data-dir "$work/$node" \
+            --listen "${peer_address[$node]}" --http "${address[$node]}" ${peers:+--peers "$peers"}
+    else
+        peers+=${peers:+,}$node=${peer_address[$node]}
+        start "$node" "$etcd_bin/etcd" --name "$node" --data-dir "$work/$node" --log-level warn \
+            --{listen,initial-advertise}-peer-urls="http://${peer_address[$node]}" \
+            --{listen,advertise}-client-urls="http://${address[$node]}" --initial-cluster "${peers//=/=http://}"
+    fi
+}
+
+# gateway NODE PATH JSON: calls the JSON gateway.
+gateway() { curl -sSf --max-time 10 "http://${address[$1]}/v3/$2" -d "$3"; }
+serves() { gateway "$1" kv/range '{"key":"AA=="}'; }
+
+# Prints the name of the leader among `nodes`.
+leader() {
+    local node status
+    for node in "${nodes[@]}"; do
+        status=$(gateway "$node" maintenance/status '{}' 2>/dev/null) || continue
+        if [[ $status =~ \"leader\":(\"[0-9]+\") && $status == *"\"member_id\":${BASH_REMATCH[1]}"* ]]; then
+            echo "$node"
+            return
+        fi
+    done
+    return 1
+}
+
+# Prints the process ids of `nodes`, separated by commas.
+node_pids() {
+    local node
+    for node in "${nodes[@]}"; do echo "${pid[$node]}"; done | paste -sd,
+}
