@@ -53,7 +53,7 @@ trap clean_up EXIT
 trap 'exit 130' INT TERM
 
 # free_port VARIABLE: assigns a port without a listener, below the range of outgoing connections.
-last_port=$((12000 + RANDOM % 18000))
+last_port=${FIRST_PORT:-$((12000 + RANDOM % 18000))}
 free_port() {
     until last_port=$((last_port + 1)) && ! (: <"/dev/tcp/127.0.0.1/$last_port") 2>/dev/null; do :; done
     printf -v "$1" %d "$last_port"
