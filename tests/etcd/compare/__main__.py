@@ -71,10 +71,9 @@ class Run(ExitStack):
         self.call(pb.DeleteRangeRequest(**EVERYTHING))
         self.compact(pb.CompactionRequest(revision=self.generator.revision))
 
-    def excluded(self, rules, request):
-        rule = next((rule for rule in rules if rule(request)), None)
+    def excluded(self, rule):
         if rule:
-            self.counts[f"excluded: {rule.__name__}"] += 1
+            self.counts[f"excluded: {rule}"] += 1
         return rule is not None
 
     def record(self, request, answer):
@@ -85,8 +84,12 @@ class Run(ExitStack):
     def call(self, request):
         etcd, raftkv = self.stores
         answer = raftkv.call(request)
-        if not (answer.get("code") == 12 and self.excluded(exclusions.UNIMPLEMENTED, request)):
-            self.record(request, same(describe(request), [etcd.call(request), answer]))
+        if not self.excluded(exclusions.refusal(request, answer, etcd)):
+            answers = [etcd.call(request), answer]
+            if exclusions.choice_among_several_faults(request, answers, etcd):
+                self.excluded("choice_among_several_faults")
+            else:
+                self.record(request, same(describe(request), answers))
         if not isinstance(request, pb.RangeRequest):
             # This linearizable read also makes a follower current for the next serializable read.
             states = [store.call(pb.RangeRequest(**EVERYTHING)) for store in self.stores]
@@ -111,11 +114,14 @@ class Run(ExitStack):
         answer = self.ask(streams, "create_request", request)
         if answer.get("canceled"):
             return
+        watch = int(answer.get("watch_id", 0))
         if 0 < request.start_revision < self.generator.compacted:
             same(f"the end of {describe(request)}", [stream.next_notice() for stream in streams])
             self.counts["watches from a compacted revision"] += 1
+            if self.shared_streams:
+                exclusions.free_id_of_compacted_watch(streams[0], watch)
         else:
-            self.watches.append(Watch(int(answer.get("watch_id", 0)), request, streams))
+            self.watches.append(Watch(watch, request, streams))
 
     def cancel_watch(self, request):
         if watch := next((watch for watch in self.watches if watch.id == request.watch_id), None):
@@ -140,6 +146,8 @@ class Run(ExitStack):
                 if watch.request.NODELETE not in filters:
                     last = deleted
             events = [stream.take_events(watch.id, last if len(filters) < 2 else 0) for stream in watch.streams]
+            if watch.request.start_revision == self.generator.compacted:
+                events = [list(exclusions.without_losses_of_compaction(own, self.generator.compacted)) for own in events]
             self.counts["events"] += len(same(f"the events of {describe(watch.request)}", events))
 
     def run(self, steps):
@@ -152,7 +160,7 @@ class Run(ExitStack):
         self.reset()
         for _ in range(steps):
             request = self.generator.request()
-            if not self.excluded(exclusions.NOT_SENT, request):
+            if not self.excluded(exclusions.defect_of_etcd(request)):
                 handlers.get(type(request), self.call)(request)
         self.compare_events(self.watches)
 

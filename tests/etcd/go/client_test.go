@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/clientv3"
 	"go.etcd.io/etcd/clientv3/concurrency"
 	"go.etcd.io/etcd/etcdserver/api/v3rpc/rpctypes"
+	"go.etcd.io/etcd/etcdserver/etcdserverpb"
 )
 
 var endpoints = strings.Split(os.Getenv("ENDPOINTS"), ",")
@@ -185,6 +186,23 @@ func TestSyncFindsAllMembers(t *testing.T) {
 		members[must(client.Status(ctx, endpoint)).Header.MemberId] = true
 	}
 	equal(t, len(members), len(endpoints))
+}
+
+// Dial sends the whole URL as :authority, which HTTP/2 forbids and etcd accepts. Each deadline is a new
+// header, so the authority leaves the HPACK table and is sent again several times.
+func TestUrlAsAuthority(t *testing.T) {
+	ctx, client := connect(t)
+	must(client.Put(ctx, "authority", ""))
+	connection := must(client.Dial("http://" + endpoints[0]))
+	defer connection.Close()
+	kv := etcdserverpb.NewKVClient(connection)
+	inParallel(4, func(int) {
+		for call := 0; call < 150; call++ {
+			if must(kv.Range(ctx, &etcdserverpb.RangeRequest{Key: []byte("authority")})).Count != 1 {
+				t.Error("the key is missing")
+			}
+		}
+	})
 }
 
 func TestWatchAndLockSurviveTheLeader(t *testing.T) {

@@ -12,7 +12,7 @@ mkdir -p "$cache"
 work=$(mktemp -d "${WORK_PARENT:-$cache}/run.XXXXXX")
 export PYTHONDONTWRITEBYTECODE=1 no_proxy="127.0.0.1,localhost${no_proxy:+,$no_proxy}"
 # These variables could direct a client to a real cluster.
-unset "${!ETCD_@}" "${!ETCDCTL_@}" "${!PATRONI_@}" KUBECONFIG
+unset "${!ETCD_@}" "${!ETCDCTL_@}" "${!KVCTL_@}" "${!PATRONI_@}" KUBECONFIG
 source tests/etcd/lib/install.sh
 
 fail() { echo "FAILED  $*" >&2; exit 1; }
@@ -98,15 +98,26 @@ check() {
 
 need_raftkv() {
     if [ -z "${RAFTKV_BIN_DIR:-}" ]; then
-        cargo build --release --quiet --package raftkv-server --bin server
+        cargo build --release --quiet --package raftkv-server --bin server --package raftkv-client --bin kvctl
         export RAFTKV_BIN_DIR=$target/release
     fi
     [ -x "$RAFTKV_BIN_DIR/server" ] || fail "RAFTKV_BIN_DIR has no program 'server': $RAFTKV_BIN_DIR"
 }
 
-# start_cluster [raftkv|etcd [SIZE [NAME]]]: starts the nodes NAME1, NAME2, ... and waits until they serve.
+# Creates the certificates `node` and `admin`. `as_admin` has the flags for curl and etcdctl.
+certificates=$work/certificates
+as_admin=(--cacert "$certificates/ca.pem" --cert "$certificates/admin.pem" --key "$certificates/admin.key")
+need_certificates() {
+    need_raftkv
+    prints '*' "$RAFTKV_BIN_DIR/kvctl" certificate node node --host 127.0.0.1 --directory "$certificates"
+    prints '*' "$RAFTKV_BIN_DIR/kvctl" certificate client admin --directory "$certificates"
+}
+
+# start_cluster [raftkv|etcd [SIZE [NAME [http|https]]]]: starts the nodes NAME1, NAME2, ... and waits until they serve.
 # Sets `nodes` to their names and `endpoints` to their client addresses, separated by commas.
-declare -A address peer_address kind members
+# Nodes of raftkv also get `server_flags`.
+declare -A address peer_address kind members scheme
+server_flags=()
 start_cluster() {
     local program=${1:-$store} size=${2:-3} name=${3:-node} node port
     "need_$program"
@@ -116,6 +127,7 @@ start_cluster() {
         free_port port && address[$node]=127.0.0.1:$port
         free_port port && peer_address[$node]=127.0.0.1:$port
         kind[$node]=$program
+        scheme[$node]=${4:-http}
         members[$node]=${nodes[*]}
         endpoints+=${endpoints:+,}${address[$node]}
     done
@@ -125,23 +137,25 @@ start_cluster() {
 
 # start_node NAME: starts a node, or restarts it with its data.
 start_node() {
-    local node=$1 peers='' other
+    local node=$1 peers='' other tls=() ca=$certificates/ca.pem own=$certificates/node
     for other in ${members[$node]}; do
         if [ "$other" != "$node" ]; then peers+=${peers:+,}$other=${peer_address[$other]}; fi
     done
     if [ "${kind[$node]}" = raftkv ]; then
-        start "$node" "$RAFTKV_BIN_DIR/server" --id "$node" --data-dir "$work/$node" \
+        [ "${scheme[$node]}" = http ] || tls=(--tls-ca "$ca" --tls-cert "$own.pem" --tls-key "$own.key")
+        start "$node" "$RAFTKV_BIN_DIR/server" --id "$node" --data-dir "$work/$node" "${tls[@]}" "${server_flags[@]}" \
             --listen "${peer_address[$node]}" --http "${address[$node]}" ${peers:+--peers "$peers"}
     else
         peers+=${peers:+,}$node=${peer_address[$node]}
-        start "$node" "$etcd_bin/etcd" --name "$node" --data-dir "$work/$node" --log-level warn \
+        [ "${scheme[$node]}" = http ] || tls=(--trusted-ca-file "$ca" --cert-file "$own.pem" --key-file "$own.key")
+        start "$node" "$etcd_bin/etcd" --name "$node" --data-dir "$work/$node" --log-level warn "${tls[@]}" \
             --{listen,initial-advertise}-peer-urls="http://${peer_address[$node]}" \
-            --{listen,advertise}-client-urls="http://${address[$node]}" --initial-cluster "${peers//=/=http://}"
+            --{listen,advertise}-client-urls="${scheme[$node]}://${address[$node]}" --initial-cluster "${peers//=/=http://}"
     fi
 }
 
 # gateway NODE PATH JSON: calls the JSON gateway.
-gateway() { curl -sSf --max-time 10 "http://${address[$1]}/v3/$2" -d "$3"; }
+gateway() { curl -sSf --max-time 10 "${as_admin[@]}" "${scheme[$1]}://${address[$1]}/v3/$2" -d "$3"; }
 serves() { gateway "$1" kv/range '{"key":"AA=="}'; }
 
 # Prints the name of the leader among `nodes`.

@@ -47,5 +47,7 @@ need_go() {
         golang-golang-x-{net,sys,text}-dev golang-go.uber-{zap,atomic,multierr}-dev \
         golang-github-{gogo-protobuf,golang-protobuf-1-3,google-uuid,coreos-go-systemd,coreos-go-semver,coreos-pkg}-dev
     export GOROOT=$cache/go/usr/lib/go-1.19 GOPATH=$cache/go/usr/share/gocode GOCACHE=$cache/go-build
+    # Less garbage collection and no debug information shorten the builds.
+    go() { GOGC=400 command go "$1" -gcflags all=-dwarf=false "${@:2}"; }
     export GO111MODULE=off PATH=$GOROOT/bin:$PATH
 }

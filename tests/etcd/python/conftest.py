@@ -14,6 +14,10 @@ NOT_SERVED = {
     "test_hash": "Maintenance.Hash describes a bbolt file",
     "test_snapshot": "Maintenance.Snapshot returns a bbolt file",
     "test_user_pwd_auth": "raftkv has no etcd users",
+    **dict.fromkeys(
+        ["test_create_alarm_all_members", "test_create_alarm_specific_member", "test_list_alarms", "test_disarm_alarm"],
+        "clients of raftkv cannot raise alarms",
+    ),
 }
 
 # Some tests use the default address.

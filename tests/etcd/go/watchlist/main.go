@@ -107,7 +107,9 @@ func watch(ctx context.Context, client *clientv3.Client, nodes []*clientv3.Clien
 	if ranges < 1 || ranges > *keys {
 		log.Fatal("watches divided by fan-out must be between 1 and the number of keys")
 	}
-	bounds := func(index int) (int, int) { return index % ranges * *keys / ranges, (index%ranges + 1) * *keys / ranges }
+	bounds := func(index int) (int, int) {
+		return index % ranges * *keys / ranges, (index%ranges + 1) * *keys / ranges
+	}
 	channels := make([]clientv3.WatchChan, *watches)
 	fmt.Printf("before_mib %.1f\n", memoryMiB())
 	measure("create", func() {
