@@ -1,4 +1,4 @@
-//! Connections of raftkv, plain or with TLS (TLS 1.3, RFC 8446), for servers and clients.
+//! Connections of raftkv, plain or with TLS, for servers and clients.
 //!
 //! - [`TlsFiles`]: certificates, keys and authorities as PEM files, read again when they change.
 //! - [`ServerTls`]: accepts connections of a node, and dials other nodes. [`ClientTls`]: dials nodes from

@@ -115,7 +115,7 @@ pub struct Flags {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "TLS")]
 pub struct TlsFlags {
-    /// Certificate of this node (PEM, followed by any intermediate ones). It enables TLS 1.3 on both ports
+    /// Certificate of this node (PEM, followed by any intermediate ones). It enables TLS on both ports
     /// and between nodes; an address without a host (:8080) is then every interface. The certificate must
     /// cover the host names and IP addresses of this node, and allow use as server and as client; `kvctl
     /// certificate` creates such certificates. Changed files are reloaded automatically.
