@@ -1,5 +1,6 @@
 //! `Put`, `DeleteRange` and `Compact`.
 
+use raftkv_etcd::Code;
 use raftkv_etcd::messages::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, Done, PutRequest, PutResponse, RangeRequest,
 };
@@ -168,7 +169,14 @@ pub(super) async fn compact(session: &Session, request: CompactionRequest) -> Re
     if Some(oldest) <= service.compacted_at().await? {
         return Err(errors::COMPACTED);
     }
-    service.ask(trim).await?;
+    service.ask(trim).await.map_err(|status| match status.code {
+        // Commit 57e2480 accepts this command only from the leader itself.
+        Code::InvalidArgument => errors::own(
+            Code::FailedPrecondition,
+            "the leader is too old for Compact; upgrade all nodes",
+        ),
+        _ => status,
+    })?;
     // Reads of the past are local, so a follower must apply the entry before the client continues.
     Ok(Done {
         header: records::header(&service.catch_up().await?),

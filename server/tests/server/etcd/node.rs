@@ -43,6 +43,18 @@ fn a_token_is_the_password_and_its_permissions_apply_until_it_is_revoked() {
         let token = log_in("alice", "secret").await.unwrap().token;
         etcd.0.metadata.insert("token", token.parse().unwrap());
         let revision = etcd.put("k", "v").await;
+        let history = raftkv_harness::agent()
+            .get(cluster.url(0, "/v1/history?key=k"))
+            .header("authorization", "Bearer secret");
+        assert!(
+            history
+                .call()
+                .unwrap()
+                .body_mut()
+                .read_to_string()
+                .unwrap()
+                .contains(r#""author":"alice""#)
+        );
         let past = message!(RequestOp {
             request_range: message!(RangeRequest {
                 key: "x",
