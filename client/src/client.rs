@@ -580,7 +580,7 @@ mod tests {
     use crate::connection::ConnectionError;
 
     #[test]
-    fn that_there_is_no_leader_is_told_although_others_are_down() {
+    fn that_there_is_no_leader_is_reported_although_others_are_down() {
         let down = Error::Unreachable(Arc::new(ConnectionError::Connect {
             address: Address::from("a:1"),
             source: io::Error::from(io::ErrorKind::ConnectionRefused),

@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_written_as_a_url_is_told_what_is_too_much() {
+    fn an_endpoint_written_as_a_url_learns_what_is_too_much() {
         let message = |endpoint: &str| {
             let endpoint = endpoint.to_owned();
             Error::InvalidEndpoint { endpoint }.to_string()
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn who_did_not_wait_is_not_told_for_how_long() {
+    fn a_client_that_did_not_wait_gets_no_duration() {
         let message = |after| Error::NotAcquired { after }.to_string();
         assert_eq!(message(Duration::ZERO), "held by another client (not waiting)");
         assert_eq!(

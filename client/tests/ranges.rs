@@ -84,7 +84,7 @@ async fn keys_of(mut stream: raftkv_client::RangeStream) -> Result<Vec<String>, 
 }
 
 #[tokio::test]
-async fn stream_tells_every_key_once_and_in_order() {
+async fn stream_reports_every_key_once_and_in_order() {
     let server = honest().await;
     let client = client_of(&[&server]);
     let all: Vec<String> = (0..25).map(|number| format!("{number:02}")).collect();

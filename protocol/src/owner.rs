@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_tells_its_owner_and_is_none_that_the_store_chooses() {
+    fn an_id_identifies_its_owner_and_is_none_that_the_store_chooses() {
         let alice = Owner::of("alice");
         assert_ne!(alice, Owner::of("bob"));
         for number in [0, 1, u32::MAX] {
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idempotency_key_tells_its_owner() {
+    fn an_idempotency_key_identifies_its_owner() {
         let alice = Owner::of("alice");
         let key = alice.idempotency_key(b"order-7");
         assert_eq!(key.len(), b"order-7".len() + OWNED_KEY_BYTES);

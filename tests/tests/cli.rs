@@ -192,7 +192,7 @@ fn status_and_member_list_name_every_member() {
 }
 
 #[test]
-fn who_hands_leadership_over_is_told_who_leads() {
+fn a_client_that_hands_leadership_over_learns_who_leads() {
     let cluster = Cluster::start(3);
     cluster.wait_until_ready();
     let kvctl = kvctl(&cluster);
@@ -295,7 +295,7 @@ fn get_lists_prefixes_and_ranges_a_line_per_key() {
 }
 
 #[test]
-fn get_tells_how_it_was_at_a_revision_that_is_kept() {
+fn get_reports_how_it_was_at_a_revision_that_is_kept() {
     let cluster = Cluster::start(1);
     fill(&cluster);
     let kvctl = kvctl(&cluster);

@@ -25,7 +25,7 @@ struct Scene {
 
 impl Scene {
     fn start(seed: u64) -> Scene {
-        let cluster = Cluster::start_behind_proxies(3);
+        let cluster = Cluster::start_with_proxies(3);
         let plan = Plan {
             clients: 6,
             keys: Keys::Shared(4),

@@ -242,7 +242,7 @@ fn no_acknowledged_write_of_either_interface_is_lost_when_the_leader_is_killed()
 
 #[cfg(unix)]
 #[test]
-fn what_was_measured_until_an_interrupt_is_told() {
+fn the_measurement_until_an_interrupt_is_reported() {
     let cluster = Cluster::start(1);
     cluster.wait_until_ready();
     let line = "put --clients 4 --keys 100 --warmup 0s --duration 5m --verify --output json";

@@ -126,7 +126,7 @@ fn a_paused_holder_loses_the_lock_its_writes_are_refused_and_its_command_is_ende
 }
 
 #[test]
-fn a_command_whose_lease_is_revoked_is_ended_and_waiters_leave_when_they_are_told_to_stop() {
+fn a_command_whose_lease_is_revoked_is_ended_and_waiters_leave_when_they_are_asked_to_stop() {
     let cluster = Cluster::start(1);
     let kvctl = kvctl(&cluster);
     let holder = start_holder(&kvctl, "l", "600s");

@@ -146,7 +146,7 @@ fn leader_that_stood_still_serves_no_read_that_others_have_overtaken() {
 
 #[test]
 fn follower_that_returns_does_not_depose_the_leader() {
-    let cluster = Cluster::start_behind_proxies(3);
+    let cluster = Cluster::start_with_proxies(3);
     let leader = cluster.wait_for_leader(Deadline::seconds(GENEROUS));
     let term = cluster.node(leader).http().status().expect("a status").term;
     for follower in (0..3).filter(|&node| node != leader) {

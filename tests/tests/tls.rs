@@ -103,7 +103,7 @@ fn a_cluster_within_tls_forms_serves_at_every_interface_and_survives_its_leader(
 }
 
 #[test]
-fn who_has_no_certificate_gets_nothing_and_is_told_what_is_missing() {
+fn a_client_that_has_no_certificate_gets_nothing_and_learns_what_is_missing() {
     let (cluster, certificates) = start(1, &[]);
     let (native, http) = (cluster.node(0).native_port(), cluster.node(0).http_port());
     let plain = Kvctl::new(&[native]).run(&["get", "begin"]);
@@ -296,7 +296,7 @@ fn a_clients_certificate_makes_no_node() {
 }
 
 #[test]
-fn a_certificate_that_does_not_name_its_node_is_told() {
+fn a_certificate_that_does_not_name_its_node_is_reported() {
     let (mut cluster, certificates) = prepare(1, &[]);
     certificates.issue(&["node", "node", "--host", "elsewhere.example", "--renew"]);
     cluster.node_mut(0).start();

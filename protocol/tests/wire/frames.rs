@@ -66,7 +66,7 @@ proptest! {
     }
 
     #[test]
-    fn a_stream_that_ends_inside_a_frame_is_told_apart_from_one_that_ends(
+    fn a_stream_that_ends_inside_a_frame_is_distinguished_from_one_that_ends(
         body in vec(any::<u8>(), 1..200),
         cut: prop::sample::Index,
     ) {

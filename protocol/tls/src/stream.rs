@@ -221,12 +221,12 @@ async fn shake_hands(tcp: TcpStream, mut session: Session) -> Result<Stream, Han
 /// readiness event, which saves every second system call.
 fn receive(tcp: &TcpStream, bytes: &mut BytesMut) -> io::Result<usize> {
     // Only epoll is known to report data that arrives right after such a read.
-    const TELLS_AGAIN: bool = cfg!(target_os = "linux");
+    const REPORTS_AGAIN: bool = cfg!(target_os = "linux");
     let mut count = 0;
     let read = tcp.try_io(Interest::READABLE, || {
         let room = bytes.capacity() - bytes.len();
         count = tcp.try_read_buf(bytes)?;
-        match TELLS_AGAIN && count > 0 && count < room {
+        match REPORTS_AGAIN && count > 0 && count < room {
             // Clears the readiness in the runtime. An event that the system reported in the meantime is kept.
             true => Err(io::ErrorKind::WouldBlock.into()),
             false => Ok(()),

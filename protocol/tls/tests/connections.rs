@@ -241,7 +241,7 @@ async fn nodes_dial_each_other() {
 }
 
 #[tokio::test]
-async fn who_is_not_trusted_is_not_let_in_and_both_sides_are_told_why() {
+async fn a_client_that_is_not_trusted_is_not_let_in_and_both_sides_learn_why() {
     let place = Place::new();
     let stranger = Place::new();
     place.issue(
@@ -305,7 +305,7 @@ fn stranger_known_here(place: &Place, stranger: &Place) -> ClientTls {
 }
 
 #[tokio::test]
-async fn who_does_not_speak_tls_is_told_apart() {
+async fn a_client_that_does_not_speak_tls_is_distinguished() {
     let place = Place::new();
     let server = place.server(ClientCertificates::Optional);
     let (dialled, accepted) = sockets().await;
@@ -464,7 +464,7 @@ impl Place {
 }
 
 #[tokio::test]
-async fn who_is_revoked_is_not_let_in_and_who_was_let_in_is_told_apart() {
+async fn a_client_that_is_revoked_is_not_let_in_and_a_connected_one_is_distinguished() {
     let place = Place::new();
     place.issue("other", &Holder::Client, DAY);
     place.issue("lost", &node(), DAY);

@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_told_with_its_line() {
+    fn invalid_input_is_reported_with_its_line() {
         for (text, line, what) in [
             ("alice\n", 1, "missing permissions"),
             ("a admin\nalice read\n", 2, "missing keys"),

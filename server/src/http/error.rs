@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_condition_tells_the_revision_now() {
+    fn a_failed_condition_reports_the_revision_now() {
         let error = HttpError::revision_mismatch(HEADER, Some(Revision(5)));
         assert!(
             json(&error).ends_with(r#""code":"revision_mismatch","revision":5}"#),

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_behind_a_proxy_names_the_header_field_and_the_setting() {
+    fn a_refusal_through_a_proxy_names_the_header_field_and_the_setting() {
         let fields = [("origin", "https://kv.example"), ("host", "127.0.0.1:8080")];
         let fields =
             fields.map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));

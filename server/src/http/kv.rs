@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_lives_as_long_as_it_is_told() {
+    fn a_key_lives_as_long_as_requested() {
         let read = |text| lifetime(&Query::parse(Some(text), &PUT).expect(text)).ok();
         assert_eq!(read(""), Some(Lifetime::Unlimited));
         assert_eq!(read("ttl=30s"), Some(Lifetime::Ttl { ttl_ms: 30_000 }));

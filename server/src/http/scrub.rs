@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_tells_who_agreed_and_who_differs() {
+    fn a_pass_reports_who_agreed_and_who_differs() {
         let pass = ScrubPass {
             first_index: 5,
             last_index: 7,

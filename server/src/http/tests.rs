@@ -326,7 +326,7 @@ fn a_backup_does_not_begin_when_only_its_head_is_asked_for() {
 }
 
 #[test]
-fn a_wrong_method_is_told_the_right_one() {
+fn a_wrong_method_learns_the_right_one() {
     let answer = Rote::answering(Ok(Answer::NotFound)).call("PUT", "/set", "{}");
     assert!(answer.0.contains("allow: post"), "{}", answer.0);
 }
@@ -370,7 +370,7 @@ fn status_answer(ready: bool) -> Answer {
 }
 
 #[test]
-fn status_tells_about_the_node() {
+fn status_reports_the_node() {
     for (is_ready, leader, ready) in [
         (true, r#""n2""#, r#""ready":true"#),
         (

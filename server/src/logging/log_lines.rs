@@ -35,7 +35,7 @@ struct State {
     is_writing: bool,
     dropped: u64,
     /// Number of dropped lines that were not reported yet.
-    untold: u64,
+    unreported: u64,
 }
 
 /// Buffer of this process; the first call starts its thread.
@@ -84,12 +84,12 @@ impl LogLines {
         let write = move || {
             let mut batch = Vec::new();
             loop {
-                let untold = lines.take(&mut batch);
+                let unreported = lines.take(&mut batch);
                 // The reader may be gone; then the lines are lost.
                 let _ = output.write_all(&batch);
                 batch.clear();
-                if untold > 0 {
-                    tell(untold);
+                if unreported > 0 {
+                    tell(unreported);
                 }
             }
         };
@@ -108,7 +108,7 @@ impl LogLines {
         }
         state.is_writing = true;
         std::mem::swap(&mut state.waiting, batch);
-        std::mem::take(&mut state.untold)
+        std::mem::take(&mut state.unreported)
     }
 
     /// Adds whole lines to the buffer, or drops them.
@@ -116,7 +116,7 @@ impl LogLines {
         let state = &mut *self.state();
         if state.waiting.len() + lines.len() > self.0.most_bytes {
             state.dropped += 1;
-            state.untold += 1;
+            state.unreported += 1;
             return;
         }
         match (self.0.label.get(), lines.strip_prefix(b"{")) {

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_told_apart_by_kind_sender_and_ending() {
+    fn requests_are_distinguished_by_kind_sender_and_ending() {
         let mut requests = Requests::default();
         let mut record = |kind, hop, failure| {
             requests.record(Asking { kind, hop }, failure, Duration::from_micros(70));

@@ -145,7 +145,7 @@ fn names(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_leader_tells_what_it_is() {
+fn a_leader_reports_what_it_is() {
     let text = text(leader(), http());
     let lines: BTreeSet<&str> = text.lines().collect();
     for line in [
@@ -226,7 +226,7 @@ fn each_metric_that_the_alerts_name_exists() {
 }
 
 #[test]
-fn a_node_of_no_cluster_tells_what_it_knows() {
+fn a_node_of_no_cluster_reports_what_it_knows() {
     let mut statistics = leader();
     statistics.node.formed = None;
     statistics.node.status.cluster = None;

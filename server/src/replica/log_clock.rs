@@ -360,7 +360,7 @@ mod tests {
     /// Regression test for a bug that the simulator found: when commits took seconds, a tick came every 20
     /// ms, and no snapshot could keep up with a log of 1,400 ticks.
     #[test]
-    fn a_deadline_that_the_log_tells_of_already_brings_no_further_tick() {
+    fn a_deadline_that_the_log_contains_already_brings_no_further_tick() {
         let mut clock = LogClock::default();
         clock.start(Time(0));
         let deadline_us = 5_000;
@@ -372,10 +372,10 @@ mod tests {
             spaced,
             "the deadline is due before that"
         );
-        let told_us = clock.stamp_us(spaced);
-        clock.follow(&write(None, 2, told_us), spaced);
+        let reported_us = clock.stamp_us(spaced);
+        clock.follow(&write(None, 2, reported_us), spaced);
         assert_eq!(clock.next_tick(deadline_us), spaced.after(TICK_INTERVAL));
-        let later_us = told_us + 1;
+        let later_us = reported_us + 1;
         assert_eq!(clock.next_tick(later_us), spaced.after(DUE_TICK_INTERVAL));
         // Another leader has cut that entry.
         clock.follow(&write(Some(2), 2, 1_001), spaced);

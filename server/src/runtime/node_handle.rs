@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_tells_no_statistics_keeps_nobody_waiting() {
+    fn a_node_that_reports_no_statistics_keeps_nobody_waiting() {
         block_on(async {
             let (node_handle, taken) = NodeHandle::new(EventQueue::default());
             let failure = node_handle

@@ -201,14 +201,14 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
 
 /// Reports the free disk space to the node.
 fn measure_space(disk: RealDisk, event_queue: EventQueue) -> impl FnMut() + Send + 'static {
-    let mut is_told = false;
+    let mut is_reported = false;
     move || match disk.free_bytes() {
         Ok(bytes) => {
-            is_told = false;
+            is_reported = false;
             event_queue.send(LoopEvent::Event(Event::FreeSpace { bytes }));
         }
         Err(error) => {
-            if !std::mem::replace(&mut is_told, true) {
+            if !std::mem::replace(&mut is_reported, true) {
                 tracing::warn!(%error, "failed to measure the free disk space");
             }
         }

@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_of_the_acknowledgement_leaves_nothing_behind() {
+    fn a_jump_of_the_acknowledgement_leaves_nothing() {
         let mut sessions = opened();
         sessions.applied(once(1, 1), &put(1), Revision(1));
         assert!(is_fresh(&mut sessions, once(u64::MAX, u64::MAX)));

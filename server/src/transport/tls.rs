@@ -180,17 +180,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expiry_is_told_two_weeks_before_and_each_day_until_it_is_renewed() {
+    fn an_expiry_is_reported_two_weeks_before_and_each_day_until_it_is_renewed() {
         let day = Duration::from_secs(86_400);
         let begin = Instant::now();
         let mut warned_at = None;
-        let mut is_told =
+        let mut is_reported =
             |left: u32, hours: u32| is_to_warn(day * left, &mut warned_at, begin + day / 24 * hours);
-        assert!(!is_told(15, 0));
-        assert!(is_told(14, 24));
-        assert!(!is_told(14, 47));
-        assert!(is_told(13, 48));
-        assert!(!is_told(365, 49));
-        assert!(is_told(0, 50), "a renewed one that expires at once is news");
+        assert!(!is_reported(15, 0));
+        assert!(is_reported(14, 24));
+        assert!(!is_reported(14, 47));
+        assert!(is_reported(13, 48));
+        assert!(!is_reported(365, 49));
+        assert!(is_reported(0, 50), "a renewed one that expires at once is news");
     }
 }

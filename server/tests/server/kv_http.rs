@@ -206,7 +206,7 @@ fn a_path_that_a_client_shortened_deletes_no_more_than_one_key() {
 }
 
 #[test]
-fn bad_requests_are_told_what_is_wrong() {
+fn bad_requests_learn_what_is_wrong() {
     let cluster = start_nodes(1);
     for (path, expected) in [
         ("/v1/kv?prefix=a&from=b", "exclude each other"),

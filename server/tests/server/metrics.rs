@@ -91,7 +91,7 @@ fn requests_are_counted_where_they_were_answered() {
 }
 
 #[test]
-fn a_leader_tells_how_far_the_others_are() {
+fn a_leader_reports_how_far_the_others_are() {
     let mut cluster = start_nodes(3);
     let leader = cluster.wait_for_leader(Deadline::after(PATIENCE));
     let stopped = (leader + 1) % 3;

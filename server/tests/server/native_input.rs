@@ -280,7 +280,7 @@ fn hundreds_of_silent_connections_hinder_nobody() {
 }
 
 #[test]
-fn http_on_the_native_port_is_told_where_to_go() {
+fn http_on_the_native_port_learns_where_to_go() {
     let (cluster, address) = serving();
     let answer = raftkv_harness::get(&format!("http://{address}/status"));
     assert_eq!(answer.status, 400);

@@ -227,7 +227,7 @@ fn a_log_reader_that_stands_still_stops_nothing() {
 }
 
 #[test]
-fn the_log_tells_what_runs_and_how_the_last_run_ended() {
+fn the_log_reports_what_runs_and_how_the_last_run_ended() {
     const KILLED: &str = "without a graceful shutdown";
     let mut server = Program::start("true", &["-cache-mib", "7"]);
     assert!(
@@ -249,7 +249,7 @@ fn the_log_tells_what_runs_and_how_the_last_run_ended() {
 }
 
 #[test]
-fn the_log_tells_who_read_a_backup() {
+fn the_log_reports_who_read_a_backup() {
     let mut server = Program::start("true", &[]);
     eventually("it is ready", || get(&server.url("/readyz")).status == 200);
     assert_eq!(

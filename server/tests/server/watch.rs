@@ -37,7 +37,7 @@ fn put(key: &str, value: &str) -> (String, Option<String>, Option<String>) {
 }
 
 #[test]
-fn a_watch_tells_every_change_of_its_range_with_what_was_before() {
+fn a_watch_reports_every_change_of_its_range_with_what_was_before() {
     let cluster = start_nodes(1);
     run(async {
         let client = client(&cluster);
@@ -236,7 +236,7 @@ fn many_watches_of_one_connection_go_on_however_much_it_has_passed_on() {
 }
 
 #[test]
-fn a_watch_tells_a_transaction_in_its_order_and_at_one_revision() {
+fn a_watch_reports_a_transaction_in_its_order_and_at_one_revision() {
     let cluster = start_nodes(1);
     run(async {
         let client = client(&cluster);

@@ -174,7 +174,7 @@ fn a_watch_ends_soon_after_its_client_is_gone() {
 }
 
 #[test]
-fn a_browser_is_told_in_a_stream_that_there_is_no_leader() {
+fn a_browser_learns_in_a_stream_that_there_is_no_leader() {
     let mut cluster = start_nodes(3);
     cluster.stop(1);
     cluster.stop(2);
@@ -207,7 +207,7 @@ fn a_browser_is_told_in_a_stream_that_there_is_no_leader() {
 }
 
 #[test]
-fn who_comes_back_to_another_history_is_told() {
+fn a_client_that_comes_back_to_another_history_is_refused() {
     let cluster = start_nodes(1);
     let url = cluster.url(0, "/v1/watch?prefix=a");
     // The situation after a restore: the revision exists, but belongs to another change than the one that the
@@ -232,7 +232,7 @@ fn who_comes_back_to_another_history_is_told() {
 }
 
 #[test]
-fn what_is_wrong_is_told_before_the_stream_and_a_stop_within_it() {
+fn an_error_is_reported_before_the_stream_and_a_stop_within_it() {
     let mut cluster = start_nodes(1);
     for (query, code) in [
         ("", "bad_request"),

@@ -52,7 +52,7 @@ impl Cluster {
     /// # Panics
     /// Panics if they do not become ready.
     #[must_use]
-    pub fn start_behind_proxies(count: usize) -> Cluster {
+    pub fn start_with_proxies(count: usize) -> Cluster {
         let mut cluster = Cluster::prepare(count, Links::Proxied);
         cluster.start_all();
         cluster.wait_until_ready();

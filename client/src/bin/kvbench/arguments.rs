@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn each_target_has_its_usual_address_unless_told_otherwise() {
+    fn each_target_has_its_usual_address_by_default() {
         assert_eq!(
             settings(&["put", "--target", "http"]).unwrap().endpoints,
             ["127.0.0.1:8080"]

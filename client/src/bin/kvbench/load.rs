@@ -252,7 +252,7 @@ mod tests {
     use crate::settings::test_settings;
 
     #[test]
-    fn a_value_tells_its_write_and_no_other() {
+    fn a_value_identifies_its_write_and_no_other() {
         let settings = test_settings(&["put", "--value-bytes", "20"]);
         let mut encoding = Encoding::new(&settings);
         let seen = Seen::default();

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn model_and_memory_are_found_in_what_linux_tells() {
+    fn model_and_memory_are_found_in_what_linux_reports() {
         let cpuinfo = "processor\t: 0\nmodel\t\t: 1\nmodel name\t: AMD EPYC\nmodel name\t: other\n";
         assert_eq!(cpu_model(cpuinfo).as_deref(), Some("AMD EPYC"));
         assert_eq!(

@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_has_a_header_and_tells_of_each_record_all_there_is() {
+    fn a_table_has_a_header_and_reports_each_record_all_there_is() {
         let printed = record(Format::Table, b"k", Some(&some(b"v")));
         let expected =
             "KEY  CREATED  MODIFIED  VERSION  LEASE  VALUE\nk    2        3         2        -      v\n";
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn json_is_one_document_and_tells_bytes_from_text() {
+    fn json_is_one_document_and_distinguishes_bytes_from_text() {
         let parse = |bytes: Vec<u8>| serde_json::from_slice::<Value>(&bytes).unwrap();
         assert_eq!(
             parse(record(Format::Json, b"k", Some(&some(b"v")))),

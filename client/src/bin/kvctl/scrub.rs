@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_tells_what_came_of_it() {
+    fn a_row_reports_what_came_of_it() {
         let found = |state| Found {
             name: "n1".to_owned(),
             address: "h:1".to_owned(),

@@ -91,7 +91,7 @@ fn r35_three_overwrites_in_the_disk_queue_finish_one_by_one() {
 }
 
 #[test]
-fn a_cut_of_what_was_never_written_is_not_told_to_the_disk() {
+fn a_cut_of_what_was_never_written_is_not_sent_to_the_disk() {
     let mut log = log_of(&[1]);
     write(&mut log);
     log.append([entry(3, 1)]);

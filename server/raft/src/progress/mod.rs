@@ -63,7 +63,7 @@ pub(crate) struct Progress {
     pub(crate) acknowledged: Option<Round>,
     /// Commit index in the last message to the peer. The peer knows that its matching entries up to there are
     /// committed.
-    pub(crate) told_commit: Option<Index>,
+    pub(crate) sent_commit: Option<Index>,
     /// Time of the last answer in this term, or the start of the wait for one.
     heard: Time,
     has_answered: bool,
@@ -85,7 +85,7 @@ impl Progress {
                 is_first: true,
             }),
             acknowledged: None,
-            told_commit: None,
+            sent_commit: None,
             heard: now,
             has_answered: false,
             catch_up: CatchUp::starting(now),

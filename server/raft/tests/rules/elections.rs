@@ -291,7 +291,7 @@ pub(crate) fn r11_leader_without_answers_steps_down_in_its_term() {
 }
 
 #[test]
-fn r11_leader_of_a_lower_term_is_told_ours() {
+fn r11_leader_of_a_lower_term_learns_ours() {
     let mut node = Lone::with(Durable::bootstrapped(voters(3)).at_term(7));
     for message in [heartbeat(None, 1), append(id(1, 1), 1, Vec::new())] {
         let sent = node.hear(2, 3, message);

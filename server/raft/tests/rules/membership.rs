@@ -316,7 +316,7 @@ fn r60_a_learner_is_promoted_only_once_it_has_caught_up() {
 }
 
 #[test]
-fn m10_a_learner_that_falls_behind_is_not_caught_up() {
+fn m10_a_learner_that_lags_is_not_caught_up() {
     let mut leader = leader();
     leader.change(&[1, 2, 3], &[4]).unwrap();
     leader.persist();

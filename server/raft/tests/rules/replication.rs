@@ -298,14 +298,14 @@ fn r31_step_down_says_so_and_takes_nothing_back() {
 }
 
 #[test]
-fn r32_heartbeat_tells_the_commit_without_new_writes() {
+fn r32_heartbeat_reports_the_commit_without_new_writes() {
     let mut node = follower(&[1, 1]);
     node.hear(2, 1, heartbeat(Some(3), 1));
     assert_eq!(node.commit(), index(3));
 }
 
 #[test]
-fn r32_what_no_entry_tells_is_told_soon_and_once() {
+fn r32_a_commit_without_new_entries_is_sent_soon_and_once() {
     let mut leader = leader(&[1]);
     leader.hear(2, 2, accepted(3));
     assert_eq!(leader.commit(), index(3));

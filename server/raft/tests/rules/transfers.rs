@@ -26,7 +26,7 @@ fn hand_overs(sent: Vec<raftkv_raft::Envelope>) -> usize {
 }
 
 #[test]
-fn t01_target_that_is_level_is_told_at_once() {
+fn t01_target_that_is_level_is_notified_at_once() {
     let mut leader = leader();
     assert_eq!(transfer(&mut leader, 2), Ok(()));
     assert_eq!(leader.raft().transfer_target(), Some(NodeId(2)));

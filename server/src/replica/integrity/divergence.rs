@@ -253,7 +253,7 @@ impl Integrity {
     }
 
     /// Compares a received hash with this replica's own.
-    pub(super) fn state_told(
+    pub(super) fn state_received(
         &mut self,
         core: &mut Core,
         from: raft::NodeId,
@@ -318,7 +318,7 @@ impl Integrity {
             .partition(|((_, of), theirs)| Some(theirs.at) <= self.divergence.reached(*of));
         self.divergence.ahead = later;
         for ((from, _), theirs) in reached {
-            self.state_told(core, from, theirs, out);
+            self.state_received(core, from, theirs, out);
         }
     }
 
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operator_is_told_which_keys_and_no_more_of_them_than_needed() {
+    fn the_operator_learns_which_keys_and_no_more_of_them_than_needed() {
         let long = Bytes::from(vec![b'k'; 4096]);
         let piece = |from: &'static [u8], next: Option<Bytes>| Piece {
             at: index(7),

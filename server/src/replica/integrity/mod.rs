@@ -48,7 +48,7 @@ impl Integrity {
             _ => return false,
         };
         if let Some(at) = raft::Index::new(index) {
-            self.state_told(core, from, divergence::StateHash { of, at, hash }, out);
+            self.state_received(core, from, divergence::StateHash { of, at, hash }, out);
         }
         true
     }

@@ -81,11 +81,11 @@ impl Peers {
     pub(super) fn step(&mut self, core: &mut Core, now: Time, message: &MembershipMessage, out: &mut Outbox) {
         match message {
             MembershipMessage::JoinRequest(join_request) => self.join_requested(core, now, join_request, out),
-            MembershipMessage::Present(presence) => self.presence_told(core, now, presence, out),
+            MembershipMessage::Present(presence) => self.presence_received(core, now, presence, out),
             MembershipMessage::MembershipStatus(reply) => {
                 self.membership_status_received(core, now, reply, out)
             }
-            MembershipMessage::Room(report) => self.room_told(core, now, report),
+            MembershipMessage::Room(report) => self.room_received(core, now, report),
             MembershipMessage::Admit(_) => mark("admission ignored by a formed node"),
         }
     }

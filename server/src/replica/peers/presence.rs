@@ -374,7 +374,7 @@ impl Peers {
     }
 
     /// Handles the announcement of a member.
-    pub(super) fn presence_told(
+    pub(super) fn presence_received(
         &mut self,
         core: &mut Core,
         now: Time,

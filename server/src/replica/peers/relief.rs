@@ -62,7 +62,7 @@ impl Peers {
     }
 
     /// Handles the report of a member.
-    pub(super) fn room_told(&mut self, core: &mut Core, now: Time, report: &RoomReport) {
+    pub(super) fn room_received(&mut self, core: &mut Core, now: Time, report: &RoomReport) {
         let NodeId(identity) = report.identity;
         let node = raft::NodeId(identity);
         let members = core.raft.configuration().members();

@@ -131,7 +131,7 @@ fn few_are_held_and_none_that_nobody_reads() {
 }
 
 #[test]
-fn operators_are_told_whether_a_backup_was_read_to_its_end() {
+fn operators_learn_whether_a_backup_was_read_to_its_end() {
     let mut cluster = Cluster::ready(36);
     assert!(cluster.call(0, put("k", "v")).outcome.is_ok());
     file(&mut cluster, 0);

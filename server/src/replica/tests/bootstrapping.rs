@@ -249,8 +249,8 @@ fn bootstrapping_nodes_with_new_disks_found_no_second_cluster_beside_the_one_tha
         because.contains("run: kvctl --endpoints 127.0.0.1:7003 member replace node1"),
         "{because}"
     );
-    let is_told = |log_event: &(usize, LogEvent)| matches!(log_event, (0, LogEvent::NotAMember { command, .. }) if because.contains(command));
-    assert!(cluster.log_events.iter().any(is_told));
+    let is_reported = |log_event: &(usize, LogEvent)| matches!(log_event, (0, LogEvent::NotAMember { command, .. }) if because.contains(command));
+    assert!(cluster.log_events.iter().any(is_reported));
     // The operator confirms by the restart that the other cluster is gone.
     let mut cluster = cluster;
     cluster.kill(0);
@@ -301,7 +301,7 @@ fn peer_that_does_not_hear_us_is_waited_for() {
 }
 
 #[test]
-fn node_whose_name_is_unknown_to_the_cluster_is_told_to_join() {
+fn node_whose_name_is_unknown_to_the_cluster_is_asked_to_join() {
     let mut configs: Vec<_> = (1..=3).map(|number| config(number, &[1, 2, 3])).collect();
     configs.push(config(4, &[1, 2, 3, 4]));
     let mut cluster = Cluster::new(configs, 7);
@@ -311,8 +311,8 @@ fn node_whose_name_is_unknown_to_the_cluster_is_told_to_join() {
     });
     cluster.start(3);
     cluster.run_for(Duration::from_secs(3));
-    let is_told = |log_event: &(usize, LogEvent)| matches!(log_event, (3, LogEvent::NotAMember { command, .. }) if command.contains("--join"));
-    assert!(cluster.log_events.iter().any(is_told));
+    let is_reported = |log_event: &(usize, LogEvent)| matches!(log_event, (3, LogEvent::NotAMember { command, .. }) if command.contains("--join"));
+    assert!(cluster.log_events.iter().any(is_reported));
 }
 
 #[test]

@@ -75,7 +75,7 @@ pub(super) struct Cluster {
     /// Machine whose process does not run, with the events that wait for it.
     asleep: Option<usize>,
     postponed: Vec<Delivery>,
-    untold: Vec<Event>,
+    unreported: Vec<Event>,
     /// Machines that were asked to hash records, with the first key.
     pub(super) scrubs: Vec<(usize, Bytes)>,
     /// Number of snapshot parts that were read.
@@ -115,7 +115,7 @@ impl Cluster {
             silent_base: None,
             asleep: None,
             postponed: Vec::new(),
-            untold: Vec::new(),
+            unreported: Vec::new(),
             scrubs: Vec::new(),
             parts: 0,
             next_token: 1,
@@ -259,7 +259,7 @@ impl Cluster {
     /// Delivers the answers that were kept back.
     pub(super) fn end_silence_of_base(&mut self) {
         let machine = self.silent_base.take().expect("one is silent");
-        for event in std::mem::take(&mut self.untold) {
+        for event in std::mem::take(&mut self.unreported) {
             self.deliver_soon(machine, Delivery::Event(event));
         }
     }
@@ -602,7 +602,7 @@ impl Cluster {
                 self.lookups += 1;
                 let event = Event::LookedUp { lookup, found };
                 if self.silent_base == Some(machine) {
-                    return self.untold.push(event);
+                    return self.unreported.push(event);
                 }
                 event
             }
@@ -610,7 +610,7 @@ impl Cluster {
                 assert_eq!(store, disk.store, "pages are read from the current store");
                 let event = disk.read_page(*job);
                 if self.silent_base == Some(machine) {
-                    return self.untold.push(event);
+                    return self.unreported.push(event);
                 }
                 event
             }

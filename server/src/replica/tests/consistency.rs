@@ -50,7 +50,7 @@ fn r70_lease_read_is_served_by_the_leader_alone_and_says_so() {
 }
 
 #[test]
-fn lease_read_asks_a_majority_where_leases_are_off_or_members_were_told_different_bounds() {
+fn lease_read_asks_a_majority_where_leases_are_off_or_members_have_different_bounds() {
     for (seed, ppm) in [[None; 3], [Some(500), Some(500), Some(200)]]
         .into_iter()
         .enumerate()

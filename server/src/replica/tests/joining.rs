@@ -38,7 +38,7 @@ fn join_is_without_effect_and_without_a_warning_for_a_member() {
 }
 
 #[test]
-fn silence_where_a_node_is_to_join_is_told_after_some_seconds() {
+fn silence_where_a_node_is_to_join_is_reported_after_some_seconds() {
     let mut cluster = Cluster::new(vec![joiner(1, 9)], 402);
     cluster.start(0);
     cluster.run_for(Duration::from_secs(1));
@@ -49,7 +49,7 @@ fn silence_where_a_node_is_to_join_is_told_after_some_seconds() {
 }
 
 #[test]
-fn a_lost_disk_is_told_the_command_that_works_in_all_places() {
+fn a_lost_disk_learns_the_command_that_works_in_all_places() {
     let mut cluster = three_and(Vec::new(), 403);
     cluster.wipe(1);
     cluster.reconfigure(1, {
@@ -66,7 +66,7 @@ fn a_lost_disk_is_told_the_command_that_works_in_all_places() {
 }
 
 #[test]
-fn a_lost_majority_is_told_what_can_be_done_when_members_are_to_be_changed() {
+fn a_lost_majority_learns_what_can_be_done_when_members_are_to_be_changed() {
     let mut cluster = three_and(Vec::new(), 404);
     let survivor = cluster.follower();
     (0..3)

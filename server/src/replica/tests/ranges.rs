@@ -68,7 +68,7 @@ fn list(
 }
 
 #[test]
-fn listing_tells_one_state_whatever_is_written_between_its_pages_and_whoever_is_asked() {
+fn listing_reports_one_state_whatever_is_written_between_its_pages_and_whoever_is_asked() {
     let mut cluster = filled(1);
     let before = read(&mut cluster, 0, all());
     let expected: Listed = before
@@ -190,7 +190,7 @@ fn cursor_of_another_history_is_refused() {
 }
 
 #[test]
-fn past_is_told_by_revision_and_by_age_and_what_has_not_come_is_refused() {
+fn past_is_reported_by_revision_and_by_age_and_what_has_not_come_is_refused() {
     let mut cluster = filled(5);
     let then = read(&mut cluster, 0, all()).at;
     cluster.run_for(Duration::from_secs(10));

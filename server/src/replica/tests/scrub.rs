@@ -133,7 +133,7 @@ const START: Request = Request::Scrub(ScrubCommand::Start);
 const STATUS: Request = Request::Scrub(ScrubCommand::Status);
 
 #[test]
-fn an_operator_begins_a_pass_at_any_node_and_each_tells_what_it_saw() {
+fn an_operator_begins_a_pass_at_any_node_and_each_reports_what_it_saw() {
     for is_off in [false, true] {
         let scrub = ScrubConfig {
             interval: (!is_off).then_some(Duration::from_secs(86_400)),
@@ -190,7 +190,7 @@ fn a_pass_that_can_not_be_is_refused_with_the_reason() {
 }
 
 #[test]
-fn r47_each_pass_has_a_node_read_its_own_files_and_it_tells_of_damage_and_serves_on() {
+fn r47_each_pass_has_a_node_read_its_own_files_and_it_reports_damage_and_serves_on() {
     let mut cluster = leisurely(13);
     write_many(&mut cluster, &[0, 1, 2], 10);
     let follower = cluster.follower();

@@ -137,7 +137,7 @@ pub(super) fn deadline_passed_after_proposing_is_outcome_unknown() {
 }
 
 #[test]
-fn write_displaced_by_a_new_leader_is_told_it_never_happened() {
+fn write_displaced_by_a_new_leader_learns_it_never_happened() {
     let mut cluster = Cluster::ready(5);
     let old = cluster.leader().unwrap();
     cluster.isolate(old);
@@ -365,7 +365,7 @@ fn lossy_network_never_makes_an_acknowledged_write_disappear() {
 }
 
 #[test]
-fn transitions_are_told() {
+fn transitions_are_reported() {
     let cluster = Cluster::ready(50);
     let leader = cluster.leader().unwrap();
     let is_election = |(machine, log_event): &(usize, LogEvent)| {

@@ -19,7 +19,7 @@ const READY_INTERVAL: Duration = Duration::from_millis(50);
 /// State of the reports.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    is_ready_told: bool,
+    is_ready_reported: bool,
     next_look: Time,
     next_progress: Time,
     /// Received size of the current snapshot in bytes.
@@ -71,12 +71,12 @@ impl NodeLoop {
 
     /// Logs once that the node is ready.
     pub(super) fn look_whether_ready(&mut self, now: Time) {
-        if self.reports.is_ready_told || now < self.reports.next_look {
+        if self.reports.is_ready_reported || now < self.reports.next_look {
             return;
         }
         self.reports.next_look = now.after(READY_INTERVAL);
         if self.node.status(now).ready {
-            self.reports.is_ready_told = true;
+            self.reports.is_ready_reported = true;
             let after_ms = now.since(Time(0)).as_millis();
             info!(
                 after_ms = u64::try_from(after_ms).unwrap_or(u64::MAX),

@@ -312,8 +312,8 @@ fn check_tables(world: &World, a: &Applier) {
     let of_leases = world.leases.values().map(|(_, deadline_ms)| *deadline_ms);
     let of_sessions = world.sessions.values().map(|session| session.deadline_ms);
     if let Some(first_ms) = of_keys.chain(of_leases).chain(of_sessions).min() {
-        let told_us = a.store.next_deadline_us().expect("something can expire");
-        assert!(told_us <= first_ms * 1000, "the leader would tick too late");
+        let reported_us = a.store.next_deadline_us().expect("something can expire");
+        assert!(reported_us <= first_ms * 1000, "the leader would tick too late");
     }
 }
 

@@ -120,7 +120,7 @@ fn failed_condition_leaves_the_deadline_alone() {
 }
 
 #[test]
-fn deleted_key_leaves_no_deadline_behind() {
+fn deleted_key_leaves_no_deadline() {
     let mut a = Applier::new();
     a.put(0, "k", Some(10));
     a.apply(0, &delete(b"k", Condition::Always));
@@ -209,7 +209,7 @@ fn entry_applied_twice_halts() {
 }
 
 #[test]
-fn state_hash_tells_every_kind_of_difference() {
+fn state_hash_distinguishes_every_kind_of_difference() {
     let hash_after = |commands: &[(u64, Command<'_>)]| {
         let mut a = Applier::new();
         for (log_time_ms, command) in commands {

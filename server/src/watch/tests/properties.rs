@@ -153,7 +153,7 @@ fn settle(world: &mut World) {
 }
 
 #[test]
-fn every_watch_is_told_exactly_what_happened() {
+fn every_watch_learns_exactly_what_happened() {
     for seed in 0..400 {
         let mut rng = Rng::with_seed(seed);
         let mut world = World::new(HubSettings {

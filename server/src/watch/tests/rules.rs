@@ -174,7 +174,7 @@ fn a_revision_to_come_is_waited_for_and_one_that_is_not_kept_ends_the_watch() {
 }
 
 #[test]
-fn progress_is_told_to_who_has_heard_nothing_for_long() {
+fn progress_is_reported_to_an_idle_watch() {
     let mut world = world();
     let start = now_on(&world);
     let quiet = WatchRequest {

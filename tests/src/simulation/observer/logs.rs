@@ -376,7 +376,7 @@ impl Observer {
             let fell = before.0 == term && matched < before.1;
             let own = self.views[view].identity;
             let acknowledged = |peer: usize| self.acknowledged.get(&(peer, own)).copied();
-            let is_told = matched == 0
+            let is_reported = matched == 0
                 || self
                     .by_identity
                     .get(&known.peer.0)
@@ -386,7 +386,7 @@ impl Observer {
                 let durable_term = peer.durable_hard_state.map_or(0, |state| state.term.0);
                 durable_term > term || peer.durable_chain_at(matched) == self.views[view].chain_at(matched)
             });
-            if fell || !holds || !is_told || matched >= known.next.get() {
+            if fell || !holds || !is_reported || matched >= known.next.get() {
                 let what = format!(
                     "leads term {term} and accepts {known:?}, after a match of {}",
                     before.1

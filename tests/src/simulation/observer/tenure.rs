@@ -213,7 +213,7 @@ impl Observer {
     }
 
     /// Checks the data of a lease that a client has read.
-    pub(crate) fn lease_told(
+    pub(crate) fn lease_received(
         &mut self,
         slot: usize,
         id: raftkv_protocol::LeaseId,

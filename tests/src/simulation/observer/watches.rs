@@ -66,10 +66,10 @@ impl WatchView {
 
 impl Observer {
     /// Checks a part that a watcher received.
-    pub(crate) fn watch_told(&mut self, slot: usize, view: &mut WatchView, part: &WatchPart) {
+    pub(crate) fn watch_received(&mut self, slot: usize, view: &mut WatchView, part: &WatchPart) {
         let is_first = std::mem::replace(&mut view.is_first, false);
         let reported = match part.kind {
-            PartKind::Snapshot | PartKind::SnapshotEnd => self.snapshot_told(view, part),
+            PartKind::Snapshot | PartKind::SnapshotEnd => self.snapshot_received(view, part),
             PartKind::Progress if is_first && view.next.is_none() => {
                 let is_old = part.through.0 < view.floor;
                 view.next = Some(part.through.0 + 1);
@@ -82,7 +82,7 @@ impl Observer {
                 }
             }
             PartKind::Changes | PartKind::Conflated | PartKind::Progress => {
-                self.changes_told(view, part, is_first)
+                self.changes_received(view, part, is_first)
             }
         };
         let is_ahead = part.through.0 > self.model.revision();
@@ -112,7 +112,7 @@ impl Observer {
         }
     }
 
-    fn snapshot_told(&mut self, view: &mut WatchView, part: &WatchPart) -> Result<(), String> {
+    fn snapshot_received(&mut self, view: &mut WatchView, part: &WatchPart) -> Result<(), String> {
         for event in &part.events {
             let WatchEvent::Put { kv, previous: None } = event else {
                 return Err("a snapshot contains only records".to_owned());
@@ -138,7 +138,12 @@ impl Observer {
         }
     }
 
-    fn changes_told(&mut self, view: &mut WatchView, part: &WatchPart, is_first: bool) -> Result<(), String> {
+    fn changes_received(
+        &mut self,
+        view: &mut WatchView,
+        part: &WatchPart,
+        is_first: bool,
+    ) -> Result<(), String> {
         if is_first && !view.owed.is_empty() {
             let through = self.model.revision();
             view.owed_by = OwedBy::Another { through };

@@ -360,14 +360,14 @@ impl World {
             format!("{remains:?} remains")
         });
         self.observer.crashed(slot);
-        let is_told = remains == Remains::PageCache && self.scenario.plan.network.resets_told;
+        let is_reported = remains == Remains::PageCache && self.scenario.plan.network.resets_told;
         for waiting in process.waiting.into_values() {
             match waiting {
-                Waiting::Client { client, attempt } if is_told => {
+                Waiting::Client { client, attempt } if is_reported => {
                     self.reply(slot, client, attempt, Reply::Lost)
                 }
-                Waiting::Tenant(name) if is_told => self.tell_tenant(name, Reply::Lost),
-                Waiting::Backup(name) if is_told => self.tell_of_piece(name, Reply::Lost),
+                Waiting::Tenant(name) if is_reported => self.tell_tenant(name, Reply::Lost),
+                Waiting::Backup(name) if is_reported => self.tell_of_piece(name, Reply::Lost),
                 // Clients without an answer retry at another node.
                 Waiting::Client { .. }
                 | Waiting::Tenant(_)
@@ -377,7 +377,7 @@ impl World {
                 Waiting::Node { origin, token } => self.forward_lost(slot, origin, token),
             }
         }
-        if is_told {
+        if is_reported {
             self.reset_connections(slot);
         }
         let after = self.machines[slot].life;

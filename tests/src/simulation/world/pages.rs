@@ -21,7 +21,7 @@ pub(super) enum PageStep {
         state: Box<State<TwinView>>,
     },
     /// The node receives the page.
-    IsTold {
+    IsReported {
         page: PageNumber,
         outcome: Box<PageOutcome>,
     },
@@ -32,7 +32,7 @@ impl PageStep {
         match self {
             PageStep::GetsState { job, .. } => job.page.0,
             PageStep::IsRead { page, state, .. } => 1 << 60 | page.0.0 << 32 | state.revision().0,
-            PageStep::IsTold { page, outcome } => {
+            PageStep::IsReported { page, outcome } => {
                 let count = match &**outcome {
                     PageOutcome::Read(read) => read.count,
                     _ => u64::from(u32::MAX),
@@ -46,7 +46,7 @@ impl PageStep {
 impl World {
     pub(super) fn page_step(&mut self, id: ProcessId, step: PageStep) {
         let base = self.machines[id.slot].base.clone();
-        let (scan_us, told_us) = (
+        let (scan_us, reported_us) = (
             self.scenario.plan.store.scan_us,
             self.scenario.plan.store.lookup_us / 2,
         );
@@ -81,7 +81,7 @@ impl World {
                     }
                     Some(Err(outcome)) => {
                         let outcome = Box::new(outcome);
-                        (told_us, PageStep::IsTold { page, outcome })
+                        (reported_us, PageStep::IsReported { page, outcome })
                     }
                 }
             }
@@ -95,14 +95,14 @@ impl World {
                 };
                 let outcome = Box::new(outcome);
                 (
-                    told_us,
-                    PageStep::IsTold {
+                    reported_us,
+                    PageStep::IsReported {
                         page: page.0,
                         outcome,
                     },
                 )
             }
-            PageStep::IsTold { page, outcome } => {
+            PageStep::IsReported { page, outcome } => {
                 let outcome = *outcome;
                 return self.handle(id, Event::PageRead { page, outcome });
             }

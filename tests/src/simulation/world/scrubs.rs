@@ -20,7 +20,7 @@ pub(super) enum ScrubStep {
         state: Box<State<TwinView>>,
     },
     /// The node receives the result.
-    IsTold {
+    IsReported {
         scrub: ScrubNumber,
         outcome: Result<Scrubbed, Overtaken>,
     },
@@ -31,7 +31,7 @@ impl ScrubStep {
         match self {
             ScrubStep::GetsState { job, .. } => job.scrub.0,
             ScrubStep::IsRead { scrub, state, .. } => 1 << 60 | scrub.0 << 32 | state.revision().0,
-            ScrubStep::IsTold { scrub, outcome } => {
+            ScrubStep::IsReported { scrub, outcome } => {
                 let keys = outcome.as_ref().map_or(u64::from(u32::MAX), |found| found.keys);
                 2 << 60 | scrub.0 << 32 | keys
             }
@@ -42,7 +42,7 @@ impl ScrubStep {
 impl World {
     pub(super) fn scrub_step(&mut self, id: ProcessId, step: ScrubStep) {
         let base = self.machines[id.slot].base.clone();
-        let (read_us, told_us) = (
+        let (read_us, reported_us) = (
             self.scenario.plan.scrub.read_us,
             self.scenario.plan.store.lookup_us / 2,
         );
@@ -64,7 +64,7 @@ impl World {
                     }
                     Some(Err(overtaken)) => {
                         let outcome = Err(overtaken);
-                        (told_us, ScrubStep::IsTold { scrub, outcome })
+                        (reported_us, ScrubStep::IsReported { scrub, outcome })
                     }
                 }
             }
@@ -74,9 +74,9 @@ impl World {
                     return;
                 };
                 let outcome = Ok(found);
-                (told_us, ScrubStep::IsTold { scrub, outcome })
+                (reported_us, ScrubStep::IsReported { scrub, outcome })
             }
-            ScrubStep::IsTold { scrub, outcome } => {
+            ScrubStep::IsReported { scrub, outcome } => {
                 return self.handle(id, Event::Scrubbed { scrub, outcome });
             }
         };

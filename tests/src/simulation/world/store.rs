@@ -29,7 +29,7 @@ use crate::simulation::trace::Traced;
 /// Mean time between two measurements of free disk space.
 const MEASURE_EVERY_US: Micros = 300_000;
 /// Mean time until the completion of an operation is reported.
-const TOLD_AFTER_US: Micros = 200;
+const REPORTED_AFTER_US: Micros = 200;
 /// Number of flushes per process that are all checked. After these only every `CHECK_FLUSHES_EVERY`-th is,
 /// because consecutive flushes differ little.
 const CHECK_ALL_FLUSHES: u64 = 10;
@@ -149,8 +149,8 @@ impl World {
             | StoreStep::LogCut(_)
             | StoreStep::LookedUp(..)
             | StoreStep::Measure
-            | StoreStep::Page(PageStep::IsRead { .. } | PageStep::IsTold { .. })
-            | StoreStep::Scrub(ScrubStep::IsRead { .. } | ScrubStep::IsTold { .. })
+            | StoreStep::Page(PageStep::IsRead { .. } | PageStep::IsReported { .. })
+            | StoreStep::Scrub(ScrubStep::IsRead { .. } | ScrubStep::IsReported { .. })
             | StoreStep::CheckFiles
             | StoreStep::Scan(_) => self.now + takes,
         };
@@ -301,7 +301,7 @@ impl World {
         };
         let sealed = process.history.seal(memtable);
         if self.survives(id, sealed).is_some() {
-            self.arrange_store_step(id, TOLD_AFTER_US, StoreStep::Sealed(store, memtable));
+            self.arrange_store_step(id, REPORTED_AFTER_US, StoreStep::Sealed(store, memtable));
         }
     }
 
@@ -335,7 +335,7 @@ impl World {
         }
         self.arrange_store_step(
             id,
-            TOLD_AFTER_US,
+            REPORTED_AFTER_US,
             StoreStep::MemtableFlushed(store, immutable.number()),
         );
     }
@@ -389,7 +389,7 @@ impl World {
         let Some(cut) = self.survives(id, cut) else { return };
         self.observer.log_cut(id.slot, now, &base);
         if let Some(base) = cut {
-            self.arrange_store_step(id, TOLD_AFTER_US, StoreStep::LogCut(base));
+            self.arrange_store_step(id, REPORTED_AFTER_US, StoreStep::LogCut(base));
         }
     }
 

@@ -272,7 +272,7 @@ impl World {
         watcher.last_heard = self.now;
         match response.outcome {
             Ok(Answer::Watch(part)) => {
-                self.observer.watch_told(by.slot, &mut watcher.view, &part);
+                self.observer.watch_received(by.slot, &mut watcher.view, &part);
                 self.order(by, Order::MemtableFlushed(name, charged));
                 self.watcher_will_take(name, &part);
             }

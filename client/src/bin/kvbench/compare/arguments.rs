@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_table_is_measured_unless_told_otherwise() {
+    fn the_whole_table_is_measured_by_default() {
         assert_eq!(arguments(&[]).matrix.len(), 14);
         let cells = arguments(&["--matrix", "put:2,failover:1"]).matrix;
         assert_eq!(

@@ -41,7 +41,7 @@ impl Leader {
                 commit,
                 round: self.round,
             };
-            progress.told_commit = progress.told_commit.max(commit);
+            progress.sent_commit = progress.sent_commit.max(commit);
             shared.send(*peer, heartbeat);
         }
         self.commit_notice_due = Time::NEVER;

@@ -30,7 +30,7 @@ impl Leader {
     fn arrange_commit_notice(&mut self, shared: &Shared, now: Time) {
         let is_lagging = |progress: &Progress| {
             let holds = progress.matched().map(|matched| matched.min(shared.commit()));
-            progress.told_commit < holds
+            progress.sent_commit < holds
         };
         self.commit_notice_due = match self.peers.values().any(is_lagging) {
             true => self
@@ -301,6 +301,6 @@ fn send_append(
         commit: shared.commit(),
         entries,
     };
-    progress.told_commit = Some(shared.commit());
+    progress.sent_commit = Some(shared.commit());
     shared.send(peer, append);
 }

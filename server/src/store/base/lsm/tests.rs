@@ -197,7 +197,7 @@ fn indexes_take_little_memory_whatever_the_keys_are() {
 }
 
 #[test]
-fn deletes_leave_nothing_behind_at_the_bottom() {
+fn deletes_leave_nothing_at_the_bottom() {
     let directory = tempfile::tempdir().unwrap();
     let base = LsmBase::open(directory.path(), &tiny()).unwrap();
     let put = (0..500).map(|number| (key(number), Some(Bytes::from_static(b"value"))));
@@ -275,7 +275,7 @@ fn child(test: &str, directory: &Path) -> Command {
 
 /// The engine cannot reopen a store whose level 0 has 256 runs or more.
 #[test]
-fn ingestions_that_nobody_compacts_behind_can_be_read_again() {
+fn ingestions_that_nobody_compacts_can_be_read_again() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("base");
     let base = LsmBase::open(&directory, &small_tables()).unwrap();

@@ -92,7 +92,7 @@ impl Model {
             .collect();
         due.sort_unstable_by_key(|(deadline_us, id, _)| (*deadline_us, *id));
         for (_, id, lease) in due {
-            self.told_end(format!("lease {id}"), lease.ttl_ms, lease.renewed);
+            self.reported_end(format!("lease {id}"), lease.ttl_ms, lease.renewed);
             if lease.granted_in != self.moment.term {
                 mark("tenants: a lease ended under another leader than the one that granted it");
             }
@@ -107,7 +107,7 @@ impl Model {
         due.sort_unstable_by_key(|(deadline_us, id, ..)| (*deadline_us, *id));
         let index = self.index();
         for (_, id, ttl_ms, renewed) in due {
-            self.told_end(format!("session {id}"), ttl_ms, renewed);
+            self.reported_end(format!("session {id}"), ttl_ms, renewed);
             self.sessions.set(index, &id, None);
         }
         let forgotten: Vec<u64> = self
@@ -122,7 +122,7 @@ impl Model {
     }
 
     /// Records an expiry for the check against real time.
-    pub(super) fn told_end(&mut self, what: String, ttl_ms: u64, renewed: Moment) {
+    pub(super) fn reported_end(&mut self, what: String, ttl_ms: u64, renewed: Moment) {
         self.ended.push(Ended {
             what,
             ttl_ms,

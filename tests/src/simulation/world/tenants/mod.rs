@@ -324,7 +324,7 @@ impl World {
                 .observer
                 .proposal_answered(by, proposal, sent.floor, response),
             (Request::Lease(LeaseQuery::One(id)), None) => {
-                self.observer.lease_told(by, *id, sent.floor, response);
+                self.observer.lease_received(by, *id, sent.floor, response);
             }
             (Request::Get { key, .. }, None) => {
                 let invocation = Invocation {

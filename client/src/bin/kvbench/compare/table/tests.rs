@@ -92,7 +92,7 @@ fn ratios_say_how_much_better_the_first_is_and_nothing_where_nothing_can_be_comp
 }
 
 #[test]
-fn a_cell_that_failed_is_told_with_its_reason() {
+fn a_cell_that_failed_is_reported_with_its_reason() {
     let mut comparison = comparison();
     comparison.results[1].cells[0] = Statistics::default();
     comparison.results[1].cells[0].add(Outcome::Failed("no space".to_owned()));

@@ -33,7 +33,7 @@ fn replies_are_taken_in_order_once_all_of_each_is_there() {
 }
 
 #[test]
-fn a_swap_tells_a_conflict_from_a_write_in_both_of_its_forms() {
+fn a_swap_distinguishes_a_conflict_from_a_write_in_both_of_its_forms() {
     for (reply, expected) in [
         (Reply::Simple, Answered::Written(None)),
         (Reply::Integer(1), Answered::Written(None)),
