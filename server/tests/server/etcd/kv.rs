@@ -83,11 +83,11 @@ fn ranges_and_deletes_exceed_the_limits_of_pages_and_transactions() {
             }
             assert!(parts > 2 && joined.more && joined == etcd.range(request).await);
         }
-        let delete = message!(DeleteRangeRequest {
-            key: "k",
-            range_end: "l",
-            prev_kv: true
-        });
+        let delete = DeleteRangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            prev_kv: true,
+        };
         let deleted: DeleteRangeResponse = etcd.call("KV/DeleteRange", delete).await.unwrap();
         assert!(deleted.deleted == 10_500 && deleted.prev_kvs == all.kvs);
         assert_eq!(

@@ -185,6 +185,10 @@ fn candidates_lead_in_turn_and_a_cancelled_or_expired_one_leaves_the_queue() {
                 .unwrap()
                 .value
         };
+        #[expect(
+            clippy::async_yields_async,
+            reason = "the call continues after the candidate has queued"
+        )]
         let mut campaign = async |lease: i64| {
             etcd.call::<Done>("Lease/LeaseGrant", LeaseGrantRequest { ttl: 600, id: lease })
                 .await
