@@ -20,6 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authority::AuthorityFilter;
 use super::backup;
+use super::coalesced::Coalesced;
 use super::connection_limit::{Activity, ClientEnd};
 use super::content;
 use super::counts::Counts;
@@ -59,7 +60,7 @@ impl Connection {
         );
         let activity = self.activity;
         let stream = TokioIo::new(NotedStream {
-            stream,
+            stream: Coalesced::new(stream),
             activity,
             ahead: None,
             filter: AuthorityFilter::new(),
@@ -145,14 +146,14 @@ const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering
 
 /// The byte stream of a connection.
 struct NotedStream<S> {
-    stream: S,
+    stream: Coalesced<S>,
     activity: Arc<Activity>,
     /// The first byte of the next request, if it was read while checking whether the client still sends.
     ahead: Option<u8>,
     filter: AuthorityFilter,
 }
 
-impl<S: AsyncRead + Unpin> NotedStream<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> NotedStream<S> {
     /// Checks during an endless answer whether the client has shut down its sending side; hyper does not read
     /// then.
     fn look_ahead(&mut self, context: &mut Context<'_>) -> io::Result<()> {
@@ -172,7 +173,7 @@ impl<S: AsyncRead + Unpin> NotedStream<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for NotedStream<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for NotedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -190,6 +191,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for NotedStream<S> {
             self.filter.pass(&mut buffer.filled_mut()[before..]);
             if self.filter.is_http2() {
                 self.activity.multiplex();
+                self.stream.turn_on();
             }
             self.activity.received();
         }

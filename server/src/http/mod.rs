@@ -41,6 +41,7 @@ mod authority;
 mod backup;
 mod calls;
 mod cluster;
+mod coalesced;
 mod connection;
 mod connection_limit;
 mod console;

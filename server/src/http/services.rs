@@ -7,7 +7,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, header};
 use axum::response::Response;
-use futures_util::future::Either;
+use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
@@ -64,10 +64,10 @@ impl Services {
         &self,
         credentials: &Credentials,
         request: Request<Incoming>,
-    ) -> impl Future<Output = Response> + use<> {
+    ) -> BoxFuture<'static, Response> {
         match etcd::Route::of(&request).filter(|route| self.served == Served::All || route.is_probe()) {
-            Some(route) => Either::Left(route.answer(&self.etcd, credentials, request)),
-            None => Either::Right(self.call_router(credentials, request)),
+            Some(route) => route.answer(&self.etcd, credentials, request),
+            None => Box::pin(self.call_router(credentials, request)),
         }
     }
 
