@@ -213,13 +213,18 @@ func TestWatchAndLockSurviveTheLeader(t *testing.T) {
 			leader = index
 		}
 	}
-	// The streams of the watch and of the session begin on the leader.
+	// The streams of the watches and of the session begin on the leader.
 	holder := must(clientv3.New(clientv3.Config{Endpoints: endpoints[leader : leader+1], Context: ctx}))
 	defer holder.Close()
 	mutex := concurrency.NewMutex(must(concurrency.NewSession(holder)), "survivor")
 	check(mutex.Lock(ctx))
-	watch := holder.Watch(ctx, "sequence", clientv3.WithCreatedNotify())
-	equal(t, (<-watch).Created, true)
+	// kube-apiserver has many streams that require a leader. A short election must not end them.
+	watches := make([]clientv3.WatchChan, 50)
+	for index := range watches {
+		watcher := clientv3.NewWatcher(holder)
+		watches[index] = watcher.Watch(clientv3.WithRequireLeader(ctx), "sequence", clientv3.WithCreatedNotify())
+		equal(t, (<-watches[index]).Created, true)
+	}
 	holder.SetEndpoints(endpoints...)
 
 	for round := 0; round < 40; round++ {
@@ -232,13 +237,17 @@ func TestWatchAndLockSurviveTheLeader(t *testing.T) {
 		}
 	}
 	last := must(client.Get(ctx, "sequence")).Kvs[0].Version
-	for version := int64(0); version < last; {
-		answer, open := <-watch
-		check(answer.Err())
-		equal(t, open, true)
-		for _, event := range answer.Events {
-			version++
-			equal(t, event.Kv.Version, version)
+	for _, watch := range watches {
+		for version := int64(0); version < last; {
+			answer, open := <-watch
+			check(answer.Err())
+			if !open {
+				t.Fatal("a watch has ended")
+			}
+			for _, event := range answer.Events {
+				version++
+				equal(t, event.Kv.Version, version)
+			}
 		}
 	}
 	equal(t, must(holder.Txn(ctx).If(mutex.IsOwner()).Commit()).Succeeded, true)
