@@ -157,14 +157,9 @@ async fn begin_stream<R: Message>(
         Ok(responses) => responses,
         Err(status) => return reply.refuse(&status),
     };
+    let client = session.clone();
     let mut responses = responses
-        .map_err(
-            move |status| match status == errors::NO_LEADER && !session.requires_leader {
-                // After "no leader" the Go client closes its watches for good, instead of trying another node.
-                true => errors::TIMED_OUT,
-                false => status,
-            },
-        )
+        .or_else(move |status| client.clone().end_stream(status))
         .boxed();
     // A task that has used up its budget would skip the check, and still send data.
     let mut ended = Box::pin(tokio::task::unconstrained(session.login.ended()));

@@ -22,6 +22,11 @@ const CONCURRENT_PAGES: usize = 32;
 /// Large responses to `Range` that are collected at the same time.
 const CONCURRENT_LARGE_RANGES: usize = 4;
 
+/// Time for an election before a call with `hasleader` is refused. Clients reopen their watches the moment
+/// the leader dies, and after a refusal kube-apiserver lists all objects again.
+const LEADER_WAIT: Duration = Duration::from_secs(3);
+const LEADER_INTERVAL: Duration = Duration::from_millis(50);
+
 /// Limits and properties of the port.
 #[derive(Debug)]
 pub(crate) struct Settings {
@@ -128,10 +133,25 @@ impl Session {
         self.ask(Request::Write(command)).await
     }
 
+    /// Returns the status that ends a failed stream. After "no leader" the Go client closes its watches for
+    /// good, instead of trying another node, so only clients that ask for it get that text.
+    pub(super) async fn end_stream<T>(self, status: raftkv_etcd::Status) -> Result<T> {
+        if status != errors::NO_LEADER {
+            return Err(status);
+        }
+        self.check_leader().await?;
+        Err(errors::TIMED_OUT)
+    }
+
     /// Enforces `hasleader` for calls that would succeed without a leader.
     pub(super) async fn check_leader(&self) -> Result<()> {
-        if self.requires_leader && self.service.status().await?.1.leader.is_none() {
-            return Err(errors::NO_LEADER);
+        let mut waited = Duration::ZERO;
+        while self.requires_leader && self.service.status().await?.1.leader.is_none() {
+            if waited >= LEADER_WAIT {
+                return Err(errors::NO_LEADER);
+            }
+            tokio::time::sleep(LEADER_INTERVAL).await;
+            waited += LEADER_INTERVAL;
         }
         Ok(())
     }
