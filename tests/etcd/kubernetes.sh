@@ -60,16 +60,17 @@ start_apiserver() {
 
 names() { seq -f 'object-%06g' "$objects"; }
 
-# write create|replace VALUE
+# write create|replace VALUE [COMMAND THAT PRINTS THE NAMES]
 write() {
-    names | sed 's/.*/{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"&"},"data":{"value":"'"$2"'"}}/' |
+    "${3:-names}" | sed 's/.*/{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"&"},"data":{"value":"'"$2"'"}}/' |
         kubectl "$1" --validate=false -f - >/dev/null
 }
 
-all_have_value() {
-    kubectl get configmaps --chunk-size 200 -o go-template='{{range .items}}{{println .metadata.name .data.value}}{{end}}' |
-        cmp - <(names | sed "s/$/ $1/")
+values() {
+    kubectl get configmaps --chunk-size 200 -o go-template='{{range .items}}{{println .metadata.name .data.value}}{{end}}'
 }
+all_have_value() { values | cmp - <(names | sed "s/$/ $1/"); }
+not_updated() { values | sed -n 's/ 1$//p'; }
 
 resource_version() { kubectl get --raw "$path?limit=1" | grep -oP '"resourceVersion":"\K\d+' | sed -n 1p; }
 start_watch() { start watch "${client[@]}" get --raw "$path?watch=1&resourceVersion=$1"; }
@@ -95,10 +96,11 @@ update_while_the_leader_is_killed() {
     killed=$(leader)
     stop "$killed"
     echo "        killed $killed after $(events MODIFIED | wc -l) updates"
-    # A write that is under way may fail, as with etcd. An update that changes nothing causes no second event.
+    # A write that is under way may fail, as with etcd. Only missing updates are repeated, because version 1.20
+    # changes managedFields with a second one.
     if ! finish update; then
         echo "        failed updates: $(wc -l <"$work/update.log"); the first: $(head -n 1 "$work/update.log")"
-        write replace 2
+        [ -z "$(not_updated)" ] || write replace 2 not_updated
     fi
     all_have_value 2
     eventually one_event_for_each_object MODIFIED
