@@ -11,6 +11,7 @@ reserve_mib=${RESERVE_MIB:-128}
 value_bytes=${VALUE_BYTES:-100}
 keep=${KEEP:-1000}         # number of keys to keep, the last ones
 patience=${PATIENCE:-900}  # maximum time until the space is free, in seconds
+history=${HISTORY_SECONDS:-60} # deleted values stay on the disk for this time, unless it is nearly full
 port=${PORT:-7581}         # native port; HTTP uses the next one
 flags=${FLAGS:-}           # additional flags of the server
 
@@ -35,7 +36,8 @@ mount -t tmpfs -o "size=${disk_mib}m" tmpfs "$work/disk"
 
 # shellcheck disable=SC2086 # flags are several words
 "$BIN_DIR/server" --id n1 --listen "127.0.0.1:$port" --http "127.0.0.1:$((port + 1))" --data-dir "$work/disk/data" \
-    --disk-reserve-mib "$reserve_mib" --overlay-mib 32 --log-tail-mib 16 --log-segment-mib 16 $flags 2>"$work/log" &
+    --disk-reserve-mib "$reserve_mib" --overlay-mib 32 --log-tail-mib 16 --log-segment-mib 16 \
+    --history-seconds "$history" $flags 2>"$work/log" &
 pid=$!
 
 now_ms() { echo $(($(date +%s%N) / 1000000)); }
