@@ -47,7 +47,8 @@ fn a_migration_survives_restarts_of_both_ends_and_keeps_leases() {
     eventually("the change", || to.get(0, "k00001").body["value"] == "followed");
     drop(running);
     from.node(0).http().delete("k00002").unwrap();
-    let printed = finish(&from, &to, &[]);
+    // An empty variable gives the flag this value.
+    let printed = finish(&from, &to, &["--etcd-user", ""]);
     assert!(
         printed.stderr.starts_with("kvctl: verified 2500 keys"),
         "{printed:?}"

@@ -99,6 +99,7 @@ impl Dialler {
         let user = flags
             .etcd_user
             .as_deref()
+            .filter(|user| !user.is_empty())
             .map(|user| user.split_once(':').ok_or("--etcd-user needs NAME:PASSWORD"));
         Ok(Dialler {
             endpoints: flags.from_etcd,
