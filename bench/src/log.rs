@@ -3,13 +3,13 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
+use raftkv_core::disk::RealDisk;
+use raftkv_core::log::{Log, LogConfig, LogOwner};
+use raftkv_core::membership::Membership;
 use raftkv_protocol::{ClusterId, NodeId};
 use raftkv_raft::{
     Configuration, Entry, EntryId, EntryKind, HardState, Index, Stamp, Term, Write, WriteNumber,
 };
-use raftkv_server::disk::RealDisk;
-use raftkv_server::log::{Log, LogConfig, LogOwner};
-use raftkv_server::membership::Membership;
 use tempfile::TempDir;
 
 use crate::Operation;

@@ -3,10 +3,10 @@
 use std::hint::black_box;
 use std::time::Duration;
 
+use raftkv_core::replica::{Effect, Event, Hop, Node, NodeConfig, RetentionConfig, ScrubConfig, Token};
+use raftkv_core::store::StoreConfig;
 use raftkv_protocol::{Address, CheckedCommand, Introduction, Limits, NodeId, NodeName, Request};
 use raftkv_raft::{Config, Time};
-use raftkv_server::replica::{Effect, Event, Hop, Node, NodeConfig, RetentionConfig, ScrubConfig, Token};
-use raftkv_server::store::StoreConfig;
 
 use crate::commands::{put as put_command, scattered};
 use crate::{BATCH, Operation};

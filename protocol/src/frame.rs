@@ -16,6 +16,7 @@ use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
+#[cfg(feature = "codec")]
 use tokio_util::codec::Decoder;
 
 use crate::Foreign;
@@ -157,6 +158,18 @@ impl FrameDecoder {
         self.max_frame_bytes = max_frame_bytes;
     }
 
+    /// Takes the body of the next frame off the buffer, once it is complete.
+    ///
+    /// # Errors
+    /// If this frame or an earlier one is invalid.
+    pub fn take_frame(&mut self, source: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
+        let frame = self.next_frame(source);
+        if frame.is_err() {
+            self.expecting = Expecting::Nothing;
+        }
+        frame
+    }
+
     fn next_frame(&mut self, source: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
         let (length, checksum) = match self.expecting {
             Expecting::Nothing => return Err(FrameError::Poisoned),
@@ -224,16 +237,13 @@ impl FrameDecoder {
     }
 }
 
+#[cfg(feature = "codec")]
 impl Decoder for FrameDecoder {
     type Item = Bytes;
     type Error = FrameError;
 
     fn decode(&mut self, source: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
-        let frame = self.next_frame(source);
-        if frame.is_err() {
-            self.expecting = Expecting::Nothing;
-        }
-        frame
+        self.take_frame(source)
     }
 
     fn decode_eof(&mut self, source: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {

@@ -21,8 +21,9 @@ const LAYERS: &[&[&str]] = &[
     &["metrics"],
     &["logging"],
     &["access", "config"],
+    // The crate raftkv-core: the node without threads and connections.
+    &["recovery"],
     &["data_directory"],
-    // The node without threads and connections.
     &["replica"],
     &["cold_files", "watch"],
     &["log", "store"],
@@ -99,15 +100,17 @@ fn forbidden_imports(file: &Path, text: &str) -> Vec<String> {
 
 #[test]
 fn imports_lead_to_lower_layers() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut files = Vec::new();
-    sources(&root, &mut files);
-    files.sort();
     let mut forbidden = Vec::new();
-    for path in files {
-        let file = path.strip_prefix(&root).unwrap();
-        if !ROOTS.iter().any(|exempt| file == Path::new(exempt)) {
-            forbidden.extend(forbidden_imports(file, &std::fs::read_to_string(&path).unwrap()));
+    for folder in ["src", "core/src"] {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+        let mut files = Vec::new();
+        sources(&root, &mut files);
+        files.sort();
+        for path in files {
+            let file = path.strip_prefix(&root).unwrap();
+            if !ROOTS.iter().any(|exempt| file == Path::new(exempt)) {
+                forbidden.extend(forbidden_imports(file, &std::fs::read_to_string(&path).unwrap()));
+            }
         }
     }
     assert!(forbidden.is_empty(), "\n{}\n", forbidden.join("\n"));

@@ -5,33 +5,26 @@
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod access;
-pub mod cold_files;
 mod commands;
 pub mod config;
-pub mod data_directory;
-pub mod disk;
 mod error;
 mod etcd;
 mod http;
 #[cfg(test)]
 mod layers;
-pub mod log;
 mod logging;
-pub mod membership;
 mod metrics;
 mod native;
 mod queues;
-pub mod replica;
 mod runtime;
 mod startup;
-pub mod store;
 mod transport;
-pub mod watch;
 mod workers;
 
-pub use commands::{DescribeError, recovery, run_command, run_describe};
+pub use commands::{DescribeError, run_command, run_describe};
 pub use error::ServerError;
 pub use logging::{
     complain, end_process_on_panic, flush_logging, init_logging, log_last_words, name_log_lines,
 };
+pub use raftkv_core::{cold_files, data_directory, disk, log, membership, recovery, replica, store, watch};
 pub use startup::{Listeners, Server, ServerHandle, run, run_flags};

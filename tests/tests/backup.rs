@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use raftkv_core::store::history::Direction;
 use raftkv_protocol::Revision;
-use raftkv_server::store::history::Direction;
 use raftkv_tests::harness::{
     Binaries, Cluster, Deadline, Kvctl, Links, Node, NodeFlags, PortBlock, Printed, ok,
 };

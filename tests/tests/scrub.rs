@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use raftkv_server::store::base::{Base, BaseConfig, BaseView, LsmBase, Row};
+use raftkv_core::store::base::{Base, BaseConfig, BaseView, LsmBase, Row};
 use raftkv_tests::harness::{Deadline, Exit, Kvctl, Node, NodeFlags, PortBlock, wait_for};
 use serde_json::Value;
 

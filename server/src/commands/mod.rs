@@ -5,14 +5,12 @@
 //! dev.rs, dev_plan.rs  `server dev`: a local cluster
 //! recover.rs           `server recover`: a new cluster from the data directory of one node
 //! restore.rs           `server restore`: a new cluster from a backup
-//! recovery.rs          what both do with log and state
 //! ```
 
 mod describe;
 mod dev;
 mod dev_plan;
 pub(crate) mod recover;
-pub mod recovery;
 mod restore;
 
 pub use describe::{DescribeError, run_describe};

@@ -13,7 +13,6 @@ use std::path::Path;
 
 use raftkv_protocol::{ClusterId, NodeId, NodeName, Revision};
 
-use super::recovery::{self, BegunAnew, RecoveryError, StateFiles, Successor};
 use crate::config::{Config, RecoverFlags};
 use crate::data_directory::identity;
 use crate::disk::RealDisk;
@@ -21,6 +20,7 @@ use crate::error::ServerError;
 use crate::log::LogConfig;
 use crate::logging::tell;
 use crate::membership::Membership;
+use crate::recovery::{self, BegunAnew, RecoveryError, StateFiles, Successor};
 use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::startup::storage::{self, Storage};
 

@@ -12,11 +12,11 @@ use std::path::Path;
 use raftkv_protocol::{ClusterId, NodeId, NodeName};
 
 use super::recover::{random, server_error};
-use super::recovery::{self, BegunAnew, Successor};
 use crate::config::{Config, RestoreFlags};
 use crate::disk::{LOCK_FILE, RealDisk};
 use crate::error::ServerError;
 use crate::logging::tell;
+use crate::recovery::{self, BegunAnew, Successor};
 use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::store::base::LsmBase;
 use crate::store::snapshot::{BackupError, BackupFile, Receiver};

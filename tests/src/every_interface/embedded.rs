@@ -2,17 +2,17 @@
 //! its state.
 
 use bytes::Bytes;
+use raftkv_core::disk::SimulatedDisk;
+use raftkv_core::store::base::{Base, TwinBase};
+use raftkv_core::store::history::{Direction, History, HistoryError, KeyRange};
+use raftkv_core::store::{
+    Applied, BaseRecords, Outcome, Page, PageAt, PageWanted, Store, StoreConfig, StoreNumber, read_page,
+};
 use raftkv_protocol::{
     Answer, At, CheckedCommand, Command, Compare, ErrorCode, Failure, KeySpan, Keys as CommandKeys, LeaseId,
     Lifetime, Limits, Op, Order, RangeRequest, Revision, Shape, Test as CommandTest, Txn,
 };
 use raftkv_raft::{Entry, EntryId, EntryKind, Index, Stamp, Term};
-use raftkv_server::disk::SimulatedDisk;
-use raftkv_server::store::base::{Base, TwinBase};
-use raftkv_server::store::history::{Direction, History, HistoryError, KeyRange};
-use raftkv_server::store::{
-    Applied, BaseRecords, Outcome, Page, PageAt, PageWanted, Store, StoreConfig, StoreNumber, read_page,
-};
 
 use super::ask::{Ask, Keys, Life, Listing, Operation, Test, Transaction, set_as_transaction};
 use super::interfaces::{Cursors, Interface, Leases};

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
-use raftkv_protocol::{Record, Revision};
-use raftkv_server::disk::{RealDisk, RealFile};
-use raftkv_server::store::base::{Base, BaseConfig, LsmBase, LsmView};
-use raftkv_server::store::history::{Direction, History, HistoryError, KeyRange, Past};
-use raftkv_server::store::{
+use raftkv_core::disk::{RealDisk, RealFile};
+use raftkv_core::store::base::{Base, BaseConfig, LsmBase, LsmView};
+use raftkv_core::store::history::{Direction, History, HistoryError, KeyRange, Past};
+use raftkv_core::store::{
     State, Store, StoreConfig, StoreError, current_store, flush_metadata_in, tables_in,
 };
+use raftkv_protocol::{Record, Revision};
 
 use super::Ledger;
 

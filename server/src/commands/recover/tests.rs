@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 use raftkv_protocol::{Address, CheckedCommand, Command, Condition, Limits, Member};
 use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Index, Stamp, Term, Write, WriteNumber};
 
-use super::super::recovery::{LEAP_STEP, configuration_at, leap_into};
 use super::*;
 use crate::data_directory::quarantine;
-use crate::disk::{DataDirectoryError, crash};
+use crate::disk::DataDirectoryError;
 use crate::log::{Log, LogOwner};
+use crate::recovery::{LEAP_STEP, configuration_at, leap_into};
 use crate::replica::{Finding, Hashes, Quarantine};
 
 const OLD_CLUSTER: ClusterId = ClusterId(7);
@@ -214,8 +214,11 @@ fn a_directory_in_quarantine_is_not_recovered_from_unless_the_operator_takes_tha
     recover(directory.path(), LOG).expect("recovered");
 }
 
+#[cfg(debug_assertions)]
 #[test]
 fn p01_a_crash_at_any_call_to_the_disk_leaves_the_old_member_or_the_new_cluster() {
+    use crate::disk::crash;
+
     let whole = tempfile::tempdir().expect("a directory");
     survivor(whole.path());
     crash::after(u64::MAX);

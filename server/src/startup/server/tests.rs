@@ -1,4 +1,5 @@
 //! Tests of a whole server in an environment that does not respond.
+#![cfg(debug_assertions)]
 
 use std::time::{Duration, Instant};
 

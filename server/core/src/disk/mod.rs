@@ -1,0 +1,85 @@
+//! Interface of a disk, as small as the on-disk formats allow. `real.rs` has the real one. The simulator has
+//! a twin that loses unsynced writes, tears them at sector boundaries, flips bits, fills up and fails.
+
+#[cfg(any(test, feature = "simulation"))]
+pub mod simulated;
+
+mod aligned;
+// Hooks for the unit tests of the server. They exist only in debug builds; a feature would compile both
+// crates once more.
+#[doc(hidden)]
+pub mod crash;
+#[doc(hidden)]
+pub mod hang;
+mod real;
+mod small_file;
+
+use std::io;
+
+pub use aligned::AlignedBuffer;
+pub use real::{DataDirectoryError, RealDisk, RealFile};
+pub use real::{LOCK_FILE, free_bytes_of};
+pub use small_file::SmallFileError;
+pub use small_file::{MAX_TEXT_BYTES, SmallFile};
+
+#[cfg(any(test, feature = "simulation"))]
+pub use simulated::{
+    DurableImage, SimulatedCrash, SimulatedDisk, SimulatedFile, UnsyncedSectors, WriteFault,
+};
+
+/// A directory of files without subdirectories, one for each data directory. File names have no separators.
+pub trait Disk: Clone + Send + Sync + 'static {
+    /// An open file.
+    type File: DiskFile;
+
+    /// Names of all files, in no particular order.
+    fn list(&self) -> io::Result<Vec<String>>;
+    /// Opens an existing file to read and write it.
+    fn open(&self, name: &str) -> io::Result<Self::File>;
+    /// Opens an existing file that is no longer written. It may need fewer file descriptors than
+    /// [`Disk::open`].
+    fn open_to_read(&self, name: &str) -> io::Result<Self::File> {
+        self.open(name)
+    }
+    /// Creates an empty file; an existing one is an error (`AlreadyExists`). Durable only after
+    /// [`Disk::sync_directory`].
+    fn create(&self, name: &str) -> io::Result<Self::File>;
+    /// Renames a file, replacing `to` if it exists. Durable only after [`Disk::sync_directory`].
+    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+    /// Removes a file. Durable only after [`Disk::sync_directory`].
+    fn remove(&self, name: &str) -> io::Result<()>;
+    /// Makes creations, renames and removals durable.
+    fn sync_directory(&self) -> io::Result<()>;
+    /// Free space in bytes; [`u64::MAX`]: unknown.
+    fn free_bytes(&self) -> io::Result<u64>;
+}
+
+/// An open file. Several threads can use it, for reads in parallel to writes.
+#[allow(clippy::len_without_is_empty)]
+pub trait DiskFile: Send + Sync + 'static {
+    /// Current length in bytes.
+    fn len(&self) -> io::Result<u64>;
+    /// Fills `buffer` with the bytes from `offset` on.
+    ///
+    /// # Errors
+    /// `UnexpectedEof` when the file ends before the buffer is full.
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+    /// Writes all of `bytes` at `offset` and extends the file if necessary. Not durable before
+    /// [`DiskFile::sync_data`].
+    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+    /// Truncates the file to `length` bytes and frees the space. It may or may not be durable before
+    /// [`DiskFile::sync_data`].
+    fn shrink(&self, length: u64) -> io::Result<()>;
+    /// Makes everything written to this file durable, and its length (fdatasync).
+    fn sync_data(&self) -> io::Result<()>;
+    /// Writes like [`DiskFile::write_all_at`], for data that is written once and seldom read. If the system
+    /// supports it, bytes of an [`AlignedBuffer`] that begin and end at a multiple of 512 go to the disk
+    /// without a copy in the page cache. They are nevertheless not durable before [`DiskFile::sync_data`],
+    /// because the disk may have a cache of its own.
+    ///
+    /// # Errors
+    /// When the disk fails; a part may have been written.
+    fn write_around_cache(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.write_all_at(bytes, offset)
+    }
+}

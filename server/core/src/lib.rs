@@ -1,0 +1,15 @@
+//! The deterministic core of a raftkv node. It receives events and returns effects, and reaches files only
+//! through [`disk::Disk`] and [`store::base::Base`]. The server adds threads, sockets and clocks; the simulator
+//! replaces them.
+
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
+
+pub mod cold_files;
+pub mod data_directory;
+pub mod disk;
+pub mod log;
+pub mod membership;
+pub mod recovery;
+pub mod replica;
+pub mod store;
+pub mod watch;

@@ -1,0 +1,169 @@
+//! Planted bugs. The simulator must find each of them, or it has a gap.
+
+use raftkv_raft::simulation as core;
+
+use super::search::search;
+
+/// Planted bug of the simulator itself: an operator inserts an empty disk and restores the old identity of
+/// the node on it (R44).
+pub(crate) const WIPED_DISK_KEEPS_IDENTITY: &str = "X22_wiped_disk_keeps_identity";
+
+/// Planted bug of the simulated disks: they perform the steps of the real ones in a different order.
+pub(crate) const LOG_BEGUN_BEFORE_THE_SWITCH: &str = "X20_log_begun_anew_before_the_switch";
+
+/// Planted bugs of the simulator.
+const OWN: &[(&str, &str)] = &[
+    (
+        WIPED_DISK_KEEPS_IDENTITY,
+        "a node with a wiped disk rejoins under its old identity (R44)",
+    ),
+    (
+        LOG_BEGUN_BEFORE_THE_SWITCH,
+        "the log is restarted after a snapshot that is not yet the current state (R49)",
+    ),
+];
+
+/// Planted bugs that the simulator need not find. Each has the test that finds it, named mostly after the
+/// rule that it breaks (the tests in `server/raft/tests/rules`; `tests/mutants.rs` there runs each with its
+/// bug, and expects it to fail), and the reason why the simulator does not find it.
+pub const ELSEWHERE: &[(&str, &str, &str)] = &[
+    (
+        "X04_log_check_by_index_first",
+        "elections::r03_term_of_the_last_entry_goes_before_length",
+        "a candidate must have the longer log and the older last term: one in 1700 seeds",
+    ),
+    (
+        "image_of_the_oldest_kept_change_left_out",
+        "store::tests::given_up::an_image_that_is_missing_is_seen in the server",
+        "a watch must begin at the one event without its before-image: one in 1300 seeds",
+    ),
+    (
+        "X09_ack_of_another_session_accepted",
+        "replication::r22_acks_of_another_stay_are_dropped",
+        "needs an identity that is added twice: the replica never admits one again (R63)",
+    ),
+    (
+        "X15_change_before_own_term_commit",
+        "membership::m01_no_change_before_the_leader_has_committed_in_its_term",
+        "the replica checks permission before it proposes (Formed::may_change)",
+    ),
+    (
+        "X23_read_round_reused",
+        "reads::r68_only_a_round_sent_after_the_read_confirms_it",
+        "a reply of an old heartbeat round must arrive after a read, at a deposed leader: one in 1640 seeds",
+    ),
+    (
+        "X24_lease_counted_from_the_ack",
+        "leases::r70_a_lease_lasts_from_the_sending_of_the_round_that_a_quorum_answered",
+        "a read must fall between the correct and the wrong end of a leader lease, after a write at another leader: one in 2100 seeds",
+    ),
+    (
+        "X24_lease_forgotten_at_restart",
+        "leases::q07_a_restarted_voter_keeps_its_promise_for_an_election_timeout",
+        "needs a restart, an election and a read within one leader lease: not reached in 4000 seeds",
+    ),
+    (
+        "X24_no_check_after_the_read",
+        "leases::q06_a_pause_between_check_and_read_is_noticed_after_it",
+        "the pauses of the simulator fall between batches, not within one",
+    ),
+    (
+        "X20_older_snapshot_accepted",
+        "snapshots::s04_snapshot_at_or_below_commit_is_ignored_and_the_commit_acknowledged",
+        "a snapshot must arrive after the log has caught up: three in 2500 seeds",
+    ),
+    (
+        "X14_configuration_kept_over_truncation",
+        "replication::r56_truncation_takes_a_configuration_back",
+        "a truncated change must be followed by another at a lower index: one in 3000 seeds",
+    ),
+    (
+        "X14_votes_counted_by_an_older_configuration",
+        "elections::r13_votes_are_counted_by_the_latest_configuration_committed_or_not",
+        "a vote must fall between two configurations without overlapping majorities: not reached so far",
+    ),
+    (
+        "X18_phantom_configuration_kept_over_a_snapshot",
+        "snapshots::s05_snapshots_configuration_wins_over_one_in_the_log",
+        "a log that a snapshot replaces must contain an uncommitted change: not reached so far",
+    ),
+    (
+        "X24_lease_kept_over_a_transfer",
+        "leases::q08_no_lease_from_the_hand_over_on_even_when_it_is_aborted",
+        "a read must fall between the first write of the next leader and the end of the lease: not reached so far",
+    ),
+    (
+        "X27_transfer_flag_ignored",
+        "transfers::t03_voters_that_hear_a_leader_elect_its_successor",
+        "a failed transfer breaks no invariant here: the leader keeps leading, and a refusal is a valid reply",
+    ),
+    (
+        "X29_proposal_stamped_with_a_newer_term",
+        "the random runs of server/raft/tests/mutants.rs",
+        "needs proposals that queue in the core: the replica checks the role first",
+    ),
+];
+
+/// Maximum number of seeds tried for one planted bug.
+pub const MOST_SEEDS: u64 = 4_000;
+
+/// Returns name and description of all planted bugs that the simulator must find.
+#[must_use]
+pub fn all() -> Vec<(&'static str, &'static str)> {
+    let mut all = known();
+    all.retain(|(name, _)| !ELSEWHERE.iter().any(|(elsewhere, ..)| elsewhere == name));
+    all
+}
+
+/// Returns all planted bugs, including those that other tests find: each can be enabled by name.
+#[must_use]
+pub fn known() -> Vec<(&'static str, &'static str)> {
+    let lists = [
+        core::MUTANTS,
+        raftkv_core::replica::MUTANTS,
+        raftkv_core::log::simulation::MUTANTS,
+        raftkv_core::store::history::simulation::MUTANTS,
+        raftkv_core::watch::MUTANTS,
+        raftkv_core::recovery::MUTANTS,
+        OWN,
+    ];
+    lists.into_iter().flatten().copied().collect()
+}
+
+/// Record of a planted bug that was found.
+#[derive(Clone, Debug)]
+pub struct Kill {
+    /// First seed that broke an invariant.
+    pub seed: u64,
+    /// Number of seeds tried.
+    pub seeds: u64,
+    /// CPU time used, in seconds.
+    pub cpu_seconds: f64,
+    /// Name of the broken invariant.
+    pub invariant: &'static str,
+    /// Description of the violation.
+    pub what: String,
+}
+
+/// Searches for one planted bug, over at most `most_seeds` seeds.
+///
+/// # Errors
+/// Returns the CPU seconds used if no seed found it.
+pub fn hunt(name: &'static str, most_seeds: u64, jobs: usize) -> Result<Kill, f64> {
+    let found = search(0..most_seeds, jobs, 1, Some(name), &|_| {});
+    let Some((seed, outcome)) = found.failures.into_iter().next() else {
+        return Err(found.cpu_seconds);
+    };
+    let violation = outcome
+        .violations
+        .into_iter()
+        .next()
+        .expect("a failure has a violation");
+    Ok(Kill {
+        seed,
+        seeds: found.runs,
+        cpu_seconds: found.cpu_seconds,
+        invariant: violation.invariant,
+        what: violation.what,
+    })
+}

@@ -1,0 +1,367 @@
+//! Does every node keep the invariants of Raft and of the store?
+//!
+//! The observer sees everything that the nodes write, send, apply and answer, and checks the invariants after
+//! each event. It shares no code with the system under test: it keeps its own copy of each log and its own
+//! model of the store.
+//!
+//! The content of a node is known from the writes that it requests ([`NodeView`]). The content that would
+//! survive a power failure is known from the completed syncs. All data is updated incrementally, so a check
+//! never needs a scan.
+//!
+//! # Files
+//! ```text
+//! view.rs       the observer's copy of one node
+//! elections.rs  terms, votes, leaders
+//! logs.rs       logs and commitment
+//! members.rs    configurations
+//! messages.rs   consensus messages
+//! answers.rs    answers to single-key operations
+//! pages.rs      pages of listings
+//! tenure.rs     transactions, leases, sessions
+//! watches.rs    watch events
+//! states.rs     state in memory and on disk
+//! recovered.rs  recovery after the loss of a majority
+//! model/        model of the store
+//! ```
+
+mod answers;
+mod elections;
+mod logs;
+mod members;
+mod messages;
+mod model;
+mod pages;
+mod recovered;
+mod states;
+mod tenure;
+mod view;
+mod watches;
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use raftkv_core::replica::{Effect, LogEvent, Node};
+use raftkv_raft::Index;
+
+pub(crate) use answers::{Attempt, Invocation};
+pub(crate) use model::ProposalId;
+pub(crate) use pages::Listing;
+pub(crate) use recovered::Recovery;
+pub(crate) use states::PastCheck;
+pub(crate) use tenure::{Floor, Timekeeping, is_outcome};
+pub(crate) use watches::WatchView;
+
+use self::model::Model;
+use self::view::NodeView;
+use super::queue::Micros;
+
+/// Violation of an invariant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    /// Name of the invariant: `I1` to `I27`, or `panic`.
+    pub invariant: &'static str,
+    /// Virtual time of the violation, in microseconds.
+    pub at_us: Micros,
+    /// Slot of the node at fault, if the violation concerns one node.
+    pub node: Option<usize>,
+    /// Expected and observed values.
+    pub what: String,
+}
+
+impl std::fmt::Display for Violation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let at = self.at_us;
+        write!(f, "{} broken at {}.{:03}ms", self.invariant, at / 1000, at % 1000)?;
+        if let Some(slot) = self.node {
+            write!(f, " by node{}", slot + 1)?;
+        }
+        write!(f, ": {}", self.what)
+    }
+}
+
+/// Entry that is present in at least one log.
+#[derive(Clone)]
+struct Undecided {
+    entry: raftkv_raft::Entry,
+    /// Virtual time at which the entry first appeared.
+    since: Micros,
+}
+
+/// Observer of one run.
+pub(crate) struct Observer {
+    now: Micros,
+    /// Views of all node identities, past and present. The view of a wiped node stays.
+    views: Vec<NodeView>,
+    /// Index of the view that belongs to the current identity of each slot.
+    current: Vec<usize>,
+    /// Views whose nodes were notified that they are the diverged replica.
+    accused: BTreeSet<usize>,
+    by_identity: HashMap<u64, usize>,
+    /// Leader of each term (I1).
+    leaders: HashMap<u64, usize>,
+    /// Votes: (view, term) to candidate (I2).
+    votes: HashMap<(usize, u64), u64>,
+    /// Chained hash of each (index, term) that was ever in a log (I4).
+    chains: HashMap<(u64, u64), u64>,
+    /// Commands that are not committed yet, by chained hash.
+    undecided: HashMap<u64, Undecided>,
+    /// The one log (I7): chained hashes of all entries that a valid quorum committed, starting at index 1.
+    decided: Vec<u64>,
+    /// Cluster that the log belongs to.
+    cluster: Option<u64>,
+    /// Content of the committed entries.
+    decided_entries: Vec<Undecided>,
+    /// Terms of the committed entries, and the configurations among them.
+    decided_terms: Vec<u64>,
+    decided_configurations: Vec<(u64, std::sync::Arc<raftkv_raft::Configuration>)>,
+    /// Term in which each entry was committed: never falls.
+    decided_in: Vec<u64>,
+    /// Match index that each leader knew of each peer: (leader, peer) to term and match (I9).
+    matches: HashMap<(usize, u64), (u64, u64)>,
+    /// State hash for each applied index (I7).
+    state_hashes: HashMap<u64, u64>,
+    /// Highest index that each peer acknowledged to each leader, with its term: (peer, leader).
+    acknowledged: HashMap<(usize, u64), (u64, u64)>,
+    model: Model,
+    /// Highest revision up to which a flush discarded history for lack of space. Its node may report this,
+    /// whatever the cluster agreed to keep.
+    past_given_up: u64,
+    /// Attempts that were reported as failed. They must never have an effect (I18).
+    failed_attempts: HashSet<Attempt>,
+    /// Highest revision that a completed operation has shown.
+    shown_revision: u64,
+    /// Index of the last entry whose outcome a client has received.
+    shown_index: u64,
+    /// Copies of the proposals of tenants.
+    copies: HashMap<ProposalId, tenure::Copies>,
+    timekeeping: Timekeeping,
+    /// Term and revision of the last trim of history.
+    trim: Option<(raftkv_raft::Term, raftkv_protocol::Revision)>,
+    /// Whether the last committed command was anything but a trim of history.
+    is_write_decided: bool,
+    limits: AppendLimits,
+    elections: u64,
+    violations: Vec<Violation>,
+}
+
+/// Limits of one append in the plan (I19).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AppendLimits {
+    pub(crate) entries: usize,
+    pub(crate) bytes: usize,
+}
+
+impl Observer {
+    pub(crate) fn new(nodes: usize, limits: AppendLimits, timekeeping: Timekeeping) -> Observer {
+        Observer {
+            now: 0,
+            views: Vec::new(),
+            current: vec![usize::MAX; nodes],
+            accused: BTreeSet::new(),
+            by_identity: HashMap::new(),
+            leaders: HashMap::new(),
+            votes: HashMap::new(),
+            chains: HashMap::new(),
+            undecided: HashMap::new(),
+            decided: Vec::new(),
+            cluster: None,
+            decided_entries: Vec::new(),
+            decided_terms: Vec::new(),
+            decided_configurations: Vec::new(),
+            decided_in: Vec::new(),
+            matches: HashMap::new(),
+            state_hashes: HashMap::new(),
+            acknowledged: HashMap::new(),
+            model: Model::new(),
+            past_given_up: 0,
+            failed_attempts: HashSet::new(),
+            shown_revision: 1,
+            shown_index: 0,
+            copies: HashMap::new(),
+            timekeeping,
+            trim: None,
+            is_write_decided: false,
+            limits,
+            elections: 0,
+            violations: Vec::new(),
+        }
+    }
+
+    pub(crate) fn set_now(&mut self, now: Micros) {
+        self.now = now;
+    }
+
+    /// Returns all violations so far. A run stops at the first one.
+    pub(crate) fn violations(&self) -> &[Violation] {
+        &self.violations
+    }
+
+    /// Returns the number of elections won.
+    pub(crate) fn elections(&self) -> u64 {
+        self.elections
+    }
+
+    /// Returns the number of committed entries.
+    pub(crate) fn decided_entries(&self) -> u64 {
+        self.decided.len() as u64
+    }
+
+    /// Returns whether the node in this slot has a durable log.
+    pub(crate) fn is_formed(&self, slot: usize) -> bool {
+        self.views
+            .get(self.current[slot])
+            .is_some_and(NodeView::is_formed)
+    }
+
+    /// Records a violation.
+    pub(crate) fn violate(&mut self, invariant: &'static str, node: Option<usize>, what: String) {
+        self.violations.push(Violation {
+            invariant,
+            at_us: self.now,
+            node,
+            what,
+        });
+    }
+
+    fn violate_at(&mut self, invariant: &'static str, view: usize, what: String) {
+        self.violate(invariant, Some(self.views[view].slot), what);
+    }
+
+    /// Assigns an identity to a slot: at the start, and again after its disk was wiped.
+    pub(crate) fn identity_drawn(&mut self, slot: usize, identity: u64) {
+        let view = match self.by_identity.get(&identity) {
+            Some(&known) => known,
+            None => {
+                self.views.push(NodeView::new(slot, identity));
+                self.by_identity.insert(identity, self.views.len() - 1);
+                self.views.len() - 1
+            }
+        };
+        self.current[slot] = view;
+    }
+
+    /// Records that the node in this slot was notified that it is the diverged replica. The report it then
+    /// makes is no violation.
+    pub(crate) fn accused(&mut self, slot: usize) {
+        self.accused.insert(self.current[slot]);
+    }
+
+    /// Returns whether any node was notified that it diverged.
+    pub(crate) fn has_accused(&self) -> bool {
+        !self.accused.is_empty()
+    }
+
+    /// Returns whether the node in this slot was notified that it diverged.
+    pub(crate) fn is_accused(&self, slot: usize) -> bool {
+        self.accused.contains(&self.current[slot])
+    }
+
+    /// Checks the decisions of a poll, before any of its effects is carried out.
+    pub(crate) fn polled(&mut self, slot: usize, node: &Node, effects: &[Effect]) {
+        if !self.is_watched(slot) {
+            return;
+        }
+        let view = self.current[slot];
+        let governing = self.views[view].configuration();
+        self.views[view].governing = governing;
+        for effect in effects {
+            match effect {
+                Effect::Write(write) => self.write_asked(view, write),
+                Effect::FlushMemtable { immutable, .. } => {
+                    self.check_flush(view, immutable.flush_metadata().applied.index.get())
+                }
+                Effect::Install { install, .. } => self.install_asked(view, install),
+                Effect::LogEvent(LogEvent::Transition(raftkv_raft::Transition::Elected { term, .. })) => {
+                    self.elected(view, term.0);
+                }
+                // Disks return the data that was written, and correct replicas compute equal states. A node
+                // that reports a difference is therefore wrong.
+                Effect::LogEvent(
+                    log_event @ (LogEvent::StatesDiffer { .. } | LogEvent::Quarantined { .. }),
+                ) => {
+                    if !self.accused.contains(&view) {
+                        self.violate_at("I7", view, format!("{log_event:?}"));
+                    }
+                }
+                Effect::Send { .. }
+                | Effect::Fetch(_)
+                | Effect::CreateLog { .. }
+                | Effect::Answer { .. }
+                | Effect::BeginWatch(_)
+                | Effect::EndWatches(_)
+                | Effect::Forward { .. }
+                | Effect::CheckFiles
+                | Effect::Lookup { .. }
+                | Effect::ReadPage { .. }
+                | Effect::Scrub { .. }
+                | Effect::ReleaseState(_)
+                | Effect::Record(_)
+                | Effect::Seal { .. }
+                | Effect::SendBulk { .. }
+                | Effect::OpenSnapshot(_)
+                | Effect::ReadPart { .. }
+                | Effect::CloseSnapshot(_)
+                | Effect::TakePart { .. }
+                | Effect::AbandonSnapshot
+                | Effect::TrimHistory { .. }
+                | Effect::CutLog { .. }
+                | Effect::Discard(_)
+                | Effect::Quarantine(_)
+                | Effect::LogEvent(_) => {}
+            }
+        }
+        self.check_state(view, node);
+    }
+
+    /// A node applies committed entries, even if its own log does not hold them durably yet. Its LSM store
+    /// must not contain them: a restart would find a state that is ahead of the log (I11).
+    fn check_flush(&mut self, view: usize, through: u64) {
+        let durable = self.views[view].durable.len() as u64;
+        if through > durable {
+            let what =
+                format!("flushes the state as of {through}, but its log is durable only up to {durable}");
+            self.violate_at("I11", view, what);
+        }
+    }
+
+    fn check_state(&mut self, view: usize, node: &Node) {
+        let Some(raft) = node.raft() else { return };
+        self.check_term(view, raft);
+        self.check_commit(view, raft);
+        self.check_changes(view);
+        self.check_progress(view, raft);
+        if let Some(store) = node.store() {
+            self.check_applied(view, store);
+        }
+    }
+
+    fn check_applied(&mut self, view: usize, store: &raftkv_core::store::Store) {
+        let applied = store.applied().map_or(0, Index::get);
+        let (before, commit) = (self.views[view].applied, self.views[view].commit);
+        if applied == before {
+            return;
+        }
+        self.views[view].applied = applied;
+        if applied < before {
+            self.violate_at("I8", view, format!("applied fell from {before} to {applied}"));
+        }
+        if applied > commit {
+            self.violate_at(
+                "I9",
+                view,
+                format!("applied {applied} is above its commit {commit}"),
+            );
+        }
+        let hash = store.state_hash();
+        let first = *self.state_hashes.entry(applied).or_insert(hash);
+        if first != hash {
+            let what = format!("two state hashes at index {applied}: {first:016x} and {hash:016x}");
+            self.violate_at("I7", view, what);
+        }
+        let revision = store.revision().0;
+        let expected = self.model.revision_at_index(applied);
+        if expected != Some(revision) {
+            let what = format!("revision {revision} at index {applied}, the model has {expected:?}");
+            self.violate_at("I7", view, what);
+        }
+    }
+}

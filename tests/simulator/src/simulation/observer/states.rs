@@ -1,0 +1,455 @@
+//! Checks of the state on disk and in memory against the model: I7, I15.
+//!
+//! Revisions number the states. Every state that a node holds must therefore equal the model's state of that
+//! revision in every field: memtables above the LSM store, an LSM store alone, a scan that was held open, and
+//! history at a kept revision.
+
+use bytes::Bytes;
+use fastrand::Rng;
+use raftkv_core::disk::SimulatedDisk;
+use raftkv_core::store::base::{Base, TwinBase, TwinView};
+use raftkv_core::store::history::{Direction, History, HistoryError, KeyRange, Known, Layers, Past};
+use raftkv_core::store::snapshot::Received;
+use raftkv_core::store::{
+    FlushMetadata, Slot, State, Store, StoreError, Stored, Tables, flush_metadata_in, tables_in,
+};
+use raftkv_protocol::{LeaseId, Record, Revision};
+use raftkv_raft::{EntryId, Index};
+
+use super::Observer;
+use super::model::Outcome;
+use super::tenure::Floor;
+
+/// Removes the human-readable text from an outcome.
+fn reported(outcome: raftkv_core::store::Outcome) -> Outcome {
+    outcome.map_err(|failure| failure.code)
+}
+
+fn are_same<T: PartialEq + std::fmt::Debug>(
+    what: &str,
+    found: impl Iterator<Item = T>,
+    expected: impl Iterator<Item = T>,
+) -> Result<(), String> {
+    let (found, expected): (Vec<T>, Vec<T>) = (found.collect(), expected.collect());
+    match found == expected {
+        true => Ok(()),
+        false => Err(format!("{what} are {found:?}, the log has {expected:?}")),
+    }
+}
+
+/// Revisions of a historical read, and the data that it reads.
+pub(crate) struct PastCheck<'a> {
+    pub(crate) history: &'a History<SimulatedDisk>,
+    pub(crate) state: &'a State<TwinView>,
+    pub(crate) revisions: &'a [Revision],
+}
+
+/// Key with its record and its deadline.
+type Row = (Bytes, Record, Option<u64>);
+
+fn row((key, stored): (Bytes, Stored)) -> Result<Row, String> {
+    match stored.record() {
+        Some(record) => Ok((key, record, stored.deadline_us)),
+        None => Err(format!("the lineage of {key:?} is unknown")),
+    }
+}
+
+/// Returns all records of a state, and checks that both directions of iteration agree.
+fn rows(state: &State<TwinView>) -> Result<Vec<Row>, String> {
+    let read = |item: Result<(Bytes, Stored), StoreError>| row(item.map_err(|error| error.to_string())?);
+    let forwards: Vec<Row> = state.range(&[], None).map(read).collect::<Result<_, _>>()?;
+    let mut backwards: Vec<Row> = state.range(&[], None).rev().map(read).collect::<Result<_, _>>()?;
+    backwards.reverse();
+    if forwards != backwards {
+        return Err(format!("forwards {forwards:?}, backwards {backwards:?}"));
+    }
+    Ok(forwards)
+}
+
+impl Observer {
+    /// Checks an LSM store after a flush.
+    pub(crate) fn flushed(&mut self, slot: usize, base: &TwinBase) {
+        if !self.is_watched(slot) {
+            return;
+        }
+        let checked = self.check_base(base);
+        if let Err(what) = checked {
+            self.violate("I15", Some(slot), format!("after a flush {what}"));
+        }
+    }
+
+    /// Checks a restored backup, which must include every state that was visible when it began.
+    pub(crate) fn backed_up(
+        &mut self,
+        slot: usize,
+        restored: &Received<TwinBase, SimulatedDisk>,
+        floor: Floor,
+        rng: &mut Rng,
+    ) {
+        if !self.is_watched(slot) {
+            return;
+        }
+        let (index, revision) = (
+            restored.flush_metadata.applied.index.get(),
+            restored.flush_metadata.revision.0,
+        );
+        if index < floor.index || revision < floor.revision {
+            let what = format!(
+                "a backup ends with entry {index} at revision {revision}, clients had seen {floor:?} before it began"
+            );
+            return self.violate("I16", Some(slot), what);
+        }
+        let state = match self.check_base(&restored.base) {
+            Ok(state) => state,
+            Err(what) => return self.violate("I15", Some(slot), format!("in a backup {what}")),
+        };
+        let oldest = restored.history.oldest_kept().min(state.revision());
+        let past = PastCheck {
+            history: &restored.history,
+            state: &state,
+            revisions: &[oldest, Revision(rng.u64(oldest.0..=revision))],
+        };
+        if let Err(error) = self.check_past(slot, &past, rng) {
+            self.violate(
+                "I15",
+                Some(slot),
+                format!("history in a backup cannot be read: {error}"),
+            );
+        }
+    }
+
+    /// Checks a log that now begins after `begin`: the LSM store must hold the removed entries.
+    pub(crate) fn log_cut(&mut self, slot: usize, begin: EntryId, base: &TwinBase) {
+        if !self.is_watched(slot) {
+            return;
+        }
+        let flush_metadata = base.view().and_then(|view| flush_metadata_in(&view));
+        let applied = flush_metadata
+            .map(|flush_metadata| flush_metadata.map(|flush_metadata| flush_metadata.applied.index));
+        let is_covered = match &applied {
+            Ok(applied) => begin.index <= applied.unwrap_or(Index::FIRST),
+            Err(_) => false,
+        };
+        if !is_covered {
+            let what = format!("the log begins after {begin}, the LSM store holds {applied:?}");
+            self.violate("I15", Some(slot), what);
+        }
+    }
+
+    /// Checks the complete current state: memtables above the LSM store.
+    pub(crate) fn check_whole_state(&mut self, slot: usize, store: &Store, base: &TwinBase) {
+        if !self.is_watched(slot) {
+            return;
+        }
+        let held = base.view().and_then(|view| store.pin().over(view));
+        match held {
+            Ok(Ok(state)) => self.check_scan(slot, &state),
+            Ok(Err(_)) => {
+                let what = "the LSM store and the memtables do not match".to_owned();
+                self.violate("I7", Some(slot), what);
+            }
+            Err(error) => self.violate("I7", Some(slot), error.to_string()),
+        }
+        let applied = store.applied().map_or(0, Index::get);
+        if let Err(what) = self.check_leases(applied, store) {
+            self.violate("I7", Some(slot), format!("at index {applied} {what}"));
+        }
+        let (oldest_kept, expected) = (store.oldest_kept().0, self.model.oldest_kept_at_index(applied));
+        if Some(oldest_kept) != expected {
+            let what = format!(
+                "keeps history from {oldest_kept} on at index {applied}, the model from {expected:?}"
+            );
+            self.violate("I7", Some(slot), what);
+        }
+    }
+
+    /// Checks the leases in memory and the number of keys attached to each.
+    fn check_leases(&self, applied: u64, store: &Store) -> Result<(), String> {
+        let held = store.leases_after(LeaseId(0), store.log_time_us());
+        let held = held.into_iter();
+        let held = held.map(|lease| (lease.id, lease.ttl_ms, lease.remaining_ms, lease.key_count));
+        let (revision, now_us) = (store.revision().0, store.log_time_us());
+        let expected = self.model.leases_at(applied).map(|(id, lease)| {
+            let remaining_ms = lease.deadline_us.saturating_sub(now_us) / 1000;
+            let keys = self.model.keys_on(*id, revision).len() as u64;
+            (*id, lease.ttl_ms, remaining_ms, keys)
+        });
+        are_same("the leases in memory", held, expected)
+    }
+
+    /// Checks a state that was held open for a while. It must equal one revision, whatever was flushed in the
+    /// meantime.
+    pub(crate) fn check_scan(&mut self, slot: usize, state: &State<TwinView>) {
+        if !self.is_watched(slot) {
+            return;
+        }
+        let revision = state.revision().0;
+        let checked = rows(state).and_then(|rows| self.check_rows(revision, &rows));
+        if let Err(what) = checked {
+            self.violate("I7", Some(slot), format!("a scan at revision {revision}: {what}"));
+        }
+    }
+
+    fn check_rows(&self, revision: u64, found: &[Row]) -> Result<(), String> {
+        let mut expected = self.model.state_at(revision);
+        let mut found = found.iter();
+        loop {
+            match (expected.next(), found.next()) {
+                (None, None) => return Ok(()),
+                (Some((key, record, deadline_us)), Some(found))
+                    if (key, record, deadline_us) == (&found.0, &found.1, found.2) => {}
+                (expected, found) => return Err(format!("holds {found:?}, the log has {expected:?}")),
+            }
+        }
+    }
+
+    /// Checks that an LSM store holds the state as of the entry in its flush metadata, and returns that
+    /// state.
+    fn check_base(&self, base: &TwinBase) -> Result<State<TwinView>, String> {
+        let reported = |error: StoreError| error.to_string();
+        let view = base.view().map_err(reported)?;
+        let Some(flush_metadata) = flush_metadata_in(&view).map_err(reported)? else {
+            return Err("the LSM store has no flush metadata".to_owned());
+        };
+        self.check_flush_metadata(&flush_metadata)?;
+        let revision = flush_metadata.revision.0;
+        let empty = Store::over_base(
+            &flush_metadata,
+            Tables::default(),
+            raftkv_core::store::StoreConfig::default(),
+        );
+        let state = match empty.pin().over(view.clone()).map_err(reported)? {
+            Ok(state) => state,
+            Err(_) => return Err("the LSM store is inconsistent".to_owned()),
+        };
+        self.check_rows(revision, &rows(&state)?)?;
+        let mut expected: Vec<(u64, Bytes)> = self
+            .model
+            .state_at(revision)
+            .filter_map(|(key, _, deadline_us)| Some((deadline_us?, key.clone())))
+            .collect();
+        expected.sort();
+        let tables = tables_in(&view).map_err(reported)?;
+        let found: Vec<(u64, Bytes)> = tables
+            .deadlines()
+            .map(|(deadline_us, key)| (deadline_us, Bytes::copy_from_slice(key.as_bytes())))
+            .collect();
+        if found != expected {
+            return Err(format!(
+                "the LSM store holds deadlines {found:?}, the log has {expected:?}"
+            ));
+        }
+        self.check_tenure(flush_metadata.applied.index.get(), revision, &tables)?;
+        Ok(state)
+    }
+
+    /// Checks leases with their attached keys, sessions with their answers, and idempotency keys, as of one
+    /// entry.
+    fn check_tenure(&self, index: u64, revision: u64, tables: &Tables) -> Result<(), String> {
+        let leases = self.model.leases_at(index);
+        let leases = leases.map(|(id, lease)| (*id, lease.ttl_ms, lease.deadline_us));
+        are_same("the leases in the LSM store", tables.leases(), leases)?;
+        let on = |id: LeaseId| {
+            let keys = self.model.keys_on(id, revision).into_iter();
+            keys.map(move |key| (id, key))
+        };
+        let attached = tables.attached();
+        let attached = attached.map(|(id, key)| (id, Bytes::copy_from_slice(key.as_bytes())));
+        let ids = self.model.leases_at(index).map(|(id, _)| *id);
+        are_same(
+            "the keys attached to leases in the LSM store",
+            attached,
+            ids.flat_map(on),
+        )?;
+        let sessions = self.model.sessions_at(index);
+        let sessions = sessions.map(|(id, session)| (*id, session.deadline_us, session.outcomes.clone()));
+        let found = tables.sessions().map(|(id, deadline_us, outcomes)| {
+            let reported = outcomes
+                .into_iter()
+                .map(|(sequence, outcome)| (sequence, reported(outcome)));
+            (id, deadline_us, reported.collect())
+        });
+        are_same("the sessions in the LSM store", found, sessions)?;
+        let names = self.model.names_at(index);
+        let names = names.map(|(at, named)| (*at, named.name.clone(), named.outcome.clone()));
+        let found = tables.remembered();
+        let found = found.map(|(at, key, outcome)| (at.get(), key.to_vec(), reported(outcome)));
+        are_same("the idempotency keys in the LSM store", found, names)
+    }
+
+    fn check_flush_metadata(&self, flush_metadata: &FlushMetadata) -> Result<(), String> {
+        let index = flush_metadata.applied.index.get();
+        let found = (
+            Some(flush_metadata.revision.0),
+            Some(flush_metadata.log_time_us),
+            Some(flush_metadata.oldest_kept.0),
+            Some(flush_metadata.effects),
+        );
+        let expected = (
+            self.model.revision_at_index(index),
+            self.model.log_time_at_index(index),
+            self.model.oldest_kept_at_index(index),
+            self.state_hashes.get(&index).copied(),
+        );
+        if found != expected {
+            return Err(format!(
+                "the LSM store has {found:?} for entry {index}, the log {expected:?}"
+            ));
+        }
+        if flush_metadata.configurations.is_empty() {
+            return Err("the LSM store holds no configuration".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Records a flush that had no space for its before-images. Its node has no history before `oldest_kept`
+    /// any more.
+    pub(crate) fn past_given_up(&mut self, oldest_kept: Revision) {
+        self.past_given_up = self.past_given_up.max(oldest_kept.0);
+    }
+
+    /// Returns the oldest revision from which no node may refuse historical reads.
+    pub(super) fn oldest_kept_anywhere(&self) -> u64 {
+        self.model.oldest_kept().max(self.past_given_up)
+    }
+
+    /// Checks historical reads.
+    ///
+    /// # Errors
+    /// Returns an error of the disk.
+    pub(crate) fn check_past(
+        &mut self,
+        slot: usize,
+        check: &PastCheck<'_>,
+        rng: &mut Rng,
+    ) -> Result<(), StoreError> {
+        if !self.is_watched(slot) {
+            return Ok(());
+        }
+        let agreed = self.oldest_kept_anywhere();
+        let oldest_kept = check.history.oldest_kept();
+        if oldest_kept.0 > agreed {
+            let what = format!("history begins at {oldest_kept}, the cluster agreed on {agreed}");
+            self.violate("I7", Some(slot), what);
+        }
+        let keys: Vec<Bytes> = self.model.keys().cloned().collect();
+        let layers = Held {
+            state: check.state,
+            keys: &keys,
+        };
+        let past = Past::new(check.history, layers, check.state.revision());
+        for &at in check.revisions {
+            let found = read_at(&past, at, &keys, rng);
+            let checked = match found {
+                Err(HistoryError::Store(error)) => return Err(error),
+                Err(HistoryError::Compacted {
+                    oldest_kept: reported,
+                }) if at < oldest_kept && reported == oldest_kept => Ok(()),
+                Err(error) => Err(error.to_string()),
+                Ok(_) if at < oldest_kept => Err("is readable though it is not kept".to_owned()),
+                Ok((rows, one)) => self.check_past_rows(at.0, &rows, one),
+            };
+            if let Err(what) = checked {
+                let what = format!(
+                    "revision {at}, read at {} with history from {oldest_kept} on: {what}",
+                    check.state.revision()
+                );
+                self.violate("I7", Some(slot), what);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_past_rows(
+        &self,
+        at: u64,
+        found: &[(Bytes, Record)],
+        one: Option<(Bytes, Option<Record>)>,
+    ) -> Result<(), String> {
+        let expected = self.model.state_at(at).map(|(key, record, _)| (key, record));
+        if !expected.eq(found.iter().map(|(key, record)| (key, record))) {
+            let expected: Vec<_> = self.model.state_at(at).collect();
+            return Err(format!("holds {found:?}, the log has {expected:?}"));
+        }
+        if let Some((key, record)) = one
+            && record != self.model.record_at(&key, at)
+        {
+            return Err(format!(
+                "{key:?} was {record:?}, the log has {:?}",
+                self.model.record_at(&key, at)
+            ));
+        }
+        Ok(())
+    }
+}
+
+type PastRead = (Vec<(Bytes, Record)>, Option<(Bytes, Option<Record>)>);
+
+/// Reads a whole range in a random direction, and one key.
+fn read_at<L: Layers>(
+    past: &Past<raftkv_core::disk::SimulatedFile, L>,
+    at: Revision,
+    keys: &[Bytes],
+    rng: &mut Rng,
+) -> Result<PastRead, HistoryError> {
+    let direction = if rng.bool() {
+        Direction::Ascending
+    } else {
+        Direction::Descending
+    };
+    let range = past.range_at(&KeyRange::all(), at, direction)?;
+    let mut rows = range.collect::<Result<Vec<_>, _>>()?;
+    if direction == Direction::Descending {
+        rows.reverse();
+    }
+    let one = match rng.choice(keys) {
+        Some(key) => Some((key.clone(), past.record_at(key, at)?)),
+        None => None,
+    };
+    Ok((rows, one))
+}
+
+/// Held state, as the layers below history.
+struct Held<'a> {
+    state: &'a State<TwinView>,
+    /// All keys that ever existed.
+    keys: &'a [Bytes],
+}
+
+impl Layers for Held<'_> {
+    fn newest(&self, key: &[u8]) -> Result<Option<Slot>, StoreError> {
+        match self.state.newest_up_to(key, Revision(u64::MAX))? {
+            Some(Slot::Live(_)) => Ok(self.state.get(key)?.map(Slot::Live)),
+            deleted_or_unknown => Ok(deleted_or_unknown),
+        }
+    }
+
+    fn newest_at_or_below(&self, key: &[u8], at: Revision) -> Result<Option<Slot>, StoreError> {
+        self.state.newest_up_to(key, at)
+    }
+
+    fn known_at(
+        &self,
+        range: &KeyRange,
+        at: Revision,
+        direction: Direction,
+    ) -> Box<dyn Iterator<Item = Result<(Bytes, Known), StoreError>> + '_> {
+        let range = range.clone();
+        let inside = self.keys.iter().filter(move |key| range.contains(key));
+        let known = move |key: &Bytes| {
+            let newest = self.newest(key).transpose()?;
+            Some(newest.map(|newest| {
+                let known = match newest {
+                    newest if newest.mod_revision() > at => Known::Unknown,
+                    Slot::Live(stored) => Known::from(Some(stored)),
+                    Slot::Deleted(_) => Known::Absent,
+                };
+                (key.clone(), known)
+            }))
+        };
+        match direction {
+            Direction::Ascending => Box::new(inside.filter_map(known)),
+            Direction::Descending => Box::new(inside.rev().filter_map(known)),
+        }
+    }
+}

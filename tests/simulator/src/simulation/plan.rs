@@ -1,0 +1,543 @@
+//! All options of a run: drawn from the seed, printed with a failure, saved with a schedule. All numbers are
+//! integers, so a saved plan reads back exactly.
+
+use std::time::Duration;
+
+use raftkv_core::replica::{RetentionConfig, ScrubConfig};
+use raftkv_core::store::StoreConfig;
+use raftkv_core::store::history::HistoryLimits;
+use raftkv_core::watch::HubSettings;
+use raftkv_raft::LeaderLeases;
+use serde::{Deserialize, Serialize};
+
+use super::fault::FaultKind;
+use super::observer::Timekeeping;
+use super::operators::OperatorPlan;
+use super::tenants::TenantPlan;
+
+/// Time by which the first election of a calm run must be over, in microseconds.
+pub(crate) const CALM_AFTER_US: u64 = 5_000_000;
+
+/// Last phase of a run, with the properties that it checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Ending {
+    /// The run stops without further checks: only safety is tested.
+    Abrupt,
+    /// A quorum is healed, all other faults become permanent, and the cluster must come to rest (I20).
+    Settled,
+    /// No faults occurred. The cluster must come to rest, and no election may happen after the first (I20,
+    /// I21).
+    Calm,
+    /// All faults end, and all members must come to rest together (I20).
+    Whole,
+}
+
+/// Settings of the consensus core for this run, named as in [`raftkv_raft::Config`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub struct RaftPlan {
+    pub heartbeat_interval_us: u64,
+    pub election_timeout_us: u64,
+    pub reset_campaign_jitter_us: u64,
+    pub max_append_entries: usize,
+    pub max_append_bytes: usize,
+    pub max_inflight_appends: usize,
+    pub max_inflight_bytes: usize,
+    pub max_uncommitted_bytes: usize,
+    pub tail_bytes: usize,
+    pub max_apply_bytes: usize,
+    pub max_pending_reads: usize,
+    /// Clock drift that leader leases allow for; `None`: leases are disabled.
+    #[serde(default)]
+    pub lease_drift_ppm: Option<u32>,
+}
+
+impl RaftPlan {
+    /// Returns the configuration of the consensus core.
+    #[must_use]
+    pub fn config(&self) -> raftkv_raft::Config {
+        raftkv_raft::Config {
+            heartbeat_interval: Duration::from_micros(self.heartbeat_interval_us),
+            election_timeout: Duration::from_micros(self.election_timeout_us),
+            least_election_timeout: Duration::from_micros(self.election_timeout_us),
+            commit_notice_delay: raftkv_raft::Config::default().commit_notice_delay,
+            reset_campaign_jitter: Duration::from_micros(self.reset_campaign_jitter_us),
+            max_append_entries: self.max_append_entries,
+            max_append_bytes: self.max_append_bytes,
+            max_inflight_appends: self.max_inflight_appends,
+            max_inflight_bytes: self.max_inflight_bytes,
+            max_uncommitted_bytes: self.max_uncommitted_bytes,
+            tail_bytes: self.tail_bytes,
+            max_apply_bytes: self.max_apply_bytes,
+            max_pending_reads: self.max_pending_reads,
+            leader_leases: match self.lease_drift_ppm {
+                None => LeaderLeases::Off,
+                Some(max_clock_drift_ppm) => LeaderLeases::On { max_clock_drift_ppm },
+            },
+        }
+    }
+}
+
+/// Network between nodes, and from clients to nodes. Probabilities are in parts per million.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkPlan {
+    /// Minimum delay of a message, in microseconds.
+    pub delay_us: u64,
+    /// Mean of the additional delay, which is exponentially distributed.
+    pub jitter_us: u64,
+    /// Lost messages.
+    pub lost_ppm: u32,
+    /// Messages delivered twice.
+    pub doubled_ppm: u32,
+    /// Messages delivered late, after up to `reorder_us`.
+    pub reordered_ppm: u32,
+    /// Maximum delay of a reordered message, in microseconds.
+    pub reorder_us: u64,
+    /// Messages that are delivered again up to ten seconds later.
+    pub replayed_ppm: u32,
+    /// Messages with a flipped bit that the frame's checksum detects: the receiver must drop them.
+    pub corrupted_ppm: u32,
+    /// Client requests and answers that are lost together with their connection.
+    pub client_lost_ppm: u32,
+    /// Whether all messages are encoded and decoded.
+    pub encoded: bool,
+    /// Whether the peers of a killed process receive a connection reset.
+    pub resets_told: bool,
+}
+
+/// Simulated disks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskPlan {
+    /// Minimum duration of a sync, in microseconds.
+    pub sync_us: u64,
+    /// Mean of the additional duration, which is exponentially distributed.
+    pub jitter_us: u64,
+    /// Size of a log segment, in bytes.
+    pub segment_size_bytes: u64,
+    /// Number of preallocated segments.
+    pub spare_segments: usize,
+}
+
+/// Memory of the state machine, the times of its flushes, and the retained history and log. Names are those
+/// of [`raftkv_core::store::StoreConfig`] and [`raftkv_core::replica::RetentionConfig`]. Durations are
+/// means of exponential distributions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub struct StorePlan {
+    pub memtables_bytes: u64,
+    pub cache_bytes: u64,
+    pub freeze_log_bytes: u64,
+    pub freeze_age_us: u64,
+    pub log_tail_bytes: u64,
+    pub log_tail_entries: u64,
+    pub history_age_us: u64,
+    pub history_events: u64,
+    pub history_bytes: u64,
+    pub reserve_bytes: u64,
+    /// Time to seal the events of a memtable, in microseconds.
+    pub seal_us: u64,
+    /// Time to flush a memtable into the LSM store, in microseconds.
+    pub flush_us: u64,
+    /// Time to look up records in the LSM store, in microseconds.
+    pub lookup_us: u64,
+    /// Pause between two scans of a node, in microseconds; 0: no scans.
+    pub scan_pause_us: u64,
+    /// Time for which a scan is held open, in microseconds.
+    pub scan_us: u64,
+}
+
+impl Default for StorePlan {
+    /// Returns a plan in which everything stays in memory. Schedules saved before there were flushes use it.
+    fn default() -> StorePlan {
+        StorePlan {
+            memtables_bytes: 128 << 20,
+            cache_bytes: 1 << 20,
+            freeze_log_bytes: 96 << 20,
+            freeze_age_us: 3_600_000_000,
+            log_tail_bytes: 64 << 20,
+            log_tail_entries: 1_000_000,
+            history_age_us: u64::MAX,
+            history_events: u64::MAX,
+            history_bytes: u64::MAX,
+            reserve_bytes: 1 << 20,
+            seal_us: 1_000,
+            flush_us: 10_000,
+            lookup_us: 100,
+            scan_pause_us: 0,
+            scan_us: 0,
+        }
+    }
+}
+
+impl StorePlan {
+    /// Returns the configuration of the state machine.
+    #[must_use]
+    pub fn config(&self) -> StoreConfig {
+        StoreConfig {
+            memtables_bytes: self.memtables_bytes,
+            cache_bytes: self.cache_bytes,
+        }
+    }
+
+    /// Returns the configuration of the replica.
+    #[must_use]
+    pub fn retention(&self) -> RetentionConfig {
+        RetentionConfig {
+            freeze_log_bytes: self.freeze_log_bytes,
+            freeze_age: Duration::from_micros(self.freeze_age_us),
+            log_tail_bytes: self.log_tail_bytes,
+            log_tail_entries: self.log_tail_entries,
+            history: HistoryLimits {
+                max_age_us: self.history_age_us,
+                max_events: self.history_events,
+                max_bytes: self.history_bytes,
+            },
+            reserve_bytes: self.reserve_bytes,
+            ..RetentionConfig::default()
+        }
+    }
+}
+
+/// Comparison of stored records between members. Names are those of [`raftkv_core::replica::ScrubConfig`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub struct ScrubPlan {
+    /// Interval between two scrubs, in microseconds; `None`: no scrubs.
+    pub interval_us: Option<u64>,
+    pub pace_us: u64,
+    pub piece_keys: u32,
+    pub piece_bytes: u32,
+    /// Mean time to read one scrub chunk, in microseconds.
+    pub read_us: u64,
+    /// Node that is reported as the diverged replica, if any.
+    #[serde(default)]
+    pub accused: Option<Accusation>,
+}
+
+/// False report by all other members that a node computed a different state. The state of the node is
+/// correct, so a run shows the effects of a quarantine without the other violations that a wrong state would
+/// cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Accusation {
+    /// Slot of the node.
+    pub node: usize,
+    /// Time of the report, in microseconds.
+    pub at_us: u64,
+}
+
+impl Default for ScrubPlan {
+    /// Returns a plan without scrubs. Schedules saved before there were scrubs use it.
+    fn default() -> ScrubPlan {
+        ScrubPlan {
+            interval_us: None,
+            pace_us: 1_000_000,
+            piece_keys: 1_000,
+            piece_bytes: 1 << 20,
+            read_us: 1_000,
+            accused: None,
+        }
+    }
+}
+
+impl ScrubPlan {
+    /// Returns the configuration of the replica.
+    #[must_use]
+    pub fn config(&self) -> ScrubConfig {
+        ScrubConfig {
+            interval: self.interval_us.map(Duration::from_micros),
+            first: Duration::from_micros(self.pace_us),
+            pace: Duration::from_micros(self.pace_us),
+            piece_keys: self.piece_keys,
+            piece_bytes: self.piece_bytes,
+        }
+    }
+}
+
+/// Load from clients.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkloadPlan {
+    /// Number of clients. Each has one operation at a time.
+    pub clients: usize,
+    /// Number of keys that the clients share.
+    pub keys: u8,
+    /// Operations per second of all clients together.
+    pub operations_per_second: u64,
+    /// Whether operations come in bursts with pauses between them.
+    #[serde(default)]
+    pub comes_in_bursts: bool,
+    /// Padding of each value, in bytes.
+    pub value_bytes: usize,
+    /// Time after which a client abandons an attempt, in microseconds.
+    pub timeout_us: u64,
+}
+
+/// Watchers, the watch threads of the nodes, and their limits. Names are those of
+/// [`raftkv_core::watch::HubSettings`]. Durations are means.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub struct WatchPlan {
+    /// Number of watchers.
+    pub watchers: usize,
+    /// Time for which a watcher stays at one node, in microseconds.
+    pub stay_us: u64,
+    /// Time until a watcher has consumed the events it received, in microseconds.
+    pub think_us: u64,
+    /// Maximum initial credit of a watcher, in bytes.
+    pub credit_bytes: u32,
+    /// Time until a watch thread takes an order from its queue, in microseconds.
+    pub order_us: u64,
+    /// Maximum number of orders in the queue of a watch thread. When it is full, the thread is not notified
+    /// of recorded events.
+    pub queue: usize,
+    /// Time to read a window of history or a page, in microseconds.
+    pub read_us: u64,
+    pub part_bytes: u64,
+    pub max_queued_bytes: u64,
+    pub window_revisions: u64,
+    pub conflate_after: u64,
+    pub held_state_idle_us: u64,
+    pub max_matches: usize,
+}
+
+impl Default for WatchPlan {
+    /// Returns a plan without watchers. Schedules saved before there were watches use it.
+    fn default() -> WatchPlan {
+        let settings = HubSettings::default();
+        WatchPlan {
+            watchers: 0,
+            stay_us: 60_000_000,
+            think_us: 100,
+            credit_bytes: 1 << 20,
+            order_us: 10,
+            queue: 100,
+            read_us: 100,
+            part_bytes: settings.part_bytes,
+            max_queued_bytes: settings.max_queued_bytes,
+            window_revisions: settings.window_revisions,
+            conflate_after: settings.conflate_after,
+            held_state_idle_us: 10_000_000,
+            max_matches: settings.max_matches,
+        }
+    }
+}
+
+impl WatchPlan {
+    /// Returns the settings of the hubs.
+    #[must_use]
+    pub fn settings(&self) -> HubSettings {
+        HubSettings {
+            part_bytes: self.part_bytes,
+            max_queued_bytes: self.max_queued_bytes,
+            window_revisions: self.window_revisions,
+            conflate_after: self.conflate_after,
+            held_state_idle: Duration::from_micros(self.held_state_idle_us),
+            max_matches: self.max_matches,
+            ..HubSettings::default()
+        }
+    }
+}
+
+/// All options of a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plan {
+    /// Seed of all randomness in the run.
+    pub seed: u64,
+    /// Number of nodes in the cluster, 1 to 7.
+    pub nodes: usize,
+    /// Duration of faults and operations, in microseconds of virtual time.
+    pub length_us: u64,
+    /// Last phase of the run.
+    pub ending: Ending,
+    /// Kinds of faults that can occur.
+    pub kinds: Vec<FaultKind>,
+    /// Settings of the consensus core.
+    pub raft: RaftPlan,
+    /// Maximum number of requests waiting at a node.
+    pub max_pending_requests: usize,
+    /// Time for which a request waits for a leader, in microseconds.
+    pub leader_wait_us: u64,
+    /// Delay between the arrival of an event and the poll that handles it, in microseconds. It lets events
+    /// accumulate.
+    pub gather_us: u64,
+    /// Maximum deviation of each node's clock rate, in parts per million.
+    pub clock_drift_ppm: u64,
+    /// Settings of the network.
+    pub network: NetworkPlan,
+    /// Settings of the disks.
+    pub disk: DiskPlan,
+    /// Settings of the state machine and of its data on disk.
+    #[serde(default)]
+    pub store: StorePlan,
+    /// Settings of the scrub.
+    #[serde(default)]
+    pub scrub: ScrubPlan,
+    /// Load from clients.
+    pub workload: WorkloadPlan,
+    /// Load from watchers.
+    #[serde(default)]
+    pub watches: WatchPlan,
+    /// Load from tenants, which run transactions and hold leases and sessions.
+    #[serde(default)]
+    pub tenants: TenantPlan,
+    /// Leadership transfers and changes of members.
+    #[serde(default)]
+    pub operators: OperatorPlan,
+    /// Mean pause between two backups, in microseconds; 0: no backups.
+    #[serde(default)]
+    pub backup_pause_us: u64,
+    /// Whether processes are scheduled late, and disks are slow for a write, though never for an election
+    /// timeout or longer. Neither is a reason for an election (I21).
+    #[serde(default)]
+    pub busy: bool,
+    /// Whether rare but legal behaviour is forced at named points of the code.
+    pub buggify: bool,
+    /// Range of a crash-point sweep, if this run belongs to one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub swept: Option<Swept>,
+    /// Position of the crash in this run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crash_point: Option<CrashPoint>,
+}
+
+/// Range of a crash-point sweep.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Swept {
+    /// Start of the range. Earlier boundaries do not count.
+    pub from_us: u64,
+    /// End of the range. Boundaries from here on do not count.
+    pub until_us: u64,
+    /// Machines that must be the voters in the end, wherever the crash was.
+    pub voters: super::schedule::NodeSet,
+}
+
+/// Boundary at which a process can be killed, counted from 1 within the range of the sweep.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Boundary {
+    /// Just before an effect, counted over all nodes of the cluster.
+    Effect(u64),
+    /// Within a call to the disk of one node.
+    DiskCall {
+        /// Slot of the node.
+        node: usize,
+        /// Number of the call.
+        call: u64,
+    },
+}
+
+/// One point of a crash-point sweep.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CrashPoint {
+    /// Boundary at which the process is killed.
+    pub at: Boundary,
+    /// Data that the disk still holds.
+    pub remains: super::schedule::Remains,
+    /// Time for which the node stays down, in microseconds.
+    pub down_us: u64,
+}
+
+impl Plan {
+    /// Returns the plan of a healthy five-node cluster under a steady load. `--speed` measures it, and swarm
+    /// plans start from it.
+    #[must_use]
+    pub fn healthy(seed: u64) -> Plan {
+        Plan {
+            seed,
+            nodes: 5,
+            length_us: 30_000_000,
+            ending: Ending::Calm,
+            kinds: Vec::new(),
+            raft: RaftPlan {
+                heartbeat_interval_us: 50_000,
+                election_timeout_us: 300_000,
+                reset_campaign_jitter_us: 20_000,
+                max_append_entries: 4096,
+                max_append_bytes: 1 << 20,
+                max_inflight_appends: 64,
+                max_inflight_bytes: 16 << 20,
+                max_uncommitted_bytes: 64 << 20,
+                tail_bytes: 1 << 20,
+                max_apply_bytes: 4 << 20,
+                max_pending_reads: 4096,
+                lease_drift_ppm: None,
+            },
+            max_pending_requests: 4096,
+            leader_wait_us: 1_000_000,
+            gather_us: 20,
+            clock_drift_ppm: 100,
+            network: NetworkPlan {
+                delay_us: 100,
+                jitter_us: 100,
+                lost_ppm: 0,
+                doubled_ppm: 0,
+                reordered_ppm: 0,
+                reorder_us: 0,
+                replayed_ppm: 0,
+                corrupted_ppm: 0,
+                client_lost_ppm: 0,
+                encoded: false,
+                resets_told: true,
+            },
+            disk: DiskPlan {
+                sync_us: 200,
+                jitter_us: 200,
+                segment_size_bytes: 64 << 10,
+                spare_segments: 1,
+            },
+            store: StorePlan {
+                memtables_bytes: 64 << 10,
+                cache_bytes: 16 << 10,
+                log_tail_bytes: 64 << 10,
+                history_events: 10_000,
+                ..StorePlan::default()
+            },
+            scrub: ScrubPlan::default(),
+            workload: WorkloadPlan {
+                clients: 8,
+                keys: 8,
+                operations_per_second: 20,
+                comes_in_bursts: false,
+                value_bytes: 16,
+                timeout_us: 2_000_000,
+            },
+            watches: WatchPlan::default(),
+            tenants: TenantPlan::default(),
+            operators: OperatorPlan::default(),
+            backup_pause_us: 0,
+            busy: false,
+            buggify: false,
+            swept: None,
+            crash_point: None,
+        }
+    }
+
+    /// Returns the maximum deviation of any clock from true speed; `None` if faults change the clocks.
+    #[must_use]
+    pub fn clock_bound_ppm(&self) -> Option<u64> {
+        let lie = [FaultKind::ClockJump, FaultKind::ClockRate, FaultKind::LeaderStall];
+        let is_true = !self.kinds.iter().any(|kind| lie.contains(kind));
+        is_true.then_some(self.clock_drift_ppm)
+    }
+
+    /// Returns the guarantees about time in this run.
+    pub(crate) fn timekeeping(&self) -> Timekeeping {
+        // A leader sends a message every 500 ms at the latest. One of them may find no space in a queue.
+        Timekeeping {
+            drift_ppm: self.clock_bound_ppm(),
+            ends_within_us: (self.kinds.is_empty() && !self.busy).then_some(1_100_000),
+        }
+    }
+
+    /// Returns the number of nodes that take part in the bootstrap.
+    #[must_use]
+    pub fn bootstrapping_nodes(&self) -> usize {
+        self.nodes - self.operators.spares
+    }
+
+    /// Returns how many of these nodes may lose their data before the cluster exists, so that a majority
+    /// keeps good copies.
+    #[must_use]
+    pub fn expendable_nodes(&self) -> usize {
+        (self.bootstrapping_nodes() - 1) / 2
+    }
+}

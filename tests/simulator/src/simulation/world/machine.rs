@@ -1,0 +1,406 @@
+//! Machine with a disk, a clock, and a process that may or may not run.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use fastrand::Rng;
+use raftkv_core::disk::SimulatedDisk;
+use raftkv_core::log::{Log, LogReader};
+use raftkv_core::membership::Membership;
+use raftkv_core::replica::{Effect, Node, NodeConfig, Token};
+use raftkv_core::store::base::{TwinBase, TwinView};
+use raftkv_core::store::history::History;
+use raftkv_core::store::{PageReader, Store, StoreNumber};
+use raftkv_core::watch::HubSettings;
+use raftkv_protocol::{Address, Introduction, Limits, NodeId, NodeName, PeerMessage, RaftBody};
+use raftkv_raft::{Index, Install, RoleName, Time, Write, WriteNumber};
+
+use super::backups::PieceName;
+use super::operators::OperationId;
+use super::snapshots::Snapshots;
+use super::tenants::CallName;
+use super::watch_threads::WatchThread;
+use super::watchers::WatchName;
+use super::{Attempt, Life, Micros, ProcessId};
+use crate::simulation::clock::{Clock, TRUE_RATE_PPM};
+use crate::simulation::operators::SparesCome;
+use crate::simulation::plan::Plan;
+use crate::simulation::random::{Stream, seed_of, stream};
+use crate::simulation::schedule::Remains;
+
+/// Upper bound of the memory that a memtable uses per key, in addition to the key and its value.
+const MAP_ENTRY_BYTES: u64 = 180;
+
+/// Recipient of the answer to a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Waiting {
+    Client { client: usize, attempt: Attempt },
+    Node { origin: ProcessId, token: Token },
+    Tenant(CallName),
+    Watcher(WatchName),
+    Operator(OperationId),
+    Backup(PieceName),
+}
+
+/// Running process.
+pub(super) struct Process {
+    pub(super) life: Life,
+    pub(super) node: Node,
+    pub(super) log: Option<Log<SimulatedDisk>>,
+    pub(super) reader: Option<LogReader<SimulatedDisk>>,
+    /// Number of the current store.
+    pub(super) store: StoreNumber,
+    pub(super) history: History<SimulatedDisk>,
+    pub(super) snapshots: Snapshots,
+    pub(super) watches: WatchThread,
+    /// Reader of pages of ranges. It keeps states open between pages.
+    pub(super) pages: PageReader<TwinView>,
+    /// Received snapshot that replaces state and log. Until it is durable, nothing else is written.
+    pub(super) install: Option<(Install, StoreNumber)>,
+    pub(super) are_events_arranged: bool,
+    /// Number of memtables whose flush has started.
+    pub(super) flushes: u64,
+    /// First entry of the log after a pending truncation, which waits for the running sync.
+    pub(super) cut: Option<Index>,
+    /// Maximum number of bytes that one poll added to the memtables.
+    pub(super) largest_batch: u64,
+    /// Writes that wait for the disk.
+    pub(super) writes: VecDeque<Write>,
+    /// Last of the writes that are appended and being synced.
+    pub(super) syncing: Option<WriteNumber>,
+    pub(super) last_append: Micros,
+    pub(super) is_mark_arranged: bool,
+    pub(super) is_poll_arranged: bool,
+    pub(super) timer_at: Option<Micros>,
+    pub(super) waiting: BTreeMap<Token, Waiting>,
+    /// Forwarded requests without a result yet.
+    pub(super) forwards: BTreeSet<Token>,
+    next_token: u64,
+    /// Number of events since the last poll.
+    pub(super) handled: u32,
+    /// Vote or pre-vote request since the last poll: its sender, and the election deadline before it.
+    pub(super) vote_request: Option<(NodeId, Time)>,
+    /// Time of the last poll, by the machine's clock.
+    polled_at: Time,
+}
+
+impl Process {
+    pub(super) fn new(
+        life: Life,
+        node: Node,
+        log: Option<Log<SimulatedDisk>>,
+        (store, history): (StoreNumber, History<SimulatedDisk>),
+        watches: HubSettings,
+    ) -> Process {
+        Process {
+            store,
+            history,
+            snapshots: Snapshots::default(),
+            watches: WatchThread::new(watches),
+            pages: PageReader::default(),
+            install: None,
+            are_events_arranged: false,
+            flushes: 0,
+            cut: None,
+            largest_batch: 0,
+            life,
+            node,
+            reader: log.as_ref().map(Log::reader),
+            log,
+            writes: VecDeque::new(),
+            syncing: None,
+            last_append: 0,
+            is_mark_arranged: false,
+            is_poll_arranged: false,
+            timer_at: None,
+            waiting: BTreeMap::new(),
+            forwards: BTreeSet::new(),
+            next_token: 1,
+            handled: 0,
+            vote_request: None,
+            polled_at: Time(0),
+        }
+    }
+
+    /// Remembers the election deadline, which a refused vote must not change.
+    pub(super) fn note_vote_request(&mut self, message: &PeerMessage) {
+        let PeerMessage::Raft(raft) = message else { return };
+        let Some(core) = self.node.raft().filter(|core| core.role() == RoleName::Follower) else {
+            return;
+        };
+        if matches!(
+            raft.body,
+            RaftBody::PreVoteRequest { .. } | RaftBody::VoteRequest { .. }
+        ) {
+            self.vote_request = Some((raft.from, core.election_deadline()));
+        }
+    }
+
+    /// Returns whether a refused vote request, without any other event, restarted the election timer (R6).
+    /// `longest` is the time after which a node that was not polled does not count the time since.
+    pub(super) fn timer_wrongly_restarted(
+        &mut self,
+        effects: &[Effect],
+        now: Time,
+        longest: Duration,
+    ) -> bool {
+        let handled = std::mem::take(&mut self.handled);
+        let polled_at = std::mem::replace(&mut self.polled_at, now);
+        let has_overslept = now.since(polled_at) > longest;
+        let Some((asker, before)) = self.vote_request.take() else {
+            return false;
+        };
+        let Some(core) = self.node.raft().filter(|core| core.role() == RoleName::Follower) else {
+            return false;
+        };
+        let is_refused = effects.iter().any(|effect| match effect {
+            Effect::Send {
+                message: PeerMessage::Raft(raft),
+                ..
+            } => {
+                let no_vote = matches!(
+                    raft.body,
+                    RaftBody::PreVoteReply { .. } | RaftBody::VoteReply { granted: false }
+                );
+                no_vote && raft.to == asker
+            }
+            _ => false,
+        });
+        handled == 1 && !has_overslept && is_refused && core.election_deadline() > before
+    }
+
+    /// Returns the memory that the state machine uses for records, without leases and sessions.
+    pub(super) fn memtables_bytes(&self) -> u64 {
+        let records = |store: &Store| store.memtables_bytes().0 - store.table_bytes();
+        self.node.store().map_or(0, records)
+    }
+
+    /// Records the maximum size that a poll can have added to the memtables, as if each change had a key of
+    /// its own.
+    pub(super) fn note_batch(&mut self, effects: &[Effect]) {
+        let added = effects.iter().map(|effect| match effect {
+            Effect::Record(events) => events.size_bytes() + events.count() * MAP_ENTRY_BYTES,
+            _ => 0,
+        });
+        self.largest_batch = self.largest_batch.max(added.sum());
+    }
+
+    /// Returns whether no write is in progress, and a mark in the log proves the earlier ones complete.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.log.is_some()
+            && self.syncing.is_none()
+            && self.install.is_none()
+            && self.writes.is_empty()
+            && !self.is_mark_arranged
+    }
+
+    pub(super) fn token(&mut self, waiting: Waiting) -> Token {
+        let token = Token(self.next_token);
+        self.next_token += 1;
+        self.waiting.insert(token, waiting);
+        token
+    }
+}
+
+/// Process that is to be killed at a future point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ArmedCrash {
+    pub(super) effects: u32,
+    pub(super) remains: Remains,
+    pub(super) down_us: u64,
+}
+
+/// One machine of the cluster.
+pub(super) struct Machine {
+    pub(super) slot: usize,
+    pub(super) name: NodeName,
+    pub(super) address: Address,
+    pub(super) disk: SimulatedDisk,
+    /// Files of the LSM stores, which are a separate part of the same disk: one set per store number, and the
+    /// current one.
+    pub(super) bases: BTreeMap<StoreNumber, TwinBase>,
+    pub(super) base: TwinBase,
+    /// Identity that was drawn when the disk was created.
+    pub(super) identity: NodeId,
+    pub(super) clock: Clock,
+    pub(super) rate_ppm: u64,
+    pub(super) life: Life,
+    pub(super) process: Option<Process>,
+    pub(super) rng: Rng,
+    pub(super) disk_rng: Rng,
+    pub(super) store_rng: Rng,
+    pub(super) paused_until: Micros,
+    pub(super) stalled_until: Micros,
+    /// Additional duration of each sync, in microseconds.
+    pub(super) slower_us: u64,
+    pub(super) crash_at_effect: Option<ArmedCrash>,
+    pub(super) crash_in_disk: Option<ArmedCrash>,
+    pub(super) crash_in_flush: Option<ArmedCrash>,
+    /// Free disk space that is reported to the node.
+    pub(super) free_bytes: u64,
+    /// Whether a failing call is armed or the disk is full. The process may then stop without a violation.
+    pub(super) may_fail: bool,
+    /// Whether the disk was corrupted. Its data may then be refused.
+    pub(super) is_rotten: bool,
+    /// Incarnation in which the data directory was durably put in quarantine.
+    pub(super) quarantined_in: Option<Life>,
+    /// Number of disk replacements. Each gives the machine a new identity.
+    pub(super) wipes: u32,
+    /// Number of address changes, and whether the cluster has yet to store the current address.
+    pub(super) moves: u32,
+    pub(super) is_moving: bool,
+    /// Latest committed members that the node has reported.
+    pub(super) known_members: Option<Membership>,
+    /// Whether the machine is permanently stopped.
+    pub(super) is_given_up: bool,
+    /// Whether a recovery excluded the machine, and its disk still belongs to the old cluster.
+    pub(super) is_left_out: bool,
+    /// Whether a new cluster was made from its data directory.
+    pub(super) is_recovered: bool,
+    /// Slot that receives its join requests, if it is to join a running cluster.
+    pub(super) joins: Option<usize>,
+}
+
+impl Machine {
+    pub(super) fn new(plan: &Plan, slot: usize) -> Machine {
+        let mut rng = stream(plan.seed, Stream::Machine, slot as u64);
+        let offset_us = rng.u64(..3_600_000_000);
+        let drift = plan.clock_drift_ppm;
+        let rate_ppm = TRUE_RATE_PPM - drift + rng.u64(..=2 * drift);
+        Machine {
+            slot,
+            name: NodeName::from(format!("node{}", slot + 1).as_str()),
+            address: address(slot, 0),
+            disk: SimulatedDisk::new(seed_of(plan.seed, Stream::Disk, slot as u64)),
+            bases: BTreeMap::new(),
+            base: TwinBase::new(),
+            identity: identity(plan, slot, 0),
+            clock: Clock::new(offset_us, rate_ppm),
+            rate_ppm,
+            life: 0,
+            process: None,
+            rng,
+            disk_rng: stream(plan.seed, Stream::Disk, 1000 + slot as u64),
+            store_rng: stream(plan.seed, Stream::Store, slot as u64),
+            paused_until: 0,
+            stalled_until: 0,
+            slower_us: 0,
+            crash_at_effect: None,
+            crash_in_disk: None,
+            crash_in_flush: None,
+            free_bytes: u64::MAX,
+            may_fail: false,
+            is_rotten: false,
+            quarantined_in: None,
+            wipes: 0,
+            moves: 0,
+            is_moving: false,
+            known_members: None,
+            is_given_up: false,
+            is_left_out: false,
+            is_recovered: false,
+            joins: match plan.operators.spares_come {
+                SparesCome::Asking => {
+                    (slot >= plan.bootstrapping_nodes()).then(|| slot % plan.bootstrapping_nodes())
+                }
+                SparesCome::Named => None,
+            },
+        }
+    }
+
+    /// Returns the running process, if its incarnation is still `life`.
+    pub(super) fn process_of(&mut self, life: Life) -> Option<&mut Process> {
+        self.process.as_mut().filter(|process| process.life == life)
+    }
+
+    pub(super) fn process_id(&self) -> Option<ProcessId> {
+        let life = self.process.as_ref()?.life;
+        Some(ProcessId {
+            slot: self.slot,
+            life,
+        })
+    }
+
+    /// Returns whether the machine has lost its data, or may have.
+    pub(super) fn is_expended(&self) -> bool {
+        self.is_rotten || self.wipes > 0
+    }
+
+    /// Returns the identity whose data is still complete.
+    pub(super) fn good_identity(&self) -> Option<raftkv_raft::NodeId> {
+        (!self.is_rotten).then_some(raftkv_raft::NodeId(self.identity.0))
+    }
+
+    /// Replaces the disk by an empty one with a new identity. The process must not be running.
+    pub(super) fn replace_disk(&mut self, plan: &Plan) {
+        self.disk.wipe();
+        self.base = TwinBase::new();
+        self.bases.clear();
+        self.wipes += 1;
+        self.is_rotten = false;
+        self.quarantined_in = None;
+        self.is_left_out = false;
+        self.is_recovered = false;
+        // A node that joins on the new disk reports its own address.
+        self.is_moving = false;
+        self.known_members = None;
+        self.is_given_up = false;
+        if !raftkv_raft::simulation::mutant(crate::simulation::mutants::WIPED_DISK_KEEPS_IDENTITY) {
+            self.identity = identity(plan, self.slot, self.wipes);
+        }
+    }
+}
+
+/// Returns the address of a machine after this number of changes.
+pub(super) fn address(slot: usize, moves: u32) -> Address {
+    Address::from(format!("10.{}.{}.{}:7000", moves / 256, moves % 256, slot + 1).as_str())
+}
+
+/// Returns the identity in the data directory on a machine's disk, after this number of replacements.
+pub(super) fn identity(plan: &Plan, slot: usize, wipes: u32) -> NodeId {
+    let which = (slot as u64) << 32 | u64::from(wipes);
+    NodeId(seed_of(plan.seed, Stream::Identity, which) | 1)
+}
+
+/// Returns the configuration of a node at its start.
+pub(super) fn node_config(plan: &Plan, machines: &[Machine], slot: usize) -> NodeConfig {
+    let machine = &machines[slot];
+    let is_alone = slot == 0 && machine.life == 1;
+    let named = match plan.operators.spares_come {
+        SparesCome::Named if !is_alone => machines.len(),
+        SparesCome::Named | SparesCome::Asking => plan.bootstrapping_nodes(),
+    };
+    // After a recovery the flags list no peers. One node continues, and the others are configured to join it.
+    let has_recovered = machines.iter().any(|other| other.is_recovered) && !machine.is_left_out;
+    // The server does not accept `--peers` and `--join` together.
+    let named = if has_recovered || machine.joins.is_some() {
+        0
+    } else {
+        named
+    };
+    let mut peers: Vec<_> = machines[..named]
+        .iter()
+        .map(|peer| (peer.name.clone(), peer.address.clone()))
+        .collect();
+    peers.sort();
+    NodeConfig {
+        introduction: Introduction {
+            name: machine.name.clone(),
+            identity: machine.identity,
+            address: machine.address.clone(),
+            http: None,
+            peers,
+            heard: Vec::new(),
+            formed: None,
+        },
+        raft: plan.raft.config(),
+        limits: Limits::default(),
+        max_pending_requests: plan.max_pending_requests,
+        store: plan.store.config(),
+        retention: plan.store.retention(),
+        scrub: plan.scrub.config(),
+        join: machine.joins.map(|at| machines[at].address.clone()),
+        leader_wait: std::time::Duration::from_micros(plan.leader_wait_us),
+        version: "simulated".to_owned(),
+    }
+}

@@ -1,0 +1,458 @@
+//! Operators. They ask a node, through the interface that clients use, for another leader or other members.
+//!
+//! They examine the cluster before each request, as people would. A removed node restarts with an empty disk.
+//! A node that lost its disk is replaced. A learner is promoted. No node that a majority needs is removed. A
+//! request may still fail, run twice or arrive late, because it uses the same network as all others.
+//!
+//! Sometimes they force a change that would be refused because too few nodes are live. Even then a majority
+//! holds all data. No data may be lost, no node may commit alone, and the change completes when the nodes are
+//! back. It may only take longer. A node that never held the log never votes, even with force: such a request
+//! is refused, because the cluster might never have a leader again.
+//!
+//! Nodes change their address one at a time. Operators wait until the cluster has stored the latest address.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raftkv_core::membership::Membership;
+use raftkv_protocol::{ErrorCode, Force, MemberCommand, NodeName, Promotion, Request, Response};
+use raftkv_raft::simulation::mark;
+use raftkv_raft::{Configuration, NodeId};
+
+use super::machine::{self, Process, Waiting};
+use super::wire::answer_words;
+use super::{Happening, Micros, World};
+use crate::simulation::operators::Operation;
+use crate::simulation::schedule::Remains;
+use crate::simulation::trace::Traced;
+
+/// Time for which a machine is down while it gets an empty disk or other flags.
+const REFIT_US: Micros = 20_000;
+/// Factor by which a node may execute a request later than its operator waits: clocks differ, and a paused
+/// clock stands still.
+const AFTERMATH: Micros = 3;
+
+/// Identifier of one request of an operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct OperationId(u64);
+
+/// Requested change of members that may still be executed.
+#[derive(Debug)]
+struct AskedChange {
+    until: Micros,
+    /// Member that the change removes.
+    leaves: Option<NodeId>,
+    forced: Option<Forced>,
+}
+
+/// Kind of a forced change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Forced {
+    /// Removal while no majority of the other members runs.
+    AgainstTheOdds,
+    /// Any other removal, or a promotion.
+    Other,
+}
+
+/// State of the operators in a run.
+#[derive(Debug, Default)]
+pub(super) struct Operators {
+    asked: BTreeMap<OperationId, AskedChange>,
+    operations: u64,
+}
+
+impl World {
+    /// Sends an operation to a node, and waits up to `patience_us`.
+    pub(super) fn operate(&mut self, operation: Operation, via: usize, patience_us: Micros) {
+        if via >= self.machines.len() {
+            return;
+        }
+        if let Some(command) = self.command_for(operation) {
+            self.command(command, via, patience_us);
+        }
+    }
+
+    fn command_for(&mut self, operation: Operation) -> Option<MemberCommand> {
+        match operation {
+            Operation::Transfer { to: None } => Some(MemberCommand::TransferLeader { to: None }),
+            Operation::Transfer { to: Some(slot) } => {
+                let name = self.machines.get(slot)?.name.clone();
+                Some(MemberCommand::TransferLeader { to: Some(name) })
+            }
+            Operation::Leave { node, force } => self.command_to_leave(node, force),
+            Operation::Enter {
+                node,
+                at,
+                promotion,
+                force,
+            } => {
+                let last = self.machines.len().checked_sub(1)?;
+                (node <= last && at <= last).then_some(())?;
+                self.command_to_enter(node, at, promotion, force)
+            }
+            Operation::Recover {
+                node,
+                left_out,
+                for_us,
+            } => {
+                self.recover(node, left_out, for_us);
+                None
+            }
+            Operation::Move { node } => {
+                self.move_to_another_address(node);
+                None
+            }
+        }
+    }
+
+    fn command_to_leave(&mut self, node: usize, force: Force) -> Option<MemberCommand> {
+        let identity = self.member_in(node)?;
+        self.forget_old_changes();
+        let one_leaves = self.operators.asked.values().any(|asked| asked.leaves.is_some());
+        (!one_leaves && self.can_do_without(identity)).then(|| MemberCommand::Remove {
+            name: self.machines[node].name.clone(),
+            force,
+        })
+    }
+
+    /// Returns the member with the name of this machine.
+    fn member_in(&self, slot: usize) -> Option<NodeId> {
+        let configuration = self.observer.decided_configuration()?;
+        let has_name = |id: &&NodeId| self.observer.slot_of(**id) == Some(slot);
+        let voter = configuration.voters.iter().find(has_name);
+        voter
+            .or_else(|| configuration.learners.iter().find(has_name))
+            .copied()
+    }
+
+    fn command_to_enter(
+        &mut self,
+        node: usize,
+        at: usize,
+        promotion: Promotion,
+        force: Force,
+    ) -> Option<MemberCommand> {
+        let configuration = self.observer.decided_configuration()?.clone();
+        let machine = &self.machines[node];
+        if machine.is_left_out {
+            return None;
+        }
+        let (name, identity) = (machine.name.clone(), NodeId(machine.identity.0));
+        if configuration.voters.contains(&identity) {
+            return None;
+        }
+        if configuration.is_member(identity) {
+            return Some(MemberCommand::Promote { name, force });
+        }
+        if self.observer.was_removed(identity) {
+            self.start_anew(node, at);
+        } else {
+            self.join_request_elsewhere(node, at);
+        }
+        if self.member_in(node).is_some() {
+            return Some(MemberCommand::Replace { name, force });
+        }
+        // The node either sends join requests itself, or is added at its address.
+        let machine = &self.machines[node];
+        let address = machine.joins.is_none().then(|| machine.address.clone());
+        Some(MemberCommand::Add {
+            name,
+            address,
+            promotion,
+        })
+    }
+
+    /// Restarts a removed node with an empty disk and the instruction to join.
+    fn start_anew(&mut self, node: usize, at: usize) {
+        let identity = NodeId(self.machines[node].identity.0);
+        let in_force = self.observer.configurations_in_force();
+        if node == at
+            || in_force
+                .iter()
+                .any(|configuration| configuration.is_member(identity))
+        {
+            return;
+        }
+        self.kill(node, Remains::Synced, REFIT_US);
+        let machine = &mut self.machines[node];
+        machine.replace_disk(&self.scenario.plan);
+        machine.joins = Some(at);
+        self.start_again(node);
+    }
+
+    /// Directs the join requests of a node to `at`, unless their current recipient runs and belongs to a
+    /// cluster.
+    fn join_request_elsewhere(&mut self, node: usize, at: usize) {
+        let Some(joins) = self.machines[node].joins else {
+            return;
+        };
+        if node == at || self.observer.is_formed(joins) && self.machines[joins].process.is_some() {
+            return;
+        }
+        self.kill(node, Remains::PageCache, REFIT_US);
+        self.machines[node].joins = Some(at);
+        self.start_again(node);
+    }
+
+    /// Restarts a machine that did not run and would stay down.
+    fn start_again(&mut self, slot: usize) {
+        let after = self.machines[slot].life;
+        self.queue
+            .push(self.now + REFIT_US, Happening::Start { slot, after });
+    }
+
+    /// Sends a command. Operators see whether a node is down or hangs, and try again later.
+    fn command(&mut self, command: MemberCommand, via: usize, patience_us: Micros) {
+        let machine = &self.machines[via];
+        if machine.process.is_none() || machine.paused_until > self.now || machine.is_left_out {
+            return;
+        }
+        let leaves = match &command {
+            MemberCommand::Remove { name, .. } => self.member_called(name),
+            MemberCommand::Add { .. }
+            | MemberCommand::Promote { .. }
+            | MemberCommand::Replace { .. }
+            | MemberCommand::TransferLeader { .. } => None,
+        };
+        let forced = self.forced(&command, leaves);
+        self.operators.operations += 1;
+        let operation = OperationId(self.operators.operations);
+        if !matches!(command, MemberCommand::TransferLeader { .. }) {
+            let until = self.now + AFTERMATH * patience_us;
+            self.operators.asked.insert(
+                operation,
+                AskedChange {
+                    until,
+                    leaves,
+                    forced,
+                },
+            );
+        }
+        self.trace
+            .note(self.now, Some(via), Traced::Operator, [operation.0, 0], || {
+                format!("{operation:?} {command:?}")
+            });
+        let waiting = Waiting::Operator(operation);
+        self.hand(via, waiting, Request::Member(command), patience_us);
+    }
+
+    /// Handles the answer to a request.
+    pub(super) fn operator_hears(&mut self, by: usize, operation: OperationId, response: &Response) {
+        let words = answer_words(response);
+        self.trace.note(self.now, Some(by), Traced::Operator, words, || {
+            format!("{operation:?} {:?}", response.outcome)
+        });
+        let Some(asked) = self.operators.asked.remove(&operation) else {
+            return;
+        };
+        let leaves = asked.leaves;
+        self.check_force(by, asked.forced, response);
+        if response.outcome.is_ok()
+            && let Some(identity) = leaves
+            && !self.observer.was_removed(identity)
+        {
+            let what = format!("{identity} was reported as removed, but is a member");
+            self.observer.violate("I25", Some(by), what);
+        }
+    }
+
+    fn member_called(&self, name: &NodeName) -> Option<NodeId> {
+        let node = self.machines.iter().find(|machine| machine.name == *name);
+        node.and_then(|node| self.member_in(node.slot))
+    }
+
+    fn forced(&self, command: &MemberCommand, leaves: Option<NodeId>) -> Option<Forced> {
+        match command {
+            MemberCommand::Remove {
+                force: Force::Yes, ..
+            } => {
+                let configuration = self.observer.decided_configuration()?;
+                let mut others = configuration.voters.clone();
+                others.retain(|voter| Some(*voter) != leaves);
+                let runs = |voter: &&NodeId| {
+                    let slot = self.observer.slot_of(**voter);
+                    slot.is_some_and(|slot| self.machines[slot].process.is_some())
+                };
+                let is_majority = 2 * others.iter().filter(runs).count() > others.len();
+                Some(if is_majority {
+                    Forced::Other
+                } else {
+                    Forced::AgainstTheOdds
+                })
+            }
+            MemberCommand::Promote {
+                force: Force::Yes, ..
+            } => Some(Forced::Other),
+            // Force has another meaning there: the replaced member may still be alive.
+            MemberCommand::Replace { .. }
+            | MemberCommand::Remove { .. }
+            | MemberCommand::Promote { .. }
+            | MemberCommand::Add { .. }
+            | MemberCommand::TransferLeader { .. } => None,
+        }
+    }
+
+    /// Checks that no forced request is refused with the advice to use force.
+    fn check_force(&mut self, by: usize, forced: Option<Forced>, response: &Response) {
+        match &response.outcome {
+            Err(failure) if forced.is_some() && failure.message.contains("--force") => {
+                let what = format!("refused a forced change: {}", failure.message);
+                self.observer.violate("I25", Some(by), what);
+            }
+            Err(failure) if failure.code != ErrorCode::OutcomeUnknown => {}
+            Ok(_) | Err(_) => {
+                if forced == Some(Forced::AgainstTheOdds) {
+                    mark("operators: a removal was forced though no majority of the others ran");
+                }
+            }
+        }
+    }
+
+    /// Restarts a member at an address that the others do not know. A node that is not yet part of a cluster
+    /// receives the new address through new flags.
+    fn move_to_another_address(&mut self, node: usize) {
+        let is_one_on_its_way = self.machines.iter().any(|machine| machine.is_moving);
+        let Some(machine) = self.machines.get(node) else {
+            return;
+        };
+        let is_member = self.member_in(node) == machine.good_identity();
+        if is_one_on_its_way
+            || !is_member
+            || !self.knows_where_all_are(node)
+            || machine.is_given_up
+            || !self.observer.is_formed(node)
+        {
+            return;
+        }
+        self.kill(node, Remains::Synced, REFIT_US);
+        let machine = &mut self.machines[node];
+        machine.moves += 1;
+        machine.is_moving = true;
+        machine.address = machine::address(node, machine.moves);
+        for other in 0..self.machines.len() {
+            if !self.observer.is_formed(other) {
+                self.kill(other, Remains::PageCache, REFIT_US);
+            }
+        }
+    }
+
+    /// Returns whether a moving node has durably stored the addresses of the others. Otherwise two nodes that
+    /// moved could never find each other again.
+    fn knows_where_all_are(&self, node: usize) -> bool {
+        let machine = &self.machines[node];
+        let is_written = |process: &Process| process.syncing.is_none() && process.writes.is_empty();
+        let Some(known) = &machine.known_members else {
+            return false;
+        };
+        let decided = self.observer.decided_configuration();
+        let are_all = decided.is_some_and(|decided| known.configuration() == **decided);
+        let mut others = self.machines.iter().filter(|other| other.slot != node);
+        let are_there = others.all(|other| {
+            let stored = known.everyone().find(|member| member.identity == other.identity);
+            stored.is_none_or(|member| member.address == other.address)
+        });
+        machine.process.as_ref().is_some_and(is_written) && are_all && are_there
+    }
+
+    /// Records that a node has applied a committed configuration, and marks machines that joined by it.
+    pub(super) fn note_members(&mut self, at: usize, stored: &Membership) {
+        if self.machines[at].is_left_out {
+            return;
+        }
+        if self.was_recovered() && stored.members.len() > 1 {
+            mark("operators: a machine joined a recovered cluster");
+        }
+        self.machines[at].known_members = Some(stored.clone());
+        for machine in &mut self.machines {
+            let identity = machine.identity;
+            let mut members = stored.everyone();
+            let is_stored =
+                members.any(|member| member.identity == identity && member.address == machine.address);
+            machine.is_moving &= !is_stored;
+        }
+    }
+
+    /// Drops all pending requests: their recipients no longer exist.
+    pub(super) fn begin_operators_anew(&mut self) {
+        self.operators.asked.clear();
+    }
+
+    fn forget_old_changes(&mut self) {
+        let now = self.now;
+        self.operators.asked.retain(|_, asked| asked.until > now);
+    }
+
+    /// Returns whether a requested change of members may still be executed.
+    pub(super) fn is_change_asked(&self) -> bool {
+        self.operators.asked.values().any(|asked| asked.until > self.now)
+    }
+
+    /// Returns whether the members may change, automatically or by a request.
+    pub(super) fn may_members_change(&self) -> bool {
+        let in_force = self.observer.configurations_in_force();
+        let is_settled = |configuration: &Configuration| {
+            configuration.outgoing.is_none() && configuration.learners.is_empty()
+        };
+        self.is_change_asked() || in_force.len() > 1 || !in_force.iter().all(|known| is_settled(known))
+    }
+
+    /// Returns whether a majority still holds all data without this member.
+    fn can_do_without(&self, identity: NodeId) -> bool {
+        let in_force = self.observer.configurations_in_force();
+        in_force.iter().all(|configuration| {
+            let mut smaller = Configuration::clone(configuration);
+            smaller.voters.remove(&identity);
+            if let Some(outgoing) = &mut smaller.outgoing {
+                outgoing.remove(&identity);
+            }
+            has_lasting_quorum(&smaller, &self.good_identities())
+        })
+    }
+
+    /// Returns whether a majority still holds all data if this machine loses its disk.
+    pub(super) fn keep_quorum_without(&self, slot: usize) -> bool {
+        let mut others = self.good_identities();
+        others.remove(&NodeId(self.machines[slot].identity.0));
+        let in_force = self.observer.configurations_in_force();
+        // A member without a log can get one only through members that have one.
+        let is_formed = |other: &NodeId| {
+            let place = self.observer.slot_of(*other);
+            place.is_some_and(|place| self.observer.is_formed(place))
+        };
+        let members = in_force.iter().flat_map(|known| known.members());
+        members
+            .filter(|member| others.contains(member))
+            .any(|member| is_formed(&member))
+            && in_force.iter().all(|known| has_lasting_quorum(known, &others))
+    }
+
+    /// Returns the identities whose machines still have all their data.
+    fn good_identities(&self) -> BTreeSet<NodeId> {
+        let machines = self.machines.iter();
+        machines.filter_map(|machine| machine.good_identity()).collect()
+    }
+
+    /// Returns whether these machines can commit entries in every configuration in force.
+    pub(super) fn can_go_on(&self, core: &[usize]) -> bool {
+        // Data that only a node in quarantine holds cannot be obtained by others.
+        let serving = core.iter().filter(|&&slot| !self.observer.is_accused(slot));
+        let core = serving.filter_map(|&slot| self.machines[slot].good_identity());
+        let core: BTreeSet<NodeId> = core.collect();
+        let in_force = self.observer.configurations_in_force();
+        in_force.iter().all(|known| lead(known, &core, 0))
+    }
+}
+
+/// Returns whether these nodes are a majority, even if all other learners become voters.
+fn has_lasting_quorum(configuration: &Configuration, good: &BTreeSet<NodeId>) -> bool {
+    lead(
+        configuration,
+        good,
+        configuration.learners.difference(good).count(),
+    )
+}
+
+/// Returns whether these nodes are a majority of each half, with `against` additional votes against them.
+fn lead(configuration: &Configuration, these: &BTreeSet<NodeId>, against: usize) -> bool {
+    let mut halves = std::iter::once(&configuration.voters).chain(&configuration.outgoing);
+    halves.all(|half| 2 * half.intersection(these).count() > half.len() + 2 * against)
+}

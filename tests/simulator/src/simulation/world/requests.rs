@@ -1,0 +1,44 @@
+//! Delivery of requests to a node, from clients, tenants, watchers, operators and other nodes.
+
+use std::time::Duration;
+
+use raftkv_core::replica::{Event, Hop};
+use raftkv_protocol::Request;
+
+use super::machine::Waiting;
+use super::{Micros, World};
+
+impl World {
+    /// Passes a request with a time limit to the process of a machine; `None`: no process runs.
+    pub(super) fn hand(
+        &mut self,
+        to: usize,
+        waiting: Waiting,
+        request: Request,
+        patience_us: Micros,
+    ) -> Option<()> {
+        if self.machines[to].is_left_out {
+            return None;
+        }
+        let hop = match waiting {
+            Waiting::Client { .. }
+            | Waiting::Tenant(_)
+            | Waiting::Watcher(_)
+            | Waiting::Operator(_)
+            | Waiting::Backup(_) => Hop::First,
+            Waiting::Node { .. } => Hop::Last,
+        };
+        let local = self.machines[to].clock.local(self.now);
+        let deadline = local.after(Duration::from_micros(patience_us));
+        let id = self.machines[to].process_id()?;
+        let token = self.machines[to].process_of(id.life)?.token(waiting);
+        let event = Event::Request {
+            token,
+            request,
+            hop,
+            deadline,
+        };
+        self.handle(id, event);
+        Some(())
+    }
+}

@@ -1,0 +1,320 @@
+//! Snapshots on the disk of a machine: read in parts for other nodes, received, and installed in place of
+//! state and log.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use raftkv_core::disk::{SimulatedDisk, SimulatedFile};
+use raftkv_core::replica::{Effect, Event, PartTaken, ReceivedState, SnapshotNumber};
+use raftkv_core::store::base::{TwinBase, TwinView};
+use raftkv_core::store::snapshot::{Position, Received, Receiver, Source, Taken, remove_history_of};
+use raftkv_core::store::{PageReader, StoreError, StoreNumber, make_current};
+use raftkv_raft::simulation::mutant;
+use raftkv_raft::{EntryId, Install, NodeId};
+
+use super::watch_threads::Order;
+use super::{ProcessId, World};
+use crate::simulation::mutants::LOG_BEGUN_BEFORE_THE_SWITCH;
+use crate::simulation::random::exponential;
+use crate::simulation::trace::Traced;
+
+/// Snapshots of a process.
+#[derive(Default)]
+pub(super) struct Snapshots {
+    /// Snapshots that it sends.
+    sources: BTreeMap<SnapshotNumber, Source<TwinView, SimulatedFile>>,
+    /// Snapshot that it receives.
+    incoming: Option<Incoming>,
+    received: Option<Box<Received<TwinBase, SimulatedDisk>>>,
+    /// Highest store number that received a snapshot.
+    newest: u64,
+}
+
+struct Incoming {
+    from: NodeId,
+    snapshot: SnapshotNumber,
+    receiver: Receiver<TwinBase, SimulatedDisk>,
+}
+
+/// Disk operation for a snapshot.
+#[derive(Debug)]
+pub(super) enum SnapshotStep {
+    Open(SnapshotNumber),
+    Read(SnapshotNumber, Bytes),
+    Take {
+        from: NodeId,
+        snapshot: SnapshotNumber,
+        last: EntryId,
+        part: Bytes,
+    },
+    Install,
+}
+
+impl SnapshotStep {
+    /// Returns the words for the hash of the trace.
+    fn words(&self) -> [u64; 2] {
+        match self {
+            SnapshotStep::Open(snapshot) => [101, snapshot.0],
+            SnapshotStep::Read(snapshot, position) => [102, snapshot.0 ^ position.len() as u64],
+            SnapshotStep::Take { snapshot, part, .. } => [103, snapshot.0 ^ part.len() as u64],
+            SnapshotStep::Install => [104, 0],
+        }
+    }
+}
+
+impl World {
+    /// Returns the size of a part. Parts are small, so a snapshot has several. They are large enough for a
+    /// snapshot to arrive within the time that a healed cluster has to come to rest.
+    fn part_bytes(&self) -> usize {
+        (self.scenario.plan.disk.segment_size_bytes * 4) as usize
+    }
+
+    pub(super) fn carry_out_for_snapshot(&mut self, id: ProcessId, effect: Effect) {
+        let step = match effect {
+            Effect::OpenSnapshot(snapshot) => SnapshotStep::Open(snapshot),
+            Effect::ReadPart { snapshot, position } => SnapshotStep::Read(snapshot, position),
+            Effect::TakePart {
+                from,
+                snapshot,
+                last,
+                part,
+            } => SnapshotStep::Take {
+                from,
+                snapshot,
+                last,
+                part,
+            },
+            Effect::CloseSnapshot(snapshot) => {
+                if let Some(process) = self.machines[id.slot].process_of(id.life) {
+                    process.snapshots.sources.remove(&snapshot);
+                }
+                return;
+            }
+            Effect::AbandonSnapshot => {
+                if let Some(process) = self.machines[id.slot].process_of(id.life) {
+                    (process.snapshots.incoming, process.snapshots.received) = (None, None);
+                }
+                return;
+            }
+            Effect::Install { install, store } => return self.begin_install(id, install, store),
+            other => unreachable!("not about snapshots: {other:?}"),
+        };
+        self.arrange_snapshot_step(id, step);
+    }
+
+    fn arrange_snapshot_step(&mut self, id: ProcessId, step: SnapshotStep) {
+        // Parts are read from and written to the page cache.
+        let mean_us = match step {
+            SnapshotStep::Open(_) | SnapshotStep::Install => self.scenario.plan.store.seal_us,
+            SnapshotStep::Read(..) | SnapshotStep::Take { .. } => self.scenario.plan.store.seal_us / 10,
+        };
+        let machine = &mut self.machines[id.slot];
+        let takes = 20 + exponential(&mut machine.store_rng, mean_us);
+        let at = self.now.max(machine.stalled_until) + takes;
+        self.queue
+            .push(at, super::Happening::Snapshot(id, Box::new(step)));
+    }
+
+    pub(super) fn snapshot_step(&mut self, id: ProcessId, step: SnapshotStep) {
+        if self.machines[id.slot].process_of(id.life).is_none() {
+            return;
+        }
+        let words = step.words();
+        self.trace
+            .note(self.now, Some(id.slot), Traced::Store, words, || {
+                format!("{step:?}").chars().take(200).collect()
+            });
+        if self.is_killed_here(id) {
+            return;
+        }
+        match step {
+            SnapshotStep::Open(snapshot) => self.open_snapshot(id, snapshot),
+            SnapshotStep::Read(snapshot, position) => self.read_part(id, snapshot, &position),
+            SnapshotStep::Take {
+                from,
+                snapshot,
+                last,
+                part,
+            } => {
+                let taken = self.take_part(id, (from, snapshot), last, part);
+                if let Some(taken) = self.survives(id, taken) {
+                    self.handle(
+                        id,
+                        Event::PartTaken {
+                            from,
+                            snapshot,
+                            taken,
+                        },
+                    );
+                }
+            }
+            SnapshotStep::Install => self.install_next(id),
+        }
+    }
+
+    fn open_snapshot(&mut self, id: ProcessId, snapshot: SnapshotNumber) {
+        let part_bytes = self.part_bytes();
+        let base = self.machines[id.slot].base.clone();
+        let Some(process) = self.machines[id.slot].process_of(id.life) else {
+            return;
+        };
+        let opened = Source::open(&base, &process.history);
+        let Some(source) = self.survives(id, opened) else {
+            return;
+        };
+        let source = source.map(|source| source.with_parts_of(part_bytes));
+        let last = source.as_ref().map(Source::last);
+        if let Some(process) = self.machines[id.slot].process_of(id.life) {
+            process
+                .snapshots
+                .sources
+                .extend(source.map(|source| (snapshot, source)));
+        }
+        self.handle(id, Event::SnapshotOpened { snapshot, last });
+    }
+
+    fn read_part(&mut self, id: ProcessId, snapshot: SnapshotNumber, position: &[u8]) {
+        let Some(process) = self.machines[id.slot].process_of(id.life) else {
+            return;
+        };
+        let source = process.snapshots.sources.get_mut(&snapshot);
+        let (part, damaged) = match (source, Position::decode(position)) {
+            (Some(source), Some(position)) => {
+                let part = source.part(&position);
+                let revision = source.flush_metadata().revision;
+                (part, source.take_damage().map(|damage| (damage, revision)))
+            }
+            _ => (Ok(None), None),
+        };
+        let Some(part) = self.survives(id, part) else {
+            return;
+        };
+        if let Some((damage, revision)) = damaged {
+            let machine = &self.machines[id.slot];
+            if !machine.is_rotten && !machine.may_fail {
+                let what = format!("reports damage on an intact disk: {damage}");
+                self.observer.violate("I20", Some(id.slot), what);
+            }
+            // The receiver of this snapshot may have no history before it.
+            self.observer.past_given_up(revision);
+        }
+        self.handle(id, Event::PartRead { snapshot, part });
+    }
+
+    fn take_part(
+        &mut self,
+        id: ProcessId,
+        (from, snapshot): (NodeId, SnapshotNumber),
+        last: EntryId,
+        part: Bytes,
+    ) -> Result<PartTaken, StoreError> {
+        let machine = &mut self.machines[id.slot];
+        let disk = machine.disk.clone();
+        let Some(process) = machine.process.as_mut() else {
+            return Ok(PartTaken::Broken("the process is gone"));
+        };
+        let snapshots = &mut process.snapshots;
+        let is_known = |incoming: &Incoming| incoming.from == from && incoming.snapshot == snapshot;
+        if !snapshots.incoming.as_ref().is_some_and(is_known) {
+            snapshots.newest = snapshots.newest.max(process.store.0) + 1;
+            let store = StoreNumber(snapshots.newest);
+            let base = TwinBase::new();
+            machine.bases.insert(store, base.clone());
+            let receiver = Receiver::begin(base, disk, store, last)?;
+            snapshots.incoming = Some(Incoming {
+                from,
+                snapshot,
+                receiver,
+            });
+        }
+        let incoming = snapshots.incoming.as_mut().expect("begun just now");
+        Ok(match incoming.receiver.take(part)? {
+            Taken::Next(position) => PartTaken::Wanted(position.encode()),
+            Taken::Broken(what) => {
+                snapshots.incoming = None;
+                PartTaken::Broken(what)
+            }
+            Taken::Whole(received) => {
+                snapshots.incoming = None;
+                let state = ReceivedState {
+                    store: received.store,
+                    flush_metadata: received.flush_metadata.clone(),
+                    tables: received.tables.clone(),
+                };
+                self.observer.flushed(id.slot, &received.base);
+                snapshots.received = Some(received);
+                PartTaken::Whole(Box::new(state))
+            }
+        })
+    }
+
+    /// Switches the process to the received store. It becomes the current store after the running sync.
+    /// Pending writes to the old log are dropped.
+    fn begin_install(&mut self, id: ProcessId, install: Install, store: StoreNumber) {
+        let machine = &mut self.machines[id.slot];
+        let Some(process) = machine.process.as_mut().filter(|process| process.life == id.life) else {
+            return;
+        };
+        let Some(received) = process
+            .snapshots
+            .received
+            .take_if(|received| received.store == store)
+        else {
+            let what = format!("installs {store:?}, which was not received");
+            self.observer.violate("I15", Some(id.slot), what);
+            return;
+        };
+        process.writes.clear();
+        (process.store, process.history) = (received.store, received.history);
+        process.pages = PageReader::default();
+        process.install = Some((install, store));
+        machine.base = received.base;
+        self.order(id, Order::Replaced(received.flush_metadata.revision));
+        self.arrange_snapshot_step(id, SnapshotStep::Install);
+    }
+
+    /// Makes the received store the current one, then restarts the log. Waits for a running sync first.
+    pub(super) fn install_next(&mut self, id: ProcessId) {
+        let machine = &mut self.machines[id.slot];
+        let disk = machine.disk.clone();
+        let Some(process) = machine.process_of(id.life) else {
+            return;
+        };
+        if process.syncing.is_some() {
+            return;
+        }
+        let Some((install, store)) = process.install.clone() else {
+            return;
+        };
+        let begins_early = mutant(LOG_BEGUN_BEFORE_THE_SWITCH);
+        if begins_early && !self.begin_log_anew(id, &install) {
+            return;
+        }
+        let switched = make_current(&disk, store);
+        if self.survives(id, switched).is_none() || !begins_early && !self.begin_log_anew(id, &install) {
+            return;
+        }
+        if let Some(process) = self.machines[id.slot].process_of(id.life) {
+            process.install = None;
+            process.last_append = self.now;
+        }
+        self.observer.persisted(id.slot, install.number);
+        self.handle(id, Event::Persisted(install.number));
+        self.machines[id.slot].bases.retain(|other, _| *other >= store);
+        let removed = remove_history_of(&disk, |other| other < store);
+        if self.survives(id, removed).is_some() {
+            self.arrange_mark(id);
+            self.write_next(id);
+        }
+    }
+
+    /// Restarts the log after the snapshot. Returns whether the process survived.
+    fn begin_log_anew(&mut self, id: ProcessId, install: &Install) -> bool {
+        let process = self.machines[id.slot].process_of(id.life);
+        let Some(log) = process.and_then(|process| process.log.as_mut()) else {
+            return false;
+        };
+        let begun = log.begin_anew(install.last, install.hard_state);
+        self.survives(id, begun).is_some()
+    }
+}
