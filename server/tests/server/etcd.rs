@@ -1,10 +1,15 @@
 //! The etcd API where it has no counterpart to compare with: limits, faults, permissions, large data.
 //! `tests/etcd` compares it with etcd, and runs real clients.
 
+mod availability;
+mod compaction;
+mod connections;
 mod gateway;
 mod kv;
+mod memory;
 mod migrate;
 mod node;
+mod permissions;
 mod watch;
 
 use bytes::Bytes;

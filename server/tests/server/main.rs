@@ -2,6 +2,7 @@
 //! used for settings without a flag.
 
 mod client;
+mod cluster_version;
 mod console;
 mod crowded;
 mod documentation;
@@ -15,14 +16,17 @@ mod locks;
 mod members;
 mod metrics;
 mod native_input;
+mod node_rights;
 mod probes;
 mod process;
 mod program;
 mod recover;
 mod service;
 mod serving;
+mod settings_input;
 mod tokens;
 mod txn_http;
+mod undo;
 mod upgrade;
 mod watch;
 mod watch_http;

@@ -21,7 +21,11 @@ static BINARIES: OnceLock<Binaries> = OnceLock::new();
 
 impl Binaries {
     /// Uses this server, which cargo has built for the tests of its package, and the clients beside it.
+    /// `RAFTKV_BIN_DIR` takes precedence.
     pub fn use_server(path: &str) {
+        if std::env::var_os("RAFTKV_BIN_DIR").is_some() {
+            return;
+        }
         BINARIES.get_or_init(|| {
             let server = PathBuf::from(path);
             Binaries {

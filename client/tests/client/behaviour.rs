@@ -4,14 +4,12 @@
     reason = "a test ends where something is not as expected"
 )]
 
-mod fake_server;
-
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use crate::fake_server::runtime::RuntimeThread;
+use crate::fake_server::{Act, FakeServer, PATIENCE, answer_frame, builder, client_of, member, put_at};
 use bytes::{Bytes, BytesMut};
-use fake_server::runtime::RuntimeThread;
-use fake_server::{Act, FakeServer, PATIENCE, answer_frame, builder, client_of, member, put_at};
 use raftkv_client::{Applied, Consistency, Error, ErrorCode, UnknownReason};
 use raftkv_protocol::{
     Answer, BackupPiece, BackupRequest, Command, Failure, LeaderHint, NodeName, Record, Request, Revision,

@@ -1,9 +1,7 @@
 //! Many random runs of whole groups (see `harness/chaos.rs`). `SEED=n` repeats one seed, `RUNS=n` sets the
 //! number of runs in each test.
 
-mod harness;
-
-use harness::chaos::{Totals, run};
+use crate::harness::chaos::{Totals, run};
 
 /// Runs many seeds, and prints the one that fails.
 fn runs(seeds: std::ops::Range<u64>, count: u64) {

@@ -1,7 +1,6 @@
 //! Tests of `kvctl` beyond single keys: transactions, counters, export and import, and listings with an
 //! unambiguous format.
 
-#[path = "kvctl/every_day.rs"]
 mod every_day;
 
 use raftkv_tests::harness::{Cluster, Kvctl, ok};

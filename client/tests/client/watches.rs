@@ -4,12 +4,10 @@
     reason = "a test ends where something is not as expected"
 )]
 
-mod fake_server;
-
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex};
 
-use fake_server::{Act, FakeServer, PATIENCE, builder, change, client_of, progress, put_at};
+use crate::fake_server::{Act, FakeServer, PATIENCE, builder, change, client_of, progress, put_at};
 use raftkv_client::{KeySpan, Watch, WatchItem};
 use raftkv_protocol::{Request, WatchControl};
 use tokio::time::timeout;

@@ -1,14 +1,17 @@
 //! One test for each rule of the protocol that a single node can keep or break, named after the rule. Tests
 //! of pure parts (terms along a log, quorums, progress) are next to their code.
-
-#[path = "../harness/mod.rs"]
-mod harness;
+//! `scripts`, `random` and `mutants` run whole groups.
 
 mod elections;
+mod harness;
 mod leases;
 mod membership;
+mod mutants;
 mod persistence;
+mod random;
 mod reads;
 mod replication;
+mod scripts;
 mod snapshots;
+mod tidy;
 mod transfers;

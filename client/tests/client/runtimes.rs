@@ -4,15 +4,13 @@
     reason = "a test ends where something is not as expected"
 )]
 
-mod fake_server;
-
 use std::future::{Future, IntoFuture, poll_fn};
 use std::sync::OnceLock;
 use std::task::Poll;
 use std::time::Duration;
 
-use fake_server::runtime::{RuntimeThread, runtime};
-use fake_server::{Act, FakeServer, PATIENCE, builder, change, client_of, put_at};
+use crate::fake_server::runtime::{RuntimeThread, runtime};
+use crate::fake_server::{Act, FakeServer, PATIENCE, builder, change, client_of, put_at};
 use raftkv_client::{Applied, Client, KeySpan, Revision, Watch, WatchItem, Writes};
 use raftkv_protocol::{Answer, Command, Request, SessionId, WatchStart, decode_command};
 use tokio::time::timeout;

@@ -1,4 +1,4 @@
-//! Runs the scenarios in `tests/scripts/`. `UPDATE=1 cargo test -p raftkv-raft --test scripts` rewrites their
+//! Runs the scenarios in `tests/scripts/`. `UPDATE=1 cargo test -p raftkv-raft scripts::` rewrites their
 //! expected output; review the difference.
 //!
 //! A script begins with its purpose. Each line that starts with `>` is a command, and the lines after it, up
@@ -37,12 +37,10 @@
     reason = "the test reads files; the core does not"
 )]
 
-mod harness;
-
 use std::fmt::Write as _;
 use std::path::Path;
 
-use harness::script::Script;
+use crate::harness::script::Script;
 
 fn run_script(path: &Path) {
     let text = std::fs::read_to_string(path).expect("a script");

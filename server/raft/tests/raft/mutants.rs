@@ -4,29 +4,13 @@
 //! `SURVEY=X` lists the first seed that finds each mutant whose name starts with X.
 #![cfg(feature = "simulation")]
 
-#[path = "rules/elections.rs"]
-mod elections;
-mod harness;
-#[path = "rules/leases.rs"]
-mod leases;
-#[path = "rules/membership.rs"]
-mod membership;
-#[path = "rules/persistence.rs"]
-mod persistence;
-#[path = "rules/reads.rs"]
-mod reads;
-#[path = "rules/replication.rs"]
-mod replication;
-#[path = "rules/snapshots.rs"]
-mod snapshots;
-#[path = "rules/transfers.rs"]
-mod transfers;
-
 use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 
-use harness::chaos::run;
 use raftkv_raft::simulation::{MUTANTS, set_mutant};
+
+use crate::harness::chaos::run;
+use crate::{elections, leases, membership, persistence, reads, replication, snapshots, transfers};
 
 const SEEDS: u64 = 1200;
 

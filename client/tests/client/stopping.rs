@@ -4,14 +4,12 @@
     reason = "a test ends where something is not as expected"
 )]
 
-mod fake_server;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::fake_server::{Act, FakeServer, PATIENCE, builder, client_of, member, put_at};
 use bytes::Bytes;
-use fake_server::{Act, FakeServer, PATIENCE, builder, client_of, member, put_at};
 use raftkv_client::ErrorCode;
 use raftkv_protocol::{Address, Answer, Failure, LeaderHint, MemberCommand, NodeName, Record, Revision};
 use tokio::time::{Instant, sleep};

@@ -4,12 +4,10 @@
     reason = "a test ends where something is not as expected"
 )]
 
-mod fake_server;
-
 use std::time::Duration;
 
-use fake_server::runtime::RuntimeThread;
-use fake_server::{Act, FakeServer, client_of};
+use crate::fake_server::runtime::RuntimeThread;
+use crate::fake_server::{Act, FakeServer, client_of};
 use raftkv_client::{Client, Error, ErrorCode, LeaseId, Revision};
 use raftkv_protocol::Answer;
 

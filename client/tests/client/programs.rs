@@ -5,11 +5,9 @@
     reason = "a test ends where something is not as expected"
 )]
 
-mod fake_server;
-
 use std::process::{Output, Stdio};
 
-use fake_server::{Act, FakeServer, member, put_at};
+use crate::fake_server::{Act, FakeServer, member, put_at};
 use raftkv_protocol::{
     Answer, Command, ErrorCode, Failure, Force, MemberCommand, NodeName, Request, decode_command,
 };

@@ -4,14 +4,12 @@
     reason = "a test ends where something is not as expected"
 )]
 
-mod fake_server;
-
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::fake_server::{Act, FakeServer, client_of};
 use bytes::Bytes;
-use fake_server::{Act, FakeServer, client_of};
 use raftkv_client::{Consistency, Error, ErrorCode, KeySpan, Order, Revision, Shape};
 use raftkv_protocol::{
     Answer, At, ClientRequest, Cursor, Failure, HistoryEpoch, KeyValue, RangePage, RangeRequest, Record,

@@ -1,0 +1,12 @@
+//! Tests of the library and the programs against a scripted server.
+
+mod behaviour;
+mod fake_server;
+mod options;
+#[cfg(feature = "cli")]
+mod programs;
+mod ranges;
+mod released;
+mod runtimes;
+mod stopping;
+mod watches;

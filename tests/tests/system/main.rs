@@ -1,0 +1,31 @@
+//! Tests of the whole product, with real processes or the simulator. They are one program, which is linked once.
+
+mod access;
+mod backup;
+mod catch_up;
+mod cli;
+mod cluster;
+mod copies;
+mod disk;
+mod documents;
+mod etcd_faults;
+mod every_interface;
+mod faults;
+mod identity;
+mod kill9;
+mod kvbench;
+mod kvctl;
+mod kvctl_input;
+mod lateness;
+mod locks;
+mod members;
+mod partitions;
+mod product;
+mod ranges;
+mod released;
+mod scrub;
+mod simulation;
+mod storage;
+mod tls;
+mod undo;
+mod watch;
