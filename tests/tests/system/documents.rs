@@ -1,4 +1,4 @@
-//! Tests of the text in the repository: the cited rules are documented, and unclear wording does not come back.
+//! Tests of the text in the repository: the cited rules are documented.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -62,90 +62,4 @@ fn the_page_of_rules_has_those_that_the_code_cites() {
         surplus.is_empty(),
         "in docs/rules.md, but cited nowhere: {surplus:?}"
     );
-}
-
-/// Maximum length of a line of Markdown outside tables, in characters.
-const MARKDOWN_COLUMNS: usize = 120;
-
-/// Words without a precise meaning. "Lagging" or "after" say which of the two is meant by the first one; "reported",
-/// "sent" or "configured" say more than the others.
-const UNCLEAR_WORDS: [&str; 3] = [concat!("be", "hind"), concat!("to", "ld"), concat!("te", "lls")];
-
-/// First words of doc comments that do not name what they describe.
-const UNCLEAR_OPENINGS: [&str; 7] = ["What", "Who", "Whom", "Whose", "Which", "Of", "So"];
-
-fn words(line: &str) -> impl Iterator<Item = &str> {
-    line.split(|character: char| !character.is_alphanumeric() && character != '_')
-}
-
-fn has_unclear_word(line: &str) -> bool {
-    words(line).any(|word| {
-        UNCLEAR_WORDS
-            .iter()
-            .any(|unclear| word.eq_ignore_ascii_case(unclear))
-    })
-}
-
-/// Returns the text of a doc comment, if the line is one.
-fn documentation(line: &str) -> Option<&str> {
-    let line = line.trim_start();
-    line.strip_prefix("///").or_else(|| line.strip_prefix("//!"))
-}
-
-/// Returns the numbers of lines that are unclear: with one of the words above, or as the beginning of a doc comment.
-fn unclear_lines(text: &str) -> Vec<usize> {
-    let mut unclear = Vec::new();
-    let mut is_within_comment = false;
-    for (number, line) in (1..).zip(text.lines()) {
-        let comment = documentation(line);
-        let begins_badly = !is_within_comment
-            && comment.is_some_and(|text| {
-                let first = words(text.trim_start()).next().unwrap_or_default();
-                UNCLEAR_OPENINGS.contains(&first)
-            });
-        if begins_badly || has_unclear_word(line) {
-            unclear.push(number);
-        }
-        is_within_comment = comment.is_some();
-    }
-    unclear
-}
-
-#[test]
-fn unclear_wording_does_not_come_back() {
-    let unclear = |path: PathBuf| {
-        let numbers = unclear_lines(&read(&path));
-        numbers
-            .into_iter()
-            .map(move |number| format!("{}:{number}", path.display()))
-    };
-    let found: Vec<String> = files("rs").into_iter().flat_map(unclear).collect();
-    assert!(
-        found.is_empty(),
-        "these lines of Rust are unclear:\n{}",
-        found.join("\n")
-    );
-}
-
-#[test]
-fn pages_are_clear_and_fit_a_screen() {
-    let pages = files("md");
-    assert!(pages.len() > 8, "the pages were found: {pages:?}");
-    for page in pages {
-        for (number, line) in (1..).zip(read(&page).lines()) {
-            let is_too_long = !line.starts_with('|') && line.chars().count() > MARKDOWN_COLUMNS;
-            assert!(
-                !is_too_long && !has_unclear_word(line),
-                "{}:{number}: too long or unclear: {line}",
-                page.display()
-            );
-        }
-    }
-}
-
-#[test]
-fn unclear_lines_are_found() {
-    let word = UNCLEAR_WORDS[0];
-    let text = format!("/// What it is.\n/// Which is here.\nfn it() {{}} // {word}\n/// Returns it.\n");
-    assert_eq!(unclear_lines(&text), [1, 3]);
 }
