@@ -88,7 +88,8 @@ mod endpoint;
 mod endpoints;
 mod error;
 #[cfg(test)]
-#[path = "../tests/fake_server/mod.rs"]
+#[allow(dead_code, reason = "the unit tests use a part of it")]
+#[path = "../tests/client/fake_server/mod.rs"]
 mod fake_server;
 mod history;
 mod in_flight;

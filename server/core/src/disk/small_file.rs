@@ -63,9 +63,11 @@ pub enum SmallFileError {
 
 /// Name and format of a small file.
 pub struct SmallFile {
+    /// Name in the data directory.
     pub name: &'static str,
     /// Name of the new file until it is durable.
     pub temporary_name: &'static str,
+    /// First bytes of the file.
     pub magic: &'static [u8; 8],
     /// `None`: the file has no version field.
     pub version: Option<u16>,
@@ -144,6 +146,7 @@ impl SmallFile {
         SmallFileError::Damaged { file, what, remedy }
     }
 
+    /// Encodes the whole file.
     pub fn encode(&self, fields: &impl Serialize, text: &str) -> Vec<u8> {
         let mut bytes = self.magic.to_vec();
         bytes.extend(self.version.into_iter().flat_map(u16::to_le_bytes));
@@ -153,6 +156,7 @@ impl SmallFile {
         bytes
     }
 
+    /// Decodes fields and text.
     pub fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<(T, String), SmallFileError> {
         if bytes.len() > MAX_FILE_BYTES {
             return Err(self.damaged("it is too long"));

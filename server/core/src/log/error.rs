@@ -69,7 +69,7 @@ pub(super) fn io_error(action: &'static str, file: &str) -> impl FnOnce(io::Erro
 
 impl LogError {
     /// Describes the failure alone, where the node does not have to stop after it.
-    pub fn reason(&self) -> String {
+    pub(crate) fn reason(&self) -> String {
         match self {
             LogError::Io { action, file, source } => format!("{action} {file} failed: {source}"),
             other => other.to_string(),
