@@ -55,6 +55,7 @@ mod peer;
 mod range;
 mod request;
 mod scrub;
+mod time_text;
 mod txn;
 mod types;
 mod undo;
@@ -99,6 +100,7 @@ pub use request::{
     ReadBasis, Record, Request, Response, RoleName, Status, WatchControl,
 };
 pub use scrub::{CheckedFiles, DifferingMember, ScrubCommand, ScrubPass, ScrubState};
+pub use time_text::{DurationError, format_utc, parse_duration};
 pub use txn::{
     Branch, Compare, Keys, Lifetime, MAX_TXN_ANSWER_BYTES, MAX_TXN_DEPTH, MAX_TXN_KEYS, MAX_TXN_KEYS_PASSED,
     MAX_TXN_RANGE_BYTES, Op, OpResult, Previous, Relation, Shape, Test, Txn, TxnResult,

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use raftkv_protocol::LeaseId;
+use raftkv_protocol::{LeaseId, parse_duration};
 
 use super::error::HttpError;
 use super::number;
@@ -85,13 +85,9 @@ impl<'a> Query<'a> {
         let Some(value) = self.get(parameter) else {
             return Ok(None);
         };
-        match text(value).and_then(duration_ms) {
-            Some(duration_ms) => Ok(Some(duration_ms)),
-            None => Err(refused(
-                parameter,
-                "is not a duration: write a whole number with its unit (ms, s, m, h or d), such as 500ms, \
-                 30s or 1h30m",
-            )),
+        match parse_duration(&String::from_utf8_lossy(value)) {
+            Ok(duration) => Ok(Some(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))),
+            Err(error) => Err(refused(parameter, &error.to_string())),
         }
     }
 
@@ -135,32 +131,6 @@ fn unknown(name: &[u8], known: &[&'static Parameter]) -> HttpError {
 
 fn text(value: &[u8]) -> Option<&str> {
     std::str::from_utf8(value).ok()
-}
-
-/// Parses a duration such as `1h30m`. `None`: invalid or too long.
-fn duration_ms(text: &str) -> Option<u64> {
-    let mut rest = text;
-    let mut total_ms = 0_u64;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit())?;
-        let (number, remaining) = rest.split_at(digits);
-        let unit = remaining
-            .find(|c: char| c.is_ascii_digit())
-            .unwrap_or(remaining.len());
-        let (unit, remaining) = remaining.split_at(unit);
-        let unit_ms = match unit {
-            "ms" => 1,
-            "s" => 1_000,
-            "m" => 60_000,
-            "h" => 3_600_000,
-            "d" => 86_400_000,
-            _ => return None,
-        };
-        let part_ms = number.parse::<u64>().ok()?.checked_mul(unit_ms)?;
-        total_ms = total_ms.checked_add(part_ms)?;
-        rest = remaining;
-    }
-    (!text.is_empty()).then_some(total_ms)
 }
 
 /// Decodes a name or value of a query.
@@ -289,27 +259,5 @@ mod tests {
         let lease = query("lease=ff").lease(&parameter::LEASE).unwrap();
         assert_eq!(lease, Some(LeaseId(255)));
         assert!(query("lease=x").lease(&parameter::LEASE).is_err());
-    }
-
-    #[test]
-    fn durations_have_units() {
-        for (text, expected_ms) in [
-            ("500ms", Some(500)),
-            ("30s", Some(30_000)),
-            ("1h30m", Some(5_400_000)),
-            ("7d", Some(604_800_000)),
-            ("0s", Some(0)),
-            ("", None),
-            ("30", None),
-            ("s", None),
-            ("1.5s", None),
-            ("-1s", None),
-            ("1y", None),
-            ("\u{e9}", None),
-            ("1\u{e9}", None),
-            ("18446744073709551615d", None),
-        ] {
-            assert_eq!(duration_ms(text), expected_ms, "{text}");
-        }
     }
 }
