@@ -254,6 +254,7 @@ impl Parse<'_> for Seconds {
     fn parse(node: &Node, _: &Limits) -> Read<Self> {
         let seconds = match node {
             Node::Number(number) => number.as_f64(),
+            Node::Text(text) => text.parse().ok(),
             _ => None,
         };
         let seconds = seconds.ok_or_else(|| node.unfit("a number of seconds"))?;

@@ -101,7 +101,7 @@ key=k&value=v -> form data
 {"key":"k","value":"v","lease_base64":""} -> unknown field "lease_base64"
 {"key":"k","value_base64":"/w"} -> value_base64: is not base64
 {"key":"k","value":"v","ttl_seconds":0} -> ttl_seconds: 0 is not
-{"key":"k","value":"v","ttl_seconds":"1"} -> ttl_seconds: expected a number of seconds
+{"key":"k","value":"v","ttl_seconds":"1s"} -> ttl_seconds: expected a number of seconds
 {"key":"k","value":"v","lease":5} -> lease: expected the id of a lease
 {"key":"k","value":"v","lease":"zz"} -> lease: is not the id of a lease
 {"key":"k","value":"v","if_revision":-1} -> if_revision: expected a whole number
