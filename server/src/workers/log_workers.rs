@@ -197,8 +197,8 @@ mod tests {
     use raftkv_raft::{EntryId, FetchPurpose, Index, Term};
 
     use super::*;
-    use crate::commands::recovery::configuration_at;
     use crate::membership::Membership;
+    use crate::recovery::configuration_at;
 
     fn bootstrap() -> Entry {
         let id = EntryId {
