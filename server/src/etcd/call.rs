@@ -2,15 +2,18 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::task::Poll;
 
 use axum::http::{HeaderMap, Request, header};
 use axum::response::Response;
+use futures_util::future::OptionFuture;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use raftkv_etcd::{Code, Frames, Message, Status};
 use serde_json::Value;
 
+use super::ending::Ending;
 use super::reply::{Encoding, Reply};
 use super::session::Session;
 use super::{Result, Service, errors};
@@ -28,6 +31,7 @@ pub(super) struct Call {
     session: Session,
     body: Incoming,
     reply: Reply,
+    ending: Ending,
 }
 
 impl Call {
@@ -55,6 +59,8 @@ impl Call {
         };
         Ok(Call {
             session,
+            ending: Ending::new(encoding, method.method, fields)
+                .inspect_err(|status| count.code = status.code)?,
             body: request.into_body(),
             reply: Reply { encoding, count },
         })
@@ -65,11 +71,25 @@ impl Call {
         self,
         handler: impl AsyncFnOnce(&Session, M) -> Result<R>,
     ) -> Response {
-        let Call { session, body, reply } = self;
-        match single(&session, reply.encoding, body).await {
-            Ok(request) => reply.one(handler(&session, request).await),
-            Err(status) => reply.refuse(&status),
-        }
+        let Call {
+            session,
+            body,
+            reply,
+            ending,
+        } = self;
+        let request = match single(&session, reply.encoding, body).await {
+            Ok(request) => request,
+            Err(status) => return reply.refuse(&status),
+        };
+        let ended = ending
+            .is_possible()
+            .then(|| Box::pin(ending.reached(session.clone())));
+        let outcome = tokio::select! {
+            biased;
+            Some(status) = OptionFuture::from(ended) => Err(status),
+            outcome = handler(&session, request) => outcome,
+        };
+        reply.one(outcome)
     }
 
     /// Serves a method with one request and many responses.
@@ -89,7 +109,7 @@ impl Call {
         };
         let request = in_time(&self.session, first).await;
         let responses = request.map(|request| handler(self.session.clone(), request));
-        begin_stream(self.session, self.reply, responses).await
+        begin_stream(self.session, self.reply, self.ending, responses).await
     }
 
     /// Serves a method with many requests and responses.
@@ -102,7 +122,7 @@ impl Call {
     {
         let requests = in_time(&self.session, Requests::open(self.reply.encoding, self.body)).await;
         let responses = requests.map(|requests| handler(self.session.clone(), requests));
-        begin_stream(self.session, self.reply, responses).await
+        begin_stream(self.session, self.reply, self.ending, responses).await
     }
 }
 
@@ -147,10 +167,11 @@ async fn single<M: Message>(session: &Session, encoding: Encoding, body: Incomin
     in_time(session, read).await
 }
 
-/// Sends responses until they end, or until the client loses its permissions.
+/// Sends responses until they end, or until the call has to end.
 async fn begin_stream<R: Message>(
     session: Session,
     reply: Reply,
+    ending: Ending,
     responses: Result<impl Stream<Item = Result<R>> + Send + 'static>,
 ) -> Response {
     let responses = match session.check_leader().await.and(responses) {
@@ -161,15 +182,10 @@ async fn begin_stream<R: Message>(
     let mut responses = responses
         .or_else(move |status| client.clone().end_stream(status))
         .boxed();
-    // A task that has used up its budget would skip the check, and still send data.
-    let mut ended = Box::pin(tokio::task::unconstrained(session.login.ended()));
-    let responses = stream::poll_fn(move |context| match ended.as_mut().poll(context).is_ready() {
-        true => Some(Err(errors::own(
-            Code::Unavailable,
-            "the permissions of this client have changed",
-        )))
-        .into(),
-        false => responses.poll_next_unpin(context),
+    let mut ended = Box::pin(ending.reached(session.clone()));
+    let responses = stream::poll_fn(move |context| match ended.as_mut().poll(context) {
+        Poll::Ready(status) => Poll::Ready(Some(Err(status))),
+        Poll::Pending => responses.poll_next_unpin(context),
     });
     reply.many(responses, &session.service.settings.endless_answers)
 }

@@ -10,13 +10,14 @@
 //! kv.rs           Put, DeleteRange, Compact          txn/        Txn
 //! watch/          streams of watches                 lease.rs    leases
 //! cluster.rs      members, status, authentication    pages.rs    /version, /health, /livez
-//! concurrency.rs  locks and elections
+//! concurrency.rs  locks and elections                ending.rs   deadlines, and the stop of the node
 //! ```
 //! gRPC and the JSON gateway differ only in `call.rs` and `reply.rs`. All of it runs on the HTTP thread.
 
 mod call;
 mod cluster;
 mod concurrency;
+mod ending;
 mod errors;
 mod key_counts;
 mod kv;
@@ -31,6 +32,7 @@ mod session;
 mod txn;
 mod watch;
 
+pub(crate) use ending::is_waiting_call;
 pub(crate) use methods::Route;
 pub(crate) use reply::EndsWithClient;
 pub(crate) use session::{Service, Settings};

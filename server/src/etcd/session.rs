@@ -13,7 +13,7 @@ use super::key_counts::KeyCounts;
 use super::{Result, errors};
 use crate::access::Login;
 use crate::metrics::{CallCounts, Statistics};
-use crate::runtime::NodeHandle;
+use crate::runtime::{NodeHandle, Stop};
 
 /// Pages that are read at the same time: half of the node's limit. Further ones wait, where the node would
 /// refuse them.
@@ -36,6 +36,8 @@ pub(crate) struct Settings {
     pub(crate) has_tls: bool,
     /// Permits for streams of the gateway, each of which occupies a connection.
     pub(crate) endless_answers: Arc<Semaphore>,
+    /// The step of the stop in which the node still serves.
+    pub(crate) stop: Stop,
 }
 
 /// The state that all calls share.

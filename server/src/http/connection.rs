@@ -1,12 +1,13 @@
 //! One connection: its requests and answers. It records whether it is idle, because idle connections are
 //! closed when the limit is reached ([`Activity`]).
 
-use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::{HeaderName, HeaderValue, Request, Response, Version, header};
@@ -15,7 +16,6 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use hyper_util::server::graceful::Watcher;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authority::AuthorityFilter;
@@ -28,7 +28,12 @@ use super::error::HttpError;
 use super::foreign_page;
 use super::services::Services;
 use crate::access::Credentials;
-use crate::etcd::EndsWithClient;
+use crate::etcd::{EndsWithClient, is_waiting_call};
+use crate::runtime::{Stop, StopGuard};
+
+/// Time that a stopping server keeps an HTTP/1 connection open. A request that is on its way gets an answer
+/// with `Connection: close`; a reset would leave its outcome unknown.
+const LAST_REQUEST: Duration = Duration::from_millis(100);
 
 /// The address of a connection's client, if the system knows it.
 #[derive(Clone, Debug)]
@@ -42,7 +47,8 @@ pub(super) struct Connection {
     pub(super) activity: Arc<Activity>,
     pub(super) client: Client,
     /// Signals that the server stops.
-    pub(super) watcher: Watcher,
+    pub(super) stop: Stop,
+    pub(super) serving: StopGuard,
 }
 
 impl Connection {
@@ -57,16 +63,32 @@ impl Connection {
             credentials,
             self.counts,
             (self.activity.clone(), self.client),
+            self.stop,
         );
         let activity = self.activity;
         let stream = TokioIo::new(NotedStream {
             stream: Coalesced::new(stream),
-            activity,
+            activity: activity.clone(),
             ahead: None,
             filter: AuthorityFilter::new(),
         });
-        let connection = self.http.serve_connection(stream, service);
-        self.watcher.watch(connection).await.map_err(io::Error::other)
+        let mut connection = pin!(self.http.serve_connection(stream, service));
+        let mut serving = self.serving;
+        let stopped = async {
+            serving.begun().await;
+            if !activity.is_multiplexed() {
+                tokio::time::sleep(LAST_REQUEST).await;
+            }
+        };
+        tokio::select! {
+            // GOAWAY has to precede the end of the streams, which clients then open elsewhere.
+            biased;
+            () = stopped => connection.as_mut().graceful_shutdown(),
+            ended = connection.as_mut() => return ended.map_err(io::Error::other),
+        }
+        // The node itself ends the watches of `/v1/watch`, so its stop must not wait for them.
+        let _serving = (!activity.is_endless()).then_some(serving);
+        connection.await.map_err(io::Error::other)
     }
 }
 
@@ -76,7 +98,8 @@ fn noted(
     credentials: Credentials,
     counts: Counts,
     (activity, client): (Arc<Activity>, Client),
-) -> impl Service<Request<Incoming>, Response = Response<NotedBody>, Error = Infallible, Future: Send + 'static>
+    stop: Stop,
+) -> impl Service<Request<Incoming>, Response = Response<NotedBody>, Error = io::Error, Future: Send + 'static>
 {
     service_fn(move |mut request: Request<Incoming>| {
         if request.version() == Version::HTTP_2 {
@@ -86,15 +109,31 @@ fn noted(
         if request.uri().path() == backup::PATH {
             request.extensions_mut().insert(client.clone());
         }
+        let waiter = is_waiting_call(request.uri().path()).then(ClientEnd::default);
+        if let Some(waiter) = &waiter {
+            activity.begin_endless_answer(waiter.clone());
+        }
+        let is_last = !activity.is_multiplexed() && stop.has_begun();
         let answered = check(&request).map(|()| services.call(&credentials, request));
         let counts = counts.clone();
         async move {
             let mut response = match answered {
-                Ok(answered) => answered.await,
+                Ok(mut answered) => {
+                    poll_fn(|context| match waiter.as_ref().is_some_and(ClientEnd::has_come) {
+                        true => Poll::Ready(Err(io::ErrorKind::ConnectionAborted)),
+                        false => answered.as_mut().poll(context).map(Ok),
+                    })
+                    .await?
+                }
                 Err(refused) => refused.into_response(),
             };
             counts.answered(response.status());
             add_proxy_fields(&mut response);
+            if is_last {
+                response
+                    .headers_mut()
+                    .insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
             let marks = response.extensions_mut();
             let ends_with = marks.remove::<EndsWithClient>().map(|_| ClientEnd::default());
             if let Some(client) = marks.remove::<ClientEnd>().or_else(|| ends_with.clone()) {
@@ -166,9 +205,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> NotedStream<S> {
         self.ahead = buffer.filled().first().copied();
         if self.ahead.is_none() {
             self.activity.client_ended();
-            // The body has already been polled in this turn.
-            context.waker().wake_by_ref();
         }
+        // The request and the answer have already been polled in this turn.
+        context.waker().wake_by_ref();
         Ok(())
     }
 }

@@ -190,7 +190,7 @@ impl Activity {
         self.is_multiplexed.store(true, Ordering::Relaxed);
     }
 
-    fn is_multiplexed(&self) -> bool {
+    pub(super) fn is_multiplexed(&self) -> bool {
         self.is_multiplexed.load(Ordering::Relaxed)
     }
 
@@ -207,7 +207,7 @@ impl Activity {
         self.stage.store(ASKED, Ordering::Relaxed);
     }
 
-    /// The answer is endless: `client` is set when the client sends nothing more.
+    /// The answer is endless, or can take for ever: `client` is set when the client sends nothing more.
     pub(super) fn begin_endless_answer(&self, client: ClientEnd) {
         // HTTP/2 reports the end of a client without help.
         if self.is_multiplexed() {

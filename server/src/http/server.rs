@@ -1,19 +1,20 @@
 //! The HTTP thread: accepts connections, and enforces their limits and time-outs.
+//!
+//! It stops in two steps. The *drain* closes the port of the API and sends its clients elsewhere, while the node
+//! still serves their calls. The *end* follows that of the node, and sends the last answers.
 
 use std::io;
 use std::net::TcpListener as StdListener;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use hyper_util::rt::TokioExecutor;
 use hyper_util::server::conn::auto;
-use hyper_util::server::graceful::GracefulShutdown;
 use raftkv_protocol::Limits;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
-use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinSet;
+use tokio::sync::Semaphore;
 
 use super::api::Api;
 use super::calls::Served;
@@ -22,7 +23,7 @@ use super::connection_limit::{ConnectionLimit, Slot};
 use super::counts::Counts;
 use super::services::Services;
 use crate::access::AccessFile;
-use crate::runtime::{NodeHandle, ReplyBatches};
+use crate::runtime::{NodeHandle, ReplyBatches, Stop};
 use crate::transport::{FileBudget, Tls, Trust, credentials, socket};
 
 /// Connections above the limit of a port: health checks are answered on them, other requests are refused as
@@ -41,6 +42,9 @@ const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Time-out of a client that does not read its answer: it is gone, or only occupies a connection.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time for clients to finish their calls and to close their connections before the node stops.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time for requests that are under way when the server stops; the node itself has stopped answering by then.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -74,9 +78,24 @@ pub(crate) struct HttpPort {
 /// The running HTTP thread.
 #[derive(Debug)]
 pub(crate) struct HttpServer {
-    /// Dropping it stops the server.
-    running: watch::Sender<()>,
+    steps: Steps,
+    /// Closed when the drain is complete.
+    drained: Mutex<mpsc::Receiver<()>>,
     thread: JoinHandle<()>,
+}
+
+/// The steps of the stop. Dropping them stops the server.
+#[derive(Debug, Default)]
+struct Steps {
+    drain: Stop,
+    end: Stop,
+}
+
+impl Drop for Steps {
+    fn drop(&mut self) {
+        self.drain.begin();
+        self.end.begin();
+    }
 }
 
 impl HttpServer {
@@ -94,7 +113,8 @@ impl HttpServer {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let (running, stopped) = watch::channel(());
+        let steps = Steps::default();
+        let (drain, end) = (steps.drain.clone(), steps.end.clone());
         let of_api = ports.iter().filter(|port| port.served == Served::All);
         let connections: usize = of_api.map(|port| port.max_connections).sum();
         let api = Arc::new(Api {
@@ -111,25 +131,45 @@ impl HttpServer {
         });
         runtime.spawn(answers.pass_on());
         runtime.spawn(api.node_handle.clone().wake_the_node());
-        let mut served = JoinSet::new();
         for port in ports {
             let listener = listen(&runtime, port.listener)?;
             let tls = api.tls.clone().filter(|_| port.served == Served::All);
-            let groups = ConnectionGroups::new(&api, port.served, (port.max_connections, port.files));
-            served.spawn_on(
-                serve(listener, groups, tls, settings.access.clone(), stopped.clone()),
-                runtime.handle(),
-            );
+            // Health checks and metrics are served to the end.
+            let stop = if port.served == Served::All { &drain } else { &end };
+            let groups = ConnectionGroups::new(&api, port.served, (port.max_connections, port.files), stop);
+            runtime.spawn(serve(
+                listener,
+                groups,
+                tls,
+                settings.access.clone(),
+                (stop.clone(), end.clone()),
+            ));
         }
+        let (draining, drained) = mpsc::channel();
+        runtime.spawn(async move {
+            drain.finished(DRAIN_TIMEOUT).await;
+            drop(draining);
+        });
         let thread = std::thread::Builder::new()
             .name("http".into())
-            .spawn(move || drop(runtime.block_on(served.join_all())))?;
-        Ok(HttpServer { running, thread })
+            .spawn(move || runtime.block_on(end.finished(STOP_TIMEOUT)))?;
+        Ok(HttpServer {
+            steps,
+            drained: Mutex::new(drained),
+            thread,
+        })
+    }
+
+    /// Sends the clients of the API to other nodes, and returns when they have left. A gRPC client leaves only
+    /// after GOAWAY and repeats no refused write, so the node has to serve until then.
+    pub(crate) fn drain(&self) {
+        self.steps.drain.begin();
+        let _ = self.drained.lock().map(|drained| drained.recv());
     }
 
     /// Refuses new connections, waits for requests under way, and returns when the thread has ended.
     pub(crate) fn stop(self) {
-        drop(self.running);
+        drop(self.steps);
         if self.thread.join().is_err() {
             tracing::error!("the HTTP thread had panicked");
         }
@@ -164,6 +204,7 @@ impl ConnectionGroups {
         api: &Arc<Api>,
         served: Served,
         (max_connections, files): (usize, FileBudget),
+        stop: &Stop,
     ) -> ConnectionGroups {
         let mut http = auto::Builder::new(TokioExecutor::new());
         // hyper's own time-out begins when the previous answer is sent, and would close idle connections.
@@ -182,7 +223,7 @@ impl ConnectionGroups {
         let main = ConnectionGroup {
             limit: ConnectionLimit::new(max_connections, files),
             http: http.clone(),
-            services: Services::new(api, served),
+            services: Services::new(api, served, stop),
         };
         // Spare connections end after one answer, which only HTTP/1 provides.
         http.http1().keep_alive(false);
@@ -190,7 +231,7 @@ impl ConnectionGroups {
         let spare = ConnectionGroup {
             limit: ConnectionLimit::new(SPARE_CONNECTIONS, FileBudget::new(SPARE_CONNECTIONS)),
             http,
-            services: Services::new(api, Served::ProbesWhenFull),
+            services: Services::new(api, Served::ProbesWhenFull, stop),
         };
         ConnectionGroups {
             main,
@@ -232,9 +273,9 @@ async fn serve(
     mut groups: ConnectionGroups,
     tls: Option<Arc<Tls>>,
     access: Option<Arc<AccessFile>>,
-    mut stopped: watch::Receiver<()>,
+    (stop, end): (Stop, Stop),
 ) {
-    let graceful = GracefulShutdown::new();
+    let mut listening = stop.guard();
     let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
     loop {
         let stream = tokio::select! {
@@ -243,8 +284,7 @@ async fn serve(
                 groups.end_overdue();
                 continue;
             }
-            // Only the end of the channel is a signal.
-            _ = stopped.changed() => break,
+            () = listening.begun() => break,
         };
         let now = Instant::now();
         groups.warn_if_full(now);
@@ -258,10 +298,11 @@ async fn serve(
             counts: groups.counts.clone(),
             activity: activity.clone(),
             client: Client(stream.peer_addr().ok()),
-            watcher: graceful.watcher(),
+            stop: stop.clone(),
+            serving: stop.guard(),
         };
         let (tls, access, open) = (tls.clone(), access.clone(), groups.counts.connection());
-        let task = tokio::spawn(async move {
+        let task = end.spawn(async move {
             let ended = match tls {
                 None => {
                     let credentials = credentials(access.as_ref(), None, None, connection.client.0);
@@ -276,8 +317,6 @@ async fn serve(
         });
         activity.served_by(task.abort_handle());
     }
-    drop(listener);
-    let _ = tokio::time::timeout(STOP_TIMEOUT, graceful.shutdown()).await;
 }
 
 /// Serves a TLS connection until it ends, or the certificate of the client is revoked.

@@ -17,6 +17,7 @@ use super::authentication::{self, Challenge};
 use super::calls::{Served, router};
 use crate::access::{Credentials, Grants, Login};
 use crate::etcd;
+use crate::runtime::Stop;
 
 /// Maximum number of clients whose routers are kept. Building a router costs more than a request.
 const KEPT_ROUTERS: usize = 256;
@@ -38,13 +39,14 @@ pub(super) struct Services {
 }
 
 impl Services {
-    pub(super) fn new(api: &Arc<Api>, served: Served) -> Services {
+    pub(super) fn new(api: &Arc<Api>, served: Served, stop: &Stop) -> Services {
         let settings = etcd::Settings {
             limits: api.limits,
             request_timeout: api.request_timeout,
             body_timeout: api.body_timeout,
             has_tls: api.tls.is_some(),
             endless_answers: api.watches.clone(),
+            stop: stop.clone(),
         };
         Services {
             etcd: Arc::new(etcd::Service::new(

@@ -23,6 +23,7 @@
 //! reply_batch.rs     answers to other threads, one wakeup per batch
 //! client_outbox.rs   answers to a native connection; clients.rs has the open connections
 //! watch_registry.rs  watches of native connections
+//! stop.rs            signal and pending work of a graceful stop
 //! log_event.rs       log lines about events of the node
 //! ```
 
@@ -35,6 +36,7 @@ mod node_loop;
 mod pending;
 mod reply_batch;
 mod request_queue;
+mod stop;
 mod watch_registry;
 mod watch_set;
 
@@ -47,5 +49,6 @@ pub(crate) use node_loop::{NodeLoop, Parts};
 pub(crate) use pending::Origin;
 pub(crate) use reply_batch::{ReplyBatch, ReplyBatches, reply_batch};
 pub(crate) use request_queue::Calls;
+pub(crate) use stop::{Stop, StopGuard};
 pub(crate) use watch_registry::WatchRegistry;
 pub(crate) use watch_set::WatchSet;

@@ -154,12 +154,15 @@ impl ServerHandle {
         self.probes
     }
 
-    /// Stops gracefully: refuses new requests, answers pending ones (for a limited time), and makes the log
-    /// durable. Returns when all threads have ended and the data directory is free.
+    /// Stops gracefully: sends HTTP clients elsewhere, refuses new requests, answers pending ones (for a limited
+    /// time), and makes the log durable. Returns when all threads have ended and the data directory is free.
     ///
     /// # Errors
     /// When the server had failed, or fails while it stops.
     pub fn stop(mut self) -> Result<(), ServerError> {
+        if let Some(Threads { http: Some(http), .. }) = &self.threads {
+            http.drain();
+        }
         self.event_queue.send(LoopEvent::Stop);
         self.join()
     }

@@ -1,1 +1,130 @@
-//! Tests of connections.
+//! The end of calls and connections: stops of nodes, clients that leave, deadlines, and bursts of requests.
+
+use std::io::Write;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use futures_util::future::join_all;
+use raftkv_etcd::messages::*;
+use raftkv_etcd::{Channel, Code};
+use raftkv_harness::{Cluster, Deadline, agent, block_on, eventually, post};
+use tokio::net::TcpStream;
+
+use super::{Etcd, message, next};
+use crate::start_nodes;
+
+/// Puts like etcd's Go client: it leaves a node only when the connection refuses to begin a call, and repeats
+/// nothing else. Returns the errors.
+async fn write_until(
+    is_done: &AtomicBool,
+    ports: impl Iterator<Item = u16>,
+    puts: &AtomicU64,
+) -> Vec<String> {
+    let mut errors = Vec::new();
+    for port in ports.take_while(|_| !is_done.load(Ordering::Relaxed)) {
+        let Ok(tcp) = TcpStream::connect(("127.0.0.1", port)).await else {
+            continue;
+        };
+        tcp.set_nodelay(true).expect("a socket");
+        let Ok(etcd) = Channel::new(tcp, "http://node".into()).await.map(Etcd) else {
+            continue;
+        };
+        // gRPC uses a connection only after the server has answered on it.
+        if etcd.call::<Done>("Auth/AuthStatus", Empty {}).await.is_err() {
+            continue;
+        }
+        while !is_done.load(Ordering::Relaxed) {
+            match etcd
+                .call::<Done>("KV/Put", message!(PutRequest { key: "k" }))
+                .await
+            {
+                Ok(_) => drop(puts.fetch_add(1, Ordering::Relaxed)),
+                // The text of GOAWAY with NO_ERROR.
+                Err(status) if status.message.contains("not a result of an error") => break,
+                Err(status) => {
+                    errors.push(status.to_string());
+                    break;
+                }
+            }
+        }
+    }
+    errors
+}
+
+#[test]
+fn a_rolling_restart_fails_no_put() {
+    static IS_DONE: AtomicBool = AtomicBool::new(false);
+    static PUTS: AtomicU64 = AtomicU64::new(0);
+    let mut cluster = start_nodes(3);
+    let ports = [0, 1, 2].map(|node| cluster.node(node).http_port());
+    let writer = move |first| write_until(&IS_DONE, ports.into_iter().cycle().skip(first), &PUTS);
+    let writers = std::thread::spawn(move || block_on(join_all((0..6).map(writer))));
+    let leader = cluster.wait_for_leader(Deadline::seconds(60));
+    for node in (leader..leader + 3).map(|node| node % 3) {
+        let before = PUTS.load(Ordering::Relaxed);
+        eventually("more puts", || PUTS.load(Ordering::Relaxed) > before + 50);
+        cluster.stop(node);
+        cluster.start_node(node);
+        cluster.wait_until_ready();
+    }
+    IS_DONE.store(true, Ordering::Relaxed);
+    assert_eq!(writers.join().unwrap().concat(), Vec::<String>::new());
+}
+
+/// A request for the lock or election `l`.
+const JOIN: &str = r#"{"name":"bA==","lease":2}"#;
+
+fn with_held_lock() -> Cluster {
+    let cluster = start_nodes(1);
+    for (path, body) in [
+        ("/v3/lease/grant", r#"{"ID":1,"TTL":600}"#),
+        ("/v3/lease/grant", r#"{"ID":2,"TTL":600}"#),
+        ("/v3/lock/lock", r#"{"name":"bA==","lease":1}"#),
+    ] {
+        assert_eq!(post(&cluster.url(0, path), body).status, 200);
+    }
+    cluster
+}
+
+#[test]
+fn a_waiting_call_of_the_gateway_ends_with_its_client() {
+    let cluster = with_held_lock();
+    for path in ["/v3/lock/lock", "/v3beta/election/campaign"] {
+        let mut client = std::net::TcpStream::connect(("127.0.0.1", cluster.node(0).http_port())).unwrap();
+        let length = JOIN.len();
+        write!(
+            client,
+            "POST {path} HTTP/1.1\r\nHost: h\r\nContent-Length: {length}\r\n\r\n{JOIN}"
+        )
+        .unwrap();
+        eventually("the waiter has joined", || cluster.get(0, "l/2").status == 200);
+        drop(client);
+        eventually("the waiter has left", || cluster.get(0, "l/2").status == 404);
+    }
+}
+
+#[test]
+fn a_waiting_call_ends_at_its_deadline() {
+    let cluster = with_held_lock();
+    for (timeout, status) in [("200m", 504), ("soon", 400)] {
+        let request = agent().post(cluster.url(0, "/v3/lock/lock"));
+        assert_eq!(
+            request
+                .header("Grpc-Timeout", timeout)
+                .send(JOIN)
+                .unwrap()
+                .status(),
+            status
+        );
+    }
+    block_on(async {
+        let mut etcd = Etcd::of(&cluster, 0).await;
+        etcd.0.metadata.insert("grpc-timeout", "200000u".parse().unwrap());
+        let request = LockRequest {
+            name: "l".into(),
+            lease: 2,
+        };
+        let ended = etcd.0.call::<Done>("/v3lockpb.Lock/Lock", &request).await;
+        assert_eq!(ended.unwrap_err().code, Code::DeadlineExceeded);
+    });
+    eventually("the waiter has left", || cluster.get(0, "l/2").status == 404);
+}

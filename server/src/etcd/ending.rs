@@ -1,0 +1,88 @@
+//! Reasons to end a call before its handler does: its deadline, lost permissions, and the stop of the node.
+
+use std::time::Duration;
+
+use axum::http::HeaderMap;
+use raftkv_etcd::{Code, Status};
+use tokio::time::Instant;
+
+use super::reply::Encoding;
+use super::session::Session;
+use super::{Result, errors};
+
+/// Returns whether a path belongs to a call of the gateway that waits for other clients.
+pub(crate) fn is_waiting_call(path: &str) -> bool {
+    path.starts_with("/v3") && (path.ends_with("/lock/lock") || path.ends_with("/election/campaign"))
+}
+
+/// The reasons that apply to one call.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ending {
+    deadline: Option<Instant>,
+    /// The call can wait for ever, so a stop does not wait for it.
+    pub(super) is_endless: bool,
+}
+
+impl Ending {
+    pub(super) fn new(encoding: Encoding, method: &str, fields: &HeaderMap) -> Result<Ending> {
+        let is_endless = match method {
+            "Lock" | "Campaign" | "Observe" | "Watch" => true,
+            "LeaseKeepAlive" => encoding == Encoding::Grpc,
+            _ => false,
+        };
+        // A gRPC client cancels its call at the deadline, so short calls need no timer.
+        let is_timed = is_endless || encoding == Encoding::Json;
+        let timeout = fields.get("grpc-timeout").filter(|_| is_timed).map(|text| {
+            let message = "invalid Grpc-Timeout: expected digits and one of the units H, M, S, m, u, n";
+            timeout(text.as_bytes()).ok_or_else(|| errors::own(Code::InvalidArgument, message))
+        });
+        // etcd's gateway reads zero as no time-out.
+        let timeout = timeout.transpose()?.filter(|timeout| !timeout.is_zero());
+        Ok(Ending {
+            deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
+            is_endless,
+        })
+    }
+
+    /// Returns whether a call with one response has to watch for [`Ending::reached`].
+    pub(super) fn is_possible(&self) -> bool {
+        self.is_endless || self.deadline.is_some()
+    }
+
+    /// Waits for a reason to end the call.
+    pub(super) async fn reached(self, session: Session) -> Status {
+        let mut stop = session.service.settings.stop.guard();
+        let deadline = tokio::time::sleep_until(self.deadline.unwrap_or_else(Instant::now));
+        // A task that has used up its budget would skip the checks, and still send data.
+        tokio::task::unconstrained(async {
+            tokio::select! {
+                biased;
+                () = session.login.ended() => {
+                    errors::own(Code::Unavailable, "the permissions of this client have changed")
+                }
+                () = stop.begun(), if self.is_endless => errors::STOPPED,
+                () = deadline, if self.deadline.is_some() => {
+                    Status::fixed(Code::DeadlineExceeded, "context deadline exceeded")
+                }
+            }
+        })
+        .await
+    }
+}
+
+fn timeout(text: &[u8]) -> Option<Duration> {
+    let (unit, digits) = text.split_last()?;
+    let count: u64 = str::from_utf8(digits).ok()?.parse().ok()?;
+    Some(
+        match unit {
+            b'H' => Duration::from_secs(count.saturating_mul(3600)),
+            b'M' => Duration::from_secs(count.saturating_mul(60)),
+            b'S' => Duration::from_secs(count),
+            b'm' => Duration::from_millis(count),
+            b'u' => Duration::from_micros(count),
+            b'n' => Duration::from_nanos(count),
+            _ => return None,
+        }
+        .min(Duration::from_secs(u32::MAX.into())),
+    )
+}
