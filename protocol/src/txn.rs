@@ -9,7 +9,8 @@
 //! are left.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::command::check_ttl;
 use crate::kv::check_end;
@@ -39,12 +40,41 @@ pub const MAX_TXN_DEPTH: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Txn<'a> {
     /// Conditions; all of them must hold to run `then`.
-    #[serde(borrow)]
+    #[serde(borrow, deserialize_with = "bounded")]
     pub compare: Vec<Compare<'a>>,
     /// Operations to run if all conditions hold.
+    #[serde(deserialize_with = "bounded")]
     pub then: Vec<Op<'a>>,
     /// Operations to run otherwise.
+    #[serde(deserialize_with = "bounded")]
     pub otherwise: Vec<Op<'a>>,
+}
+
+/// Decodes a list of a transaction. An element takes up to 30 times the size of its encoding, so a list that is
+/// too long keeps only enough of them to be refused by [`Txn::check`].
+fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(decoder: D) -> Result<Vec<T>, D::Error> {
+    struct Bounded<T>(Vec<T>);
+
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for Bounded<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            formatter.write_str("a list")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<Vec<T>, A::Error> {
+            self.0
+                .reserve_exact(list.size_hint().unwrap_or(0).min(MAX_TXN_KEYS + 1));
+            while let Some(element) = list.next_element()? {
+                if self.0.len() <= MAX_TXN_KEYS {
+                    self.0.push(element);
+                }
+            }
+            Ok(self.0)
+        }
+    }
+
+    decoder.deserialize_seq(Bounded(Vec::new()))
 }
 
 /// A key or a range of keys.

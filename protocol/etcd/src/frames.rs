@@ -1,6 +1,6 @@
 //! Messages in the body of a gRPC call: a compression flag, the length as a big-endian `u32`, and protobuf.
 
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::HeaderValue;
 
 use crate::{Code, Message, Status};
@@ -48,6 +48,12 @@ impl Frames {
         self.received.extend_from_slice(bytes);
     }
 
+    /// Number of received bytes that are not decoded yet.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.received.len()
+    }
+
     /// Returns whether all received bytes were decoded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -59,6 +65,15 @@ impl Frames {
     /// # Errors
     /// If the message is compressed, too large or malformed.
     pub fn pop<M: Message>(&mut self) -> Result<Option<M>, Status> {
+        let message = self.pop_encoded()?.map(M::decode).transpose();
+        message.map_err(|error| Status::new(Code::Internal, error.to_string()))
+    }
+
+    /// Like [`Frames::pop`], but leaves the message encoded.
+    ///
+    /// # Errors
+    /// If the message is compressed or too large.
+    pub fn pop_encoded(&mut self) -> Result<Option<Bytes>, Status> {
         let Some(&[compression, ref length @ ..]) = self.received.first_chunk::<PREFIX_BYTES>() else {
             return Ok(None);
         };
@@ -75,10 +90,12 @@ impl Frames {
             return Ok(None);
         }
         self.received.advance(PREFIX_BYTES);
-        let message = M::decode(self.received.split_to(length).freeze());
-        message
-            .map(Some)
-            .map_err(|error| Status::new(Code::Internal, error.to_string()))
+        let message = self.received.split_to(length).freeze();
+        if self.received.len() < length {
+            // An idle stream must not keep the buffer of a large message.
+            self.received = BytesMut::from(&self.received[..]);
+        }
+        Ok(Some(message))
     }
 }
 

@@ -9,6 +9,8 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 use serde_json::Value;
 
+use crate::Layout;
+
 const ANY_PADDING: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
 const BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, ANY_PADDING);
@@ -24,6 +26,12 @@ pub trait Json<T = Self> {
     /// # Errors
     /// The path to the wrong field, and the expected type.
     fn read(json: &Value) -> Result<T, String>;
+
+    /// The structure of the value.
+    #[must_use]
+    fn layout() -> Layout {
+        Layout::Scalar
+    }
 }
 
 macro_rules! numbers {
@@ -35,12 +43,34 @@ macro_rules! numbers {
 
             fn read(json: &Value) -> Result<$number, String> {
                 let digits = json.as_str().map_or_else(|| json.to_string(), str::to_owned);
-                // Lua and Python may write a whole number with a fraction of zero.
-                let number = digits.strip_suffix(".0").unwrap_or(&digits).parse();
-                number.map_err(|_| "expected a whole number".to_owned())
+                let number = whole(&digits, json.is_f64()).and_then(|number| number.try_into().ok());
+                number.ok_or_else(|| "expected a whole number".to_owned())
             }
         }
     )*};
+}
+
+/// Reads a whole number in any spelling: Lua and Python may write `5.0` or `1.0e+17`. `is_rounded`: the text
+/// comes from a floating-point number, of which only 15 digits are certainly those that the client has sent.
+fn whole(text: &str, is_rounded: bool) -> Option<i128> {
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    integer.parse::<i128>().ok()?;
+    let digits = [integer, fraction].concat();
+    let exponent = exponent
+        .parse::<i32>()
+        .ok()?
+        .checked_sub(fraction.len().try_into().ok()?)?;
+    let (number, scale) = (
+        digits.parse::<i128>().ok()?,
+        10_i128.checked_pow(exponent.unsigned_abs())?,
+    );
+    let number = match exponent {
+        0.. => number.checked_mul(scale)?,
+        _ => (number % scale == 0).then_some(number / scale)?,
+    };
+    let is_certain = number.unsigned_abs() < 1 << 53 || digits.trim_matches(['-', '0']).len() <= 15;
+    (is_certain || !is_rounded).then_some(number)
 }
 
 numbers!(i64: "\"", u64: "\"", i32: "", u32: "");
@@ -91,6 +121,10 @@ impl<T: Json> Json for Option<T> {
     fn read(json: &Value) -> Result<Option<T>, String> {
         T::read(json).map(Some)
     }
+
+    fn layout() -> Layout {
+        T::layout()
+    }
 }
 
 impl<T, Element: Json<T>> Json<Vec<T>> for Vec<Element> {
@@ -110,6 +144,10 @@ impl<T, Element: Json<T>> Json<Vec<T>> for Vec<Element> {
             .map(Element::read)
             .collect()
     }
+
+    fn layout() -> Layout {
+        Layout::List(Element::layout)
+    }
 }
 
 fn separate(out: &mut String) {
@@ -127,15 +165,20 @@ pub(crate) fn write_field<T: Default + PartialEq, J: Json<T>>(name: &str, value:
     }
 }
 
-/// Reads a field of an object, in any spelling of its name.
-pub(crate) fn read_field<T: Default, J: Json<T>>(object: &Value, name: &str) -> Result<T, String> {
+/// Returns whether `found` is a spelling of the name of a field.
+pub(crate) fn is_spelling(found: &str, name: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
         name.bytes()
             .filter(|byte| *byte != b'_')
             .map(|byte| byte.to_ascii_lowercase())
     }
+    letters(found).eq(letters(name))
+}
+
+/// Reads a field of an object, in any spelling of its name.
+pub(crate) fn read_field<T: Default, J: Json<T>>(object: &Value, name: &str) -> Result<T, String> {
     let mut fields = object.as_object().into_iter().flatten();
-    match fields.find(|(found, _)| letters(found).eq(letters(name))) {
+    match fields.find(|(found, _)| is_spelling(found, name)) {
         None | Some((_, Value::Null)) => Ok(T::default()),
         Some((found, json)) => J::read(json).map_err(|error| format!("{found}: {error}")),
     }

@@ -2,18 +2,23 @@
 //!
 //! - [`messages`]: requests and responses, each defined once for protobuf and for [`Json`].
 //! - [`Frames`] and [`Status`]: the parts that gRPC adds to HTTP/2.
+//! - [`Decoded`]: the request of a client, decoded within limits.
 //! - [`Channel`]: a client without retries or load balancing.
 #![forbid(unsafe_code)]
 
 mod channel;
 mod frames;
 mod json;
+mod layout;
 pub mod messages;
+mod request;
 mod status;
 
 pub use channel::{Channel, Streaming};
 pub use frames::{CONTENT_TYPE, Frames, write_frame};
 pub use json::Json;
+pub use layout::{Field, Layout};
+pub use request::Decoded;
 pub use status::{COMPACTED, Code, Status};
 
 /// A message with both encodings.

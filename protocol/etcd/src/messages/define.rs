@@ -1,10 +1,11 @@
 //! Macros that derive the Rust type, the protobuf encoding and the JSON form from one definition.
 
 /// Defines messages. A field is `KIND name = TAG;`, with `as "Name"` before the semicolon if JSON spells it
-/// differently. Alternatives of a `oneof` are plain fields, which have the same encoding.
+/// differently. Alternatives of a `oneof` are plain fields, which have the same encoding. A message that consists
+/// of them is written `Name: OneOf`.
 macro_rules! messages {
-    ($($(#[$doc:meta])* $name:ident { $($fields:tt)* })*) => {
-        $(message!([$(#[$doc])* $name] [] $($fields)*);)*
+    ($($(#[$doc:meta])* $name:ident $(: $layout:ident)? { $($fields:tt)* })*) => {
+        $(message!([$(#[$doc])* $name $($layout)? Message] [] $($fields)*);)*
     };
 }
 
@@ -41,7 +42,7 @@ macro_rules! message {
         message!($head [$($done)* $kind $field $tag $json;] $($rest)*);
     };
     (
-        [$(#[$doc:meta])* $name:ident]
+        [$(#[$doc:meta])* $name:ident $layout:ident $($default:ident)?]
         [$((($($protobuf:tt)*) $type:ty, $conversion:ty) $field:ident $tag:tt $json:expr;)*]
     ) => {
         $(#[$doc])*
@@ -64,6 +65,15 @@ macro_rules! message {
             fn read(json: &serde_json::Value) -> Result<$name, String> {
                 json.as_object().ok_or("expected an object")?;
                 Ok($name { $($field: crate::json::read_field::<$type, $conversion>(json, $json)?),* })
+            }
+
+            fn layout() -> crate::Layout {
+                const FIELDS: &[crate::Field] = &[$(crate::Field {
+                    name: $json,
+                    tag: $tag,
+                    layout: <$conversion as crate::Json<$type>>::layout,
+                }),*];
+                crate::Layout::$layout(FIELDS)
             }
         }
     };

@@ -89,7 +89,7 @@ messages! {
         bytes range_end = 64;
     }
     /// Operation of a transaction; one field is set.
-    RequestOp {
+    RequestOp: OneOf {
         RangeRequest request_range = 1;
         PutRequest request_put = 2;
         DeleteRangeRequest request_delete_range = 3;

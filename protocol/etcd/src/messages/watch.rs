@@ -11,7 +11,7 @@ enums! {
 
 messages! {
     /// Message of the client on a stream of watches; one field is set.
-    WatchRequest {
+    WatchRequest: OneOf {
         WatchCreateRequest create_request = 1;
         WatchCancelRequest cancel_request = 2;
         Empty progress_request = 3;
