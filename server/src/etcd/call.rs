@@ -1,6 +1,5 @@
 //! One call over gRPC or the gateway: identifies the client, reads its requests and runs the handler.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -8,28 +7,23 @@ use axum::http::{HeaderMap, Request, header};
 use axum::response::Response;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
-use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use raftkv_etcd::{Code, Frames, Message, Status};
-use serde_json::Value;
+use raftkv_etcd::{Code, Message, Status};
 
 use super::ending::Ending;
 use super::reply::{Encoding, Reply};
+pub(super) use super::requests::Requests;
+use super::requests::Unread;
 use super::session::Session;
 use super::{Result, Service, errors};
 use crate::access::{Credentials, LoginError};
 use crate::metrics::MethodName;
-
-/// Maximum size of a received message, as in etcd.
-const MAX_MESSAGE_BYTES: usize = 2 << 20;
-
-/// Maximum size of the body of a gateway call: a message of that size in base64.
-const MAX_JSON_BYTES: usize = 3 << 20;
+use crate::runtime::Transfer;
 
 /// A call whose requests were not read yet.
 pub(super) struct Call {
     session: Session,
-    body: Incoming,
+    body: Unread,
     reply: Reply,
     ending: Ending,
 }
@@ -57,12 +51,18 @@ impl Call {
             login: login.inspect_err(|status| count.code = status.code)?,
             requires_leader: fields.get(has_leader).is_some_and(|value| value == "true"),
         };
+        let client: Transfer = request.extensions().get().cloned().unwrap_or_default();
         Ok(Call {
-            session,
             ending: Ending::new(encoding, method.method, fields)
                 .inspect_err(|status| count.code = status.code)?,
-            body: request.into_body(),
-            reply: Reply { encoding, count },
+            body: Unread::new(&session, &client, encoding, request),
+            reply: Reply {
+                encoding,
+                count,
+                client,
+                memory: service.settings.memory.clone(),
+            },
+            session,
         })
     }
 
@@ -77,10 +77,12 @@ impl Call {
             reply,
             ending,
         } = self;
-        let request = match single(&session, reply.encoding, body).await {
+        let (request, held) = match in_time(&session, body.first(&session, true)).await {
             Ok(request) => request,
             Err(status) => return reply.refuse(&status),
         };
+        // A call that waits for a lock must not make others wait for memory.
+        let held = (!ending.is_endless).then_some(held);
         let ended = ending
             .is_possible()
             .then(|| Box::pin(ending.reached(session.clone())));
@@ -89,7 +91,8 @@ impl Call {
             Some(status) = OptionFuture::from(ended) => Err(status),
             outcome = handler(&session, request) => outcome,
         };
-        reply.one(outcome)
+        drop(held);
+        reply.one(outcome).await
     }
 
     /// Serves a method with one request and many responses.
@@ -100,15 +103,8 @@ impl Call {
     where
         S: Stream<Item = Result<R>> + Send + 'static,
     {
-        let first = async {
-            Requests::open(self.reply.encoding, self.body)
-                .await?
-                .next()
-                .await?
-                .ok_or_else(incomplete)
-        };
-        let request = in_time(&self.session, first).await;
-        let responses = request.map(|request| handler(self.session.clone(), request));
+        let request = in_time(&self.session, self.body.first(&self.session, false)).await;
+        let responses = request.map(|(request, _)| handler(self.session.clone(), request));
         begin_stream(self.session, self.reply, self.ending, responses).await
     }
 
@@ -120,7 +116,7 @@ impl Call {
     where
         S: Stream<Item = Result<R>> + Send + 'static,
     {
-        let requests = in_time(&self.session, Requests::open(self.reply.encoding, self.body)).await;
+        let requests = in_time(&self.session, self.body.all(&self.session)).await;
         let responses = requests.map(|requests| handler(self.session.clone(), requests));
         begin_stream(self.session, self.reply, self.ending, responses).await
     }
@@ -152,21 +148,6 @@ async fn in_time<T>(session: &Session, read: impl Future<Output = Result<T>>) ->
     })?
 }
 
-async fn single<M: Message>(session: &Session, encoding: Encoding, body: Incoming) -> Result<M> {
-    let read = async {
-        let mut requests = Requests::open(encoding, body).await?;
-        match (requests.next().await?, requests.next().await?) {
-            (Some(request), None) => Ok(request),
-            (None, _) if encoding == Encoding::Json => Ok(M::default()),
-            _ => Err(errors::own(
-                Code::InvalidArgument,
-                "this method takes exactly one request",
-            )),
-        }
-    };
-    in_time(session, read).await
-}
-
 /// Sends responses until they end, or until the call has to end.
 async fn begin_stream<R: Message>(
     session: Session,
@@ -188,56 +169,4 @@ async fn begin_stream<R: Message>(
         Poll::Pending => responses.poll_next_unpin(context),
     });
     reply.many(responses, &session.service.settings.endless_answers)
-}
-
-/// The requests of a call.
-pub(super) enum Requests<M> {
-    /// gRPC requests, which arrive while responses are sent.
-    Arriving(Incoming, Frames),
-    /// Requests of a complete body.
-    Received(VecDeque<M>),
-}
-
-impl<M: Message> Requests<M> {
-    async fn open(encoding: Encoding, body: Incoming) -> Result<Requests<M>> {
-        if encoding == Encoding::Grpc {
-            return Ok(Requests::Arriving(body, Frames::new(MAX_MESSAGE_BYTES)));
-        }
-        let text = match Limited::new(body, MAX_JSON_BYTES).collect().await {
-            Ok(collected) => collected.to_bytes(),
-            Err(error) if error.is::<LengthLimitError>() => return Err(errors::TOO_LARGE),
-            Err(_) => return Err(incomplete()),
-        };
-        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
-        let documents = serde_json::Deserializer::from_slice(text).into_iter::<Value>();
-        let requests = documents.map(|json| {
-            let request = json
-                .map_err(|error| error.to_string())
-                .and_then(|json| M::read(&json));
-            request.map_err(|error| errors::own(Code::InvalidArgument, &format!("invalid JSON: {error}")))
-        });
-        requests.collect::<Result<_>>().map(Requests::Received)
-    }
-
-    /// Waits for the next request; `None`: the client sends no more. Cancelling this future loses nothing.
-    pub(super) async fn next(&mut self) -> Result<Option<M>> {
-        loop {
-            let (body, frames) = match self {
-                Requests::Arriving(body, frames) => (body, frames),
-                Requests::Received(requests) => return Ok(requests.pop_front()),
-            };
-            if let Some(request) = frames.pop()? {
-                return Ok(Some(request));
-            }
-            match body.frame().await {
-                Some(Ok(frame)) => frames.push(frame.data_ref().map_or(&[], |data| data)),
-                None if frames.is_empty() => *self = Requests::Received(VecDeque::new()),
-                None | Some(Err(_)) => return Err(incomplete()),
-            }
-        }
-    }
-}
-
-fn incomplete() -> Status {
-    errors::own(Code::Canceled, "the request is incomplete")
 }

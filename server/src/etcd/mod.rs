@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! methods.rs      table of all methods: gRPC path, gateway paths, handler
-//! call.rs         reads the requests of a call       reply.rs    writes responses and the status
+//! call.rs         runs the handler of a call         reply.rs    writes responses and the status
+//! requests.rs     reads the requests of a call
 //! session.rs      the client, and access to the node errors.rs   etcd's codes and texts
 //! range.rs        Range, over pages of the store     select.rs   filters, order and limit of a range
 //! key_counts.rs   sizes of ranges being listed       records.rs  keys, records and headers
@@ -12,7 +13,7 @@
 //! cluster.rs      members, status, authentication    pages.rs    /version, /health, /livez
 //! concurrency.rs  locks and elections                ending.rs   deadlines, and the stop of the node
 //! ```
-//! gRPC and the JSON gateway differ only in `call.rs` and `reply.rs`. All of it runs on the HTTP thread.
+//! gRPC and the JSON gateway differ mainly in `requests.rs` and `reply.rs`. All of it runs on the HTTP thread.
 
 mod call;
 mod cluster;
@@ -27,6 +28,7 @@ mod pages;
 mod range;
 mod records;
 mod reply;
+mod requests;
 mod select;
 mod session;
 mod txn;

@@ -12,27 +12,34 @@ use super::key_counts::KeyCount;
 use super::select::Selection;
 use super::session::Session;
 use super::{Result, Service, errors, records};
-
-/// Memory of a response from which it needs one of the few permits for large ones.
-const LARGE_BYTES: usize = 8 << 20;
+use crate::runtime::{Reservation, page_bytes};
 
 /// Maximum memory of a response.
-pub(super) const MAX_RESPONSE_BYTES: usize = 512 << 20;
+const MAX_RESPONSE_BYTES: usize = 512 << 20;
 
 pub(super) async fn range(session: &Session, request: RangeRequest) -> Result<RangeResponse> {
+    range_within(session, request, &mut session.service.settings.memory.response()).await
+}
+
+/// Reads a range, and adds its memory to `held`, which has that of the earlier ranges of the same response.
+pub(super) async fn range_within(
+    session: &Session,
+    request: RangeRequest,
+    held: &mut Reservation,
+) -> Result<RangeResponse> {
     let selection = Selection::new(&request)?;
     if request.serializable {
         session.check_leader().await?;
     }
     if request.range_end.is_empty() && request.revision <= 0 {
-        return get(session, &request, selection).await;
+        return get(session, &request, selection, held).await;
     }
-    let pages = Pages::new(session, first_page(&request, &selection))?;
+    let pages = Box::pin(begin_pages(session, &request, &selection)).await?;
     // The state of a listing would enlarge the future of each single read.
-    Box::pin(list(&session.service, pages, selection)).await
+    Box::pin(list(&session.service, pages, selection, held)).await
 }
 
-pub(super) fn response_too_large() -> Status {
+fn response_too_large() -> Status {
     let limit = MAX_RESPONSE_BYTES >> 20;
     errors::own(
         Code::ResourceExhausted,
@@ -53,27 +60,42 @@ async fn get(
     session: &Session,
     request: &RangeRequest,
     mut selection: Selection<'_>,
+    held: &mut Reservation,
 ) -> Result<RangeResponse> {
     let key = request.key.clone();
     session.limits().check_key(&key).map_err(errors::of_read)?;
-    let (header, answer) = session
-        .ask(Request::Get {
+    let read = || async {
+        let get = Request::Get {
             key: key.clone(),
             consistency: consistency(request),
+        };
+        match session.ask(get).await? {
+            (header, Answer::Found(record)) => Ok((header, Some(record))),
+            (header, Answer::NotFound) => Ok((header, None)),
+            (header, Answer::Read { record, .. }) => Ok((header, record)),
+            (_, other) => Err(errors::unexpected(&other)),
+        }
+    };
+    let (header, record) = held
+        .add(read, |(_, record)| {
+            record.as_ref().map_or(0, |record| record.value.len())
         })
         .await?;
-    let record = match answer {
-        Answer::Found(record) => Some(record),
-        Answer::NotFound => None,
-        Answer::Read { record, .. } => record,
-        other => return Err(errors::unexpected(&other)),
-    };
     let count = u64::from(record.is_some());
     selection.add(record.map(|record| native::KeyValue { key, record }));
     Ok(RangeResponse {
         header: records::header(&header),
         ..selection.finish(count)
     })
+}
+
+async fn begin_pages(session: &Session, request: &RangeRequest, selection: &Selection<'_>) -> Result<Pages> {
+    let pages = Pages::new(session, first_page(request, selection))?;
+    // The node reads the past locally, but the header and a compaction have to be current.
+    if request.revision > 0 && !request.serializable {
+        session.service.catch_up().await?;
+    }
+    Ok(pages)
 }
 
 fn first_page(request: &RangeRequest, selection: &Selection<'_>) -> native::RangeRequest {
@@ -87,23 +109,26 @@ fn first_page(request: &RangeRequest, selection: &Selection<'_>) -> native::Rang
     }
 }
 
-async fn list(service: &Service, mut pages: Pages, mut selection: Selection<'_>) -> Result<RangeResponse> {
-    let mut permit = None;
+async fn list(
+    service: &Service,
+    mut pages: Pages,
+    mut selection: Selection<'_>,
+    held: &mut Reservation,
+) -> Result<RangeResponse> {
+    let before = held.bytes();
     loop {
-        let (header, page) = pages.next(service).await?;
+        let (header, page) = pages.next_within(service, held).await?;
         selection.add(page.kvs);
+        held.set(before + selection.bytes());
+        if held.bytes() > MAX_RESPONSE_BYTES {
+            return Err(response_too_large());
+        }
         if pages.is_done() {
             let count = pages.total(service, page.at).await?;
             return Ok(RangeResponse {
                 header: records::header(&header),
                 ..selection.finish(count)
             });
-        }
-        if selection.bytes() > MAX_RESPONSE_BYTES {
-            return Err(response_too_large());
-        }
-        if selection.bytes() > LARGE_BYTES && permit.is_none() {
-            permit = Some(service.large_ranges.acquire().await);
         }
     }
 }
@@ -116,13 +141,19 @@ pub(super) fn stream(
     let begin = async move {
         let selection = Selection::new(&request)?;
         if selection.plain_order().is_none() {
+            // The parts are counted only as they are sent, so a permit limits the memory of the rest.
+            let permit = session.service.large_ranges.clone().acquire_owned().await;
+            let parts = stream::iter(split(range(&session, request).await?));
             return Result::Ok(
-                stream::iter(split(range(&session, request).await?))
-                    .map(Ok)
+                parts
+                    .map(move |part| {
+                        let _kept = &permit;
+                        Ok(part)
+                    })
                     .boxed(),
             );
         }
-        let pages = Pages::new(&session, first_page(&request, &selection))?;
+        let pages = begin_pages(&session, &request, &selection).await?;
         Ok(stream::try_unfold((session, pages), next_part).boxed())
     };
     stream::once(begin)
@@ -138,7 +169,8 @@ async fn next_part(
     if pages.is_done() {
         return Ok(None);
     }
-    let (header, page) = pages.next(&session.service).await?;
+    let mut held = session.service.settings.memory.response();
+    let (header, page) = pages.next_within(&session.service, &mut held).await?;
     let mut part = RangeResponse {
         kvs: page.kvs.into_iter().map(records::key_value).collect(),
         ..RangeResponse::default()
@@ -188,6 +220,21 @@ impl Pages {
     /// one. For a past state it has the current revision.
     pub(super) async fn next(&mut self, service: &Service) -> Result<(Header, RangePage)> {
         let read = read_page(service, self.request.clone()).await;
+        self.advance(read)
+    }
+
+    /// Like [`Pages::next`], and adds the memory of the page to `held`.
+    async fn next_within(
+        &mut self,
+        service: &Service,
+        held: &mut Reservation,
+    ) -> Result<(Header, RangePage)> {
+        let read = || read_page(service, self.request.clone());
+        let read = held.add(read, |(_, page)| page_bytes(page)).await;
+        self.advance(read)
+    }
+
+    fn advance(&mut self, read: Result<(Header, RangePage)>) -> Result<(Header, RangePage)> {
         let (mut header, page) = self.repeatable(read)?;
         if self.request.at == At::Latest {
             header.revision = page.at;

@@ -9,7 +9,8 @@ use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
-use futures_util::stream::{self, Stream, StreamExt};
+use futures_util::FutureExt;
+use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use raftkv_etcd::{CONTENT_TYPE, Code, Message, Status, write_frame};
@@ -18,6 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{Result, errors};
 use crate::metrics::CountedCall;
+use crate::runtime::{MemoryBudget, Reservation, Transfer};
 
 /// Size up to which responses of a gRPC stream that are ready together are sent in one piece.
 const BATCH_BYTES: usize = 32 << 10;
@@ -105,6 +107,14 @@ fn http_status(code: Code) -> StatusCode {
 pub(super) struct Reply {
     pub(super) encoding: Encoding,
     pub(super) count: CountedCall,
+    pub(super) client: Transfer,
+    pub(super) memory: MemoryBudget,
+}
+
+/// Waits for room to encode a response.
+async fn with_room<R: Message>(response: R, mut held: Reservation) -> (R, Reservation) {
+    held.resize_first(response.encoded_len()).await;
+    (response, held)
 }
 
 impl Reply {
@@ -113,9 +123,9 @@ impl Reply {
         self.encoding.refusal(status)
     }
 
-    pub(super) fn one<R: Message>(mut self, outcome: Result<R>) -> Response {
-        let response = match outcome {
-            Ok(response) => response,
+    pub(super) async fn one<R: Message>(mut self, outcome: Result<R>) -> Response {
+        let (response, held) = match outcome {
+            Ok(response) => with_room(response, self.memory.response()).await,
             Err(status) => return self.refuse(&status),
         };
         self.count.code = Code::OK;
@@ -123,13 +133,14 @@ impl Reply {
             Encoding::Grpc => {
                 let mut data = BytesMut::new();
                 write_frame(&mut data, &response);
-                let frames = [Frame::data(data.freeze()), trailers(&Status::OK)];
+                let data = held.until_sent(data.freeze(), &self.client);
+                let frames = [Frame::data(data), trailers(&Status::OK)];
                 Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Infallible>))))
             }
             Encoding::Json => {
-                let mut text = String::new();
+                let mut text = String::with_capacity(held.bytes() * 3 / 2);
                 R::write(&response, &mut text);
-                text.into()
+                held.until_sent(text.into(), &self.client).into()
             }
         })
     }
@@ -150,9 +161,11 @@ impl Reply {
             let message = "this node has reached its limit of HTTP watches; use gRPC or another node";
             return self.refuse(&errors::own(Code::Unavailable, message));
         };
+        let memory = self.memory.clone();
+        let responses = responses.and_then(move |response| with_room(response, memory.response()).map(Ok));
         let body = Streamed {
             reply: self,
-            responses: Some(responses),
+            responses: Some(responses.boxed()),
             end: None,
             _permit: permit,
         };
@@ -173,8 +186,8 @@ struct Streamed<S> {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl<R: Message, S: Stream<Item = Result<R>> + Unpin> Streamed<S> {
-    fn poll_response(&mut self, context: &mut Context<'_>) -> Poll<Option<R>> {
+impl<R: Message, S: Stream<Item = Result<(R, Reservation)>> + Unpin> Streamed<S> {
+    fn poll_response(&mut self, context: &mut Context<'_>) -> Poll<Option<(R, Reservation)>> {
         if let Some(responses) = &mut self.responses {
             match ready!(responses.poll_next_unpin(context)).unwrap_or(Err(Status::OK)) {
                 Ok(response) => return Poll::Ready(Some(response)),
@@ -189,7 +202,7 @@ impl<R: Message, S: Stream<Item = Result<R>> + Unpin> Streamed<S> {
     }
 }
 
-impl<R: Message, S: Stream<Item = Result<R>> + Unpin> HttpBody for Streamed<S> {
+impl<R: Message, S: Stream<Item = Result<(R, Reservation)>> + Unpin> HttpBody for Streamed<S> {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -197,7 +210,7 @@ impl<R: Message, S: Stream<Item = Result<R>> + Unpin> HttpBody for Streamed<S> {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<std::result::Result<Frame<Bytes>, Infallible>>> {
-        let Some(response) = ready!(self.poll_response(context)) else {
+        let Some((response, mut held)) = ready!(self.poll_response(context)) else {
             return Poll::Ready(self.end.take().map(Ok));
         };
         let data = match self.reply.encoding {
@@ -205,8 +218,10 @@ impl<R: Message, S: Stream<Item = Result<R>> + Unpin> HttpBody for Streamed<S> {
                 let mut data = BytesMut::new();
                 write_frame(&mut data, &response);
                 while data.len() < BATCH_BYTES
-                    && let Poll::Ready(Some(response)) = self.poll_response(context)
+                    && let Poll::Ready(Some((response, last))) = self.poll_response(context)
                 {
+                    // Only the last response of a batch can be large.
+                    held = last;
                     write_frame(&mut data, &response);
                 }
                 data.freeze()
@@ -218,6 +233,7 @@ impl<R: Message, S: Stream<Item = Result<R>> + Unpin> HttpBody for Streamed<S> {
                 (line + "}\n").into()
             }
         };
+        let data = held.until_sent(data, &self.reply.client);
         Poll::Ready(Some(Ok(Frame::data(data))))
     }
 }

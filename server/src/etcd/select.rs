@@ -82,7 +82,8 @@ impl<'r> Selection<'r> {
     pub(super) fn add(&mut self, records: impl IntoIterator<Item = native::KeyValue>) {
         let request = self.request;
         let is_within = |revision, min, max| revision >= min && (max == 0 || revision <= max);
-        for kv in records.into_iter().map(records::key_value) {
+        let is_sparse = self.plain_order().is_none();
+        for mut kv in records.into_iter().map(records::key_value) {
             if !request.count_only
                 && is_within(
                     kv.mod_revision,
@@ -95,6 +96,10 @@ impl<'r> Selection<'r> {
                     request.max_create_revision,
                 )
             {
+                if is_sparse {
+                    // A slice would keep the whole data block, with the records that are not selected.
+                    (kv.key, kv.value) = (Bytes::copy_from_slice(&kv.key), Bytes::copy_from_slice(&kv.value));
+                }
                 self.bytes += size(&kv);
                 self.kvs.push(kv);
             }

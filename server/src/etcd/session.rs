@@ -13,13 +13,13 @@ use super::key_counts::KeyCounts;
 use super::{Result, errors};
 use crate::access::Login;
 use crate::metrics::{CallCounts, Statistics};
-use crate::runtime::{NodeHandle, Stop};
+use crate::runtime::{MemoryBudget, NodeHandle, Stop};
 
 /// Pages that are read at the same time: half of the node's limit. Further ones wait, where the node would
 /// refuse them.
 const CONCURRENT_PAGES: usize = 32;
 
-/// Large responses to `Range` that are collected at the same time.
+/// Sorted or filtered responses to `RangeStream` that are sent at the same time.
 const CONCURRENT_LARGE_RANGES: usize = 4;
 
 /// Time for an election before a call with `hasleader` is refused. Clients reopen their watches the moment
@@ -38,6 +38,7 @@ pub(crate) struct Settings {
     pub(crate) endless_answers: Arc<Semaphore>,
     /// The step of the stop in which the node still serves.
     pub(crate) stop: Stop,
+    pub(crate) memory: MemoryBudget,
 }
 
 /// The state that all calls share.
@@ -46,7 +47,7 @@ pub(crate) struct Service {
     pub(super) node: NodeHandle,
     pub(super) settings: Settings,
     pub(super) pages: Semaphore,
-    pub(super) large_ranges: Semaphore,
+    pub(super) large_ranges: Arc<Semaphore>,
     pub(super) key_counts: KeyCounts,
     pub(super) calls: CallCounts,
 }
@@ -57,7 +58,7 @@ impl Service {
             node,
             settings,
             pages: Semaphore::new(CONCURRENT_PAGES),
-            large_ranges: Semaphore::new(CONCURRENT_LARGE_RANGES),
+            large_ranges: Semaphore::new(CONCURRENT_LARGE_RANGES).into(),
             key_counts: KeyCounts::default(),
             calls,
         }

@@ -29,7 +29,7 @@ use super::foreign_page;
 use super::services::Services;
 use crate::access::Credentials;
 use crate::etcd::{EndsWithClient, is_waiting_call};
-use crate::runtime::{Stop, StopGuard};
+use crate::runtime::{Stop, StopGuard, Transfer};
 
 /// Time that a stopping server keeps an HTTP/1 connection open. A request that is on its way gets an answer
 /// with `Connection: close`; a reset would leave its outcome unknown.
@@ -58,17 +58,20 @@ impl Connection {
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         credentials: Credentials,
     ) -> io::Result<()> {
+        let transfer = Transfer::default();
+        let too_slow = transfer.too_slow(self.client.0);
         let service = noted(
             self.services,
             credentials,
             self.counts,
-            (self.activity.clone(), self.client),
+            (self.activity.clone(), self.client, transfer.clone()),
             self.stop,
         );
         let activity = self.activity;
         let stream = TokioIo::new(NotedStream {
             stream: Coalesced::new(stream),
             activity: activity.clone(),
+            transfer: transfer.clone(),
             ahead: None,
             filter: AuthorityFilter::new(),
         });
@@ -84,6 +87,7 @@ impl Connection {
             // GOAWAY has to precede the end of the streams, which clients then open elsewhere.
             biased;
             () = stopped => connection.as_mut().graceful_shutdown(),
+            error = too_slow => return Err(error),
             ended = connection.as_mut() => return ended.map_err(io::Error::other),
         }
         // The node itself ends the watches of `/v1/watch`, so its stop must not wait for them.
@@ -97,7 +101,7 @@ fn noted(
     services: Services,
     credentials: Credentials,
     counts: Counts,
-    (activity, client): (Arc<Activity>, Client),
+    (activity, client, transfer): (Arc<Activity>, Client, Transfer),
     stop: Stop,
 ) -> impl Service<Request<Incoming>, Response = Response<NotedBody>, Error = io::Error, Future: Send + 'static>
 {
@@ -114,7 +118,7 @@ fn noted(
             activity.begin_endless_answer(waiter.clone());
         }
         let is_last = !activity.is_multiplexed() && stop.has_begun();
-        let answered = check(&request).map(|()| services.call(&credentials, request));
+        let answered = check(&request).map(|()| services.call(&credentials, &transfer, request));
         let counts = counts.clone();
         async move {
             let mut response = match answered {
@@ -187,6 +191,7 @@ const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering
 struct NotedStream<S> {
     stream: Coalesced<S>,
     activity: Arc<Activity>,
+    transfer: Transfer,
     /// The first byte of the next request, if it was read while checking whether the client still sends.
     ahead: Option<u8>,
     filter: AuthorityFilter,
@@ -233,18 +238,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for NotedStream<S> {
                 self.stream.turn_on();
             }
             self.activity.received();
+            self.transfer.add(buffer.filled().len() - before);
         }
         read
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for NotedStream<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -252,7 +254,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for NotedStream<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+        let count = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, slices))?;
+        self.transfer.add(count);
+        Poll::Ready(Ok(count))
     }
 
     fn is_write_vectored(&self) -> bool {

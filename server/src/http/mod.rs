@@ -60,6 +60,7 @@ mod leases;
 mod list;
 mod listing;
 mod members;
+mod metered;
 mod number;
 mod parameter;
 mod query;

@@ -23,7 +23,7 @@ use super::connection_limit::{ConnectionLimit, Slot};
 use super::counts::Counts;
 use super::services::Services;
 use crate::access::AccessFile;
-use crate::runtime::{NodeHandle, ReplyBatches, Stop};
+use crate::runtime::{MAX_WAITING_STREAMS, MemoryBudget, NodeHandle, ReplyBatches, Stop};
 use crate::transport::{FileBudget, Tls, Trust, credentials, socket};
 
 /// Connections above the limit of a port: health checks are answered on them, other requests are refused as
@@ -33,6 +33,13 @@ pub(crate) const SPARE_CONNECTIONS: usize = 64;
 /// Concurrent requests on one HTTP/2 connection. A gRPC client that reaches the limit waits without an error,
 /// and some use a stream for each watch.
 const MAX_STREAMS: u32 = 10_000;
+
+/// Unread bytes of one HTTP/2 request. A request that waits for memory has them outside of the budget.
+const STREAM_WINDOW_BYTES: u32 = 128 << 10;
+
+/// Unread bytes of one connection. Waiting requests must not use them up, or the requests that they wait for could
+/// not finish. `h2` also derives its limit of unread frames from this size.
+const CONNECTION_WINDOW_BYTES: u32 = 2 * MAX_WAITING_STREAMS * STREAM_WINDOW_BYTES;
 
 /// Interval of the search for connections that have been idle too long.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,6 +62,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The settings of the HTTP API.
 #[derive(Clone, Debug)]
 pub(crate) struct HttpSettings {
+    pub(crate) memory: MemoryBudget,
     pub(crate) limits: Limits,
     pub(crate) request_timeout: Duration,
     /// Time-out of a request's body: the request is refused if it is not complete by then.
@@ -136,7 +144,13 @@ impl HttpServer {
             let tls = api.tls.clone().filter(|_| port.served == Served::All);
             // Health checks and metrics are served to the end.
             let stop = if port.served == Served::All { &drain } else { &end };
-            let groups = ConnectionGroups::new(&api, port.served, (port.max_connections, port.files), stop);
+            let groups = ConnectionGroups::new(
+                &api,
+                port.served,
+                (port.max_connections, port.files),
+                stop,
+                &settings.memory,
+            );
             runtime.spawn(serve(
                 listener,
                 groups,
@@ -205,6 +219,7 @@ impl ConnectionGroups {
         served: Served,
         (max_connections, files): (usize, FileBudget),
         stop: &Stop,
+        memory: &MemoryBudget,
     ) -> ConnectionGroups {
         let mut http = auto::Builder::new(TokioExecutor::new());
         // hyper's own time-out begins when the previous answer is sent, and would close idle connections.
@@ -219,11 +234,12 @@ impl ConnectionGroups {
             .max_pending_accept_reset_streams(MAX_STREAMS as usize)
             // The path of a request may contain a long key in percent encoding.
             .max_header_list_size(64 << 10)
-            .initial_connection_window_size(4 << 20);
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let main = ConnectionGroup {
             limit: ConnectionLimit::new(max_connections, files),
             http: http.clone(),
-            services: Services::new(api, served, stop),
+            services: Services::new(api, served, stop, memory),
         };
         // Spare connections end after one answer, which only HTTP/1 provides.
         http.http1().keep_alive(false);
@@ -231,7 +247,7 @@ impl ConnectionGroups {
         let spare = ConnectionGroup {
             limit: ConnectionLimit::new(SPARE_CONNECTIONS, FileBudget::new(SPARE_CONNECTIONS)),
             http,
-            services: Services::new(api, Served::ProbesWhenFull, stop),
+            services: Services::new(api, Served::ProbesWhenFull, stop, memory),
         };
         ConnectionGroups {
             main,

@@ -9,20 +9,20 @@ use axum::http::{Request, header};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
-use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
 use super::api::{Api, discard};
 use super::authentication::{self, Challenge};
 use super::calls::{Served, router};
+use super::metered::Meter;
 use crate::access::{Credentials, Grants, Login};
 use crate::etcd;
-use crate::runtime::Stop;
+use crate::runtime::{MemoryBudget, Stop, Transfer};
 
 /// Maximum number of clients whose routers are kept. Building a router costs more than a request.
 const KEPT_ROUTERS: usize = 256;
 
-type Routes = TowerToHyperService<Router>;
+pub(super) type Routes = TowerToHyperService<Router>;
 
 /// Routers by the name of the client, each with the permissions that it enforces.
 type ByName = BTreeMap<String, (Arc<Grants>, Routes)>;
@@ -36,10 +36,11 @@ pub(super) struct Services {
     api: Arc<Api>,
     etcd: Arc<etcd::Service>,
     served: Served,
+    memory: MemoryBudget,
 }
 
 impl Services {
-    pub(super) fn new(api: &Arc<Api>, served: Served, stop: &Stop) -> Services {
+    pub(super) fn new(api: &Arc<Api>, served: Served, stop: &Stop, memory: &MemoryBudget) -> Services {
         let settings = etcd::Settings {
             limits: api.limits,
             request_timeout: api.request_timeout,
@@ -47,6 +48,7 @@ impl Services {
             has_tls: api.tls.is_some(),
             endless_answers: api.watches.clone(),
             stop: stop.clone(),
+            memory: memory.clone(),
         };
         Services {
             etcd: Arc::new(etcd::Service::new(
@@ -58,6 +60,7 @@ impl Services {
             restricted: Arc::default(),
             api: Arc::clone(api),
             served,
+            memory: memory.clone(),
         }
     }
 
@@ -65,17 +68,22 @@ impl Services {
     pub(super) fn call(
         &self,
         credentials: &Credentials,
-        request: Request<Incoming>,
+        client: &Transfer,
+        mut request: Request<Incoming>,
     ) -> BoxFuture<'static, Response> {
         match etcd::Route::of(&request).filter(|route| self.served == Served::All || route.is_probe()) {
-            Some(route) => route.answer(&self.etcd, credentials, request),
-            None => Box::pin(self.call_router(credentials, request)),
+            Some(route) => {
+                request.extensions_mut().insert(client.clone());
+                route.answer(&self.etcd, credentials, request)
+            }
+            None => Box::pin(self.call_router(credentials, client, request)),
         }
     }
 
     fn call_router(
         &self,
         credentials: &Credentials,
+        client: &Transfer,
         mut request: Request<Incoming>,
     ) -> impl Future<Output = Response> + use<> {
         let challenge = Challenge::new(credentials, request.headers());
@@ -84,14 +92,19 @@ impl Services {
                 if [authentication::WHOAMI, super::backup::PATH].contains(&request.uri().path()) {
                     request.extensions_mut().insert(login.clone());
                 }
-                Ok((self.routes(&login).call(request), login))
+                let meter = Meter {
+                    memory: self.memory.clone(),
+                    client: client.clone(),
+                    request_bytes: self.api.limits.request_bytes,
+                };
+                Ok((meter, self.routes(&login), request, login))
             }
             Err(reason) => Err((reason, self.api.limits.request_bytes, Box::new(request))),
         };
         async move {
             match called {
-                Ok((answered, login)) => {
-                    let Ok(response) = answered.await;
+                Ok((meter, routes, request, login)) => {
+                    let response = meter.call(routes, request).await;
                     authentication::complete(response, login, challenge)
                 }
                 Err((reason, limit, request)) => {

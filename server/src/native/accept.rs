@@ -14,7 +14,7 @@ use super::{client, peer};
 use crate::access::AccessFile;
 use crate::queues::LocalEvents;
 use crate::replica::Hop;
-use crate::runtime::{Clients, Inbox, WatchRegistry};
+use crate::runtime::{Clients, Inbox, MemoryBudget, WatchRegistry};
 use crate::transport::handshake::{self, HandshakeError, Speaks};
 use crate::transport::{FileBudget, NodeContext, PeerLinks, Trust, bad_request, credentials, socket};
 
@@ -31,6 +31,7 @@ pub(crate) struct ListenerContext {
     pub(crate) clients: Rc<Clients>,
     pub(crate) local_events: Rc<LocalEvents>,
     pub(crate) inbox: Rc<Inbox>,
+    pub(crate) memory: MemoryBudget,
     pub(crate) peers: Rc<PeerLinks>,
     pub(crate) watches: Rc<WatchRegistry>,
 }

@@ -13,7 +13,7 @@ use super::ListenerContext;
 use crate::access::Grants;
 use crate::metrics::{Asking, RequestKind};
 use crate::replica::Hop;
-use crate::runtime::{Asked, ClientOutbox, Origin};
+use crate::runtime::{Asked, ClientOutbox, Origin, UNCOUNTED_BYTES};
 use crate::transport::handshake::{self, Incoming};
 use crate::transport::socket::Read;
 use crate::watch::ConnectionId;
@@ -33,7 +33,13 @@ pub(super) async fn serve(
     let stream = Rc::new(stream);
     let registry = &shared.watches;
     let watches = (registry.name_connection(), registry.watch_sender().clone());
-    let outbox = Rc::new(ClientOutbox::new(stream.clone(), shared.context.bounds, watches));
+    let outbox = Rc::new(ClientOutbox::new(
+        stream.clone(),
+        shared.context.bounds,
+        watches,
+        &shared.memory,
+    ));
+    let from = stream.tcp().peer_addr().ok();
     let _watches_end = EndsWatches(shared, outbox.connection());
     shared.clients.add(&outbox);
     let reader = Reader {
@@ -47,6 +53,7 @@ pub(super) async fn serve(
     tokio::select! {
         ended = reader.read_requests() => ended,
         failed = outbox.write_rest() => failed.map(|never| match never {}),
+        error = outbox.transfer().too_slow(from), if hop == Hop::First => Err(error),
         () = outbox.finished() => Ok(()),
     }
 }
@@ -71,19 +78,37 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     async fn read_requests(mut self) -> io::Result<()> {
+        let transfer = self.outbox.transfer().clone();
+        let mut arriving = self.shared.memory.request(&transfer);
         loop {
             // Requests may have arrived together with the handshake; they are decoded before the first read.
             while let Some(frame) = self.incoming.next_frame()? {
+                let bytes = frame.len();
                 let request =
                     decode_request(frame, &self.shared.context.limits).map_err(handshake::invalid)?;
+                if bytes > UNCOUNTED_BYTES && self.hop == Hop::First {
+                    let mut held = std::mem::replace(&mut arriving, self.shared.memory.request(&transfer));
+                    held.depend_on(None);
+                    held.resize(bytes).await;
+                    // Only writes are this large and certain to get one answer.
+                    if matches!(request.request, Ok(Request::Write(_))) {
+                        self.outbox.hold_until_answer(request.id, held);
+                    }
+                }
                 self.take(request);
                 if !self.outbox.has_room() {
                     self.outbox.wait_for_room().await;
                 }
             }
+            let buffered = self.incoming.buffer.bytes.len();
+            // The forwarding node has counted its requests. A wait here would delay all of its clients.
+            if self.hop == Hop::First {
+                arriving.resize(buffered).await;
+            }
             if self.incoming.buffer.fill(&self.stream).await? == Read::End {
                 return Ok(());
             }
+            transfer.add(self.incoming.buffer.bytes.len() - buffered);
         }
     }
 

@@ -4,7 +4,8 @@
 //! - A protocol violation closes the connection. During the handshake it is also answered with a typed
 //!   refusal. The reason is logged at debug level only, because anybody can send garbage.
 //! - A client that speaks HTTP receives the address of the HTTP API.
-//! - Memory is allocated for received data, never for a claimed length. No connection waits for another one.
+//! - Memory is allocated for received data, never for a claimed length. Clients wait for room in the node's
+//!   memory budget, nodes never.
 
 mod accept;
 mod client;

@@ -1,15 +1,16 @@
 //! Outgoing answers of a native connection.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::rc::Rc;
 
 use bytes::BytesMut;
-use raftkv_protocol::{RequestId, Response, encode_response};
+use raftkv_protocol::{Answer, RequestId, Response, encode_response};
 use raftkv_tls::{Flushed, Stream, common_name};
 use tokio::sync::Notify;
 
+use super::memory::{MemoryBudget, Reservation, Transfer, UNCOUNTED_BYTES, page_bytes};
 use crate::config::Bounds;
 use crate::transport::socket;
 use crate::watch::ConnectionId;
@@ -29,6 +30,9 @@ pub(crate) struct ClientOutbox {
     /// Notified when frames of watches have been sent.
     watch_sender: WatchSender,
     state: RefCell<State>,
+    transfer: Transfer,
+    /// Memory of the unsent answers.
+    held: RefCell<Reservation>,
     /// Signals that the socket did not take everything.
     stalled: Notify,
     /// Signals that another request can be read.
@@ -41,6 +45,10 @@ pub(crate) struct ClientOutbox {
 struct State {
     unsent: BytesMut,
     waiting: VecDeque<(RequestId, Response)>,
+    /// Memory of the pages in `waiting`.
+    waiting_bytes: usize,
+    /// Memory of the large requests that have no answer yet.
+    requests: BTreeMap<RequestId, Reservation>,
     /// Total bytes added to `unsent` so far, and total bytes sent.
     put_bytes: u64,
     sent_bytes: u64,
@@ -68,8 +76,13 @@ impl ClientOutbox {
         stream: Rc<Stream>,
         bounds: Bounds,
         (connection, watch_sender): (ConnectionId, WatchSender),
+        memory: &MemoryBudget,
     ) -> ClientOutbox {
+        let (transfer, mut held) = (Transfer::default(), memory.response());
+        held.depend_on(Some(&transfer));
         ClientOutbox {
+            transfer,
+            held: RefCell::new(held),
             stream,
             bounds,
             connection,
@@ -84,6 +97,24 @@ impl ClientOutbox {
     /// Counts a request that was read.
     pub(crate) fn note_request(&self) {
         self.state.borrow_mut().unanswered += 1;
+    }
+
+    pub(crate) fn hold_until_answer(&self, request: RequestId, held: Reservation) {
+        self.state.borrow_mut().requests.insert(request, held);
+    }
+
+    pub(crate) fn transfer(&self) -> &Transfer {
+        &self.transfer
+    }
+
+    /// Counts the unsent answers, and returns the size up to which further ones are encoded.
+    fn count_unsent(&self, state: &State) -> usize {
+        let mut held = self.held.borrow_mut();
+        held.set(state.unsent.len() + state.waiting_bytes);
+        match held.bytes() > UNCOUNTED_BYTES && held.is_exceeded() {
+            true => UNCOUNTED_BYTES,
+            false => self.bounds.max_connection_unsent_bytes,
+        }
     }
 
     /// Id of the connection.
@@ -130,9 +161,11 @@ impl ClientOutbox {
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         state.unanswered = state.unanswered.saturating_sub(1);
-        if state.waiting.is_empty() && state.unsent.len() < self.bounds.max_connection_unsent_bytes {
+        state.requests.remove(&request);
+        if state.waiting.is_empty() && state.unsent.len() < self.count_unsent(state) {
             state.encode(request, &response);
         } else {
+            state.waiting_bytes += own_bytes(&response);
             state.waiting.push_back((request, response));
         }
         drop(guard);
@@ -144,7 +177,8 @@ impl ClientOutbox {
     pub(crate) fn flush(&self) {
         let state = &mut *self.state.borrow_mut();
         state.is_listed_for_flush = false;
-        match state.write(&self.stream, self.bounds.max_connection_unsent_bytes) {
+        let (limit, sent_before) = (self.count_unsent(state), state.sent_bytes);
+        match state.write(&self.stream, limit) {
             Ok(Flushed::All) => {}
             Ok(Flushed::Part) => self.stalled.notify_one(),
             Err(error) => {
@@ -152,6 +186,8 @@ impl ClientOutbox {
                 self.stalled.notify_one();
             }
         }
+        self.transfer.add((state.sent_bytes - sent_before) as usize);
+        self.count_unsent(state);
         let passed_on = state.charges_that_left();
         if passed_on > 0 {
             self.watch_sender.written(self.connection, passed_on);
@@ -216,6 +252,14 @@ impl ClientOutbox {
     }
 }
 
+/// Memory of an answer that it does not share with the store.
+fn own_bytes(response: &Response) -> usize {
+    match &response.outcome {
+        Ok(Answer::Range(page)) => page_bytes(page),
+        _ => 0,
+    }
+}
+
 impl State {
     fn write(&mut self, stream: &Stream, limit: usize) -> io::Result<Flushed> {
         loop {
@@ -228,6 +272,7 @@ impl State {
             while self.unsent.len() < limit
                 && let Some((request, response)) = self.waiting.pop_front()
             {
+                self.waiting_bytes -= own_bytes(&response);
                 self.encode(request, &response);
             }
         }

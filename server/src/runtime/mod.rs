@@ -23,6 +23,7 @@
 //! reply_batch.rs     answers to other threads, one wakeup per batch
 //! client_outbox.rs   answers to a native connection; clients.rs has the open connections
 //! watch_registry.rs  watches of native connections
+//! memory.rs          budget for requests and responses in flight
 //! stop.rs            signal and pending work of a graceful stop
 //! log_event.rs       log lines about events of the node
 //! ```
@@ -31,6 +32,7 @@ mod client_outbox;
 mod clients;
 mod inbox;
 mod log_event;
+mod memory;
 mod node_handle;
 mod node_loop;
 mod pending;
@@ -44,6 +46,9 @@ pub(crate) use client_outbox::ClientOutbox;
 pub(crate) use clients::Clients;
 pub(crate) use inbox::{Asked, Inbox};
 pub(crate) use log_event::LogEventWriter;
+pub(crate) use memory::{
+    Crowded, MAX_WAITING_STREAMS, MemoryBudget, Reservation, Transfer, UNCOUNTED_BYTES, page_bytes,
+};
 pub(crate) use node_handle::{NodeHandle, WatchCall, stopping};
 pub(crate) use node_loop::{NodeLoop, Parts};
 pub(crate) use pending::Origin;

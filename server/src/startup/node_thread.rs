@@ -20,7 +20,9 @@ use crate::log::LogConfig;
 use crate::native::{self, ListenerContext};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent};
 use crate::replica::{Event, Node, NodeConfig};
-use crate::runtime::{Calls, Clients, Inbox, LogEventWriter, NodeLoop, Parts, ReplyBatch, WatchRegistry};
+use crate::runtime::{
+    Calls, Clients, Inbox, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, WatchRegistry,
+};
 use crate::transport::{
     Dialer, FileBudget, ForwardLinks, Identity, LOOK_INTERVAL, NodeContext, PeerLinks, Tls,
 };
@@ -37,6 +39,7 @@ pub(super) struct NodeSetup {
     pub(super) bounds: Bounds,
     /// Budget of open files for clients' connections.
     pub(super) files: FileBudget,
+    pub(super) memory: MemoryBudget,
     pub(super) tls: Option<Arc<Tls>>,
     pub(super) access: Option<Arc<AccessFile>>,
     pub(super) log: LogConfig,
@@ -158,6 +161,7 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         clients: clients.clone(),
         local_events: local_events.clone(),
         inbox: inbox.clone(),
+        memory: setup.memory,
         peers: peers.clone(),
         watches: registry.clone(),
     };

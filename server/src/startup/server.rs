@@ -19,7 +19,7 @@ use crate::logging::flush_logging;
 use crate::native;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::NodeConfig;
-use crate::runtime::{NodeHandle, reply_batch};
+use crate::runtime::{MemoryBudget, NodeHandle, reply_batch};
 use crate::transport::{FileBudget, Identity, Tls, open_files};
 
 /// Starts servers.
@@ -94,7 +94,9 @@ impl Server {
             ..config.bounds
         };
         let ports = http_ports(&bounds, &files, listeners.http, listeners.probes);
+        let memory = MemoryBudget::default();
         let settings = HttpSettings {
+            memory: memory.clone(),
             limits: config.limits,
             request_timeout: config.bounds.request_timeout,
             body_timeout: config.bounds.http_body_timeout,
@@ -111,6 +113,7 @@ impl Server {
             limits: config.limits,
             bounds,
             files,
+            memory,
             tls,
             access,
             log: config.log,

@@ -347,12 +347,16 @@ impl Gathering<'_> {
         }
         self.page.count += 1;
         self.last = key.clone();
-        let record = match self.wanted.shape {
-            Shape::Records => known(stored),
-            Shape::KeysOnly => Record {
-                value: Bytes::new(),
-                ..known(stored)
-            },
+        let (key, record) = match self.wanted.shape {
+            Shape::Records => (key, known(stored)),
+            // The key is a slice of its data block, and would keep the values in memory.
+            Shape::KeysOnly => (
+                Bytes::copy_from_slice(&key),
+                Record {
+                    value: Bytes::new(),
+                    ..known(stored)
+                },
+            ),
             Shape::CountOnly => return Full::No,
         };
         self.page.kvs.push(KeyValue { key, record });

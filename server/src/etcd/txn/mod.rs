@@ -5,14 +5,13 @@ mod encode;
 
 use std::collections::BTreeSet;
 
-use prost::Message;
 use raftkv_etcd::messages::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
     ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
 use raftkv_protocol::{Answer, Branch, Command, OpResult, Txn, TxnResult};
 
-use super::range::{MAX_RESPONSE_BYTES, range, response_too_large};
+use super::range::range_within;
 use super::select::Selection;
 use super::session::Session;
 use super::{Result, errors, records};
@@ -45,9 +44,9 @@ pub(super) async fn txn(session: &Session, request: TxnRequest) -> Result<TxnRes
     let txn = Txn::decode(&encoded).expect("it was just encoded");
     // The past does not change, so it is read beside the transaction. It is read first, because a failed call
     // must not have written anything.
-    let (mut past, mut bytes) = (Vec::new(), 0);
+    let (mut past, mut held) = (Vec::new(), session.service.settings.memory.response());
     for read in past_reads(&request) {
-        match Box::pin(read_within_limit(session, read.clone(), &mut bytes)).await {
+        match Box::pin(range_within(session, read.clone(), &mut held)).await {
             Err(status) if !txn.only_reads() => return Err(status),
             outcome => past.push((read, outcome)),
         }
@@ -81,11 +80,17 @@ async fn read_together(session: &Session, ops: Vec<RequestOp>) -> Result<TxnResp
         false => session.service.catch_up().await?,
     };
     let now = header.revision.0.cast_signed();
-    let (mut responses, mut bytes) = (Vec::new(), 0);
+    let (mut responses, mut held) = (Vec::new(), session.service.settings.memory.response());
     for read in reads {
         let is_latest = read.revision <= 0;
         let revision = if is_latest { now } else { read.revision };
-        let response = match read_within_limit(session, RangeRequest { revision, ..read }, &mut bytes).await {
+        // The node has already caught up.
+        let read = RangeRequest {
+            revision,
+            serializable: true,
+            ..read
+        };
+        let response = match range_within(session, read, &mut held).await {
             Err(status) if is_latest && status == errors::COMPACTED => return Err(errors::TIMED_OUT),
             outcome => outcome?,
         };
@@ -102,21 +107,6 @@ async fn read_together(session: &Session, ops: Vec<RequestOp>) -> Result<TxnResp
         succeeded: true,
         responses,
     })
-}
-
-/// Reads one of several ranges, whose total size so far is `bytes`.
-async fn read_within_limit(
-    session: &Session,
-    read: RangeRequest,
-    bytes: &mut usize,
-) -> Result<RangeResponse> {
-    let response = range(session, read).await?;
-    *bytes += response.encoded_len();
-    if *bytes > MAX_RESPONSE_BYTES {
-        Err(response_too_large())
-    } else {
-        Ok(response)
-    }
 }
 
 fn past_reads(txn: &TxnRequest) -> Vec<&RangeRequest> {
