@@ -128,3 +128,52 @@ fn a_waiting_call_ends_at_its_deadline() {
     });
     eventually("the waiter has left", || cluster.get(0, "l/2").status == 404);
 }
+
+#[test]
+fn a_burst_of_requests_waits_for_a_busy_stream() {
+    let cluster = start_nodes(1);
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        let create = message!(WatchCreateRequest { key: "k" });
+        let mut stream = etcd.watch(create.clone()).await;
+        let create = message!(WatchRequest {
+            create_request: create
+        });
+        let unknown = message!(WatchRequest {
+            cancel_request: WatchCancelRequest { watch_id: 9999 }
+        });
+        // The handler waits for the node after each new watch.
+        for (request, count) in [(&create, 500), (&unknown, 20_000), (&create, 1)] {
+            (0..count).for_each(|_| stream.send(request).unwrap());
+        }
+        for id in 1..=501 {
+            assert_eq!(next(&mut stream).await.watch_id, id);
+        }
+    });
+}
+
+#[test]
+fn a_read_of_the_past_needs_a_majority_unless_it_is_serializable() {
+    let mut cluster = start_nodes(2);
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        let revision = etcd.put("k", "old").await;
+        let latest = Etcd::of(&cluster, 1).await.put("k", "new").await;
+        let past = |serializable: bool| {
+            message!(RangeRequest {
+                key: "k",
+                revision: revision,
+                serializable: serializable
+            })
+        };
+        assert_eq!(etcd.range(past(false)).await.header.unwrap().revision, latest);
+        cluster.node_mut(1).kill9();
+        assert_eq!(etcd.range(past(true)).await.kvs[0].value, "old");
+        for refused in <[_; 2]>::from(tokio::join!(
+            etcd.call::<Done>("KV/Range", past(false)),
+            etcd.call::<Done>("KV/RangeStream", past(false)),
+        )) {
+            assert_eq!(refused.unwrap_err().code, Code::Unavailable);
+        }
+    });
+}

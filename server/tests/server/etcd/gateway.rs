@@ -2,10 +2,12 @@
 
 use std::io::{BufRead, BufReader};
 
-use raftkv_harness::{agent, get, post};
+use raftkv_etcd::Json;
+use raftkv_etcd::messages::{Done, TxnRequest};
+use raftkv_harness::{agent, block_on, get, post};
 use serde_json::{Value, json};
 
-use super::wait_for_metric;
+use super::{Etcd, wait_for_metric};
 use crate::start_nodes;
 
 #[test]
@@ -60,4 +62,55 @@ fn errors_name_the_cause_or_the_command_to_use() {
         r#"grpc_type="unary",grpc_service="etcdserverpb.KV",grpc_method="Put",grpc_code="InvalidArgument""#;
     wait_for_metric(&cluster, &format!("grpc_server_handled_total{{{labels}}} 3"));
     wait_for_metric(&cluster, "etcd_server_has_leader 1");
+}
+
+#[test]
+fn a_whole_number_has_many_spellings_and_is_never_rounded() {
+    let cluster = start_nodes(1);
+    for (number, id) in [
+        (r#""1e3""#, Some("1000")),
+        ("1.0e+17", Some("100000000000000000")),
+        ("1250e-1", Some("125")),
+        (r#""1.23456789012345678e17""#, Some("123456789012345678")),
+        ("1.23456789012345678e17", None),
+        ("1.5", None),
+        ("1e19", None),
+        (r#""1e999999999""#, None),
+    ] {
+        let reply = post(
+            &cluster.url(0, "/v3/lease/grant"),
+            &format!(r#"{{"TTL":60,"ID":{number}}}"#),
+        );
+        assert_eq!(reply.body["ID"].as_str(), id, "{number}: {reply:?}");
+    }
+}
+
+#[test]
+fn both_encodings_refuse_deep_nesting_and_an_operation_with_two_requests() {
+    let cluster = start_nodes(1);
+    let key = json!({"key": "aw=="});
+    let nested = |levels| {
+        let innermost = json!({"success": [{"request_put": key}]});
+        (1..levels).fold(innermost, |inner, _| json!({"success": [{"request_txn": inner}]}))
+    };
+    let too_deep = Some("raftkv: transactions are nested more than 8 deep");
+    for (txn, error) in [
+        (nested(8), None),
+        (nested(9), too_deep),
+        (nested(60), too_deep),
+        (
+            json!({"success": [{"request_put": key, "request_range": null}]}),
+            None,
+        ),
+        (
+            json!({"success": [{"request_put": key, "request_txn": {}}]}),
+            Some("raftkv: request_put and request_txn exclude each other; send them separately"),
+        ),
+    ] {
+        let reply = post(&cluster.url(0, "/v3/kv/txn"), &txn.to_string());
+        assert_eq!(reply.body["message"].as_str(), error);
+        let txn = TxnRequest::read(&txn).unwrap();
+        let outcome = block_on(async { Etcd::of(&cluster, 0).await.call::<Done>("KV/Txn", txn).await });
+        assert_eq!(outcome.err().map(|status| status.message).as_deref(), error);
+    }
 }
