@@ -228,10 +228,11 @@ impl Leaders {
     }
 
     fn put(&mut self, kv: KeyValue) {
-        if is_entry(&self.prefix, &kv.key) {
-            let place = (kv.record.create_revision, kv.key);
-            self.candidates.insert(place, kv.record.value);
-        }
+        let place = (kv.record.create_revision, kv.key.clone());
+        match is_entry(&self.prefix, &kv) {
+            true => self.candidates.insert(place, kv.record.value),
+            false => self.candidates.remove(&place),
+        };
     }
 
     /// Returns the current leader if it was not reported yet.

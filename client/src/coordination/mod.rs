@@ -10,8 +10,9 @@
 //! cluster refuses a write that names the token ([`crate::Transaction::guarded_by`]) as soon as another
 //! client may hold the lock.
 //!
-//! The keys are `NAME/` followed by the lease's id in 16 hexadecimal digits. Other keys below the name are
-//! ignored. Any program can join a queue by this convention, also over HTTP.
+//! The keys are `NAME/` followed by the lease's id in 16 hexadecimal digits, or without padding as etcd clients
+//! write it. Other keys below the name are ignored. Any program can join a queue by this convention, also over
+//! HTTP.
 
 mod election;
 mod lock;

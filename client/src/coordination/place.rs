@@ -30,27 +30,26 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Joins the queue of keys that begin with `prefix`, at its end.
-    pub(super) async fn join(
-        client: &Client,
-        prefix: &[u8],
-        value: Bytes,
-        ttl: Duration,
-    ) -> Result<Place, Error> {
+    /// Creates the lease for a position in the queue of keys that begin with `prefix`.
+    pub(super) async fn new(client: &Client, prefix: &[u8], ttl: Duration) -> Result<Place, Error> {
         let keep_alive = client.hold_lease(ttl).await?;
         let lease = keep_alive.lease();
         let key = Bytes::from([prefix, format!("{:016x}", lease.id.0).as_bytes()].concat());
-        // From here on, dropping `place` leaves the queue if a later step fails.
-        let mut place = Place {
+        Ok(Place {
             client: client.clone(),
             lease,
             keep_alive: Some(keep_alive),
-            token: FencingToken::new(key.clone(), Revision(0)),
+            token: FencingToken::new(key, Revision(0)),
             runtime: Handle::current(),
             has_left: false,
-        };
-        place.token = FencingToken::new(key, place.put_key(value).await?);
-        Ok(place)
+        })
+    }
+
+    /// Joins the queue at its end. The key may exist even if this call fails or is cancelled.
+    pub(super) async fn join(&mut self, value: Bytes) -> Result<(), Error> {
+        let revision = self.put_key(value).await?;
+        self.token = FencingToken::new(self.token.key().clone(), revision);
+        Ok(())
     }
 
     /// Puts the key exactly once, even if the request must be repeated, and returns its create

@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::{EventFilter, KeySpan, KeyValue, Revision, Shape};
+use raftkv_protocol::{EventFilter, KeySpan, KeyValue, LeaseId, Revision, Shape};
 use tokio::time::{sleep, timeout};
 
 use super::DEFAULT_TTL;
@@ -85,9 +85,8 @@ impl Queue {
 
     /// Joins the queue and waits for a position among the holders.
     pub(super) async fn acquire(&self) -> Result<Place, Error> {
-        let place = self.join().await?;
-        self.wait_in(&place).await?;
-        Ok(place)
+        let acquired = self.acquire_unless(std::future::pending()).await?;
+        Ok(acquired.expect("the wait has no end"))
     }
 
     /// Joins the queue and waits until `given_up` completes. Then it leaves the queue, as far as the cluster
@@ -97,19 +96,20 @@ impl Queue {
         given_up: impl Future<Output = ()>,
     ) -> Result<Option<Place>, Error> {
         tokio::pin!(given_up);
-        let place = tokio::select! {
-            joined = self.join() => joined?,
+        let mut place = tokio::select! {
+            place = Place::new(&self.client, &self.prefix, self.ttl) => place?,
             () = &mut given_up => return Ok(None),
         };
-        tokio::select! {
-            reached = self.wait_in(&place) => reached?,
-            () = given_up => {
-                // A failed attempt is repeated in the background.
-                let _ = place.leave().await;
-                return Ok(None);
-            }
-        }
-        Ok(Some(place))
+        let ended = tokio::select! {
+            reached = self.wait_in(&mut place) => match reached {
+                Ok(()) => return Ok(Some(place)),
+                Err(error) => Err(error),
+            },
+            () = given_up => Ok(None),
+        };
+        // The program may exit after this call, so only a failed attempt is left to the background.
+        let _ = place.leave().await;
+        ended
     }
 
     /// Joins the queue and waits at most `patience`.
@@ -120,14 +120,11 @@ impl Queue {
 
     /// Joins the queue, and leaves it again unless its position is immediately among the holders.
     pub(super) async fn try_acquire(&self) -> Result<Option<Place>, Error> {
-        let place = self.join().await?;
-        let (ahead, _) = self.look(&place).await?;
-        if ahead.len() < self.permits.get() && place.is_held() {
-            self.tell_next(&place).await?;
-            return Ok(Some(place));
+        let mut place = Place::new(&self.client, &self.prefix, self.ttl).await?;
+        match self.try_in(&mut place).await {
+            Ok(true) => Ok(Some(place)),
+            tried => tried.and(place.leave().await).map(|()| None),
         }
-        place.leave().await?;
-        Ok(None)
     }
 
     /// Returns all keys of the queue, in its order.
@@ -136,7 +133,7 @@ impl Queue {
         let mut all = Vec::new();
         while let Some(kv) = listing.next().await {
             let kv = kv?;
-            if is_entry(&self.prefix, &kv.key) {
+            if is_entry(&self.prefix, &kv) {
                 all.push(kv);
             }
         }
@@ -144,11 +141,19 @@ impl Queue {
         Ok((all, listing.at().unwrap_or_default()))
     }
 
-    async fn join(&self) -> Result<Place, Error> {
-        Place::join(&self.client, &self.prefix, self.value.clone(), self.ttl).await
+    /// Joins the queue, and reports whether `place` is among the holders.
+    async fn try_in(&self, place: &mut Place) -> Result<bool, Error> {
+        place.join(self.value.clone()).await?;
+        let (ahead, _) = self.look(place).await?;
+        let holds = ahead.len() < self.permits.get() && place.is_held();
+        if holds {
+            self.tell_next(place).await?;
+        }
+        Ok(holds)
     }
 
-    async fn wait_in(&self, place: &Place) -> Result<(), Error> {
+    async fn wait_in(&self, place: &mut Place) -> Result<(), Error> {
+        place.join(self.value.clone()).await?;
         tokio::select! {
             turn = self.turn(place) => turn?,
             () = place.ended() => return Err(place.not_held()),
@@ -277,11 +282,23 @@ pub(super) async fn changed(
 }
 
 /// Reports whether the key is an entry of the queue with this prefix.
-pub(super) fn is_entry(prefix: &[u8], key: &[u8]) -> bool {
-    key.strip_prefix(prefix).is_some_and(|id| {
-        let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-        id.len() == ID_DIGITS && id.iter().all(is_digit)
-    })
+pub(super) fn is_entry(prefix: &[u8], kv: &KeyValue) -> bool {
+    let Some(Ok(id)) = kv.key.strip_prefix(prefix).map(str::from_utf8) else {
+        return false;
+    };
+    let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    let is_padded = id.len() == ID_DIGITS && id.bytes().all(is_digit);
+    // A short id must be that of the key's lease, so that data such as `NAME/1` blocks no lock.
+    is_padded || kv.record.lease.is_some_and(|lease| is_etcd_spelling(id, lease))
+}
+
+/// Reports whether an etcd client can write the lease in this way: as a signed hexadecimal or decimal number.
+/// A negative number matches any lease, because a migration gives its lease another id.
+fn is_etcd_spelling(id: &str, lease: LeaseId) -> bool {
+    let mut numbers = [16, 10]
+        .into_iter()
+        .flat_map(|radix| i64::from_str_radix(id, radix));
+    numbers.any(|number| number < 0 || number.cast_unsigned() == lease.0)
 }
 
 /// Returns the fencing token of the client that owns this key.
@@ -334,17 +351,23 @@ mod tests {
     }
 
     #[test]
-    fn what_else_lies_below_the_name_does_not_queue() {
-        assert!(is_entry(b"q/", b"q/00000000000000af"));
-        for other in [
-            &b"q/"[..],
-            b"q/af",
-            b"q/00000000000000AF",
-            b"q/00000000000000af/00000000000000af",
-            b"q/nested/00000000000000af",
-            b"p/00000000000000af",
+    fn only_keys_that_name_a_lease_are_in_the_queue() {
+        for (key, lease, expected) in [
+            ("q/00000000000000af", None, true),
+            ("q/af", Some(0xaf), true),
+            ("q/175", Some(0xaf), true),
+            ("q/-af", Some(7), true),
+            ("q/af", None, false),
+            ("q/af", Some(7), false),
+            ("q/", Some(7), false),
+            ("q/00000000000000AF", None, false),
+            ("q/00000000000000af/00000000000000af", Some(0xaf), false),
+            ("q/nested/af", Some(0xaf), false),
+            ("p/00000000000000af", Some(0xaf), false),
         ] {
-            assert!(!is_entry(b"q/", other), "{other:?}");
+            let mut kv = ahead(1).remove(0);
+            (kv.key, kv.record.lease) = (key.into(), lease.map(LeaseId));
+            assert_eq!(is_entry(b"q/", &kv), expected, "{key} {lease:?}");
         }
     }
 }

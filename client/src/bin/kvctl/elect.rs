@@ -63,7 +63,11 @@ async fn lead(
         token: leadership.token().clone(),
         value,
     };
-    output::write_change(&printed(format, Some(&leader)))?;
+    if let Err(trouble) = output::write_change(&printed(format, Some(&leader))) {
+        // The first error is the one to report.
+        let _ = leadership.resign().await;
+        return Err(trouble);
+    }
     tokio::select! {
         _asked = signals.next() => {}
         () = leadership.lost() => return Err(Trouble::LeadershipLost),
