@@ -94,11 +94,10 @@ impl Lock {
             true => options.client()?,
             false => options.lasting_client()?,
         };
-        let owner = format!("pid {}", std::process::id());
         let lock = client
             .lock(output::argument_bytes(&self.name))
             .ttl(self.ttl)
-            .owner(owner);
+            .owner(owner());
         if self.no_wait {
             let nobody_waits = Error::NotAcquired {
                 after: Duration::ZERO,
@@ -121,6 +120,18 @@ impl Lock {
             }
         }
     }
+}
+
+/// Describes this process, as in `pid 26445 of alice on web1`. Unknown parts are left out.
+fn owner() -> String {
+    let user = ["USER", "LOGNAME", "USERNAME"].map(std::env::var);
+    let host = ["HOSTNAME", "COMPUTERNAME"].map(std::env::var);
+    let kernel_host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
+    let part =
+        |word, name: Option<String>| name.map_or(String::new(), |name| format!(" {word} {}", name.trim()));
+    let user = part("of", user.into_iter().flatten().next());
+    let host = part("on", kernel_host.or(host.into_iter().flatten().next()));
+    format!("pid {}{user}{host}", std::process::id())
 }
 
 async fn patience(wait: Option<Duration>) {
