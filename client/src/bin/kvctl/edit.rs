@@ -46,9 +46,7 @@ impl Edit {
             path: file.to_path_buf(),
             source,
         })?;
-        if after.ends_with(b"\n") && !before.ends_with(b"\n") {
-            after.pop();
-        }
+        remove_added_line_end(&before, &mut after);
         if after == before {
             ended?;
             match options.output {
@@ -95,6 +93,17 @@ impl Edit {
             .tempfile()?;
         file.write_all(value)?;
         Ok(file.into_temp_path())
+    }
+}
+
+/// Removes the LF or CRLF that an editor has added to a value without a final line end.
+fn remove_added_line_end(before: &[u8], after: &mut Vec<u8>) {
+    let final_crs = |text: &[u8]| text.iter().rev().take_while(|byte| **byte == b'\r').count();
+    if after.ends_with(b"\n") && !before.ends_with(b"\n") {
+        after.pop();
+        if final_crs(after) > final_crs(before) {
+            after.pop();
+        }
     }
 }
 
