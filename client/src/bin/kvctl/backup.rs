@@ -14,11 +14,11 @@ use crate::progress;
 /// Minimum time-out: the server sends the first piece only after it has flushed its memory to disk.
 const LEAST_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Write a backup of the whole store to a file, for `server restore`
+/// Write a backup of the whole store to a file, for `raftkv restore`
 ///
 /// The backup contains all keys, revisions, leases and history, including every write that was
 /// acknowledged before it began. It is read from the first endpoint that can be reached; that node
-/// keeps serving requests meanwhile.
+/// keeps serving requests meanwhile. A Cargo build names the program `server` instead of `raftkv`.
 ///
 /// Example: kvctl backup monday.raftkv
 #[derive(Args, Debug)]

@@ -7,8 +7,18 @@ use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 
 /// Words of other programs, and their equivalent. The first match counts.
 const HINTS: &[(&[&str], &str)] = &[
-    (&["snapshot restore", "restore"], "server restore FILE"),
-    (&["snapshot", "save", "bgsave"], "kvctl backup FILE"),
+    // A restore verifies a backup and does not change it.
+    (
+        &[
+            "snapshot restore",
+            "snapshot status",
+            "snapshot inspect",
+            "restore",
+        ],
+        "raftkv restore FILE --id node1 --data-dir NEW_DIRECTORY",
+    ),
+    (&["snapshot save", "save", "bgsave"], "kvctl backup FILE"),
+    (&["user", "role", "auth", "acl"], "kvctl token --help"),
     (&["endpoint hashkv"], "kvctl scrub start"),
     (&["endpoint health", "health", "ping"], "kvctl status --wait 5s"),
     (&["endpoint", "alarm", "info", "cluster"], "kvctl status"),
@@ -39,6 +49,7 @@ const HINTS: &[(&[&str], &str)] = &[
     (&["--print-value-only"], "kvctl get KEY"),
     (&["-recurse", "--recurse"], "--prefix PREFIX"),
     (&["--host", "--port", "--endpoint"], "--endpoints HOST:PORT"),
+    (&["--user", "--password", "--pass"], "--token-file FILE"),
     (&["--cacert"], "--tls-ca FILE"),
     (&["--cert"], "--tls-cert FILE"),
     (&["--key"], "--tls-key FILE"),
@@ -83,5 +94,9 @@ fn hint(kind: ErrorKind, invalid: &str, line: &[OsString]) -> Option<String> {
     let matches =
         |phrase: &&str| phrase.split(' ').any(|word| word == invalid) && phrase.split(' ').all(is_typed);
     let (_, equivalent) = HINTS.iter().find(|(phrases, _)| phrases.iter().any(matches))?;
-    Some(format!("use '{equivalent}'"))
+    let note = match equivalent.starts_with("raftkv ") {
+        true => " (a Cargo build names the program 'server')",
+        false => "",
+    };
+    Some(format!("use '{equivalent}'{note}"))
 }

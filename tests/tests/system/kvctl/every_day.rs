@@ -233,7 +233,10 @@ fn commands_of_other_stores_get_a_hint() {
     let kvctl = Kvctl::new(&[unused.port(0)]);
     for (line, hint) in [
         ("snapshot save f", "kvctl backup FILE"),
-        ("snapshot restore f", "server restore"),
+        ("snapshot restore f", "raftkv restore"),
+        ("snapshot status f", "raftkv restore"),
+        ("user add bob", "kvctl token"),
+        ("get a --user bob", "--token-file"),
         ("-o json endpoint status", "'kvctl status'"),
         ("kv get save", "kvctl get KEY"),
         ("kv put a 1", "kvctl set KEY VALUE"),
