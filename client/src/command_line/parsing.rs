@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Error, Parser};
+use raftkv_tls::token::TOKEN_PREFIX;
 
 use super::double_dashes;
 
@@ -24,7 +25,26 @@ pub fn parse_line<P: Parser>(line: impl IntoIterator<Item = OsString>) -> Result
     let line = double_dashes(program.clone(), line);
     let matches = program.try_get_matches_from_mut(&line);
     let parsed = matches.and_then(|matches| P::from_arg_matches(&matches));
-    parsed.map_err(|error| with_whole_argument(error.format(&mut program), &line))
+    parsed.map_err(|error| without_token(with_whole_argument(error.format(&mut program), &line)))
+}
+
+/// Hides an invalid or misplaced token, because error messages end up in logs.
+fn without_token(mut error: Error) -> Error {
+    let text = |error: &Error, kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let is_token_flag = text(&error, ContextKind::InvalidArg).starts_with("--token ");
+    for kind in [
+        ContextKind::InvalidValue,
+        ContextKind::InvalidArg,
+        ContextKind::InvalidSubcommand,
+    ] {
+        let typed = text(&error, kind);
+        let is_token = is_token_flag && kind == ContextKind::InvalidValue && !typed.is_empty();
+        if is_token || typed.contains(TOKEN_PREFIX) {
+            error.insert(kind, ContextValue::String("(hidden token)".to_owned()));
+            error.remove(ContextKind::Suggested);
+        }
+    }
+    error
 }
 
 /// Puts the whole argument into the error: for an unknown `-param` clap names only `-p`, and suggests to pass
