@@ -3,10 +3,46 @@
 
 use std::fmt::{self, Display, Formatter, Write};
 
+use serde_json::Value;
+
 /// Formats bytes as text without tabs and newlines: `\t`, `\n`, `\r`, `\\`, and `\xNN` for other control
 /// characters and for bytes that are not UTF-8. Different bytes give different text.
 pub(crate) fn escaped(bytes: &[u8]) -> impl Display {
     Escaped(bytes)
+}
+
+/// Formats bytes for a terminal: like [`escaped`], but line ends, tabs and backslashes stay unchanged.
+pub(crate) fn for_terminal(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for part in bytes.split_inclusive(|byte| b"\n\t\\".contains(byte)) {
+        let kept = ["\r\n", "\n", "\t", "\\"]
+            .into_iter()
+            .find(|end| part.ends_with(end.as_bytes()));
+        let kept = kept.unwrap_or_default();
+        write!(text, "{}{kept}", escaped(&part[..part.len() - kept.len()])).expect("a string grows");
+    }
+    text
+}
+
+/// Formats JSON on one line, with `\uXXXX` also for the control characters that JSON allows in strings.
+pub(crate) fn json_text(value: &Value) -> String {
+    let plain = value.to_string();
+    if plain.is_ascii() && !plain.contains('\x7f') {
+        return plain;
+    }
+    let mut text = String::with_capacity(plain.len());
+    for character in plain.chars() {
+        match is_control(character) {
+            true => write!(text, "\\u{:04x}", u32::from(character)).expect("a string grows"),
+            false => text.push(character),
+        }
+    }
+    text
+}
+
+/// Reports whether the character controls a terminal, separates lines, or changes the direction of later text.
+fn is_control(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 struct Escaped<'a>(&'a [u8]);
@@ -21,7 +57,7 @@ impl Display for Escaped<'_> {
                     '\r' => f.write_str("\\r")?,
                     '\\' => f.write_str("\\\\")?,
                     // Control characters outside ASCII have several bytes.
-                    character if character.is_control() => {
+                    character if is_control(character) => {
                         let mut bytes = [0; 4];
                         write_hex(f, character.encode_utf8(&mut bytes).as_bytes())?;
                     }

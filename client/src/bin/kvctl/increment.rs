@@ -46,7 +46,7 @@ fn printed(format: Format, key: &[u8], sum: i64, revision: Revision) -> Vec<u8> 
         Format::Json => {
             let mut object = Map::new();
             output::insert_bytes(&mut object, "key", key);
-            object.insert("value".to_owned(), sum.into());
+            output::insert_sum(&mut object, sum);
             object.insert("revision".to_owned(), revision.0.into());
             output::document(&object.into())
         }

@@ -10,7 +10,7 @@ use raftkv_client::{Deleted, DeletedRange, KeyValue, Record, Revision, Shape, Wa
 use serde_json::{Map, Value, json};
 
 use crate::arguments::Format;
-use crate::escape::escaped;
+use crate::escape::{escaped, json_text};
 use crate::outcome::Trouble;
 use crate::table::Table;
 
@@ -94,7 +94,7 @@ impl Printed {
 
 /// Formats a JSON document as one line.
 pub(crate) fn document(value: &Value) -> Vec<u8> {
-    format!("{value}\n").into_bytes()
+    (json_text(value) + "\n").into_bytes()
 }
 
 /// Formats the answer to `get`: as text only the value's bytes and a newline.
@@ -177,7 +177,7 @@ pub(crate) fn record_row(key: &[u8], record: &Record, shape: Shape) -> Vec<Strin
 /// may be larger than memory.
 pub(crate) fn list_item(item: &Value, is_first: bool) -> Vec<u8> {
     let before = if is_first { LIST_BEGIN } else { "," };
-    format!("{before}{item}").into_bytes()
+    format!("{before}{}", json_text(item)).into_bytes()
 }
 
 const LIST_BEGIN: &str = "{\"kvs\":[";
@@ -289,6 +289,14 @@ pub(crate) fn insert_bytes(object: &mut Map<String, Value>, name: &str, bytes: &
         Ok(text) => object.insert(name.to_owned(), text.into()),
         Err(_) => object.insert(format!("{name}_base64"), STANDARD.encode(bytes).into()),
     };
+}
+
+/// Inserts the result of an increment. As in the HTTP API, it is also a string if JavaScript could round it.
+pub(crate) fn insert_sum(object: &mut Map<String, Value>, sum: i64) {
+    object.insert("value".to_owned(), sum.into());
+    if sum.unsigned_abs() >= 1 << f64::MANTISSA_DIGITS {
+        object.insert("value_string".to_owned(), sum.to_string().into());
+    }
 }
 
 #[cfg(test)]
