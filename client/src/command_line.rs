@@ -15,6 +15,7 @@ use raftkv_tls::{ClientTls, TlsError, TlsFiles};
 
 pub use self::deleting::{delete_in_portions, delete_with_progress};
 pub use self::parsing::{parse, parse_line};
+pub use crate::text_input::without_mark;
 use crate::token::{TOKEN_FILE_VARIABLE, TOKEN_VARIABLE, TokenSetting, TokenSource};
 use crate::{ClientBuilder, Error};
 

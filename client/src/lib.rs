@@ -109,6 +109,7 @@ mod session;
 mod set;
 mod silence;
 mod target;
+mod text_input;
 mod token;
 mod txn;
 mod typed;

@@ -9,6 +9,7 @@ use raftkv_protocol::{ErrorCode, Failure};
 use raftkv_tls::token::{MAX_TOKEN_BYTES, Token, TokenError};
 
 use crate::error::Error;
+use crate::text_input::without_mark;
 
 /// Environment variables with a token, and with the path of a token file.
 pub(crate) const TOKEN_VARIABLE: &str = "KVCTL_TOKEN";
@@ -78,6 +79,8 @@ fn read(path: &Path) -> io::Result<Token> {
             "it must be a regular file, because each connection reads it again",
         ));
     }
-    let text = io::read_to_string(File::open(path)?.take(READ_BYTES))?;
-    text.parse().map_err(io::Error::other)
+    let mut bytes = Vec::new();
+    File::open(path)?.take(READ_BYTES).read_to_end(&mut bytes)?;
+    let text = without_mark(&bytes).map_err(io::Error::other)?;
+    String::from_utf8_lossy(text).parse().map_err(io::Error::other)
 }

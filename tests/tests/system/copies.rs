@@ -55,11 +55,10 @@ fn import_reads_text_as_it_is_saved_and_names_a_missing_part() {
     let utf_16: Vec<u8> = exported.encode_utf16().flat_map(u16::to_le_bytes).collect();
     assert_refused(&import(&[b"\xff\xfe", &utf_16[..]].concat()), USAGE, "UTF-16");
     assert_refused(&import(&utf_16), USAGE, "UTF-16");
-    assert_refused(&import(b"[{\"key\":\"a\",\"value\":\"1\"}]"), USAGE, "JSON array");
     let backup = cluster.directory().join("backup");
     let backup = backup.to_str().expect("text");
     ok(kvctl.run(&["backup", backup]));
-    assert_refused(&kvctl.run(&["import", backup]), USAGE, "server restore");
+    assert_refused(&kvctl.run(&["import", backup]), USAGE, "raftkv restore");
     let transaction = "\u{feff}then\n  put a 5\n".as_bytes();
     ok(kvctl.run_with_input(&["txn"], transaction));
     assert_eq!(ok(kvctl.run(&["get", "a"])), "5\n");

@@ -11,8 +11,8 @@ use raftkv_client::{
 
 use crate::arguments::{Format, Options};
 use crate::outcome::{Outcome, Trouble};
-use crate::span::SpanArguments;
-use crate::{output, progress};
+use crate::span::{SpanArguments, keys_up_to};
+use crate::{confirm, output, progress};
 
 /// Delete keys, or a range of keys
 ///
@@ -41,7 +41,7 @@ pub(crate) struct Delete {
     pub(crate) if_revision: Option<u64>,
     #[command(flatten)]
     pub(crate) span: SpanArguments,
-    /// Confirm the deletion of all keys, when the range has no bounds
+    /// Confirm a range with an empty --prefix or --from. Without a range: delete all keys
     #[arg(long)]
     pub(crate) all: bool,
     /// Delete any number of keys, in steps of up to 5,000, each at its own revision
@@ -60,6 +60,9 @@ impl Delete {
                 let span = self.span.span()?;
                 if span.from.is_empty() && span.to.is_none() && !self.all {
                     return Err(Trouble::DeletesAll);
+                }
+                if span.from.is_empty() && self.span.from.is_some() && !self.all {
+                    confirm::wide_write(&format!("--from is empty, so this deletes {}", keys_up_to(&span)))?;
                 }
                 let deleted = match self.in_portions {
                     true => delete_steps(span, &options.lasting_client()?).await?,

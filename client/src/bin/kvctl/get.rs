@@ -1,6 +1,7 @@
 //! `kvctl get`
 
 use std::ffi::OsString;
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
@@ -8,6 +9,7 @@ use raftkv_client::command_line::parse_duration;
 use raftkv_client::{At, KeySpan, Order, Range, Revision, Shape};
 
 use crate::arguments::{Format, Options};
+use crate::escape::for_terminal;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::{self, Reader};
 use crate::progress;
@@ -16,8 +18,8 @@ use crate::span::SpanArguments;
 
 /// Read keys, or list a range of keys
 ///
-/// Prints the value of the key, byte for byte, and a newline. Use --raw to copy a value to a file or another
-/// key: it adds no newline.
+/// Prints the value of the key, byte for byte, and a newline. On a terminal, control characters are escaped.
+/// Use --raw to copy a value to a file or another key: it adds no newline and escapes nothing.
 ///
 /// With several keys, --prefix, --from or --to one line per key is printed: the key, a tab and the value. All
 /// keys are read at one revision. In these lines a tab, a newline and a backslash are printed as \t, \n and
@@ -37,7 +39,7 @@ pub(crate) struct Get {
     /// Print the value without a newline after it
     #[arg(long, conflicts_with_all = ["prefix", "from", "to"])]
     pub(crate) raw: bool,
-    /// Print the remaining time to live between key and value: seconds, "lease", or "-" for none
+    /// Print the remaining time to live between key and value: "30s", "lease:30s", or "-" for none
     #[arg(long, alias = "ttl", conflicts_with_all = ["raw", "count_only", "at_revision", "ago"])]
     pub(crate) with_ttl: bool,
     #[command(flatten)]
@@ -85,6 +87,9 @@ impl Get {
         let record = get.await?;
         match (&record, self.raw) {
             (Some(record), true) => output::write(&record.value)?,
+            (Some(record), false) if options.output == Format::Text && io::stdout().is_terminal() => {
+                output::write((for_terminal(&record.value) + "\n").as_bytes())?;
+            }
             _ => output::write(&output::record(options.output, &key, record.as_ref()))?,
         }
         if record.is_some() {
@@ -100,7 +105,7 @@ impl Get {
             return Err(Trouble::EmptyKey);
         }
         let client = options.client()?;
-        let mut records = Records::new(options.output, self.shape(), self.with_ttl);
+        let mut records = Records::new(&client, options.output, self.shape(), self.with_ttl);
         let (mut at, mut outcome) = (None, Outcome::Done);
         for typed in &self.keys {
             let range = client.range(KeySpan::one(typed.as_encoded_bytes()));
@@ -110,7 +115,7 @@ impl Get {
             }
             let mut found = range.stream();
             if let Some((kv, lifetime)) = found.next_with_lifetime().await.transpose()? {
-                if records.push(&kv, lifetime)? == Reader::Gone {
+                if records.push(&kv, lifetime).await? == Reader::Gone {
                     return Ok(outcome);
                 }
             } else {
@@ -148,13 +153,13 @@ impl Get {
             return Ok(Outcome::Done);
         }
         let mut listing = range.stream();
-        let mut records = Records::new(options.output, self.shape(), self.with_ttl);
+        let mut records = Records::new(&client, options.output, self.shape(), self.with_ttl);
         while let Some(next) = listing.next_with_lifetime().await {
             let (kv, lifetime) = match next {
                 Ok(next) => next,
                 Err(error) => return records.abort().and(Err(error.into())),
             };
-            if records.push(&kv, lifetime)? == Reader::Gone {
+            if records.push(&kv, lifetime).await? == Reader::Gone {
                 return Ok(Outcome::Done);
             }
         }

@@ -4,6 +4,7 @@ mod arguments;
 mod backup;
 mod certificate;
 mod completions;
+mod confirm;
 mod copy;
 mod delete;
 mod each;
@@ -18,6 +19,7 @@ mod history;
 mod import;
 mod increment;
 mod lease;
+mod lease_times;
 mod lock;
 mod ls;
 mod man;
@@ -33,7 +35,6 @@ mod set;
 mod span;
 mod status;
 mod table;
-mod text_input;
 mod token;
 mod txn;
 mod watch;
@@ -51,7 +52,7 @@ fn main() -> ExitCode {
     let arguments: Arguments = parsed.unwrap_or_else(|error| hints::with_hint(error, &line).exit());
     let outcome = run(&arguments);
     if let Err(trouble) = &outcome {
-        eprintln!("kvctl: {trouble}");
+        eprintln!("kvctl: {}", escape::for_terminal(trouble.to_string().as_bytes()));
     }
     outcome::exit_code(&outcome)
 }

@@ -97,13 +97,15 @@ pub(crate) enum Trouble {
     #[error(transparent)]
     Syntax(#[from] SyntaxError),
     #[error(
-        "line {line} is not a record like {{\"key\":\"a\",\"value\":\"1\"}}: {reason}; {imported} keys from the lines before it were imported"
+        "line {line} is not a record like {{\"key\":\"a\",\"value\":\"1\"}}: {reason}; {imported} keys before it were imported"
     )]
     NotAKey {
         line: u64,
         reason: String,
         imported: u64,
     },
+    #[error("{reason}; {imported} keys were imported")]
+    IncompleteInput { reason: String, imported: u64 },
     #[error(
         "the import stopped before line {line}: {source}; {imported} keys were imported, and it can be run again"
     )]
@@ -194,6 +196,7 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
             | Trouble::NoLines
             | Trouble::Syntax(_)
             | Trouble::NotAKey { .. }
+            | Trouble::IncompleteInput { .. }
             | Trouble::NoGuard
             | Trouble::Command { .. }
             | Trouble::ReadInput(_),

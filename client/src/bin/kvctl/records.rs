@@ -1,9 +1,10 @@
 //! Lists of records on standard output. A list is written in parts, because it may be larger than memory.
 
-use raftkv_client::{KeyValue, Lifetime, Revision, Shape};
+use raftkv_client::{Client, KeyValue, Lifetime, Revision, Shape};
 
 use crate::arguments::Format;
 use crate::escape::escaped;
+use crate::lease_times::LeaseTimes;
 use crate::outcome::Trouble;
 use crate::output::{self, Printed, Reader};
 use crate::table::Table;
@@ -16,13 +17,15 @@ pub(crate) struct Records {
     format: Format,
     shape: Shape,
     with_ttl: bool,
+    /// `None` if the times of leases are not wanted or can not be read.
+    leases: Option<LeaseTimes>,
     printed: Printed,
     table: Table,
     is_empty: bool,
 }
 
 impl Records {
-    pub(crate) fn new(format: Format, shape: Shape, with_ttl: bool) -> Records {
+    pub(crate) fn new(client: &Client, format: Format, shape: Shape, with_ttl: bool) -> Records {
         let mut header = output::record_header(shape);
         if with_ttl {
             header.insert(TTL_COLUMN, "TTL");
@@ -31,13 +34,15 @@ impl Records {
             format,
             shape,
             with_ttl,
+            leases: with_ttl.then(|| LeaseTimes::new(client)),
             printed: Printed::default(),
             table: Table::new(&header),
             is_empty: true,
         }
     }
 
-    pub(crate) fn push(&mut self, kv: &KeyValue, lifetime: Lifetime) -> Result<Reader, Trouble> {
+    pub(crate) async fn push(&mut self, kv: &KeyValue, lifetime: Lifetime) -> Result<Reader, Trouble> {
+        let lifetime = self.lease_time(kv).await.unwrap_or(lifetime);
         let ttl = self.with_ttl.then(|| ttl_text(kv, lifetime)).transpose()?;
         let part = match (self.format, ttl) {
             (Format::Text, None) => output::line(kv, self.shape),
@@ -65,6 +70,19 @@ impl Records {
         self.printed.write_full()
     }
 
+    /// Returns the remaining time of the key's lease. A failure does not end the list, because a stale read
+    /// works without a leader, and the read of a lease does not.
+    async fn lease_time(&mut self, kv: &KeyValue) -> Option<Lifetime> {
+        match self.leases.as_mut()?.remaining(kv.record.lease?).await {
+            Ok(remaining) => remaining.map(Lifetime::Remaining),
+            Err(error) => {
+                eprintln!("kvctl: cannot read the remaining times of leases: {error}");
+                self.leases = None;
+                None
+            }
+        }
+    }
+
     /// Ends a complete list; `at` is the revision that was read.
     pub(crate) fn finish(mut self, at: Option<Revision>) -> Result<(), Trouble> {
         match self.format {
@@ -85,7 +103,10 @@ impl Records {
 /// Formats the remaining time in whole seconds, rounded up.
 fn ttl_text(kv: &KeyValue, lifetime: Lifetime) -> Result<String, Trouble> {
     match lifetime {
-        Lifetime::Remaining(remaining) => Ok(format!("{}s", remaining.as_millis().div_ceil(1000))),
+        Lifetime::Remaining(remaining) => {
+            let kind = if kv.record.lease.is_some() { "lease:" } else { "" };
+            Ok(format!("{kind}{}s", remaining.as_millis().div_ceil(1000)))
+        }
         Lifetime::Unlimited if kv.record.lease.is_some() => Ok("lease".to_owned()),
         Lifetime::Unlimited => Ok("-".to_owned()),
         Lifetime::Unknown => Err(Trouble::Usage(

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use clap::Args;
 use raftkv_client::KeySpan;
 
+use crate::escape::escaped;
 use crate::outcome::Trouble;
 use crate::output;
 
@@ -38,5 +39,13 @@ impl SpanArguments {
             true => Err(Trouble::NothingBetween),
             false => Ok(span),
         }
+    }
+}
+
+/// Describes a range that begins with the first key of the store.
+pub(crate) fn keys_up_to(span: &KeySpan) -> String {
+    match &span.to {
+        Some(end) => format!("all keys before \"{}\"", escaped(end)),
+        None => "all keys".to_owned(),
     }
 }

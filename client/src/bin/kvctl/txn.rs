@@ -7,15 +7,17 @@ use std::io::{self, IsTerminal, Read};
 use std::path::PathBuf;
 
 use clap::Args;
+use raftkv_client::command_line::without_mark;
 use raftkv_client::{KeyValue, OpResult, Revision, Shape, TxnResult};
 use serde_json::{Map, Value, json};
 
+use self::grammar::Doubt;
 use crate::arguments::{Format, Options};
 use crate::escape::escaped;
 use crate::guard::Guard;
 use crate::outcome::{Outcome, Trouble};
-use crate::output;
-use crate::text_input::without_mark;
+use crate::span::keys_up_to;
+use crate::{confirm, output};
 
 pub(crate) use tokens::SyntaxError;
 
@@ -42,14 +44,14 @@ Operations:
   delete TARGET [previous]
   get TARGET [keys-only | count-only] [limit NUMBER]
 TARGET is KEY, prefix PREFIX, or range FROM TO (without TO). RELATION is one of = != < > with spaces around it. \
-previous also prints the old record.
+Values are compared as bytes, not as numbers: 10 is less than 9. previous also prints the old record.
 
-Keys and values are words, or quoted: \"two words\", with \\n \\t \\r \\0 \\\\ \\\" and \\xNN for a byte. A quoted word \
+Keys and values are words, or in double quotes: \"two words\", with \\n \\t \\r \\0 \\\\ \\\" and \\xNN for a byte. A quoted word \
 is never a keyword such as prefix or range. # begins a comment.
 
   if
     absent seat/12
-    value sold < \"9\"
+    value sale = open
   then
     put seat/12 \"Alice B.\" ttl 10m
     increment sold
@@ -67,6 +69,9 @@ pub(crate) struct Txn {
     pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) guard: Guard,
+    /// Confirm deletions of ranges with an empty PREFIX or FROM
+    #[arg(long)]
+    all: bool,
 }
 
 impl Txn {
@@ -74,6 +79,7 @@ impl Txn {
         let text = self.read_text()?;
         let parsed = grammar::parse(without_mark(&text).map_err(Trouble::Encoding)?)?;
         let transaction = self.guard.put_on(parsed.transaction)?;
+        parsed.doubts.iter().try_for_each(|doubt| self.report(doubt))?;
         let done = options.client()?.transact(transaction).await?;
         let shapes = match done.succeeded() {
             true => &parsed.then,
@@ -83,6 +89,21 @@ impl Txn {
         match done.succeeded() {
             true => Ok(Outcome::Done),
             false => Ok(Outcome::ConditionFailed),
+        }
+    }
+
+    fn report(&self, doubt: &Doubt) -> Result<(), Trouble> {
+        match doubt {
+            Doubt::SingleQuotes { line } => {
+                eprintln!(
+                    "kvctl: warning: line {line}: single quotes are part of the word; use double quotes"
+                );
+                Ok(())
+            }
+            Doubt::WideDelete { .. } if self.all => Ok(()),
+            Doubt::WideDelete { line, span } => {
+                confirm::wide_write(&format!("line {line} deletes {}", keys_up_to(span)))
+            }
         }
     }
 
@@ -163,7 +184,7 @@ fn document(result: &OpResult, shape: Shape) -> Value {
             "put"
         }
         OpResult::Incremented { value } => {
-            output.insert("value".to_owned(), (*value).into());
+            output::insert_sum(&mut output, *value);
             "increment"
         }
         OpResult::Deleted { count, previous } => {

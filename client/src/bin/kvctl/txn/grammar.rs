@@ -14,6 +14,20 @@ pub(super) struct Parsed {
     pub(super) transaction: Transaction,
     pub(super) then: Vec<Shape>,
     pub(super) otherwise: Vec<Shape>,
+    pub(super) doubts: Vec<Doubt>,
+}
+
+/// Valid text that is often a mistake.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    SingleQuotes {
+        line: usize,
+    },
+    /// Deletion of a range with an empty prefix or start.
+    WideDelete {
+        line: usize,
+        span: KeySpan,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,14 +45,22 @@ impl Section {
     ];
 }
 
-/// Parses the whole text.
+/// Parses the whole text. In a text without LF, lines may end with CR.
 pub(super) fn parse(text: &[u8]) -> Result<Parsed, SyntaxError> {
-    let mut checks = Vec::new();
+    let parsed = parse_lines(text, b'\n');
+    match text.contains(&b'\n') {
+        true => parsed,
+        false => parse_lines(text, b'\r').or_else(|error| parsed.map_err(|_| error)),
+    }
+}
+
+fn parse_lines(text: &[u8], line_end: u8) -> Result<Parsed, SyntaxError> {
+    let (mut checks, mut doubts) = (Vec::new(), Vec::new());
     let (mut then, mut otherwise) = (Vec::new(), Vec::new());
     let mut section = Section::Then;
     let mut begun: Vec<Section> = Vec::new();
     let mut number = 0;
-    for text in text.split(|byte| *byte == b'\n') {
+    for text in text.split(|byte| *byte == line_end) {
         number += 1;
         let mut line = Line::read(number, text)?;
         if line.is_empty() {
@@ -57,10 +79,13 @@ pub(super) fn parse(text: &[u8]) -> Result<Parsed, SyntaxError> {
         if begun.is_empty() {
             begun.push(Section::Then);
         }
+        if line.has_single_quotes() {
+            doubts.push(Doubt::SingleQuotes { line: number });
+        }
         match section {
             Section::If => checks.push(check(line)?),
-            Section::Then => then.push(operation(line)?),
-            Section::Else => otherwise.push(operation(line)?),
+            Section::Then => then.push(operation(line, &mut doubts)?),
+            Section::Else => otherwise.push(operation(line, &mut doubts)?),
         }
     }
     if checks.is_empty() && then.is_empty() && otherwise.is_empty() {
@@ -76,6 +101,7 @@ pub(super) fn parse(text: &[u8]) -> Result<Parsed, SyntaxError> {
         transaction: Transaction::new().when(checks).then(then).otherwise(otherwise),
         then: then_shapes,
         otherwise: otherwise_shapes,
+        doubts,
     })
 }
 
@@ -123,7 +149,7 @@ fn check(mut line: Line) -> Result<Check, SyntaxError> {
     Ok(check)
 }
 
-fn operation(mut line: Line) -> Result<(Operation, Shape), SyntaxError> {
+fn operation(mut line: Line, doubts: &mut Vec<Doubt>) -> Result<(Operation, Shape), SyntaxError> {
     let kind = line.take("an operation")?;
     let name = match &kind.word {
         Word::Bare(name) => name.as_str(),
@@ -141,7 +167,16 @@ fn operation(mut line: Line) -> Result<(Operation, Shape), SyntaxError> {
             Operation::increment(key, by)
         }
         "delete" => {
-            let delete = Operation::delete(target(&mut line)?);
+            let target = target(&mut line)?;
+            if let Target::Range(span) = &target
+                && span.from.is_empty()
+            {
+                doubts.push(Doubt::WideDelete {
+                    line: line.number(),
+                    span: span.clone(),
+                });
+            }
+            let delete = Operation::delete(target);
             match line.take_keyword("previous") {
                 true => delete.with_previous(),
                 false => delete,

@@ -88,6 +88,16 @@ impl Line {
         self.tokens.peek().is_none()
     }
 
+    pub(super) fn number(&self) -> usize {
+        self.number
+    }
+
+    /// Reports whether a word begins with a single quote, which is an ordinary character.
+    pub(super) fn has_single_quotes(&self) -> bool {
+        let is_quoted = |token: Token| matches!(token.word, Word::Bare(text) if text.starts_with('\''));
+        self.tokens.clone().any(is_quoted)
+    }
+
     /// Returns the column of the next word, or the end of the line.
     pub(super) fn column(&mut self) -> usize {
         self.tokens.peek().map_or(self.end, |token| token.column)

@@ -7,7 +7,8 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 ///
 /// # Errors
 /// A message for the user if `bytes` are the beginning of UTF-16 text.
-pub(crate) fn without_mark(bytes: &[u8]) -> Result<&[u8], &'static str> {
+#[cfg_attr(not(feature = "cli"), allow(unreachable_pub))]
+pub fn without_mark(bytes: &[u8]) -> Result<&[u8], &'static str> {
     let is_utf_16 = match bytes {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => true,
         // Without a mark. A file of `kvctl backup` begins with a space and three zero bytes.
@@ -15,9 +16,7 @@ pub(crate) fn without_mark(bytes: &[u8]) -> Result<&[u8], &'static str> {
         _ => false,
     };
     match is_utf_16 {
-        true => Err(
-            "it is UTF-16 text, which PowerShell writes with `>`: save it as UTF-8, or let kvctl write the file",
-        ),
+        true => Err("it is UTF-16 text, which PowerShell writes with `>`: save it as UTF-8"),
         false => Ok(bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes)),
     }
 }

@@ -1,0 +1,23 @@
+//! The guard of writes to a range with an empty prefix or start, which is often an unset shell variable.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, IsTerminal};
+
+use crate::outcome::Trouble;
+
+/// Asks on a terminal whether a write with this effect is intended. Without a terminal it prints a warning.
+/// Commands skip this call if they have the flag `--all`.
+pub(crate) fn wide_write(effect: &str) -> Result<(), Trouble> {
+    // Standard input may carry the text of a transaction.
+    let terminal = io::stderr().is_terminal().then(|| File::open("/dev/tty"));
+    let Some(Ok(terminal)) = terminal else {
+        eprintln!("kvctl: warning: {effect}; add --all if that is intended");
+        return Ok(());
+    };
+    eprint!("kvctl: {effect}. Continue? [y/N] ");
+    let answer = BufReader::new(terminal).lines().next().and_then(Result::ok);
+    match answer.unwrap_or_default().trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Trouble::Usage("nothing was changed; --all skips this question")),
+    }
+}
