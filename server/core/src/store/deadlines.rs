@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::key::Key;
+use super::rows;
+use super::tables::{ChangedRows, SHORT_KEY, Table};
 
 /// Deadlines as (deadline, key) hints. Every record with a deadline has a hint, but a hint can be outdated,
 /// because the key may have changed since. Check the record before expiring its key.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Deadlines {
     due: BTreeSet<(u64, Key)>,
 }
@@ -41,5 +43,25 @@ impl Deadlines {
     /// Deadline of the first hint, in microseconds of log time.
     pub(super) fn next_us(&self) -> Option<u64> {
         self.due.first().map(|(deadline_us, _)| *deadline_us)
+    }
+}
+
+impl Table for Deadlines {
+    fn key_spaces(&self) -> &'static [u8] {
+        &[rows::DEADLINES]
+    }
+
+    fn restore(&mut self, key: &[u8], _: &[u8]) -> Result<(), &'static str> {
+        self.due.insert(rows::deadline_of_row(key).ok_or(SHORT_KEY)?);
+        Ok(())
+    }
+
+    fn changed_bytes(&self) -> u64 {
+        0
+    }
+
+    /// No rows: a flush derives them from the records.
+    fn take_changed(&mut self) -> Box<dyn ChangedRows> {
+        Box::new(Vec::new())
     }
 }

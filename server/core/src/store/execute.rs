@@ -149,7 +149,7 @@ impl Store {
     /// Writes a new record for a key.
     fn write(&mut self, key: &[u8], put: Put<'_>) {
         self.forget_deadline(key);
-        self.leases.detach(key);
+        self.tables.leases.detach(key);
         self.empty.put(key, put.revision);
         let lineage = match self.memtables.active_mut().put_again(key, put) {
             Some(lineage) => lineage,
@@ -159,7 +159,7 @@ impl Store {
             }
         };
         if let Some(deadline_us) = put.deadline_us {
-            self.deadlines.add(deadline_us, key.into());
+            self.tables.deadlines.add(deadline_us, key.into());
         }
         let event = SlotRef::Live {
             value: put.value,
@@ -173,7 +173,7 @@ impl Store {
         self.effects.add_bytes(key);
         self.effects.add_bytes(put.value);
         if let Some(lease) = put.lease {
-            self.leases.attach(&key.into(), lease);
+            self.tables.leases.attach(&key.into(), lease);
             self.effects.add(kind::ATTACHED, lease.0);
         }
     }
@@ -181,7 +181,7 @@ impl Store {
     /// Deletes an existing key.
     pub(super) fn remove(&mut self, kind: u64, key: &[u8], revision: Revision) {
         self.forget_deadline(key);
-        self.leases.detach(key);
+        self.tables.leases.detach(key);
         if let Truth::Live(stored) = self.truth(key) {
             let bytes = stored.value.len() as u64;
             self.deleted.add(revision, bytes);

@@ -26,7 +26,7 @@ impl Store {
     /// Expires keys, each in its own transaction.
     fn expire_keys(&mut self, left: &mut usize) {
         while *left > 0 {
-            let Some((deadline_us, key)) = self.deadlines.take_due(self.log_time_us) else {
+            let Some((deadline_us, key)) = self.tables.deadlines.take_due(self.log_time_us) else {
                 return;
             };
             if self.expires_at(key.as_bytes(), deadline_us) {
@@ -38,19 +38,19 @@ impl Store {
                 mark("deadline of a changed key passed over");
             }
         }
-        if self.deadlines.due(self.log_time_us).next().is_some() {
+        if self.tables.deadlines.due(self.log_time_us).next().is_some() {
             mark("expiry backlog");
         }
     }
 
     /// Expires leases, each with all attached keys.
     fn expire_leases(&mut self, left: &mut usize) {
-        while let Some((deadline_us, id)) = self.leases.first_due() {
+        while let Some((deadline_us, id)) = self.tables.leases.first_due() {
             if deadline_us > self.log_time_us || *left == 0 {
                 return;
             }
             if mutant("expired_lease_leaves_its_keys") {
-                self.leases.end(id);
+                self.tables.leases.end(id);
                 continue;
             }
             mark("lease expired");
@@ -64,10 +64,10 @@ impl Store {
 
     fn expire_sessions(&mut self, left: &mut usize) {
         while *left > 0
-            && let Some((_, id)) = self.sessions.first_due(self.log_time_us)
+            && let Some((_, id)) = self.tables.sessions.first_due(self.log_time_us)
         {
             mark("session expired");
-            self.sessions.end(id);
+            self.tables.sessions.end(id);
             self.effects.add(kind::SESSION_ENDED, id.0);
             *left -= 1;
         }
@@ -76,11 +76,12 @@ impl Store {
     fn forget_names(&mut self, left: &mut usize) {
         while *left > 0
             && self
+                .tables
                 .once
                 .next_us()
                 .is_some_and(|until_us| until_us <= self.log_time_us)
         {
-            self.once.forget_first();
+            self.tables.once.forget_first();
             self.effects.add(kind::FORGOTTEN, 0);
             *left -= 1;
         }
@@ -98,7 +99,7 @@ impl Store {
     /// Removes the hint for the key's current deadline, if the record is in memory. Otherwise the hint stays
     /// and is skipped later.
     pub(super) fn forget_deadline(&mut self, key: &[u8]) {
-        if self.deadlines.is_empty() {
+        if self.tables.deadlines.is_empty() {
             return;
         }
         let Truth::Live(Stored {
@@ -109,13 +110,13 @@ impl Store {
             return;
         };
         let deadline_us = *deadline_us;
-        self.deadlines.remove(deadline_us, key);
+        self.tables.deadlines.remove(deadline_us, key);
     }
 
     /// Returns whether the records of all keys that can expire by `log_time_us` are in memory.
     pub(super) fn is_expiry_ready(&self, log_time_us: u64) -> bool {
         let mut expiring = 0;
-        for (deadline_us, key) in self.deadlines.due(log_time_us) {
+        for (deadline_us, key) in self.tables.deadlines.due(log_time_us) {
             match self.truth(key.as_bytes()) {
                 Truth::Unknown => return false,
                 Truth::Live(stored) if stored.deadline_us == Some(deadline_us) => expiring += 1,
@@ -131,7 +132,7 @@ impl Store {
     /// Adds the keys that can expire by `log_time_us` and whose records are not in memory.
     pub(super) fn miss_due(&self, log_time_us: u64, missing: &mut Missing) {
         let mut expiring = 0;
-        for (deadline_us, key) in self.deadlines.due(log_time_us) {
+        for (deadline_us, key) in self.tables.deadlines.due(log_time_us) {
             if expiring >= EXPIRIES_PER_ENTRY || missing.keys.len() >= KEYS_PER_LOOKUP {
                 return;
             }

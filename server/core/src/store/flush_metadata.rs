@@ -11,7 +11,7 @@
 //! authors        missing if there are none; commit 57e2480 ignores them
 //! ```
 //! The first version is written while `names_from` is 0. A released struct never changes: new fields are
-//! skipped, and follow at the end.
+//! skipped, follow at the end, and need a new cluster version.
 
 use bytes::Bytes;
 use raftkv_protocol::Revision;
@@ -132,11 +132,16 @@ impl FlushMetadata {
                 (read.wall_times, rest) = postcard::take_from_bytes(rest)?;
             }
             if !rest.is_empty() {
-                read.authors = Some(postcard::from_bytes(rest)?);
+                let (authors, after) = postcard::take_from_bytes(rest)?;
+                (read.authors, rest) = (Some(authors), after);
             }
-            postcard::Result::Ok(read)
+            postcard::Result::Ok((read, rest))
         };
-        decode().map_err(|_| "the flush metadata cannot be decoded")
+        match decode() {
+            Ok((read, [])) => Ok(read),
+            Ok(_) => Err("the flush metadata has unknown fields"),
+            Err(_) => Err("the flush metadata cannot be decoded"),
+        }
     }
 }
 

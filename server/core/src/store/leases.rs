@@ -13,6 +13,7 @@ use super::base::Row;
 use super::key::Key;
 use super::rows;
 use super::shares::Shares;
+use super::tables::{ChangedRows, SHORT_KEY, Table};
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -64,16 +65,16 @@ impl StoredLease {
 }
 
 /// Persistent map, so that a flush can read a copy taken in constant time.
-type Table = imbl::OrdMap<LeaseId, StoredLease>;
+type LeaseMap = imbl::OrdMap<LeaseId, StoredLease>;
 
 /// All leases and their keys.
 ///
 /// # Invariants
 /// * `due` has each lease of `table` once, by its deadline; `owned` counts the leases of each owner.
 /// * `attached` and `keys` contain the same pairs, only with leases in `table`; no set in `keys` is empty.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Leases {
-    table: Table,
+    table: LeaseMap,
     owned: Shares,
     due: BTreeSet<(u64, LeaseId)>,
     keys: BTreeMap<LeaseId, BTreeSet<Key>>,
@@ -84,37 +85,27 @@ pub(super) struct Leases {
 
 /// Leases changed while a memtable was active, with their state when it was frozen.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ChangedLeases {
-    table: Table,
+struct ChangedLeases {
+    table: LeaseMap,
     changed: BTreeSet<LeaseId>,
 }
 
-impl ChangedLeases {
+impl ChangedRows for ChangedLeases {
     /// Rows of the changed leases, ascending; built on demand.
-    pub(super) fn rows(&self) -> impl Iterator<Item = Row> {
-        self.changed.iter().map(|id| Row {
+    fn rows(&self) -> Box<dyn Iterator<Item = Row> + '_> {
+        Box::new(self.changed.iter().map(|id| Row {
             key: rows::lease_row(*id),
             value: self.table.get(id).map(|lease| lease.encode()),
-        })
+        }))
     }
 }
 
 impl Leases {
-    /// Restores the leases from the LSM store.
-    pub(super) fn restored(leases: Vec<(LeaseId, StoredLease)>, keys: Vec<(LeaseId, Key)>) -> Leases {
-        let mut restored = Leases::default();
-        for (id, lease) in leases {
-            restored.due.insert((lease.deadline_us, id));
-            restored.owned.add(Owner::of_lease(id));
-            restored.table.insert(id, lease);
-        }
-        for (id, key) in keys {
-            if mutant("lease_comes_back_without_its_keys") {
-                break;
-            }
-            restored.attach(&key, id);
-        }
-        restored
+    /// Attached keys, ascending by lease.
+    pub(super) fn attachments(&self) -> impl Iterator<Item = (LeaseId, &Key)> {
+        self.keys
+            .iter()
+            .flat_map(|(id, keys)| keys.iter().map(|key| (*id, key)))
     }
 
     pub(super) fn count(&self) -> usize {
@@ -208,18 +199,36 @@ impl Leases {
         looks::at_one();
         self.due.first().copied()
     }
+}
 
-    /// Approximate memory that the next flush needs for the changed leases, in bytes.
-    pub(super) fn changed_bytes(&self) -> u64 {
+impl Table for Leases {
+    fn key_spaces(&self) -> &'static [u8] {
+        &[rows::LEASES, rows::ATTACHED]
+    }
+
+    fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
+        if key[0] == rows::LEASES {
+            let id = LeaseId(rows::number_of_row(key).ok_or(SHORT_KEY)?);
+            let lease = StoredLease::decode(value)?;
+            self.due.insert((lease.deadline_us, id));
+            self.owned.add(Owner::of_lease(id));
+            self.table.insert(id, lease);
+        } else if !mutant("lease_comes_back_without_its_keys") {
+            let (id, key) = rows::attached_of_row(key).ok_or(SHORT_KEY)?;
+            self.attach(&key, id);
+        }
+        Ok(())
+    }
+
+    fn changed_bytes(&self) -> u64 {
         self.changed.len() as u64 * CHANGED_BYTES
     }
 
-    /// Takes the changes since the last freeze.
-    pub(super) fn take_changed(&mut self) -> ChangedLeases {
-        ChangedLeases {
+    fn take_changed(&mut self) -> Box<dyn ChangedRows> {
+        Box::new(ChangedLeases {
             table: self.table.clone(),
             changed: std::mem::take(&mut self.changed),
-        }
+        })
     }
 }
 

@@ -9,20 +9,16 @@ use raftkv_raft::{Entry, EntryId, EntryKind, Index};
 use super::authors::BatchAuthors;
 use super::cache::Cache;
 use super::config::StoreConfig;
-use super::deadlines::Deadlines;
 use super::effects::{EffectsHash, kind};
 use super::empty_ranges::KnownEmpty;
 use super::flush_metadata::{FlushMetadata, StoredConfiguration};
 use super::history::{EventBlock, EventBuffer};
-use super::leases::Leases;
 use super::lookup::Gathered;
 use super::memtables::{ImmutableMemtable, Memtables};
-use super::once::OnceTable;
 use super::outcome::Outcome;
 use super::record::MemtableNumber;
 use super::scrub::ScrubWanted;
-use super::sessions::Sessions;
-use super::tables::{ChangedTables, Tables};
+use super::tables::Tables;
 use super::wall_clock::{WallClock, WallTime};
 
 /// Result of [`Store::apply`].
@@ -71,10 +67,7 @@ pub struct Store {
     pub(super) memtables: Memtables,
     pub(super) cache: Cache,
     pub(super) gathered: Gathered,
-    pub(super) deadlines: Deadlines,
-    pub(super) leases: Leases,
-    pub(super) sessions: Sessions,
-    pub(super) once: OnceTable,
+    pub(super) tables: Tables,
     /// Index of the next entry.
     next: Index,
     applied: Option<EntryId>,
@@ -106,10 +99,7 @@ impl Store {
             cache: Cache::with_capacity(config.cache_bytes),
             config,
             gathered: Gathered::default(),
-            deadlines: Deadlines::default(),
-            leases: Leases::default(),
-            sessions: Sessions::default(),
-            once: OnceTable::default(),
+            tables: Tables::default(),
             next: first,
             applied: None,
             revision: Revision(1),
@@ -130,16 +120,9 @@ impl Store {
     /// Restores a store from the content of the LSM store.
     #[must_use]
     pub fn over_base(flush_metadata: &FlushMetadata, tables: Tables, config: StoreConfig) -> Store {
-        let mut deadlines = Deadlines::default();
-        for (deadline_us, key) in tables.deadlines {
-            deadlines.add(deadline_us, key);
-        }
         Store {
             memtables: Memtables::over(Some(flush_metadata.memtable)),
-            deadlines,
-            leases: Leases::restored(tables.leases, tables.attached),
-            sessions: Sessions::restored(tables.sessions),
-            once: OnceTable::restored(tables.remembered),
+            tables,
             applied: Some(flush_metadata.applied),
             revision: flush_metadata.revision,
             oldest_kept: flush_metadata.oldest_kept,
@@ -276,11 +259,15 @@ impl Store {
     /// keys: clients do not notice their expiry, and log time would have to advance for a day after each one.
     #[must_use]
     pub fn next_deadline_us(&self) -> Option<u64> {
-        let of_leases = self.leases.first_due().map(|(deadline_us, _)| deadline_us);
+        let of_leases = self.tables.leases.first_due().map(|(deadline_us, _)| deadline_us);
         if mutant("log_time_rests_while_leases_run") {
-            return self.deadlines.next_us();
+            return self.tables.deadlines.next_us();
         }
-        let all = [self.deadlines.next_us(), of_leases, self.sessions.next_us()];
+        let all = [
+            self.tables.deadlines.next_us(),
+            of_leases,
+            self.tables.sessions.next_us(),
+        ];
         all.into_iter().flatten().min()
     }
 
@@ -297,7 +284,7 @@ impl Store {
     /// the log could not be truncated.
     #[must_use]
     pub fn memtables_bytes(&self) -> (u64, u64) {
-        let changed = self.changed_bytes();
+        let changed = self.tables.changed_bytes();
         let active = self.memtables.active().size_bytes();
         (self.memtables.size_bytes() + changed, active + changed)
     }
@@ -305,24 +292,19 @@ impl Store {
     /// Part of the memtables' memory that belongs to leases, sessions and idempotency keys, in bytes.
     #[must_use]
     pub fn table_bytes(&self) -> u64 {
-        self.memtables.table_bytes() + self.changed_bytes()
-    }
-
-    /// Memory for changes to leases, sessions and idempotency keys since the last freeze, in bytes.
-    fn changed_bytes(&self) -> u64 {
-        self.leases.changed_bytes() + self.sessions.changed_bytes() + self.once.changed_bytes()
+        self.memtables.table_bytes() + self.tables.changed_bytes()
     }
 
     /// Number of active leases.
     #[must_use]
     pub fn lease_count(&self) -> usize {
-        self.leases.count()
+        self.tables.leases.count()
     }
 
     /// Number of active sessions.
     #[must_use]
     pub fn session_count(&self) -> usize {
-        self.sessions.count()
+        self.tables.sessions.count()
     }
 
     /// Settings of the store.
@@ -381,12 +363,7 @@ impl Store {
                 .filter(|authors| authors.continues_after(applied)),
         };
         self.deleted = DeletedBytes::default();
-        let tables = ChangedTables {
-            size_bytes: self.changed_bytes(),
-            leases: self.leases.take_changed(),
-            sessions: self.sessions.take_changed(),
-            remembered: self.once.take_changed(),
-        };
+        let tables = self.tables.take_changed();
         self.memtables.freeze(flush_metadata, tables)
     }
 
@@ -405,7 +382,10 @@ impl Store {
     /// caller can free their memory where this does not delay other work.
     pub fn release(&mut self) -> Vec<Arc<ImmutableMemtable>> {
         // The changes to the tables count towards the budget as well.
-        let left = self.config.memtables_bytes.saturating_sub(self.changed_bytes());
+        let left = self
+            .config
+            .memtables_bytes
+            .saturating_sub(self.tables.changed_bytes());
         let released = self.memtables.release(left);
         if !released.is_empty() {
             // An earlier entry may have overwritten a preloaded record; the newer one could be in a dropped

@@ -13,6 +13,7 @@ use super::base::Row;
 use super::effects::EffectsHash;
 use super::outcome::{Kept, MAX_KEPT_BYTES, Outcome};
 use super::rows;
+use super::tables::{ChangedRows, SHORT_KEY, Table};
 
 /// Maximum number of stored idempotency keys. Beyond it, the client with the most keys loses its oldest ones.
 pub(super) const MAX_REMEMBERED: usize = 100_000;
@@ -100,7 +101,7 @@ pub(super) fn fingerprint(command: &[u8]) -> u64 {
 /// * `by_index` is ordered by the index of the entry, and therefore also by expiry, because log time never
 ///   decreases.
 /// * `by_key` and `by_owner` contain the same entries as `by_index`; no value of `by_owner` is empty.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct OnceTable {
     by_index: BTreeMap<Index, Remembered>,
     by_key: BTreeMap<Vec<u8>, Index>,
@@ -114,23 +115,15 @@ pub(super) struct OnceTable {
 }
 
 /// Entries of one owner.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Share {
     indexes: BTreeSet<Index>,
     kept_bytes: usize,
 }
 
 impl OnceTable {
-    /// Restores the table from the LSM store.
-    pub(super) fn restored(remembered: Vec<(Index, Remembered)>) -> OnceTable {
-        let mut restored = OnceTable::default();
-        if mutant("idempotency_keys_lost_at_a_restart") {
-            return restored;
-        }
-        for (index, one) in remembered {
-            restored.add(index, one);
-        }
-        restored
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Index, &Remembered)> {
+        self.by_index.iter()
     }
 
     fn add(&mut self, index: Index, one: Remembered) {
@@ -224,14 +217,27 @@ impl OnceTable {
         self.changed.push_back(index);
         self.changed_bytes += ROW_BYTES;
     }
+}
 
-    /// Upper bound of the memory that the next flush needs for the changes, in bytes.
-    pub(super) fn changed_bytes(&self) -> u64 {
+impl Table for OnceTable {
+    fn key_spaces(&self) -> &'static [u8] {
+        &[rows::REMEMBERED]
+    }
+
+    fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
+        let index = rows::number_of_row(key).ok_or(SHORT_KEY)?;
+        let index = Index::new(index).ok_or("the key of a row has no index")?;
+        if !mutant("idempotency_keys_lost_at_a_restart") {
+            self.add(index, Remembered::decode(value)?);
+        }
+        Ok(())
+    }
+
+    fn changed_bytes(&self) -> u64 {
         self.changed_bytes
     }
 
-    /// Rows of the entries changed since the last freeze, ascending.
-    pub(super) fn take_changed(&mut self) -> Vec<Row> {
+    fn take_changed(&mut self) -> Box<dyn ChangedRows> {
         self.changed_bytes = 0;
         let mut changed: Vec<Index> = std::mem::take(&mut self.changed).into();
         changed.sort_unstable();
@@ -240,7 +246,7 @@ impl OnceTable {
             key: rows::once_row(index),
             value: self.by_index.get(&index).map(Remembered::encode),
         };
-        changed.into_iter().map(row).collect()
+        Box::new(changed.into_iter().map(row).collect::<Vec<_>>())
     }
 }
 
@@ -260,7 +266,7 @@ mod tests {
             revision: Revision(3),
         });
         table.remember(index(5), (b"key", 0x1234), 0, &outcome, Revision(3));
-        let rows = table.take_changed();
+        let rows: Vec<_> = table.take_changed().rows().collect();
         let value = rows[0].value.as_ref().expect("it is remembered");
         let hex: String = value.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, "01036b657980c0ddeec102b424020003");
@@ -302,8 +308,10 @@ mod tests {
                 .is_some()
         );
         // A restored table removes the same entries.
-        let rows: Vec<_> = table.by_index.clone().into_iter().collect();
-        let mut restored = OnceTable::restored(rows);
+        let mut restored = OnceTable::default();
+        for (index, one) in table.iter() {
+            restored.restore(&rows::once_row(*index), &one.encode()).unwrap();
+        }
         for table in [&mut table, &mut restored] {
             let at = MAX_REMEMBERED as u64 + 10;
             table.remember(index(at), (b"another", at), 0, &outcome, Revision(1));
@@ -329,6 +337,6 @@ mod tests {
             .unwrap_err();
         assert_eq!(conflict.code, ErrorCode::IdempotencyConflict);
         assert_eq!(table.next_us(), Some(2 + REMEMBERED_US));
-        assert_eq!(table.take_changed().len(), MAX_REMEMBERED + 1);
+        assert_eq!(table.take_changed().rows().count(), MAX_REMEMBERED + 1);
     }
 }

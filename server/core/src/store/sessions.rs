@@ -15,6 +15,7 @@ use super::base::Row;
 use super::outcome::{Kept, Outcome};
 use super::rows;
 use super::shares::Shares;
+use super::tables::{ChangedRows, SHORT_KEY, Table};
 
 /// Maximum number of sessions.
 pub(super) const MAX_SESSIONS: usize = 100_000;
@@ -155,7 +156,7 @@ pub(super) enum MembershipStatus {
 /// * `hints` contains each session once, at its `hint_us`, which is never later than its deadline: a write
 ///   moves only the deadline.
 /// * `kept_bytes` is the sum over all sessions; `owned` counts the sessions of each owner.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Sessions {
     by_id: BTreeMap<SessionId, Session>,
     owned: Shares,
@@ -168,20 +169,8 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    /// Restores the sessions from the LSM store.
-    pub(super) fn restored(sessions: Vec<(SessionId, Session)>) -> Sessions {
-        let mut restored = Sessions::default();
-        for (id, mut session) in sessions {
-            if mutant("X19_answers_of_sessions_lost_at_a_restart") {
-                session.acknowledge(u64::MAX);
-                session.first_unacknowledged = 1;
-            }
-            restored.kept_bytes += session.kept_bytes;
-            restored.hints.insert((session.hint_us, id));
-            restored.owned.add(Owner::of_session(id));
-            restored.by_id.insert(id, session);
-        }
-        restored
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&SessionId, &Session)> {
+        self.by_id.iter()
     }
 
     pub(super) fn count(&self) -> usize {
@@ -293,14 +282,32 @@ impl Sessions {
     pub(super) fn next_us(&self) -> Option<u64> {
         self.hints.first().map(|(hint_us, _)| *hint_us)
     }
+}
 
-    /// Upper bound of the memory that the next flush needs for the changes, in bytes.
-    pub(super) fn changed_bytes(&self) -> u64 {
+impl Table for Sessions {
+    fn key_spaces(&self) -> &'static [u8] {
+        &[rows::SESSIONS]
+    }
+
+    fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
+        let id = SessionId(rows::number_of_row(key).ok_or(SHORT_KEY)?);
+        let mut session = Session::decode(value)?;
+        if mutant("X19_answers_of_sessions_lost_at_a_restart") {
+            session.acknowledge(u64::MAX);
+            session.first_unacknowledged = 1;
+        }
+        self.kept_bytes += session.kept_bytes;
+        self.hints.insert((session.hint_us, id));
+        self.owned.add(Owner::of_session(id));
+        self.by_id.insert(id, session);
+        Ok(())
+    }
+
+    fn changed_bytes(&self) -> u64 {
         self.changed_bytes
     }
 
-    /// Rows of the sessions changed since the last freeze, ascending.
-    pub(super) fn take_changed(&mut self) -> Vec<Row> {
+    fn take_changed(&mut self) -> Box<dyn ChangedRows> {
         self.changed_bytes = 0;
         let mut changed = std::mem::take(&mut self.changed);
         changed.sort_unstable();
@@ -318,7 +325,7 @@ impl Sessions {
                 }),
             }
         };
-        changed.into_iter().map(row).collect()
+        Box::new(changed.into_iter().map(row).collect::<Vec<_>>())
     }
 }
 
@@ -427,7 +434,7 @@ mod tests {
         let refused = Err(Failure::new(ErrorCode::LeaseNotFound, "none"));
         sessions.applied(once(2, 1), &refused, Revision(1));
         sessions.applied(once(4, 1), &put(4), Revision(4));
-        let rows = sessions.take_changed();
+        let rows: Vec<_> = sessions.take_changed().rows().collect();
         let value = rows[0].value.as_ref().expect("it is there");
         let read = Session::decode(value).expect("just encoded");
         assert_eq!(Some(&read), sessions.by_id.get(&ID));

@@ -11,7 +11,7 @@ pub(super) const fn share_of(most: usize) -> usize {
 }
 
 /// Number of leases or sessions of each owner.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Shares(BTreeMap<Owner, usize>);
 
 impl Shares {

@@ -1,50 +1,116 @@
-//! Tables that are completely in memory as well as in the LSM store: deadlines, leases with their attached
-//! keys, sessions and idempotency keys. They are read once, at startup or after a snapshot was installed.
+//! Replicated tables that are completely in memory as well as in the LSM store. They are read once, at startup
+//! or after a snapshot was installed. A new one implements [`Table`] and gets a line in `tables!` below.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 
-use bytes::Bytes;
 use raftkv_protocol::{LeaseId, SessionId};
 use raftkv_raft::Index;
 
 use super::base::{BaseView, Row};
+use super::deadlines::Deadlines;
 use super::error::StoreError;
 use super::key::Key;
-use super::leases::{ChangedLeases, StoredLease};
-use super::once::Remembered;
+use super::leases::Leases;
+use super::once::OnceTable;
 use super::outcome::Outcome;
-use super::rows;
-use super::sessions::Session;
+use super::sessions::Sessions;
 use super::state::damaged;
+use super::{flush_metadata, rows};
 
-/// The tables in a version of the LSM store.
-#[derive(Clone, Debug, Default)]
-pub struct Tables {
-    /// Deadlines of keys.
-    pub(super) deadlines: Vec<(u64, Key)>,
-    pub(super) leases: Vec<(LeaseId, StoredLease)>,
-    pub(super) attached: Vec<(LeaseId, Key)>,
-    pub(super) sessions: Vec<(SessionId, Session)>,
-    pub(super) remembered: Vec<(Index, Remembered)>,
+/// A replicated table.
+pub(super) trait Table {
+    /// First bytes of the keys of its rows.
+    fn key_spaces(&self) -> &'static [u8];
+
+    /// Adds a stored row. Rows arrive in ascending order.
+    ///
+    /// # Errors
+    /// A description of the problem, if the row is invalid.
+    fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str>;
+
+    /// Approximate memory that the next flush needs for the changes, in bytes.
+    fn changed_bytes(&self) -> u64;
+
+    /// Takes the changes since the last freeze.
+    fn take_changed(&mut self) -> Box<dyn ChangedRows>;
+}
+
+/// Changes of one table, with their state at a freeze.
+pub(super) trait ChangedRows: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
+    /// The rows, ascending.
+    fn rows(&self) -> Box<dyn Iterator<Item = Row> + '_>;
+}
+
+impl ChangedRows for Vec<Row> {
+    fn rows(&self) -> Box<dyn Iterator<Item = Row> + '_> {
+        Box::new(self.iter().cloned())
+    }
+}
+
+/// Error of [`Table::restore`].
+pub(super) const SHORT_KEY: &str = "the key of a row is too short";
+
+macro_rules! tables {
+    ($($name:ident: $table:ty,)+) => {
+        /// The replicated tables of a state.
+        #[derive(Clone, Debug, Default)]
+        pub struct Tables {
+            $(pub(super) $name: $table,)+
+        }
+
+        impl Tables {
+            fn each(&mut self) -> impl Iterator<Item = &mut dyn Table> {
+                [$(&mut self.$name as &mut dyn Table),+].into_iter()
+            }
+
+            /// Memory for the changes since the last freeze, in bytes.
+            pub(super) fn changed_bytes(&self) -> u64 {
+                0 $(+ self.$name.changed_bytes())+
+            }
+        }
+    };
+}
+
+// In the order of their key spaces.
+tables! {
+    deadlines: Deadlines,
+    leases: Leases,
+    sessions: Sessions,
+    once: OnceTable,
 }
 
 impl Tables {
+    /// Takes the changes since the last freeze.
+    pub(super) fn take_changed(&mut self) -> ChangedTables {
+        let spaces = self.each().flat_map(|table| table.key_spaces());
+        assert!(
+            spaces.is_sorted_by(|one, next| one < next),
+            "the key spaces of the tables ascend"
+        );
+        let changed = ChangedTables {
+            size_bytes: self.changed_bytes(),
+            tables: self.each().map(|table| table.take_changed()).collect(),
+        };
+        assert_eq!(self.changed_bytes(), 0, "a freeze takes all changes");
+        changed
+    }
+
     /// Deadlines of keys, ascending.
     pub fn deadlines(&self) -> impl Iterator<Item = (u64, &Key)> {
-        self.deadlines
-            .iter()
-            .map(|(deadline_us, key)| (*deadline_us, key))
+        self.deadlines.due(u64::MAX)
     }
 
     /// Leases with their time to live and their deadlines, ascending.
     pub fn leases(&self) -> impl Iterator<Item = (LeaseId, u64, u64)> {
-        let leases = self.leases.iter();
-        leases.map(|(id, lease)| (*id, lease.ttl_ms, lease.deadline_us))
+        let leases = self.leases.after(LeaseId(0));
+        leases.map(|(id, lease)| (id, lease.ttl_ms, lease.deadline_us))
     }
 
     /// Keys attached to leases, ascending by lease.
     pub fn attached(&self) -> impl Iterator<Item = (LeaseId, &Key)> {
-        self.attached.iter().map(|(id, key)| (*id, key))
+        self.leases.attachments()
     }
 
     /// Sessions with their deadlines and the results of their unacknowledged writes, by sequence number.
@@ -55,7 +121,7 @@ impl Tables {
 
     /// Idempotency keys with their results, by the index of the entry.
     pub fn remembered(&self) -> impl Iterator<Item = (Index, &[u8], Outcome)> {
-        let remembered = self.remembered.iter();
+        let remembered = self.once.iter();
         remembered.map(|(index, one)| (*index, one.key(), one.outcome()))
     }
 }
@@ -63,54 +129,30 @@ impl Tables {
 /// Reads all tables from a version of the LSM store.
 ///
 /// # Errors
-/// If the LSM store fails or a row is damaged.
+/// If the LSM store fails, or a row is damaged or belongs to an unknown table.
 pub fn tables_in(view: &impl BaseView) -> Result<Tables, StoreError> {
-    let too_short = "the key of a row is too short";
-    let deadline = |key: &[u8], _: &[u8]| rows::deadline_of_row(key).ok_or(too_short);
-    let lease = |key: &[u8], value: &[u8]| {
-        let id = rows::number_of_row(key).ok_or(too_short)?;
-        Ok((LeaseId(id), StoredLease::decode(value)?))
-    };
-    let attached = |key: &[u8], _: &[u8]| rows::attached_of_row(key).ok_or(too_short);
-    let session = |key: &[u8], value: &[u8]| {
-        let id = rows::number_of_row(key).ok_or(too_short)?;
-        Ok((SessionId(id), Session::decode(value)?))
-    };
-    let remembered = |key: &[u8], value: &[u8]| {
-        let index = rows::number_of_row(key).and_then(Index::new);
-        Ok((
-            index.ok_or("the key of a row has no index")?,
-            Remembered::decode(value)?,
-        ))
-    };
-    Ok(Tables {
-        deadlines: table(view, rows::DEADLINES, deadline)?,
-        leases: table(view, rows::LEASES, lease)?,
-        attached: table(view, rows::ATTACHED, attached)?,
-        sessions: table(view, rows::SESSIONS, session)?,
-        remembered: table(view, rows::REMEMBERED, remembered)?,
-    })
-}
-
-fn table<T>(
-    view: &impl BaseView,
-    space: u8,
-    decode: impl Fn(&[u8], &[u8]) -> Result<T, &'static str>,
-) -> Result<Vec<T>, StoreError> {
-    let decoded = |row: Result<(Bytes, Bytes), StoreError>| {
+    let mut tables = Tables::default();
+    let before_records = view.range(&[0], Some(&rows::record_row(&[])));
+    for row in before_records.chain(view.range(rows::RECORDS_END, None)) {
         let (key, value) = row?;
-        decode(&key, &value).map_err(damaged)
-    };
-    view.range(&[space], Some(&[space + 1])).map(decoded).collect()
+        if key == flush_metadata::ROW_KEY {
+            continue;
+        }
+        let table = tables.each().find(|table| table.key_spaces().contains(&key[0]));
+        table
+            .ok_or("a row belongs to an unknown table; if a newer version of raftkv wrote it, start that version")
+            .and_then(|table| table.restore(&key, &value))
+            .map_err(damaged)?;
+    }
+    assert_eq!(tables.changed_bytes(), 0, "restored rows are no changes");
+    Ok(tables)
 }
 
-/// Leases, sessions and idempotency keys that changed while a memtable was active, with their state when it
-/// was frozen. The records of the memtable contain the changes to lease attachments.
+/// Changes to the tables while a memtable was active, with their state when it was frozen. The records of the
+/// memtable contain the changes to deadlines and lease attachments.
 #[derive(Debug, Default)]
 pub(super) struct ChangedTables {
-    pub(super) leases: ChangedLeases,
-    pub(super) sessions: Vec<Row>,
-    pub(super) remembered: Vec<Row>,
+    tables: Vec<Box<dyn ChangedRows>>,
     /// Approximate memory use, in bytes.
     pub(super) size_bytes: u64,
 }
@@ -118,7 +160,27 @@ pub(super) struct ChangedTables {
 impl ChangedTables {
     /// Rows of all changed items, ascending.
     pub(super) fn rows(&self) -> impl Iterator<Item = Row> {
-        let others = self.sessions.iter().chain(&self.remembered).cloned();
-        self.leases.rows().chain(others)
+        self.tables.iter().flat_map(|table| table.rows())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::base::{Base, BaseConfig, LsmBase};
+
+    #[test]
+    fn a_row_of_an_unknown_table_is_an_error() {
+        for space in [0, 3, 200, 255] {
+            let directory = tempfile::tempdir().unwrap();
+            let base = LsmBase::open(&directory.path().join("base"), &BaseConfig::default()).unwrap();
+            let row = Row {
+                key: vec![space, 1].into(),
+                value: Some("row".into()),
+            };
+            base.ingest(&mut std::iter::once(Ok(row))).unwrap();
+            let error = tables_in(&base.view().unwrap()).unwrap_err();
+            assert!(error.to_string().contains("unknown table"), "{error}");
+        }
     }
 }

@@ -22,21 +22,21 @@ impl Store {
         let Some(once) = once_of(&entry.stamp) else {
             return self.execute(entry.id.index, command);
         };
-        if mutant("X25_session_made_silently") && self.sessions.ttl_ms(once.session).is_none() {
+        if mutant("X25_session_made_silently") && self.tables.sessions.ttl_ms(once.session).is_none() {
             let deadline_us = self.deadline_after(1_000);
-            self.sessions.open(once.session, 1_000, deadline_us);
+            self.tables.sessions.open(once.session, 1_000, deadline_us);
         }
-        let Some(ttl_ms) = self.sessions.ttl_ms(once.session) else {
+        let Some(ttl_ms) = self.tables.sessions.ttl_ms(once.session) else {
             mark("session: write refused, it has ended");
             return Some(Err(expired(once.session)));
         };
         self.renew_session(once.session, ttl_ms);
-        match self.sessions.membership_status(once) {
+        match self.tables.sessions.membership_status(once) {
             MembershipStatus::Answered(outcome) => Some(outcome),
             MembershipStatus::Fresh => {
                 self.effects.add(kind::SESSION_WRITE, once.sequence);
                 let outcome = self.execute(entry.id.index, command)?;
-                self.sessions.applied(once, &outcome, self.revision);
+                self.tables.sessions.applied(once, &outcome, self.revision);
                 Some(outcome)
             }
         }
@@ -45,14 +45,15 @@ impl Store {
     /// Executes an encoded command, unless one was executed recently under the same idempotency key.
     pub(super) fn execute_once(&mut self, index: Index, key: &[u8], command: &[u8]) -> Option<Outcome> {
         let fingerprint = fingerprint(command);
-        if let Some(outcome) = self.once.find(key, fingerprint) {
+        if let Some(outcome) = self.tables.once.find(key, fingerprint) {
             return Some(outcome);
         }
         let decoded = decode_command(command).expect("a command with an idempotency key was checked");
         let outcome = self.execute(index, &decoded)?;
         self.effects.add(kind::REMEMBERED, fingerprint);
         let log_time_us = self.log_time_us;
-        self.once
+        self.tables
+            .once
             .remember(index, (key, fingerprint), log_time_us, &outcome, self.revision);
         Some(outcome)
     }
@@ -60,13 +61,16 @@ impl Store {
     /// Grants a lease. Without an `id`, derives a unique one from `index`, the index of the entry.
     pub(super) fn grant_lease(&mut self, index: Index, id: Option<LeaseId>, ttl_ms: u64) -> Outcome {
         let id = id.unwrap_or(LeaseId(LeaseId::FIRST_OF_SERVER.0 + self.fresh_name(index)));
-        if self.leases.get(id).is_some() {
+        if self.tables.leases.get(id).is_some() {
             let message = format!("lease {id} already exists; nothing was changed");
             return Err(Failure::new(ErrorCode::LeaseExists, message));
         }
         check_room(
             "leases",
-            (self.leases.count(), self.leases.count_of(Owner::of_lease(id))),
+            (
+                self.tables.leases.count(),
+                self.tables.leases.count_of(Owner::of_lease(id)),
+            ),
             MAX_LEASES,
             "attach more keys to each lease, and revoke unused ones",
         )?;
@@ -77,7 +81,7 @@ impl Store {
     pub(super) fn renew_leases(&mut self, ids: &[LeaseId]) -> Outcome {
         let mut renewed = Vec::with_capacity(ids.len());
         for id in ids {
-            let ttl_ms = self.leases.get(*id).map(|lease| lease.ttl_ms);
+            let ttl_ms = self.tables.leases.get(*id).map(|lease| lease.ttl_ms);
             if let Some(ttl_ms) = ttl_ms {
                 self.set_lease(*id, ttl_ms);
             }
@@ -88,13 +92,13 @@ impl Store {
 
     fn set_lease(&mut self, id: LeaseId, ttl_ms: u64) {
         let deadline_us = self.deadline_after(ttl_ms);
-        self.leases.set(id, StoredLease { ttl_ms, deadline_us });
+        self.tables.leases.set(id, StoredLease { ttl_ms, deadline_us });
         self.effects.add(kind::LEASE_SET, id.0);
         self.effects.add(ttl_ms, deadline_us);
     }
 
     pub(super) fn revoke_lease(&mut self, id: LeaseId) -> Outcome {
-        if self.leases.get(id).is_none() {
+        if self.tables.leases.get(id).is_none() {
             return Err(lease_not_found(id));
         }
         let deleted = self.end_lease(id) as u64;
@@ -107,7 +111,7 @@ impl Store {
     /// Ends an existing lease and deletes its keys at one revision. Returns the number of keys.
     pub(super) fn end_lease(&mut self, id: LeaseId) -> usize {
         self.effects.add(kind::LEASE_ENDED, id.0);
-        let keys = self.leases.end(id);
+        let keys = self.tables.leases.end(id);
         if !keys.is_empty() {
             let revision = self.next_revision();
             for key in &keys {
@@ -121,39 +125,43 @@ impl Store {
         check_room(
             "sessions",
             (
-                self.sessions.count(),
-                self.sessions.count_of(Owner::of_session(session)),
+                self.tables.sessions.count(),
+                self.tables.sessions.count_of(Owner::of_session(session)),
             ),
             MAX_SESSIONS,
             "share one client between tasks, or use at-most-once writes, which need no session; unused sessions expire",
         )?;
-        if self.sessions.ttl_ms(session).is_some() {
+        if self.tables.sessions.ttl_ms(session).is_some() {
             let message = format!("session {session} already exists: open it under another id");
             return Err(Failure::new(ErrorCode::Overloaded, message));
         }
         let deadline_us = self.deadline_after(ttl_ms);
-        self.sessions.open(session, ttl_ms, deadline_us);
+        self.tables.sessions.open(session, ttl_ms, deadline_us);
         self.effects.add(kind::SESSION_SET, session.0);
         self.effects.add(ttl_ms, deadline_us);
         Ok(Answer::SessionOpened { session, ttl_ms })
     }
 
     pub(super) fn keep_session(&mut self, session: SessionId) -> Outcome {
-        let ttl_ms = self.sessions.ttl_ms(session).ok_or_else(|| expired(session))?;
+        let ttl_ms = self
+            .tables
+            .sessions
+            .ttl_ms(session)
+            .ok_or_else(|| expired(session))?;
         self.renew_session(session, ttl_ms);
         Ok(Answer::SessionDone)
     }
 
     fn renew_session(&mut self, session: SessionId, ttl_ms: u64) {
         let deadline_us = self.deadline_after(ttl_ms);
-        self.sessions.renew(session, deadline_us);
+        self.tables.sessions.renew(session, deadline_us);
         self.effects.add(kind::SESSION_SET, session.0);
         self.effects.add(ttl_ms, deadline_us);
     }
 
     /// Closes a session. Succeeds also if the session no longer exists.
     pub(super) fn close_session(&mut self, session: SessionId) -> Outcome {
-        if self.sessions.end(session) {
+        if self.tables.sessions.end(session) {
             self.effects.add(kind::SESSION_ENDED, session.0);
         }
         Ok(Answer::SessionDone)
@@ -162,9 +170,9 @@ impl Store {
     /// State of a lease, with as many of its keys as fit in an answer.
     #[must_use]
     pub fn lease(&self, id: LeaseId, now_us: u64) -> Option<LeaseState> {
-        let mut state = self.lease_state(id, *self.leases.get(id)?, now_us);
+        let mut state = self.lease_state(id, *self.tables.leases.get(id)?, now_us);
         let mut room = MAX_TXN_ANSWER_BYTES;
-        for key in self.leases.keys_of(id) {
+        for key in self.tables.leases.keys_of(id) {
             let Some(left) = room.checked_sub(key.as_bytes().len()) else {
                 break;
             };
@@ -177,7 +185,7 @@ impl Store {
     /// States of the leases with an id above `id`, as many as fit in an answer.
     #[must_use]
     pub fn leases_after(&self, id: LeaseId, now_us: u64) -> Vec<LeaseState> {
-        let after = self.leases.after(id).take(MAX_PAGE_LEASES);
+        let after = self.tables.leases.after(id).take(MAX_PAGE_LEASES);
         after
             .map(|(id, lease)| self.lease_state(id, lease, now_us))
             .collect()
@@ -188,7 +196,7 @@ impl Store {
             id,
             ttl_ms: lease.ttl_ms,
             remaining_ms: lease.deadline_us.saturating_sub(now_us) / 1000,
-            key_count: self.leases.key_count(id) as u64,
+            key_count: self.tables.leases.key_count(id) as u64,
             keys: Vec::new(),
         }
     }

@@ -355,10 +355,10 @@ impl<'a> Planner<'_, 'a> {
     }
 
     fn live_lease(&self, id: LeaseId) -> Result<LeaseId, Failure> {
-        if self.store.leases.get(id).is_none() {
+        if self.store.tables.leases.get(id).is_none() {
             return Err(lease_not_found(id));
         }
-        if self.store.leases.key_count(id) >= MAX_KEYS_PER_LEASE {
+        if self.store.tables.leases.key_count(id) >= MAX_KEYS_PER_LEASE {
             let message =
                 format!("lease {id} has reached the limit of {MAX_KEYS_PER_LEASE} keys; nothing was changed");
             return Err(Failure::new(ErrorCode::TooLarge, message));

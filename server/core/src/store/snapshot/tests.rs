@@ -80,7 +80,7 @@ fn what_arrives_is_what_was_sent_history_and_tables_included() {
     assert_eq!(rows(&received.base), rows(a.base()));
     let sent = flush_metadata_in(&a.base().view().expect("readable")).expect("readable");
     assert_eq!(Some(received.flush_metadata), sent);
-    assert_eq!(received.tables.deadlines.len(), 1);
+    assert_eq!(received.tables.deadlines().count(), 1);
     let (ours, theirs) = (a.history().statistics(), received.history.statistics());
     assert_eq!(ours.memtables, theirs.memtables);
     for revision in 1..=203 {

@@ -80,6 +80,10 @@ fn a_batch_outlasts_a_flush_and_a_restart_but_not_its_term() {
         .unwrap()
         .expect("a flush");
     let encoded = flushed.encode();
+    assert_eq!(
+        FlushMetadata::decode(&[&encoded[..], &[0]].concat()),
+        Err("the flush metadata has unknown fields")
+    );
     assert!(
         encoded.starts_with(
             &FlushMetadata {

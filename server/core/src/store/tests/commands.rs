@@ -307,7 +307,7 @@ fn check_tables(world: &World, a: &Applier) {
     };
     let listed: Vec<_> = leases.iter().map(without_keys).collect();
     assert_eq!(a.store.leases_after(LeaseId(0), now_us), listed);
-    assert_eq!(a.store.sessions.count(), world.sessions.len());
+    assert_eq!(a.store.tables.sessions.count(), world.sessions.len());
     let of_keys = world.keys.values().filter_map(|held| held.expires_ms);
     let of_leases = world.leases.values().map(|(_, deadline_ms)| *deadline_ms);
     let of_sessions = world.sessions.values().map(|session| session.deadline_ms);

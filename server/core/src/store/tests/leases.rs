@@ -46,7 +46,7 @@ fn what_is_due_at_once_ends_in_batches_of_a_bounded_size() {
         a.apply(TTL_MS, &Command::Tick);
         entries += 1;
         let looked = looks::take();
-        let left = a.store.leases.count() as u64;
+        let left = a.store.tables.leases.count() as u64;
         assert!(
             living - left <= EXPIRIES_PER_ENTRY as u64,
             "{} at once",
@@ -62,5 +62,5 @@ fn what_is_due_at_once_ends_in_batches_of_a_bounded_size() {
     assert_eq!(entries, due.div_ceil(EXPIRIES_PER_ENTRY as u64));
     // The other leases do not expire early.
     a.apply(TTL_MS + 1, &Command::Tick);
-    assert_eq!(a.store.leases.count() as u64, LEASES - due);
+    assert_eq!(a.store.tables.leases.count() as u64, LEASES - due);
 }
