@@ -8,7 +8,8 @@ use thiserror::Error;
 use crate::owner::OWNED_KEY_BYTES;
 use crate::wire::append;
 use crate::{
-    Author, ErrorCode, Failure, LeaseId, Limits, MAX_TXN_KEYS, Once, Owner, Revision, SessionId, Txn,
+    Author, ClusterVersion, ErrorCode, Failure, LeaseId, Limits, MAX_TXN_KEYS, Once, Owner, Revision,
+    SessionId, Txn,
 };
 
 /// Maximum length of an `Idempotency-Key`, in bytes.
@@ -128,6 +129,44 @@ pub enum Command<'a> {
         /// Same as in [`Command::OpenSession`].
         ttl_ms: u64,
     },
+    /// Records the leader's wall-clock time at the log time of this entry. Proposed only by the leader.
+    WallTime {
+        /// Microseconds since 1970.
+        wall_us: u64,
+    },
+    /// Names the authors of the following entries of the same term. Proposed only by the leader.
+    Authors {
+        /// The distinct names.
+        names: Vec<String>,
+        /// For each entry, the position of its author in `names`.
+        entries: Vec<Option<usize>>,
+    },
+}
+
+impl Command<'_> {
+    /// The lowest cluster version in which the command can be proposed.
+    #[must_use]
+    pub fn cluster_version(&self) -> ClusterVersion {
+        match self {
+            Command::Put { .. }
+            | Command::Delete { .. }
+            | Command::Tick
+            | Command::KeepHistoryFrom { .. }
+            | Command::Txn(_)
+            | Command::GrantLease { .. }
+            | Command::RenewLeases { .. }
+            | Command::RevokeLease { .. }
+            | Command::OpenSession { .. }
+            | Command::RenewSession { .. }
+            | Command::CloseSession { .. }
+            | Command::Scrub { .. }
+            | Command::OpenSessionAs { .. } => ClusterVersion::V1,
+            Command::Once { command, .. } => {
+                decode_command(command).map_or(ClusterVersion::V1, |inner| inner.cluster_version())
+            }
+            Command::WallTime { .. } | Command::Authors { .. } => ClusterVersion::V2,
+        }
+    }
 }
 
 /// A decoded command that was checked against the limits. Only commands in this form can be proposed.
@@ -137,6 +176,7 @@ pub struct CheckedCommand {
     once: Option<Once>,
     author: Option<Author>,
     only_reads: bool,
+    cluster_version: ClusterVersion,
 }
 
 impl CheckedCommand {
@@ -171,12 +211,13 @@ impl CheckedCommand {
             )
         })?;
         check(&command, limits)?;
-        let only_reads = only_reads(&command);
+        let (only_reads, cluster_version) = (only_reads(&command), command.cluster_version());
         Ok(CheckedCommand {
             encoded,
             once: None,
             author: None,
             only_reads,
+            cluster_version,
         })
     }
 
@@ -186,36 +227,50 @@ impl CheckedCommand {
     /// Same as [`CheckedCommand::from_client`].
     pub fn new(command: &Command<'_>, limits: &Limits) -> Result<CheckedCommand, Failure> {
         check(command, limits)?;
-        let checked = CheckedCommand {
+        let checked = CheckedCommand::trusted(command);
+        limits.check_request(&checked.encoded)?;
+        Ok(checked)
+    }
+
+    /// Encodes a command that needs no further check.
+    fn trusted(command: &Command<'_>) -> CheckedCommand {
+        CheckedCommand {
             encoded: encode(command),
             once: None,
             author: None,
             only_reads: only_reads(command),
-        };
-        limits.check_request(&checked.encoded)?;
-        Ok(checked)
+            cluster_version: command.cluster_version(),
+        }
+    }
+
+    /// Creates the leader's [`Command::WallTime`].
+    #[must_use]
+    pub fn wall_time(wall_us: u64) -> CheckedCommand {
+        CheckedCommand::trusted(&Command::WallTime { wall_us })
+    }
+
+    /// Creates the leader's [`Command::Authors`].
+    #[must_use]
+    pub fn authors(names: Vec<String>, entries: Vec<Option<usize>>) -> CheckedCommand {
+        CheckedCommand::trusted(&Command::Authors { names, entries })
+    }
+
+    /// The lowest cluster version in which the command can be proposed.
+    #[must_use]
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.cluster_version
     }
 
     /// Creates the leader's [`Command::Tick`].
     #[must_use]
     pub fn tick() -> CheckedCommand {
-        CheckedCommand {
-            encoded: encode(&Command::Tick),
-            once: None,
-            author: None,
-            only_reads: false,
-        }
+        CheckedCommand::trusted(&Command::Tick)
     }
 
     /// Creates a [`Command::KeepHistoryFrom`].
     #[must_use]
     pub fn keep_history_from(oldest: Revision) -> CheckedCommand {
-        CheckedCommand {
-            encoded: encode(&Command::KeepHistoryFrom { oldest }),
-            once: None,
-            author: None,
-            only_reads: false,
-        }
+        CheckedCommand::trusted(&Command::KeepHistoryFrom { oldest })
     }
 
     /// Creates the leader's [`Command::Scrub`].
@@ -226,12 +281,7 @@ impl CheckedCommand {
             max_keys,
             max_bytes,
         };
-        CheckedCommand {
-            encoded: encode(&command),
-            once: None,
-            author: None,
-            only_reads: false,
-        }
+        CheckedCommand::trusted(&command)
     }
 
     /// Returns whether the command needs disk space rather than freeing it. Such commands are refused when
@@ -309,6 +359,8 @@ fn grows(command: &Command<'_>) -> bool {
         Command::Once { command, .. } => decode_command(command).is_ok_and(|command| grows(&command)),
         Command::Delete { .. }
         | Command::Tick
+        | Command::WallTime { .. }
+        | Command::Authors { .. }
         | Command::KeepHistoryFrom { .. }
         | Command::RenewLeases { .. }
         | Command::RevokeLease { .. }
@@ -330,6 +382,9 @@ fn check(command: &Command<'_>, limits: &Limits) -> Result<(), Failure> {
             ttl_ms.map_or(Ok(()), check_ttl)
         }
         Command::Delete { key, .. } => limits.check_key(key),
+        Command::WallTime { .. } | Command::Authors { .. } => {
+            refused("only the leader can record times and authors")
+        }
         Command::Tick => refused("only the leader can advance log time"),
         Command::KeepHistoryFrom { .. } => {
             refused("history cannot be trimmed in a session or under an idempotency key")

@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Complete list of error codes, shared by the native protocol and HTTP. New codes are only appended.
+/// Complete list of error codes, shared by the native protocol and HTTP. A released client ends the connection
+/// at a code that it does not know, so a new code needs a feature bit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ErrorCode {
     /// The request is invalid and will always be refused. HTTP 400.

@@ -34,8 +34,12 @@ pub const HISTORY: u64 = 8;
 /// Feature bit: the listener understands forwarded writes with an [`Author`](crate::Author).
 pub const AUTHORS: u64 = 16;
 
+/// Feature bit: the listener understands [`VersionMessage`](crate::VersionMessage) and the requests about the
+/// cluster version.
+pub const CLUSTER_VERSIONS: u64 = 32;
+
 /// All features that this program supports.
-pub const KNOWN_FEATURES: u64 = ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS;
+pub const KNOWN_FEATURES: u64 = ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.

@@ -38,6 +38,7 @@
 
 mod author;
 mod backup;
+mod cluster_version;
 mod command;
 mod convention;
 mod error;
@@ -64,6 +65,7 @@ mod wire;
 
 pub use author::Author;
 pub use backup::{BackupPiece, BackupRequest};
+pub use cluster_version::{ClusterVersion, NodeInfo, VersionMessage};
 pub use command::{
     CheckedCommand, Command, CommandError, Condition, MAX_IDEMPOTENCY_KEY_BYTES, MAX_TTL_MS, decode_command,
 };
@@ -75,8 +77,8 @@ pub use frame::{
     FRAME_HEADER_BYTES, FrameDecoder, FrameError, HANDSHAKE_BYTES, RESERVE_STEP_BYTES, write_frame,
 };
 pub use handshake::{
-    AUTHORS, HISTORY, HandshakeReply, Hello, KNOWN_FEATURES, LIFETIMES, MAGIC, PROTOCOL_VERSIONS,
-    REQUIRED_FEATURES, ROOM_REPORTS, Rejection, RejectionCode, Speaker, Welcome,
+    AUTHORS, CLUSTER_VERSIONS, HISTORY, HandshakeReply, Hello, KNOWN_FEATURES, LIFETIMES, MAGIC,
+    PROTOCOL_VERSIONS, REQUIRED_FEATURES, ROOM_REPORTS, Rejection, RejectionCode, Speaker, Welcome,
 };
 pub use history::{
     Change, DiffPage, Difference, HistoryCursor, HistoryPage, HistoryRequest, HistorySubject,

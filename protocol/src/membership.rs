@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, ClusterId, Introduction, NodeId, NodeName};
+use crate::{Address, ClusterId, Introduction, NodeId, NodeName, VersionMessage};
 
 /// A change of the members or the leader. Executed by the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +76,8 @@ pub enum MembershipMessage {
     MembershipStatus(MembershipStatusReply),
     /// Disk space report of a member. Sent only to nodes that support [`ROOM_REPORTS`](crate::ROOM_REPORTS).
     Room(RoomReport),
+    /// Sent only to nodes that support [`CLUSTER_VERSIONS`](crate::CLUSTER_VERSIONS).
+    Version(VersionMessage),
 }
 
 /// Request of a new node to join the cluster.

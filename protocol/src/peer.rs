@@ -8,7 +8,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::types::fixed_length;
-use crate::{Address, ClusterId, GroupId, Member, MembershipMessage, NodeId, NodeName, ROOM_REPORTS};
+use crate::{
+    Address, CLUSTER_VERSIONS, ClusterId, GroupId, Member, MembershipMessage, NodeId, NodeName, ROOM_REPORTS,
+};
 
 /// A message from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +31,7 @@ impl PeerMessage {
     pub fn features(&self) -> u64 {
         match self {
             PeerMessage::Membership(MembershipMessage::Room(_)) => ROOM_REPORTS,
+            PeerMessage::Membership(MembershipMessage::Version(_)) => CLUSTER_VERSIONS,
             PeerMessage::Raft(_)
             | PeerMessage::Introduce(_)
             | PeerMessage::Bootstrap(_)

@@ -8,8 +8,8 @@ use thiserror::Error;
 
 use crate::{
     Address, BackupPiece, BackupRequest, CheckedCommand, ClusterId, DiffPage, ErrorCode, HistoryEpoch,
-    HistoryPage, HistoryRequest, LeaseId, MemberCommand, NodeId, NodeName, RangePage, RangeRequest, Revision,
-    ScrubCommand, ScrubState, SessionId, TxnResult, WatchPart, WatchRequest,
+    HistoryPage, HistoryRequest, LeaseId, MemberCommand, NodeId, NodeInfo, NodeName, RangePage, RangeRequest,
+    Revision, ScrubCommand, ScrubState, SessionId, TxnResult, WatchPart, WatchRequest,
 };
 
 /// Consistency of a read.
@@ -91,6 +91,10 @@ pub enum Request {
     WatchControl(WatchControl),
     /// Reads a page of the changes of a key, or of the differences between two revisions.
     History(Box<HistoryRequest>),
+    /// Returns the cluster versions and warnings of the node.
+    NodeInfo,
+    /// Raises the cluster version to the highest one of the leader's build, if all members can apply it.
+    RaiseClusterVersion,
 }
 
 /// Maximum number of leases in one answer. An answer with fewer is the last one.
@@ -221,6 +225,8 @@ pub enum Answer {
     History(HistoryPage),
     /// A page of the differences between two revisions.
     Diff(DiffPage),
+    /// Answer to [`Request::NodeInfo`] and [`Request::RaiseClusterVersion`].
+    NodeInfo(NodeInfo),
 }
 
 /// State of a lease.

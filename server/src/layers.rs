@@ -27,6 +27,7 @@ const LAYERS: &[&[&str]] = &[
     &["replica"],
     &["cold_files", "watch"],
     &["log", "store"],
+    &["identity_file"],
     &["disk", "membership"],
 ];
 

@@ -21,9 +21,9 @@ use super::{append, expect_end, take};
 use crate::{
     Answer, Author, BackupPiece, BackupRequest, CheckedCommand, ClusterId, Consistency, DiffPage, ErrorCode,
     Failure, GroupId, Header, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, LeaseQuery, LeaseState,
-    Limits, Member, NodeId, Once, ProtocolError, RangePage, RangeRequest, ReadBasis, Record, Request,
-    RequestId, Response, Revision, SESSION_WINDOW, ScrubCommand, ScrubState, SessionId, Status, TxnResult,
-    WatchControl, WatchPart, WatchRequest, Welcome, write_frame,
+    Limits, Member, NodeId, NodeInfo, Once, ProtocolError, RangePage, RangeRequest, ReadBasis, Record,
+    Request, RequestId, Response, Revision, SESSION_WINDOW, ScrubCommand, ScrubState, SessionId, Status,
+    TxnResult, WatchControl, WatchPart, WatchRequest, Welcome, write_frame,
 };
 
 /// Group of every client frame today.
@@ -60,6 +60,8 @@ enum RequestKind {
     History,
     /// A write with the name of its client.
     WriteBy(Option<Once>),
+    NodeInfo,
+    RaiseClusterVersion,
 }
 
 /// Header of a response. `O` borrows for encoding and owns for decoding.
@@ -120,6 +122,7 @@ enum Outcome<S, F, T, R, W> {
     },
     History(Box<HistoryPage>),
     Diff(Box<DiffPage>),
+    NodeInfo(NodeInfo),
 }
 
 /// A record without its value.
@@ -207,6 +210,8 @@ pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, reques
             (kind, command.encoded())
         }
         Request::Status => (RequestKind::Status, &[]),
+        Request::NodeInfo => (RequestKind::NodeInfo, &[]),
+        Request::RaiseClusterVersion => (RequestKind::RaiseClusterVersion, &[]),
         Request::Member(command) => {
             encoded = postcard::to_allocvec(command).expect("plain data always encodes");
             (RequestKind::Member, &encoded)
@@ -264,6 +269,8 @@ pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, reques
 pub fn decode_request(body: Bytes, limits: &Limits) -> Result<ClientRequest, ProtocolError> {
     let (header, rest) = take::<RequestHeader>(EXPECTED_REQUEST, &body)?;
     if let RequestKind::Status
+    | RequestKind::NodeInfo
+    | RequestKind::RaiseClusterVersion
     | RequestKind::Lease(_)
     | RequestKind::WatchControl(_)
     | RequestKind::Scrub(_) = header.kind
@@ -297,6 +304,8 @@ fn request(kind: RequestKind, raw: Bytes, limits: &Limits) -> Result<Request, Fa
         }
         RequestKind::Write => command(None, raw, limits).map(Request::Write),
         RequestKind::Status => Ok(Request::Status),
+        RequestKind::NodeInfo => Ok(Request::NodeInfo),
+        RequestKind::RaiseClusterVersion => Ok(Request::RaiseClusterVersion),
         RequestKind::Member => plain(&raw, "membership change").map(Request::Member),
         RequestKind::WriteOnce(once) => command(Some(once), raw, limits).map(Request::Write),
         RequestKind::WriteBy(once) => {
@@ -456,6 +465,7 @@ fn outcome(response: &Response) -> BorrowedOutcome<'_> {
         },
         Ok(Answer::ConditionFailed { current }) => Outcome::ConditionFailed { current: *current },
         Ok(Answer::Status(status)) => Outcome::Status(status),
+        Ok(Answer::NodeInfo(info)) => Outcome::NodeInfo(info.clone()),
         Ok(Answer::Members(_)) => Outcome::Members,
         Ok(Answer::Read { record, basis }) => Outcome::Read {
             basis: *basis,
@@ -532,6 +542,8 @@ fn answer(
         Outcome::Deleted { existed, revision } => Ok(Answer::Deleted { existed, revision }),
         Outcome::ConditionFailed { current } => Ok(Answer::ConditionFailed { current }),
         Outcome::Status(status) => Ok(Answer::Status(status)),
+        // Fields of later versions may follow.
+        Outcome::NodeInfo(info) => return Ok(Ok(Answer::NodeInfo(info))),
         Outcome::Members => {
             let (members, rest) = take::<Vec<Member>>(EXPECTED_RESPONSE, rest)?;
             expect_end(EXPECTED_RESPONSE, rest)?;

@@ -26,7 +26,7 @@ proptest! {
             Request::Write(command) => prop_assert!(is_slice_of(command.encoded(), &frame)),
             Request::Status
             | Request::Member(_)
-            | Request::Scrub(_)
+            | Request::Scrub(_) | Request::NodeInfo | Request::RaiseClusterVersion
             | Request::Backup(_)
             | Request::Range(_) | Request::History(_)
             | Request::Lease(_)

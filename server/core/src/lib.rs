@@ -7,6 +7,7 @@
 pub mod cold_files;
 pub mod data_directory;
 pub mod disk;
+mod identity_file;
 pub mod log;
 pub mod membership;
 pub mod recovery;

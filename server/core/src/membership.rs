@@ -1,15 +1,18 @@
 //! Payload of configuration entries: the members, with the names and addresses assigned by operators.
 //!
 //! # Format
-//! There are two versions, both in postcard. The first has no version byte: it begins with the cluster id,
+//! There are three versions, all in postcard. The first has no version byte: it begins with the cluster id,
 //! which is never 0. All later ones begin with a 0 and their version. The first has no history epoch either;
-//! it is 1 in clusters bootstrapped by commit 57e2480, which wrote and read both versions. Only the second is
-//! written today.
+//! it is 1 in clusters bootstrapped by commit 57e2480, which wrote and read the first two versions.
+//!
+//! The second is written at cluster version 1. The third has the cluster version, 2 or higher, as one more byte
+//! before the same fields. A build that does not know this cluster version cannot decode the entry. It therefore
+//! accepts no bootstrap, admission or snapshot with it, and no later entry of the log.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use raftkv_protocol::{ClusterId, HistoryEpoch, Member, NodeId, NodeName};
+use raftkv_protocol::{ClusterId, ClusterVersion, HistoryEpoch, Member, NodeId, NodeName};
 use raftkv_raft as raft;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -20,6 +23,7 @@ pub const FIRST_EPOCH: HistoryEpoch = HistoryEpoch(1);
 /// First byte of each later version; no cluster id begins with it.
 const VERSIONED: u8 = 0;
 const VERSION_2: u8 = 2;
+const VERSION_3: u8 = 3;
 
 /// Maximum number of removed identities to remember; beyond it the oldest are forgotten.
 const MAX_REMOVED: usize = 1024;
@@ -84,6 +88,15 @@ impl UnreadableMembership {
     }
 }
 
+/// The cluster version in the payload of a configuration entry. It applies to all later entries.
+#[must_use]
+pub fn cluster_version_in(payload: &[u8]) -> ClusterVersion {
+    match payload {
+        [VERSIONED, VERSION_3, version, ..] => ClusterVersion(*version),
+        _ => ClusterVersion::V1,
+    }
+}
+
 impl Membership {
     /// Members of a new cluster with a history of its own.
     #[must_use]
@@ -100,10 +113,24 @@ impl Membership {
         }
     }
 
-    /// Encodes the membership as an entry's payload.
+    /// Encodes the membership as an entry's payload, at cluster version 1.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let encoded = postcard::to_extend(self, vec![VERSIONED, VERSION_2]);
+        self.encode_at(ClusterVersion::V1)
+    }
+
+    /// Encodes the membership and the cluster version as an entry's payload.
+    ///
+    /// # Panics
+    /// If this build does not know the version.
+    #[must_use]
+    pub fn encode_at(&self, version: ClusterVersion) -> Bytes {
+        assert!(version.is_known(), "cluster version {version} is unknown");
+        let header = match version {
+            ClusterVersion::V1 => vec![VERSIONED, VERSION_2],
+            later => vec![VERSIONED, VERSION_3, later.0],
+        };
+        let encoded = postcard::to_extend(self, header);
         encoded.expect("plain data always encodes").into()
     }
 
@@ -114,6 +141,12 @@ impl Membership {
     pub fn decode(payload: &[u8]) -> Result<Membership, UnreadableMembership> {
         let decoded = match payload {
             [VERSIONED, VERSION_2, rest @ ..] => postcard::from_bytes(rest),
+            [VERSIONED, VERSION_3, version, rest @ ..] => {
+                if !ClusterVersion(*version).is_known() {
+                    return Err(UnreadableMembership(format!("it has cluster version {version}")));
+                }
+                postcard::from_bytes(rest)
+            }
             [VERSIONED, version, ..] => {
                 return Err(UnreadableMembership(format!("it has version {version}")));
             }
@@ -323,5 +356,16 @@ mod tests {
         let back = next.towards(three().members);
         assert!(back.held.is_empty(), "nothing is noted about who is gone");
         assert!(back.was_removed(NodeId(4)));
+    }
+
+    #[test]
+    fn the_cluster_version_precedes_the_members_and_an_unknown_one_is_refused() {
+        let (first, mut second) = (three().encode(), three().encode_at(ClusterVersion::V2).to_vec());
+        assert_eq!(second, [&[0, 3, 2], &first[2..]].concat());
+        assert_eq!(cluster_version_in(&first), ClusterVersion::V1);
+        assert_eq!(cluster_version_in(&second), ClusterVersion::V2);
+        assert_eq!(Membership::decode(&second), Ok(three()));
+        second[2] = ClusterVersion::HIGHEST.0 + 1;
+        assert!(Membership::decode(&second).is_err());
     }
 }

@@ -18,7 +18,7 @@
 //! in history the gap is a memtable without events. Its size depends on the id of the new cluster: two
 //! clusters restored from one backup assign different revisions and ids.
 
-use raftkv_protocol::{ClusterId, Member, NodeId, NodeName, Revision};
+use raftkv_protocol::{ClusterId, ClusterVersion, Member, NodeId, NodeName, Revision};
 use raftkv_raft::simulation::mutant;
 use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Index, Stamp, Term, Write, WriteNumber};
 use thiserror::Error;
@@ -26,7 +26,7 @@ use thiserror::Error;
 use crate::data_directory::identity::{self, IdentityError};
 use crate::disk::Disk;
 use crate::log::{self, Log, LogConfig, LogError, LogOwner, LogReader};
-use crate::membership::{Membership, Tombstone, UnreadableMembership};
+use crate::membership::{Membership, Tombstone, UnreadableMembership, cluster_version_in};
 use crate::replica::Restored;
 use crate::store::base::Base;
 use crate::store::history::History;
@@ -170,14 +170,19 @@ pub fn fold_log_into_base<B: Base, D: Disk>(
     if !holds_anything(&restored) {
         return Err(RecoveryError::Nothing);
     }
-    let latest: Vec<StoredConfiguration> = latest_configuration(&restored).into_iter().collect();
     let base = restored.log.base.index;
     let last = match mutant("recovery_leaves_the_uncommitted_out") {
         true => restored.log.hard_state.commit.min(restored.log.last.index),
         false => restored.log.last.index,
     };
+    // A flush stores the configuration of its state, which determines the cluster version after a crash.
+    let mut in_effect = match &restored.state {
+        None => restored.log.configurations.first().map(stored),
+        Some(state) => state.flush_metadata.configurations.last().cloned(),
+    }
+    .ok_or_else(UnreadableMembership::missing)?;
     let mut store = match restored.state {
-        None => Store::new(base.next(), files.store),
+        None => Store::at_version(base.next(), files.store, cluster_version_in(&in_effect.payload)),
         Some(state) => Store::over_base(&state.flush_metadata, state.tables, files.store),
     };
     let from = store.applied().unwrap_or(base);
@@ -186,16 +191,19 @@ pub fn fold_log_into_base<B: Base, D: Disk>(
         let entries = reader.read(next, last, READ_BYTES)?;
         for entry in &entries {
             apply(&mut store, entry, files.base)?;
+            if entry.kind == EntryKind::Configuration {
+                in_effect = stored(entry);
+            }
             if let Some(events) = store.take_events() {
                 files.history.push(events);
             }
             if store.memtables_bytes().1 >= files.store.freeze_bytes() {
-                flush_now(&mut store, files, latest.clone())?;
+                flush_now(&mut store, files, vec![in_effect.clone()])?;
             }
             next = entry.id.index.next();
         }
     }
-    flush_now(&mut store, files, latest)?;
+    flush_now(&mut store, files, vec![in_effect])?;
     Ok(last.get().saturating_sub(from.get()))
 }
 
@@ -240,6 +248,7 @@ pub fn begin_anew<B: Base, D: Disk>(
         .configurations
         .last()
         .ok_or(RecoveryError::Nothing)?;
+    let version = cluster_version_in(&latest.payload);
     let latest = Membership::decode(&latest.payload)?;
     let membership = if latest.cluster == successor.cluster {
         latest
@@ -254,10 +263,10 @@ pub fn begin_anew<B: Base, D: Disk>(
         true => place(1, 2),
         false => flush_metadata.applied,
     };
-    make_log((disk, log), &membership, starts_after)?;
+    make_log((disk, log), &membership, version, starts_after)?;
     let bootstrap = StoredConfiguration {
         id: place(1, 1),
-        payload: membership.encode(),
+        payload: membership.encode_at(version),
     };
     let (revision, names_from) = (flush_metadata.revision, flush_metadata.names_from);
     let flush_metadata = FlushMetadata {
@@ -319,13 +328,18 @@ fn alone(old: &Membership, name: &NodeName, successor: Successor) -> Option<Memb
 fn make_log<D: Disk>(
     (disk, config): (&D, LogConfig),
     membership: &Membership,
+    version: ClusterVersion,
     base: EntryId,
 ) -> Result<(), RecoveryError> {
     let owner = LogOwner {
         cluster: membership.cluster,
         node: membership.members[0].identity,
     };
-    let bootstrap = configuration_at(place(1, 1), membership);
+    let configuration = |id| Entry {
+        payload: membership.encode_at(version),
+        ..configuration_at(id, membership)
+    };
+    let bootstrap = configuration(place(1, 1));
     let first = EntryId {
         term: base.term.next(),
         index: base.index.next(),
@@ -341,7 +355,7 @@ fn make_log<D: Disk>(
         number: WriteNumber::default(),
         hard_state: committed(first),
         truncate_from: None,
-        entries: vec![configuration_at(first, membership)],
+        entries: vec![configuration(first)],
     };
     log.append(&[write])?;
     log.sync()?;
@@ -349,7 +363,7 @@ fn make_log<D: Disk>(
     Ok(())
 }
 
-/// Creates the configuration entry for these members.
+/// Creates the configuration entry for these members, at cluster version 1.
 #[must_use]
 pub fn configuration_at(id: EntryId, membership: &Membership) -> Entry {
     Entry {

@@ -1,36 +1,11 @@
 //! Identity of a data directory: a random number, durable before the node sends its first message, and never
-//! reused (R44).
-//!
-//! ```text
-//! file `identity`      0  8  magic "RAFTKVID"       20  n  the node's name, UTF-8
-//!                      8  2  format version     20 + n  4  CRC-32C of everything before
-//!                     10  2  n, length of name
-//!                     12  8  identity             (numbers are little-endian)
-//! ```
+//! reused (R44). `identity_file.rs` has the format.
 
-use raftkv_protocol::{NodeId, NodeName};
-use serde::{Deserialize, Serialize};
+use raftkv_protocol::{ClusterVersion, NodeId, NodeName};
 use thiserror::Error;
 
-use crate::disk::{Disk, SmallFile, SmallFileError};
-
-const FILE: SmallFile = SmallFile {
-    name: "identity",
-    temporary_name: "identity.new",
-    magic: b"RAFTKVID",
-    version: Some(1),
-    remedy: "restore it from a copy of this data directory, or replace the node (kvctl member replace NAME) \
-             with an empty one",
-};
-
-/// Fields of the file; its text is the node's name.
-#[derive(Serialize, Deserialize)]
-struct Fields {
-    #[serde(with = "postcard::fixint::le")]
-    name_bytes: u16,
-    #[serde(with = "postcard::fixint::le")]
-    identity: u64,
-}
+use crate::disk::{Disk, SmallFileError};
+use crate::identity_file::{self, FILE, Fields};
 
 /// Errors of the identity file.
 #[derive(Debug, Error)]
@@ -80,7 +55,18 @@ pub fn load_or_create<D: Disk>(disk: &D, name: &NodeName, fresh: NodeId) -> Resu
 /// # Errors
 /// When the identity can not be read.
 pub fn load<D: Disk>(disk: &D) -> Result<Option<(NodeId, NodeName)>, IdentityError> {
-    let found = FILE.read::<Fields>(disk)?;
+    load_up_to(disk, ClusterVersion::HIGHEST)
+}
+
+/// Like [`load`], for a build that knows cluster versions up to `highest`.
+///
+/// # Errors
+/// When the identity can not be read, or the directory needs a newer build.
+pub fn load_up_to<D: Disk>(
+    disk: &D,
+    highest: ClusterVersion,
+) -> Result<Option<(NodeId, NodeName)>, IdentityError> {
+    let found = identity_file::read(disk, highest)?;
     Ok(found.map(|(fields, name)| (NodeId(fields.identity), NodeName::from(name.as_str()))))
 }
 
@@ -94,6 +80,7 @@ pub fn replace<D: Disk>(disk: &D, name: &NodeName, identity: NodeId) -> Result<(
 
 fn fields(name: &NodeName, identity: NodeId) -> Fields {
     Fields {
+        version: ClusterVersion::V1.0.into(),
         name_bytes: name.0.len() as u16,
         identity: identity.0,
     }

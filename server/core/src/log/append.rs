@@ -3,7 +3,7 @@
 use std::io;
 
 use raftkv_raft::simulation::{mark, mutant};
-use raftkv_raft::{Entry, EntryId, HardState, Index, Write};
+use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Index, Write};
 
 use super::batch::{BatchBuffer, most_batch_bytes};
 use super::error::{LogError, io_error};
@@ -18,6 +18,8 @@ use super::segment::{self, Segment, SegmentSizes};
 use super::spare::{self, SparePool};
 use super::{LogConfig, LogOwner};
 use crate::disk::{Disk, DiskFile};
+use crate::identity_file;
+use crate::membership::cluster_version_in;
 
 /// The durable log of one node. One thread appends to it.
 ///
@@ -232,6 +234,11 @@ impl<D: Disk> Log<D> {
     }
 
     fn write_batch(&mut self, writes: &[Write]) -> Result<(), LogError> {
+        let entries = writes.iter().flat_map(|write| &write.entries);
+        for entry in entries.filter(|entry| entry.kind == EntryKind::Configuration) {
+            identity_file::raise_version(&self.disk, cluster_version_in(&entry.payload))
+                .map_err(io_error("raising the version in", identity_file::FILE.name))?;
+        }
         let hard_state_before = self.hard_state;
         let content = self.buffer.fill(self.active.end, writes, &mut self.outline);
         self.take_hard_state(writes);

@@ -18,7 +18,7 @@ use super::core::Core;
 use super::outbox::Outbox;
 use super::reads::{PendingRead, Wanted};
 use super::{Effect, LogEvent, SnapshotNumber, Token};
-use crate::store::snapshot::{Position, backup_title, positions_of};
+use crate::store::snapshot::{Position, backup_title_at, positions_of};
 
 /// Maximum number of backups at the same time.
 const MOST_BACKUPS: usize = 2;
@@ -239,7 +239,7 @@ impl Backups {
         };
         backup.stage = Stage::Held;
         let piece = last.map(|last| BackupPiece {
-            bytes: backup_title(last),
+            bytes: backup_title_at(last, core.members.version_as_of(last.index)),
             next: Some(encode_place(snapshot, &Position::START)),
         });
         self.answer_backup(core, snapshot, piece, out);

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_protocol::{Address, Admission, Bootstrap, ClusterId, Introduction, Member, NodeId, NodeName};
+use raftkv_protocol::{
+    Address, Admission, Bootstrap, ClusterId, ClusterVersion, Introduction, Member, NodeId, NodeName,
+};
 use raftkv_raft::{self as raft, Entry, EntryId, EntryKind, HardState, Index, Stamp, Term};
 use thiserror::Error;
 
@@ -44,10 +46,10 @@ pub(super) struct Bootstrapped {
 
 impl Bootstrapped {
     /// Creates the bootstrap entry of a new cluster with these voters.
-    pub(super) fn new(cluster: ClusterId, mut members: Vec<Member>) -> Bootstrapped {
+    pub(super) fn new(cluster: ClusterId, mut members: Vec<Member>, version: ClusterVersion) -> Bootstrapped {
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let membership = Membership::of(cluster, members);
-        let payload = membership.encode();
+        let payload = membership.encode_at(version);
         Bootstrapped::of(membership, payload)
     }
 

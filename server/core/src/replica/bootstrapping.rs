@@ -16,8 +16,9 @@ mod elsewhere;
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Address, Admission, Bootstrap, ClusterId, FormedIn, Introduction, JoinRequest, JoinRequestPath, Member,
-    MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, NodeName, PeerMessage,
+    Address, Admission, Bootstrap, ClusterId, ClusterVersion, FormedIn, Introduction, JoinRequest,
+    JoinRequestPath, Member, MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, NodeName,
+    PeerMessage, VersionMessage,
 };
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, mutant};
@@ -25,6 +26,7 @@ use raftkv_raft::simulation::{mark, mutant};
 use self::elsewhere::Elsewhere;
 use super::bootstrap::Bootstrapped;
 use super::log_event::Repeated;
+use super::new_nodes::{NewNodes, send_version};
 use super::outbox::Outbox;
 use super::{Effect, LogEvent};
 
@@ -97,6 +99,7 @@ pub(super) struct Bootstrapping {
     joining: Joining,
     elsewhere: Elsewhere,
     elsewhere_said: Repeated,
+    pub(super) versions: NewNodes,
 }
 
 /// State of a node that is to join a running cluster, and therefore never bootstraps one.
@@ -139,6 +142,7 @@ impl Bootstrapping {
             },
             elsewhere: Elsewhere::default(),
             elsewhere_said: Repeated::default(),
+            versions: NewNodes::default(),
             ours,
         }
     }
@@ -222,7 +226,27 @@ impl Bootstrapping {
         if self.founds_beside_another(now, out) {
             return None;
         }
-        Some(Bootstrapped::new(ClusterId(rng.u64(1..)), members))
+        Some(Bootstrapped::new(
+            ClusterId(rng.u64(1..)),
+            members,
+            self.common_version(now),
+        ))
+    }
+
+    /// The highest cluster version that all founders can apply.
+    fn common_version(&self, now: Time) -> ClusterVersion {
+        if mutant("founded_above_a_founder") {
+            return ClusterVersion::HIGHEST;
+        }
+        let peers = self.peers.iter().filter_map(Peer::identity);
+        peers
+            .map(|peer| self.versions.highest(now, peer))
+            .fold(ClusterVersion::HIGHEST, Ord::min)
+    }
+
+    fn report_version(&self, to: &Address, out: &mut Outbox) {
+        let (identity, highest) = (self.ours.identity, ClusterVersion::HIGHEST);
+        send_version(to, VersionMessage::NewNode { identity, highest }, out);
     }
 
     /// Returns whether the cluster would be a second one beside a cluster that lives on with other members,
@@ -299,6 +323,7 @@ impl Bootstrapping {
 
     /// Sends a join request to a member of a running cluster.
     fn request_to_join(&self, to: &Address, out: &mut Outbox) {
+        self.report_version(to, out);
         let join_request = JoinRequest {
             introduction: self.ours.clone(),
             way: JoinRequestPath::Direct,
@@ -450,6 +475,7 @@ impl Bootstrapping {
 
     /// Sends this node's introduction, with the identities that it has heard of.
     fn introduce(&self, to: &Address, out: &mut Outbox) {
+        self.report_version(to, out);
         let heard = self.peers.iter().filter_map(Peer::identity).collect();
         let ours = Introduction {
             heard,

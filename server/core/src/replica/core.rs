@@ -78,7 +78,7 @@ impl Core {
                 log.base
             )));
         };
-        let store = restored_store(&config, log.base.index, state);
+        let store = restored_store(&config, &members, log.base.index, state);
         let to_raft = raft::Restored {
             hard_state: log.hard_state,
             base: log.base,
@@ -250,9 +250,14 @@ impl Core {
 }
 
 /// The store over the flushed state, or an empty store that starts after the bootstrap entry.
-fn restored_store(config: &NodeConfig, base: Index, state: Option<RestoredState>) -> Store {
+fn restored_store(
+    config: &NodeConfig,
+    members: &Members,
+    base: Index,
+    state: Option<RestoredState>,
+) -> Store {
     match state {
-        None => Store::new(base.next(), config.store),
+        None => Store::at_version(base.next(), config.store, members.version_as_of(base)),
         Some(state) => Store::over_base(&state.flush_metadata, state.tables, config.store),
     }
 }

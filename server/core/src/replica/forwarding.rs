@@ -24,6 +24,11 @@ const FORMER_LEADER_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 pub(super) enum Forwarded {
     Write(WaitingWrite),
     Change(PendingChange),
+    /// A raise of the cluster version.
+    Raise {
+        token: Token,
+        deadline: Time,
+    },
     /// The start of a scrub pass.
     Scrub {
         token: Token,
@@ -44,7 +49,7 @@ impl Forwarded {
         match self {
             Forwarded::Write(write) => write.token,
             Forwarded::Change(change) => change.token,
-            Forwarded::Scrub { token, .. } => *token,
+            Forwarded::Scrub { token, .. } | Forwarded::Raise { token, .. } => *token,
         }
     }
 
@@ -52,7 +57,7 @@ impl Forwarded {
         match self {
             Forwarded::Write(write) => write.deadline,
             Forwarded::Change(change) => change.deadline,
-            Forwarded::Scrub { deadline, .. } => *deadline,
+            Forwarded::Scrub { deadline, .. } | Forwarded::Raise { deadline, .. } => *deadline,
         }
     }
 
@@ -60,6 +65,7 @@ impl Forwarded {
         match self {
             Forwarded::Write(write) => Request::Write(write.command.clone()),
             Forwarded::Change(change) => Request::Member(change.command.clone()),
+            Forwarded::Raise { .. } => Request::RaiseClusterVersion,
             Forwarded::Scrub { .. } => Request::Scrub(ScrubCommand::Start),
         }
     }
@@ -82,6 +88,9 @@ impl Forwarded {
             }
             (Forwarded::Change(_), Silence::TimedOut) => {
                 "the leader did not answer in time: check the member list before you retry"
+            }
+            (Forwarded::Raise { .. }, Silence::Lost | Silence::TimedOut) => {
+                "the leader did not answer: check the result with `kvctl cluster-version`"
             }
             (Forwarded::Scrub { .. }, Silence::Lost | Silence::TimedOut) => {
                 mark("scrub asked for, outcome unknown");
@@ -155,6 +164,14 @@ impl Forwards {
         out: &mut Outbox,
     ) -> Option<Forwarded> {
         let request = self.sent.remove(&token)?;
+        if let (Forwarded::Write(write), ForwardOutcome::Answered(response)) = (&request, &outcome)
+            && matches!(&response.outcome, Err(failure) if failure.code == ErrorCode::BadRequest)
+            && write.command.cluster_version() > core.members.version()
+        {
+            // A leader with an older build only says that it cannot decode the command.
+            out.finish(token, core.version_too_low(&write.command));
+            return None;
+        }
         let is_write = matches!(request, Forwarded::Write(_));
         match outcome {
             ForwardOutcome::Answered(response) if is_not_leader(&response) => {

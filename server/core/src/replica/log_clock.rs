@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raftkv_protocol::CheckedCommand;
 use raftkv_raft::simulation::{mark, mutant};
-use raftkv_raft::{EntryKind, Index, Proposal, RoleName, Time, Write};
+use raftkv_raft::{Index, RoleName, Time, Write};
 
 use super::core::Core;
 use crate::store::{BeforeFirstRecord, WallTime};
@@ -262,11 +262,7 @@ impl Core {
         let Some(wall_time) = self.clock.wall_time_to_record(now, applied) else {
             return;
         };
-        let proposal = Proposal {
-            kind: EntryKind::Command,
-            stamp: wall_time.stamp(),
-            payload: CheckedCommand::tick().encoded().clone(),
-        };
+        let proposal = wall_time.proposal(self.members.version());
         // If the proposal is refused, the next poll repeats it.
         if self.raft.propose(now, vec![proposal]).is_ok() {
             mark("time of day recorded");

@@ -1,11 +1,11 @@
 //! The configurations in this node's log. Each lists the members with names and addresses.
 
 use bytes::Bytes;
-use raftkv_protocol::{Address, LeaderHint, Member};
+use raftkv_protocol::{Address, ClusterVersion, LeaderHint, Member};
 use raftkv_raft::{self as raft, Entry, EntryKind, Index};
 
 use super::Restored;
-use crate::membership::{Membership, UnreadableMembership};
+use crate::membership::{Membership, UnreadableMembership, cluster_version_in};
 use crate::store::{FlushMetadata, StoredConfiguration};
 
 /// All configurations of the log. The latest one is in effect as soon as it is appended, not when it is
@@ -125,9 +125,23 @@ impl Members {
 
     /// The membership in effect as of `index`, with the index of its entry.
     pub(super) fn latest_as_of(&self, index: Index) -> (Index, &Membership) {
-        let up_to = self.known.partition_point(|known| known.entry.id.index <= index);
-        let known = &self.known[up_to.saturating_sub(1)];
+        let known = self.known_as_of(index);
         (known.entry.id.index, &known.membership)
+    }
+
+    fn known_as_of(&self, index: Index) -> &Known {
+        let up_to = self.known.partition_point(|known| known.entry.id.index <= index);
+        &self.known[up_to.saturating_sub(1)]
+    }
+
+    /// The cluster version at the end of the log, by which the next entry will be applied.
+    pub(super) fn version(&self) -> ClusterVersion {
+        cluster_version_in(self.current_payload())
+    }
+
+    /// The cluster version as of `index`.
+    pub(super) fn version_as_of(&self, index: Index) -> ClusterVersion {
+        cluster_version_in(&self.known_as_of(index).entry.payload)
     }
 
     /// Returns whether any known configuration lists this node.

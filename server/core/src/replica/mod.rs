@@ -26,6 +26,8 @@
 //! Present           member -> members          address and incarnation, every 2 s    MembershipStatus
 //! MembershipStatus  member -> member           welcome, duplicate or removed         none
 //! Room              member -> members          state of the disk, every 2 s          none
+//! Version           new node -> any            before Introduce and JoinRequest      none
+//! Version           member -> members          before the version is raised          Version
 //! ```
 //!
 //! # Invariants
@@ -60,6 +62,8 @@
 //! peers/meeting.rs   contacts with nodes outside of the cluster
 //! peers/claims.rs    a second cluster that was created by mistake
 //! peers/joining.rs   join requests and admission
+//! new_nodes.rs       cluster versions of nodes without a log
+//! peers/raising.rs   requests to raise the cluster version
 //! members.rs         configurations in the log
 //! peers/changes.rs   membership requests
 //! peers/change_steps.rs  the configuration that each request leads to
@@ -128,6 +132,7 @@ mod log_clock;
 mod log_event;
 mod lookups;
 mod members;
+mod new_nodes;
 mod node;
 mod outbox;
 mod page_read;

@@ -1,8 +1,8 @@
 //! The node: its phases, and acceptance of requests.
 
 use raftkv_protocol::{
-    Answer, ErrorCode, Failure, Header, MembershipMessage, NodeId, PeerMessage, RaftBody, Request, Response,
-    Revision, RoleName, ScrubCommand, Status,
+    Answer, ClusterVersion, ErrorCode, Failure, Header, MembershipMessage, NodeId, NodeInfo, PeerMessage,
+    RaftBody, Request, Response, Revision, RoleName, ScrubCommand, Status,
 };
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, RestoreError, Time};
@@ -288,6 +288,15 @@ impl Node {
         }
     }
 
+    /// The cluster version, and the highest one of this build.
+    #[must_use]
+    pub fn info(&self) -> NodeInfo {
+        self.formed()
+            .map_or(NodeInfo::new(None, ClusterVersion::HIGHEST), |formed| {
+                formed.core.info()
+            })
+    }
+
     pub(super) fn formed(&self) -> Option<&Formed> {
         match &self.phase {
             Phase::Formed(formed) => Some(formed),
@@ -308,6 +317,9 @@ impl Node {
             let outcome = Ok(Answer::Status(Box::new(self.status(now))));
             self.refuse(asked.token, outcome);
             return;
+        }
+        if matches!(asked.request, Request::NodeInfo) {
+            return self.refuse(asked.token, Ok(Answer::NodeInfo(self.info())));
         }
         // A diverged replica answers this request too.
         if let (Request::Scrub(ScrubCommand::Status), Some(formed)) = (&asked.request, self.formed()) {
@@ -397,6 +409,9 @@ impl Node {
             }
             Event::Peer(PeerMessage::Membership(MembershipMessage::MembershipStatus(reply))) => {
                 bootstrapping.membership_status(&reply)
+            }
+            Event::Peer(PeerMessage::Membership(MembershipMessage::Version(message))) => {
+                bootstrapping.versions.note(now, &message)
             }
             Event::Peer(PeerMessage::Membership(
                 MembershipMessage::JoinRequest(_)

@@ -149,4 +149,28 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "operation_blind_to_those_before",
         "an operation of a transaction does not see the results of earlier operations",
     ),
+    (
+        "raised_without_every_member",
+        "the cluster version is raised without asking the members",
+    ),
+    (
+        "older_build_admitted",
+        "a node that cannot apply the cluster version becomes a member",
+    ),
+    (
+        "founded_above_a_founder",
+        "a new cluster gets the version of its first founder alone",
+    ),
+    (
+        "new_command_at_version_1",
+        "a command of cluster version 2 is proposed at version 1",
+    ),
+    (
+        "version_forgotten_at_restart",
+        "a restored state has cluster version 1",
+    ),
+    (
+        "directory_keeps_its_version",
+        "an older build can start on data of a higher cluster version",
+    ),
 ];

@@ -1,6 +1,9 @@
 //! Status of a node that belongs to a cluster, headers of its responses, and refusals.
 
-use raftkv_protocol::{Answer, ErrorCode, Failure, Header, LeaseQuery, NodeName, Response, RoleName, Status};
+use raftkv_protocol::{
+    Answer, CheckedCommand, ClusterVersion, ErrorCode, Failure, Header, LeaseQuery, NodeInfo, NodeName,
+    Response, RoleName, Status,
+};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, Time};
 
@@ -62,6 +65,24 @@ impl Core {
         } else {
             self.unknown(why)
         }
+    }
+
+    /// Refusal for a command above the cluster version.
+    pub(super) fn version_too_low(&self, command: &CheckedCommand) -> Response {
+        let message = format!(
+            "this call needs cluster version {}, and the cluster has version {}; nothing was changed. Upgrade all \
+             nodes, then run: kvctl cluster-version raise",
+            command.cluster_version(),
+            self.members.version()
+        );
+        self.refusal(ErrorCode::BadRequest, &message)
+    }
+
+    pub(super) fn info(&self) -> NodeInfo {
+        NodeInfo::new(
+            Some(self.members.version_as_of(self.raft.commit())),
+            ClusterVersion::HIGHEST,
+        )
     }
 
     /// Refusal for a write that no leader accepted in time.

@@ -343,6 +343,10 @@ impl Writes {
     /// Proposes as many writes as the flush rate allows, and refuses puts for which there is no disk space.
     fn admit(&mut self, core: &mut Core, now: Time, flush: Option<FlushRate>, out: &mut Outbox) {
         let mut batch = self.take_batch(now);
+        let version = core.members.version();
+        for write in batch.extract_if(.., |write| write.command.cluster_version() > version) {
+            out.finish(write.token, core.version_too_low(&write.command));
+        }
         self.survey_ranges(core, &mut batch, out);
         let encoded = |write: &WaitingWrite| write.command.encoded().len() as u64;
         if !batch.is_empty() && !core.space.takes(batch.iter().map(encoded).sum()) {
@@ -389,7 +393,7 @@ impl Writes {
             proposals = self.without_history(core, now, proposals);
         }
         let apart = 1 + u64::from(is_history_given_up);
-        let authors = proposals::of_authors(&batch, apart, stamp);
+        let authors = proposals::of_authors(&batch, apart, stamp, core.members.version());
         let before_first = u64::from(authors.is_some());
         proposals.splice(..0, authors);
         match core.raft.propose(now, proposals) {

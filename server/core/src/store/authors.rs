@@ -1,12 +1,15 @@
 //! Authors of log entries.
 //!
-//! If a batch of writes has named clients, the leader puts a no-op entry before it, with the authors as its
-//! payload: the byte 1, then [`Authors`] in postcard. Programs up to commit 57e2480 store and replicate this
-//! payload, but ignore it. Authors have no effect on the state or its hash, so such programs can be members.
+//! If a batch of writes has named clients, the leader puts [`Command::Authors`](raftkv_protocol::Command::Authors)
+//! before it. Authors have no effect on the state or its hash.
+//!
+//! Cluster version 1 lacks this command. There the authors are the payload of a no-op entry: the byte 1, then
+//! [`Authors`] in postcard. raftkv 0.1 stores and replicates this payload, but ignores it.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use raftkv_protocol::CheckedCommand;
 use raftkv_raft::{Entry, EntryId};
 use serde::{Deserialize, Serialize};
 
@@ -23,17 +26,16 @@ struct Authors {
     entries: Vec<Option<usize>>,
 }
 
-/// Authors of the entries that follow a no-op entry.
+/// Authors of the entries that follow their announcement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchAuthors {
     #[serde(with = "entry_id")]
-    noop: EntryId,
+    announcement: EntryId,
     authors: Authors,
 }
 
-impl BatchAuthors {
-    /// Payload of the no-op entry before entries with these authors.
-    pub fn payload<'a>(authors: impl Iterator<Item = Option<&'a str>>) -> Bytes {
+impl Authors {
+    fn of<'a>(authors: impl Iterator<Item = Option<&'a str>>) -> Authors {
         let (mut names, mut positions) = (Vec::new(), BTreeMap::new());
         let mut position = |name: &'a str| {
             *positions.entry(name).or_insert_with(|| {
@@ -42,7 +44,28 @@ impl BatchAuthors {
             })
         };
         let entries = authors.map(|author| author.map(&mut position)).collect();
-        let encoded = postcard::to_allocvec(&(FORMAT_VERSION, Authors { names, entries }));
+        Authors { names, entries }
+    }
+}
+
+impl BatchAuthors {
+    /// The command before entries with these authors.
+    pub fn command<'a>(authors: impl Iterator<Item = Option<&'a str>>) -> CheckedCommand {
+        let Authors { names, entries } = Authors::of(authors);
+        CheckedCommand::authors(names, entries)
+    }
+
+    /// The authors in the command of the entry `id`.
+    pub(super) fn after(id: EntryId, names: Vec<String>, entries: Vec<Option<usize>>) -> BatchAuthors {
+        BatchAuthors {
+            announcement: id,
+            authors: Authors { names, entries },
+        }
+    }
+
+    /// Payload of the no-op entry before entries with these authors, at cluster version 1.
+    pub fn payload<'a>(authors: impl Iterator<Item = Option<&'a str>>) -> Bytes {
+        let encoded = postcard::to_allocvec(&(FORMAT_VERSION, Authors::of(authors)));
         encoded.expect("plain data always encodes").into()
     }
 
@@ -50,7 +73,7 @@ impl BatchAuthors {
     pub(super) fn announced_by(noop: &Entry) -> Option<BatchAuthors> {
         let authors = postcard::from_bytes(noop.payload.strip_prefix(&[FORMAT_VERSION])?).ok()?;
         Some(BatchAuthors {
-            noop: noop.id,
+            announcement: noop.id,
             authors,
         })
     }
@@ -58,8 +81,8 @@ impl BatchAuthors {
     /// Position of an entry in the batch. Entries with which a later leader has replaced the end of the batch
     /// have another term.
     fn position(&self, entry: EntryId) -> Option<usize> {
-        let position = entry.index.get().checked_sub(self.noop.index.get() + 1)?;
-        let is_within = entry.term == self.noop.term && position < self.authors.entries.len() as u64;
+        let position = entry.index.get().checked_sub(self.announcement.index.get() + 1)?;
+        let is_within = entry.term == self.announcement.term && position < self.authors.entries.len() as u64;
         is_within.then_some(position as usize)
     }
 

@@ -22,6 +22,7 @@ pub(super) mod kind {
     pub(in super::super) const SESSION_WRITE: u64 = 12;
     pub(in super::super) const REMEMBERED: u64 = 13;
     pub(in super::super) const FORGOTTEN: u64 = 14;
+    pub(in super::super) const VERSION_RAISED: u64 = 15;
 }
 
 /// A hash over a chain of effects.

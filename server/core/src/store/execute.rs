@@ -43,7 +43,8 @@ impl Store {
             Command::OpenSessionAs { session, ttl_ms } => Some(self.open_session(session, ttl_ms)),
             Command::RenewSession { session } => Some(self.keep_session(session)),
             Command::CloseSession { session } => Some(self.close_session(session)),
-            Command::Tick => None,
+            // `Store::apply` records times and authors.
+            Command::Tick | Command::WallTime { .. } | Command::Authors { .. } => None,
             Command::KeepHistoryFrom { oldest } => {
                 self.keep_history_from(oldest);
                 None

@@ -16,7 +16,7 @@ impl Store {
     pub(super) fn expire_due(&mut self) {
         // Runs before the command of every entry. If no entry is due to be written, the leader writes a
         // `Tick` entry for it (`replica/log_clock.rs`).
-        let mut left = EXPIRIES_PER_ENTRY;
+        let mut left = self.rules.expiries_per_entry;
         self.expire_keys(&mut left);
         self.expire_leases(&mut left);
         self.expire_sessions(&mut left);
@@ -122,7 +122,7 @@ impl Store {
                 Truth::Live(stored) if stored.deadline_us == Some(deadline_us) => expiring += 1,
                 Truth::Live(_) | Truth::Absent => {}
             }
-            if expiring >= EXPIRIES_PER_ENTRY {
+            if expiring >= self.rules.expiries_per_entry {
                 return true;
             }
         }
@@ -133,7 +133,7 @@ impl Store {
     pub(super) fn miss_due(&self, log_time_us: u64, missing: &mut Missing) {
         let mut expiring = 0;
         for (deadline_us, key) in self.tables.deadlines.due(log_time_us) {
-            if expiring >= EXPIRIES_PER_ENTRY || missing.keys.len() >= KEYS_PER_LOOKUP {
+            if expiring >= self.rules.expiries_per_entry || missing.keys.len() >= KEYS_PER_LOOKUP {
                 return;
             }
             match self.truth(key.as_bytes()) {

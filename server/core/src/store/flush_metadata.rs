@@ -14,13 +14,14 @@
 //! skipped, follow at the end, and need a new cluster version.
 
 use bytes::Bytes;
-use raftkv_protocol::Revision;
+use raftkv_protocol::{ClusterVersion, Revision};
 use raftkv_raft::EntryId;
 use serde::{Deserialize, Serialize};
 
 use super::authors::BatchAuthors;
 use super::record::MemtableNumber;
 use super::wall_clock::WallTime;
+use crate::membership::cluster_version_in;
 
 /// LSM key of the flush metadata, which is a single row.
 pub(super) const ROW_KEY: &[u8] = &[3];
@@ -90,6 +91,13 @@ pub(super) mod entry_id {
 }
 
 impl FlushMetadata {
+    /// The cluster version of the state.
+    #[must_use]
+    pub fn cluster_version(&self) -> ClusterVersion {
+        let latest = self.configurations.last();
+        latest.map_or(ClusterVersion::V1, |latest| cluster_version_in(&latest.payload))
+    }
+
     /// Encodes the value of the row.
     #[must_use]
     pub fn encode(&self) -> Bytes {

@@ -17,12 +17,6 @@ use super::tables::{ChangedRows, SHORT_KEY, Table};
 
 const FORMAT_VERSION: u8 = 1;
 
-/// Maximum number of leases. Requests for more are refused, because memory holds all of them.
-pub(super) const MAX_LEASES: usize = 4 << 20;
-
-/// Approximate maximum number of keys attached to one lease. One log entry deletes all of them.
-pub(super) const MAX_KEYS_PER_LEASE: usize = 100_000;
-
 /// Approximate memory use of a lease changed since the last freeze, in bytes: its id, and the nodes that the
 /// table no longer shares with the previous memtable's copy.
 const CHANGED_BYTES: u64 = 128;

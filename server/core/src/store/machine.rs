@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftkv_protocol::{Command, Revision, decode_command};
+use raftkv_protocol::{ClusterVersion, Command, Revision, decode_command};
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{Entry, EntryId, EntryKind, Index};
 
@@ -17,9 +17,11 @@ use super::lookup::Gathered;
 use super::memtables::{ImmutableMemtable, Memtables};
 use super::outcome::Outcome;
 use super::record::MemtableNumber;
+use super::rules::Rules;
 use super::scrub::ScrubWanted;
 use super::tables::Tables;
 use super::wall_clock::{WallClock, WallTime};
+use crate::membership::cluster_version_in;
 
 /// Result of [`Store::apply`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +66,7 @@ const EVENTS_SPAN_US: u64 = 100_000;
 #[derive(Debug)]
 pub struct Store {
     pub(super) config: StoreConfig,
+    pub(super) rules: &'static Rules,
     pub(super) memtables: Memtables,
     pub(super) cache: Cache,
     pub(super) gathered: Gathered,
@@ -92,9 +95,20 @@ pub struct Store {
 
 impl Store {
     /// Creates an empty store at revision 1 with an empty LSM store; `first` is the index of its first entry.
+    /// The cluster version is 1.
     #[must_use]
     pub fn new(first: Index, config: StoreConfig) -> Store {
+        Store::at_version(first, config, ClusterVersion::V1)
+    }
+
+    /// Like [`Store::new`], for a cluster that was bootstrapped at this version.
+    ///
+    /// # Panics
+    /// If this build does not know the version.
+    #[must_use]
+    pub fn at_version(first: Index, config: StoreConfig, version: ClusterVersion) -> Store {
         Store {
+            rules: Rules::of(version),
             memtables: Memtables::over(None),
             cache: Cache::with_capacity(config.cache_bytes),
             config,
@@ -120,6 +134,10 @@ impl Store {
     /// Restores a store from the content of the LSM store.
     #[must_use]
     pub fn over_base(flush_metadata: &FlushMetadata, tables: Tables, config: StoreConfig) -> Store {
+        let version = match mutant("version_forgotten_at_restart") {
+            true => ClusterVersion::V1,
+            false => flush_metadata.cluster_version(),
+        };
         Store {
             memtables: Memtables::over(Some(flush_metadata.memtable)),
             tables,
@@ -131,7 +149,7 @@ impl Store {
             authors: flush_metadata.authors.clone(),
             effects: EffectsHash::restored(flush_metadata.effects),
             names_from: flush_metadata.names_from,
-            ..Store::new(flush_metadata.applied.index.next(), config)
+            ..Store::at_version(flush_metadata.applied.index.next(), config, version)
         }
     }
 
@@ -174,9 +192,16 @@ impl Store {
         self.effects
             .add(kind::ENTRY ^ (id.index.get() << 8), self.log_time_us);
         self.expire_due();
-        let outcome = command.and_then(|command| self.execute_with_author(entry, &command));
-        if entry.kind == EntryKind::Noop {
-            self.authors = BatchAuthors::announced_by(entry);
+        let outcome = command
+            .as_ref()
+            .and_then(|command| self.execute_with_author(entry, command));
+        match (entry.kind, command) {
+            (EntryKind::Noop, _) => self.authors = BatchAuthors::announced_by(entry),
+            (EntryKind::Configuration, _) => self.follow_version(cluster_version_in(&entry.payload)),
+            (_, Some(Command::Authors { names, entries })) => {
+                self.authors = Some(BatchAuthors::after(id, names, entries))
+            }
+            (EntryKind::Command, _) => {}
         }
         self.gathered.passed(id.index);
         if self.events_since_us.is_none() && !self.events.is_empty() {
@@ -185,14 +210,39 @@ impl Store {
         Applied::Done(outcome)
     }
 
+    /// Applies all later entries by the rules of this version.
+    fn follow_version(&mut self, version: ClusterVersion) {
+        assert!(
+            version >= self.rules.version,
+            "the cluster version never decreases"
+        );
+        if version > self.rules.version {
+            mark("cluster version raised");
+            self.rules = Rules::of(version);
+            self.effects.add(kind::VERSION_RAISED, version.0.into());
+        }
+    }
+
+    /// The cluster version as of the last applied entry.
+    #[must_use]
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.rules.version
+    }
+
     /// Executes the command of an entry, and records its author with its events.
     fn execute_with_author(&mut self, entry: &Entry, command: &Command<'_>) -> Option<Outcome> {
+        assert!(
+            command.cluster_version() <= self.rules.version,
+            "the command of entry {} needs a higher cluster version than {}",
+            entry.id,
+            self.rules.version
+        );
         let Some(author) = self.authors.as_ref().and_then(|authors| authors.of(entry.id)) else {
             return self.execute_entry(entry, command);
         };
-        self.events.set_author(author);
+        self.events.set_author(author, self.rules.version);
         let outcome = self.execute_entry(entry, command);
-        self.events.set_author("");
+        self.events.set_author("", self.rules.version);
         outcome
     }
 
@@ -362,6 +412,11 @@ impl Store {
                 .clone()
                 .filter(|authors| authors.continues_after(applied)),
         };
+        assert_eq!(
+            flush_metadata.cluster_version(),
+            self.rules.version,
+            "a flush stores the configuration of its state"
+        );
         self.deleted = DeletedBytes::default();
         let tables = self.tables.take_changed();
         self.memtables.freeze(flush_metadata, tables)

@@ -57,7 +57,8 @@
 //! sessions.rs      table of sessions
 //! once.rs          table of idempotency keys
 //! shares.rs        quotas: the part of these tables that one client can use
-//! tables.rs        these tables in the LSM store
+//! tables.rs        the interface and the list of these tables
+//! rules.rs         rules and limits of each cluster version
 //! memtables.rs     all memtables
 //! memtable.rs      one memtable: hash index and rows
 //! held_rows.rs     persistent vector for the rows of a memtable
@@ -121,6 +122,7 @@ mod pressure;
 mod ranges;
 mod record;
 mod rows;
+mod rules;
 mod scan;
 mod scrub;
 mod sessions;

@@ -23,6 +23,8 @@ pub(super) fn tell_needs<'a>(command: &Command<'a>, tell: &mut dyn FnMut(Keys<'a
             ..
         }
         | Command::Tick
+        | Command::WallTime { .. }
+        | Command::Authors { .. }
         | Command::KeepHistoryFrom { .. }
         | Command::GrantLease { .. }
         | Command::RenewLeases { .. }

@@ -13,6 +13,7 @@ use super::base::Row;
 use super::effects::EffectsHash;
 use super::outcome::{Kept, MAX_KEPT_BYTES, Outcome};
 use super::rows;
+use super::rules::Rules;
 use super::tables::{ChangedRows, SHORT_KEY, Table};
 
 /// Maximum number of stored idempotency keys. Beyond it, the client with the most keys loses its oldest ones.
@@ -159,8 +160,9 @@ impl OnceTable {
         log_time_us: u64,
         outcome: &Outcome,
         revision: Revision,
+        rules: &Rules,
     ) {
-        let kept = Kept::of(outcome, revision, MAX_KEPT_BYTES);
+        let kept = Kept::of(outcome, revision, MAX_KEPT_BYTES, rules);
         self.changed_bytes += ROW_BYTES + (key.len() + kept.size_bytes()) as u64;
         let remembered = Remembered {
             key: key.to_vec(),
@@ -265,7 +267,7 @@ mod tests {
         let outcome = Ok(Answer::Put {
             revision: Revision(3),
         });
-        table.remember(index(5), (b"key", 0x1234), 0, &outcome, Revision(3));
+        table.remember(index(5), (b"key", 0x1234), 0, &outcome, Revision(3), &Rules::V1);
         let rows: Vec<_> = table.take_changed().rows().collect();
         let value = rows[0].value.as_ref().expect("it is remembered");
         let hex: String = value.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -288,10 +290,11 @@ mod tests {
             0,
             &outcome,
             Revision(1),
+            &Rules::V1,
         );
         for at in 2..=MAX_REMEMBERED as u64 + 9 {
             let key = alice.idempotency_key(&at.to_le_bytes());
-            table.remember(index(at), (&key, at), 0, &outcome, Revision(1));
+            table.remember(index(at), (&key, at), 0, &outcome, Revision(1), &Rules::V1);
         }
         assert_eq!(
             table.find(&bob.idempotency_key(b"order"), 7),
@@ -314,7 +317,7 @@ mod tests {
         }
         for table in [&mut table, &mut restored] {
             let at = MAX_REMEMBERED as u64 + 10;
-            table.remember(index(at), (b"another", at), 0, &outcome, Revision(1));
+            table.remember(index(at), (b"another", at), 0, &outcome, Revision(1), &Rules::V1);
             assert_eq!(
                 table.find(&alice.idempotency_key(&11_u64.to_le_bytes()), 11),
                 None
@@ -327,7 +330,14 @@ mod tests {
         let mut table = OnceTable::default();
         let outcome = Ok(Answer::SessionDone);
         for at in 1..=MAX_REMEMBERED as u64 + 1 {
-            table.remember(index(at), (&at.to_le_bytes(), at), at, &outcome, Revision(1));
+            table.remember(
+                index(at),
+                (&at.to_le_bytes(), at),
+                at,
+                &outcome,
+                Revision(1),
+                &Rules::V1,
+            );
         }
         assert_eq!(table.find(&1_u64.to_le_bytes(), 1), None);
         assert_eq!(table.find(&2_u64.to_le_bytes(), 2), Some(Ok(Answer::SessionDone)));

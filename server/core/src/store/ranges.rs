@@ -9,7 +9,7 @@
 //! the same transactions.
 
 use bytes::Bytes;
-use raftkv_protocol::{ErrorCode, Failure, Keys, MAX_TXN_KEYS, MAX_TXN_RANGE_BYTES, decode_command};
+use raftkv_protocol::{ErrorCode, Failure, Keys, decode_command};
 use raftkv_raft::{Entry, Index};
 
 use super::base::BaseView;
@@ -20,6 +20,7 @@ use super::lookup::owned;
 use super::machine::Store;
 use super::needs::tell_needs;
 use super::record::Stored;
+use super::rules::Rules;
 use super::scan::Scanned;
 use super::state::{MemoryView, Overtaken, State};
 
@@ -30,6 +31,7 @@ pub struct RangesWanted {
     /// The ranges, ascending and disjoint.
     ranges: Vec<KeyRange>,
     memory: MemoryView,
+    rules: &'static Rules,
 }
 
 /// Content of the ranges.
@@ -62,10 +64,11 @@ impl RangesWanted {
             entry,
             ranges,
             memory,
+            rules,
         } = self;
         let mut empty = Vec::new();
         let held = match memory.over(view)? {
-            Ok(state) => held_in(&ranges, &state, &mut empty)?,
+            Ok(state) => held_in(&ranges, &state, rules, &mut empty)?,
             Err(Overtaken) => HeldInRanges::Overtaken,
         };
         Ok(RangesFound {
@@ -80,6 +83,7 @@ impl RangesWanted {
 fn held_in<V: BaseView>(
     ranges: &[KeyRange],
     state: &State<V>,
+    rules: &Rules,
     empty: &mut Vec<EmptyRange>,
 ) -> Result<HeldInRanges, StoreError> {
     let mut records = Vec::new();
@@ -100,7 +104,7 @@ fn held_in<V: BaseView>(
             };
             finder.live(&key);
             bytes += key.len() + stored.value.len();
-            if records.len() == MAX_TXN_KEYS || bytes > MAX_TXN_RANGE_BYTES {
+            if records.len() == rules.max_range_keys || bytes > rules.max_range_bytes {
                 return Ok(HeldInRanges::TooMuch);
             }
             records.push((key, owned(&stored)));
@@ -144,6 +148,7 @@ impl Store {
             entry: entry.id.index,
             ranges: merged(ranges),
             memory: self.pin(),
+            rules: self.rules,
         }))
     }
 
@@ -184,7 +189,7 @@ impl Store {
     /// If the content exceeds the limit of a transaction.
     pub(super) fn check_ranges(&self) -> Result<(), Failure> {
         match &self.gathered.ranges {
-            Some(GatheredRanges { keys: None, .. }) => Err(too_much()),
+            Some(GatheredRanges { keys: None, .. }) => Err(too_much(self.rules)),
             Some(_) | None => Ok(()),
         }
     }
@@ -223,9 +228,10 @@ fn named_in(command: &[u8]) -> Vec<KeyRange> {
     ranges
 }
 
-fn too_much() -> Failure {
+fn too_much(rules: &Rules) -> Failure {
+    let (keys, bytes) = (rules.max_range_keys, rules.max_range_bytes);
     let message = format!(
-        "the ranges of the transaction contain more than {MAX_TXN_KEYS} keys, or more than {MAX_TXN_RANGE_BYTES} bytes of keys \
+        "the ranges of the transaction contain more than {keys} keys, or more than {bytes} bytes of keys \
          and values; nothing was changed. Use narrower ranges"
     );
     Failure::new(ErrorCode::TooLarge, message)

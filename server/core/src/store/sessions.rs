@@ -14,11 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::base::Row;
 use super::outcome::{Kept, Outcome};
 use super::rows;
+use super::rules::Rules;
 use super::shares::Shares;
 use super::tables::{ChangedRows, SHORT_KEY, Table};
-
-/// Maximum number of sessions.
-pub(super) const MAX_SESSIONS: usize = 100_000;
 
 /// Maximum size of the results stored for one session, in bytes.
 const MAX_BYTES_PER_SESSION: usize = 1 << 20;
@@ -245,13 +243,13 @@ impl Sessions {
 
     /// Stores the result of a write that was applied. `revision` is the store's revision after it. Ignored if
     /// the write itself ended the session.
-    pub(super) fn applied(&mut self, once: Once, outcome: &Outcome, revision: Revision) {
+    pub(super) fn applied(&mut self, once: Once, outcome: &Outcome, revision: Revision, rules: &Rules) {
         let Some(session) = self.by_id.get_mut(&once.session) else {
             return;
         };
         let room =
             (MAX_BYTES_PER_SESSION - session.kept_bytes).min(MAX_BYTES.saturating_sub(self.kept_bytes));
-        let kept = Kept::of(outcome, revision, room);
+        let kept = Kept::of(outcome, revision, room, rules);
         self.kept_bytes += kept.size_bytes();
         self.changed_bytes += kept.size_bytes() as u64;
         let mut at = once.sequence - session.first_unacknowledged;
@@ -390,7 +388,7 @@ mod tests {
         let mut sessions = opened();
         for sequence in [3, 1, 2] {
             assert!(is_fresh(&mut sessions, once(sequence, 1)));
-            sessions.applied(once(sequence, 1), &put(sequence), Revision(sequence));
+            sessions.applied(once(sequence, 1), &put(sequence), Revision(sequence), &Rules::V1);
         }
         for sequence in [1, 2, 3] {
             let MembershipStatus::Answered(outcome) = sessions.membership_status(once(sequence, 1)) else {
@@ -408,7 +406,7 @@ mod tests {
     #[test]
     fn a_jump_of_the_acknowledgement_leaves_nothing() {
         let mut sessions = opened();
-        sessions.applied(once(1, 1), &put(1), Revision(1));
+        sessions.applied(once(1, 1), &put(1), Revision(1), &Rules::V1);
         assert!(is_fresh(&mut sessions, once(u64::MAX, u64::MAX)));
         let MembershipStatus::Answered(Err(_)) = sessions.membership_status(once(5, 5)) else {
             panic!("all below was acknowledged");
@@ -420,7 +418,7 @@ mod tests {
         let mut sessions = opened();
         let large = Err(Failure::new(ErrorCode::TooLarge, "x".repeat(70 << 10)));
         assert!(is_fresh(&mut sessions, once(1, 1)));
-        sessions.applied(once(1, 1), &large, Revision(9));
+        sessions.applied(once(1, 1), &large, Revision(9), &Rules::V1);
         let MembershipStatus::Answered(Err(failure)) = sessions.membership_status(once(1, 1)) else {
             panic!("1 was applied");
         };
@@ -432,8 +430,8 @@ mod tests {
     fn a_session_comes_back_from_its_row() {
         let mut sessions = opened();
         let refused = Err(Failure::new(ErrorCode::LeaseNotFound, "none"));
-        sessions.applied(once(2, 1), &refused, Revision(1));
-        sessions.applied(once(4, 1), &put(4), Revision(4));
+        sessions.applied(once(2, 1), &refused, Revision(1), &Rules::V1);
+        sessions.applied(once(4, 1), &put(4), Revision(4), &Rules::V1);
         let rows: Vec<_> = sessions.take_changed().rows().collect();
         let value = rows[0].value.as_ref().expect("it is there");
         let read = Session::decode(value).expect("just encoded");

@@ -8,11 +8,11 @@ use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{Entry, Index, Stamp};
 
 use super::effects::kind;
-use super::leases::{MAX_LEASES, StoredLease};
+use super::leases::StoredLease;
 use super::machine::Store;
 use super::once::fingerprint;
 use super::outcome::Outcome;
-use super::sessions::{MAX_SESSIONS, MembershipStatus, expired};
+use super::sessions::{MembershipStatus, expired};
 use super::shares::share_of;
 use super::txn::lease_not_found;
 
@@ -36,7 +36,9 @@ impl Store {
             MembershipStatus::Fresh => {
                 self.effects.add(kind::SESSION_WRITE, once.sequence);
                 let outcome = self.execute(entry.id.index, command)?;
-                self.tables.sessions.applied(once, &outcome, self.revision);
+                self.tables
+                    .sessions
+                    .applied(once, &outcome, self.revision, self.rules);
                 Some(outcome)
             }
         }
@@ -52,9 +54,14 @@ impl Store {
         let outcome = self.execute(index, &decoded)?;
         self.effects.add(kind::REMEMBERED, fingerprint);
         let log_time_us = self.log_time_us;
-        self.tables
-            .once
-            .remember(index, (key, fingerprint), log_time_us, &outcome, self.revision);
+        self.tables.once.remember(
+            index,
+            (key, fingerprint),
+            log_time_us,
+            &outcome,
+            self.revision,
+            self.rules,
+        );
         Some(outcome)
     }
 
@@ -71,7 +78,7 @@ impl Store {
                 self.tables.leases.count(),
                 self.tables.leases.count_of(Owner::of_lease(id)),
             ),
-            MAX_LEASES,
+            self.rules.max_leases,
             "attach more keys to each lease, and revoke unused ones",
         )?;
         self.set_lease(id, ttl_ms);
@@ -128,7 +135,7 @@ impl Store {
                 self.tables.sessions.count(),
                 self.tables.sessions.count_of(Owner::of_session(session)),
             ),
-            MAX_SESSIONS,
+            self.rules.max_sessions,
             "share one client between tasks, or use at-most-once writes, which need no session; unused sessions expire",
         )?;
         if self.tables.sessions.ttl_ms(session).is_some() {

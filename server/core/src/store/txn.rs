@@ -9,14 +9,13 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Branch, Compare, ErrorCode, Failure, KeyValue, Keys, LeaseId, Lifetime, MAX_TXN_ANSWER_BYTES,
-    MAX_TXN_KEYS_PASSED, Op, OpResult, Previous, Record, Revision, Shape, Test, Txn,
+    Branch, Compare, ErrorCode, Failure, KeyValue, Keys, LeaseId, Lifetime, Op, OpResult, Previous, Record,
+    Revision, Shape, Test, Txn,
 };
 use raftkv_raft::simulation::{mark, mutant};
 
 use super::empty_ranges::EmptyRange;
 use super::history::KeyRange;
-use super::leases::MAX_KEYS_PER_LEASE;
 use super::lookup::Truth;
 use super::machine::Store;
 use super::needs::nested;
@@ -296,9 +295,10 @@ impl<'a> Planner<'_, 'a> {
             .map(Bytes::copy_from_slice)
             .collect();
         self.keys_passed += 1 + stored.len() + put.len();
-        if self.keys_passed > MAX_TXN_KEYS_PASSED {
+        let most = self.store.rules.max_keys_passed;
+        if self.keys_passed > most {
             let message = format!(
-                "the ranges of the transaction visit more than {MAX_TXN_KEYS_PASSED} keys, counting a key once for each range that contains \
+                "the ranges of the transaction visit more than {most} keys, counting a key once for each range that contains \
                  it; nothing was changed. Use fewer or narrower ranges"
             );
             return Err(Failure::new(ErrorCode::TooLarge, message));
@@ -330,9 +330,10 @@ impl<'a> Planner<'_, 'a> {
             .as_ref()
             .map_or(0, |kv| kv.key.len() + kv.record.value.len());
         self.answer_bytes += bytes;
-        if self.answer_bytes > MAX_TXN_ANSWER_BYTES {
+        let most = self.store.rules.max_answer_bytes;
+        if self.answer_bytes > most {
             let message = format!(
-                "the transaction would return more than {MAX_TXN_ANSWER_BYTES} bytes of keys and values; nothing was changed"
+                "the transaction would return more than {most} bytes of keys and values; nothing was changed"
             );
             return Err(Failure::new(ErrorCode::TooLarge, message));
         }
@@ -358,9 +359,9 @@ impl<'a> Planner<'_, 'a> {
         if self.store.tables.leases.get(id).is_none() {
             return Err(lease_not_found(id));
         }
-        if self.store.tables.leases.key_count(id) >= MAX_KEYS_PER_LEASE {
-            let message =
-                format!("lease {id} has reached the limit of {MAX_KEYS_PER_LEASE} keys; nothing was changed");
+        let most = self.store.rules.max_keys_per_lease;
+        if self.store.tables.leases.key_count(id) >= most {
+            let message = format!("lease {id} has reached the limit of {most} keys; nothing was changed");
             return Err(Failure::new(ErrorCode::TooLarge, message));
         }
         Ok(id)

@@ -5,17 +5,22 @@
 //! previous record: after an election, or when the clock was set. Between two records both times advance at
 //! the same rate. All replicas have the same records and return the same results.
 //!
-//! The record is part of the stamp of a [`Command::Tick`](raftkv_protocol::Command::Tick): if the session is
-//! 0, "sequence" is the wall-clock time. Programs up to commit 57e2480 store and forward this number, but
-//! ignore it.
+//! The record is a [`Command::WallTime`]. Cluster version 1 lacks this command. There it is part of the stamp of
+//! a [`Command::Tick`]: if the session is 0, "sequence" is the wall-clock time. raftkv 0.1 stores and forwards
+//! this number, but ignores it.
 
 use std::collections::VecDeque;
 
-use raftkv_raft::{Entry, EntryKind, Stamp};
+use raftkv_protocol::{CheckedCommand, ClusterVersion, Command, decode_command};
+use raftkv_raft::simulation::mutant;
+use raftkv_raft::{Entry, EntryKind, Proposal, Stamp};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of records; older ones are dropped. Each record adds up to 20 bytes to every flush.
 const MOST_RECORDS: usize = 1000;
+
+/// Maximum size of an encoded [`Command::WallTime`]: its variant and a number.
+const COMMAND_BYTES: usize = 11;
 
 /// A log time with the wall-clock time recorded for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +32,26 @@ pub struct WallTime {
 }
 
 impl WallTime {
-    /// Stamp for the entry that records this time.
+    /// The entry that records this time.
+    pub(crate) fn proposal(self, version: ClusterVersion) -> Proposal {
+        let (stamp, command) = match version >= ClusterVersion::V2 || mutant("new_command_at_version_1") {
+            true => (
+                Stamp {
+                    log_time_us: self.log_time_us,
+                    ..Stamp::default()
+                },
+                CheckedCommand::wall_time(self.wall_us),
+            ),
+            false => (self.stamp(), CheckedCommand::tick()),
+        };
+        Proposal {
+            kind: EntryKind::Command,
+            stamp,
+            payload: command.encoded().clone(),
+        }
+    }
+
+    /// Stamp for the entry that records this time at cluster version 1.
     #[must_use]
     pub fn stamp(self) -> Stamp {
         Stamp {
@@ -42,8 +66,13 @@ impl WallTime {
         let Stamp {
             session, sequence, ..
         } = entry.stamp;
-        let is_record = entry.kind == EntryKind::Command && session == 0 && sequence != 0;
-        is_record.then_some(sequence)
+        if entry.kind != EntryKind::Command || session != 0 || entry.payload.len() > COMMAND_BYTES {
+            return None;
+        }
+        match decode_command(&entry.payload) {
+            Ok(Command::WallTime { wall_us }) => Some(wall_us),
+            _ => (sequence != 0).then_some(sequence),
+        }
     }
 
     /// Wall-clock time at this log time or a later one, if no other record lies in between.

@@ -35,7 +35,9 @@ impl Formed {
         } = asked;
         let leader_deadline = deadline.min(now.after(self.core.config.leader_wait));
         match request {
-            Request::Member(_) if self.peers.pending_changes() + self.forwards.changes() >= MAX_PENDING => {
+            Request::Member(_) | Request::RaiseClusterVersion
+                if self.peers.pending_changes() + self.forwards.changes() >= MAX_PENDING =>
+            {
                 let message = "too many membership changes are pending; nothing was changed, retry later";
                 out.refuse(token, self.core.refusal(ErrorCode::Overloaded, message));
             }
@@ -44,6 +46,12 @@ impl Formed {
                 self.peers
                     .take_request((token, hop), command, (deadline, leader_deadline));
             }
+            Request::RaiseClusterVersion => {
+                out.take_request();
+                self.peers
+                    .take_raise(&self.core, (token, hop), (deadline, leader_deadline));
+            }
+            Request::NodeInfo => out.refuse(token, self.core.respond(Ok(Answer::NodeInfo(self.core.info())))),
             Request::Scrub(ScrubCommand::Start) => {
                 let asked = AskedScrub { token, hop, deadline };
                 if let Some((to, request)) = self.integrity.start_scrub(&self.core, now, asked, out) {
@@ -191,7 +199,9 @@ impl Formed {
                 self.writes.park(write);
             }
             Forwarded::Change(change) => self.peers.not_forwarded(change),
-            Forwarded::Scrub { token, .. } => out.finish(token, self.core.no_leader_in_time()),
+            Forwarded::Scrub { token, .. } | Forwarded::Raise { token, .. } => {
+                out.finish(token, self.core.no_leader_in_time())
+            }
         }
     }
 

@@ -53,6 +53,7 @@ impl Peers {
         let Some(theirs) = self.candidate(core, now, name) else {
             return Ok(None);
         };
+        self.check_version(core, now, theirs)?;
         self.check_address(core, theirs, None)?;
         let mut membership = with_learner(current, theirs);
         if promotion == Promotion::Asked {
@@ -126,6 +127,7 @@ impl Peers {
         if force == Force::No && !is_gone && core.is_alive(now, old) {
             return Err(Peers::is_alive_still(name));
         }
+        self.check_version(core, now, theirs)?;
         self.check_address(core, theirs, Some(old))?;
         let mut membership = with_learner(current, theirs);
         membership.replacing.push(Replacement {
@@ -170,6 +172,23 @@ impl Peers {
     fn holds_the_log(&self, core: &Core, member: NodeId) -> bool {
         let progress = core.raft.progress(raft::NodeId(member.0));
         progress.is_some_and(|progress| progress.matched.is_some())
+    }
+
+    /// Refuses a new node whose build cannot apply the log.
+    pub(super) fn check_version(&self, core: &Core, now: Time, theirs: &Introduction) -> Result<(), Unfit> {
+        let (version, highest) = (
+            core.members.version(),
+            self.new_nodes.highest(now, theirs.identity),
+        );
+        if highest >= version || mutant("older_build_admitted") {
+            return Ok(());
+        }
+        mark("admission of an older build refused");
+        Err(format!(
+            "the cluster has version {version}, and {} can apply only version {highest}: upgrade raftkv there, then \
+             retry; nothing was changed",
+            theirs.name
+        ))
     }
 
     /// Refuses a second member at one address, which would receive the first one's messages. Only the

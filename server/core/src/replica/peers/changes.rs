@@ -13,7 +13,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_protocol::{Address, Answer, ErrorCode, Introduction, MemberCommand, NodeId, NodeName, Response};
+use raftkv_protocol::{
+    Address, Answer, ClusterVersion, ErrorCode, Introduction, MemberCommand, NodeId, NodeName, Response,
+};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{
     self as raft, ChangeChecks, ChangeError, ConfigurationChange, Index, RoleName, Stamp, Time,
@@ -35,6 +37,10 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(200);
 
 /// Maximum number of pending requests. Only operators send them.
 pub(in crate::replica) const MAX_PENDING: usize = 64;
+
+/// Message for a request that found no moment to be proposed.
+pub(super) const IN_PROGRESS: &str =
+    "another membership change or leadership transfer is in progress; nothing was changed, retry later";
 
 /// A membership request that waits for its result.
 #[derive(Debug)]
@@ -279,17 +285,7 @@ impl Peers {
         membership: &Membership,
         checks: ChangeChecks,
     ) -> Result<(), ChangeError> {
-        let stamp = Stamp {
-            log_time_us: core.clock.stamp_us(now),
-            ..Stamp::default()
-        };
-        let change = ConfigurationChange {
-            configuration: membership.configuration(),
-            stamp,
-            payload: membership.encode(),
-            checks,
-        };
-        core.raft.propose_change(now, change).map(drop)
+        propose(core, now, (membership, core.members.version()), checks)
     }
 
     fn wait_or_forward(
@@ -351,18 +347,49 @@ impl Peers {
                 "the target did not take over leadership in time; the present leader continues",
             ),
             (_, Stage::Fresh) if core.raft.leader().is_none() => core.no_leader_for_change(),
-            (MemberCommand::Add { name, .. }, Stage::Fresh) if self.lacks_join_request(core, now, &change.command) => {
-                core.refusal(ErrorCode::MembershipRefused, &self.nobody_asked_to_join(core, name))
+            (MemberCommand::Add { name, .. }, Stage::Fresh)
+                if self.lacks_join_request(core, now, &change.command) =>
+            {
+                core.refusal(
+                    ErrorCode::MembershipRefused,
+                    &self.nobody_asked_to_join(core, name),
+                )
             }
-            (MemberCommand::Replace { name, .. }, Stage::Fresh) if self.lacks_join_request(core, now, &change.command) => {
-                core.refusal(ErrorCode::MembershipRefused, &self.why_not_replaced(core, now, name))
+            (MemberCommand::Replace { name, .. }, Stage::Fresh)
+                if self.lacks_join_request(core, now, &change.command) =>
+            {
+                core.refusal(
+                    ErrorCode::MembershipRefused,
+                    &self.why_not_replaced(core, now, name),
+                )
             }
-            (_, Stage::Fresh) => core.refusal(
-                ErrorCode::MembershipRefused,
-                "another membership change or leadership transfer is in progress; nothing was changed, retry later",
-            ),
+            (_, Stage::Fresh) => core.refusal(ErrorCode::MembershipRefused, IN_PROGRESS),
         }
     }
+}
+
+/// Proposes a configuration with a cluster version.
+pub(super) fn propose(
+    core: &mut Core,
+    now: Time,
+    (membership, version): (&Membership, ClusterVersion),
+    checks: ChangeChecks,
+) -> Result<(), ChangeError> {
+    assert!(
+        version >= core.members.version(),
+        "the cluster version never decreases"
+    );
+    let stamp = Stamp {
+        log_time_us: core.clock.stamp_us(now),
+        ..Stamp::default()
+    };
+    let change = ConfigurationChange {
+        configuration: membership.configuration(),
+        stamp,
+        payload: membership.encode_at(version),
+        checks,
+    };
+    core.raft.propose_change(now, change).map(drop)
 }
 
 fn refused_or_later(error: &ChangeError) -> Look {

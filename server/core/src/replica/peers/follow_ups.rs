@@ -93,7 +93,7 @@ impl Peers {
             let is_taken = current.named(&theirs.name).is_some() || current.was_removed(identity);
             let candidate = self.candidate(core, now, &theirs.name);
             let is_there = candidate.is_some_and(|candidate| candidate.identity == identity);
-            if is_taken || !is_there {
+            if is_taken || !is_there || self.check_version(core, now, &theirs).is_err() {
                 continue;
             }
             let mut members = current.members.clone();

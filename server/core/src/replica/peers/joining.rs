@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use raftkv_protocol::{
     Address, Admission, Introduction, JoinRequest, JoinRequestPath, MembershipMessage, MembershipStatus,
-    MembershipStatusReply, NodeId, NodeName, PeerMessage,
+    MembershipStatusReply, NodeId, NodeName, PeerMessage, VersionMessage,
 };
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, RoleName, Time};
@@ -20,6 +20,7 @@ use super::Peers;
 use super::meeting::may_grow;
 use crate::replica::Effect;
 use crate::replica::core::Core;
+use crate::replica::new_nodes::send_version;
 use crate::replica::outbox::Outbox;
 
 /// Time for which a join request proves that the node is running.
@@ -118,14 +119,16 @@ impl Peers {
             });
         }
         if !lets_in && join_request.way == JoinRequestPath::Direct {
-            self.relay(core, theirs, out);
+            self.relay(core, now, theirs, out);
         }
     }
 
     /// Relays a join request to the leader.
-    fn relay(&self, core: &Core, theirs: &Introduction, out: &mut Outbox) {
+    fn relay(&self, core: &Core, now: Time, theirs: &Introduction, out: &mut Outbox) {
         let leader = core.raft.leader().filter(|leader| *leader != core.raft.id());
         if let Some(to) = leader.and_then(|leader| core.address_of(leader)) {
+            let (identity, highest) = (theirs.identity, self.new_nodes.highest(now, theirs.identity));
+            send_version(to, VersionMessage::NewNode { identity, highest }, out);
             let join_request = JoinRequest {
                 introduction: theirs.clone(),
                 way: JoinRequestPath::Relayed,

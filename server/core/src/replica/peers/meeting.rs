@@ -143,7 +143,7 @@ impl Peers {
     fn meet_unformed(&mut self, core: &mut Core, now: Time, theirs: &Introduction, out: &mut Outbox) {
         let identity = raft::NodeId(theirs.identity.0);
         let is_member = core.members.current().member(identity).is_some();
-        if !is_member && self.is_wanted_peer(core, theirs) {
+        if !is_member && self.is_wanted_peer(core, theirs) && self.check_version(core, now, theirs).is_ok() {
             // The node is notified when it is admitted; an earlier answer would only alarm its operator.
             self.grow_by(core, now, theirs);
             return;

@@ -9,6 +9,7 @@ mod handing_over;
 mod joining;
 mod meeting;
 mod presence;
+mod raising;
 mod relief;
 
 use raftkv_protocol::{Address, MemberCommand, MembershipMessage};
@@ -17,6 +18,7 @@ use raftkv_raft::{Index, Time};
 
 use super::core::Core;
 use super::forwarding::Forwarded;
+use super::new_nodes::NewNodes;
 use super::outbox::Outbox;
 use super::{Hop, Token};
 use changes::{Changes, Stage};
@@ -26,6 +28,7 @@ use joining::Joining;
 use meeting::Meeting;
 pub(super) use meeting::{ignored_flags, may_grow, not_named};
 pub(super) use presence::{Presences, lease_drift_ppm};
+use raising::Raising;
 use relief::Relief;
 
 /// Contacts with other nodes, and changes of the members.
@@ -36,6 +39,8 @@ pub(super) struct Peers {
     joining: Joining,
     changes: Changes,
     relief: Relief,
+    raising: Raising,
+    new_nodes: NewNodes,
 }
 
 impl Peers {
@@ -48,12 +53,14 @@ impl Peers {
             joining: Joining::new(),
             changes: Changes::new(core.members.latest_as_of(commit).0),
             relief: Relief::default(),
+            raising: Raising::default(),
+            new_nodes: NewNodes::default(),
         }
     }
 
     /// Number of pending membership requests, except those forwarded to the leader.
     pub(super) fn pending_changes(&self) -> usize {
-        self.changes.pending()
+        self.changes.pending() + self.raising.pending()
     }
 
     /// Accepts a membership request.
@@ -86,6 +93,7 @@ impl Peers {
                 self.membership_status_received(core, now, reply, out)
             }
             MembershipMessage::Room(report) => self.room_received(core, now, report),
+            MembershipMessage::Version(message) => self.version_received(core, now, message, out),
             MembershipMessage::Admit(_) => mark("admission ignored by a formed node"),
         }
     }
@@ -93,7 +101,8 @@ impl Peers {
     /// Sends and changes what is due. Returns the requests to forward to the leader.
     pub(super) fn poll(&mut self, core: &mut Core, now: Time, out: &mut Outbox) -> Vec<(Address, Forwarded)> {
         self.request_to_join(core, now, out);
-        let forwarded = self.drive_changes(core, now, out);
+        let mut forwarded = self.drive_changes(core, now, out);
+        forwarded.extend(self.drive_raises(core, now, out));
         self.seek_relief(core, now, out);
         self.tell_presence(core, now, out);
         self.call_candidates(core, now, out);
@@ -105,6 +114,7 @@ impl Peers {
             .next_telling()
             .min(self.next_call(core))
             .min(self.next_change(core))
+            .min(self.raising.next_deadline())
             .min(self.meeting.next_join_request())
     }
 }

@@ -125,7 +125,6 @@ impl Presences {
         }
     }
 
-    #[cfg(test)]
     pub(in crate::replica) fn incarnation(&self) -> u64 {
         self.incarnation
     }

@@ -37,7 +37,14 @@ fn catcher(mutant: &str) -> fn() {
 fn every_planted_bug_is_caught() {
     // Planted bugs that only the simulator catches (`sim --mutants`). Those of flushes need crashes and
     // paused scans; those of pages, sessions, leases and transactions need a model of the expected results.
-    const ELSEWHERE: [&str; 27] = [
+    // Those of the cluster version need mixed builds.
+    const ELSEWHERE: [&str; 33] = [
+        "raised_without_every_member",
+        "older_build_admitted",
+        "founded_above_a_founder",
+        "new_command_at_version_1",
+        "version_forgotten_at_restart",
+        "directory_keeps_its_version",
         "empty_range_outlives_a_put",
         "empty_range_reported_late_believed",
         "image_of_the_oldest_kept_change_left_out",

@@ -3,7 +3,7 @@
 use std::iter;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_protocol::Author;
+use raftkv_protocol::{Author, ClusterVersion};
 use raftkv_raft::{EntryKind, Proposal, Stamp};
 
 use super::WaitingWrite;
@@ -34,12 +34,23 @@ pub(super) fn of_writes(batch: &[WaitingWrite], stamp: Stamp) -> Vec<Proposal> {
 
 /// Creates the entry that precedes a batch and names its authors; `None` if there are none. The entries of the
 /// writes are `apart` indices from each other.
-pub(super) fn of_authors(batch: &[WaitingWrite], apart: u64, stamp: Stamp) -> Option<Proposal> {
+pub(super) fn of_authors(
+    batch: &[WaitingWrite],
+    apart: u64,
+    stamp: Stamp,
+    version: ClusterVersion,
+) -> Option<Proposal> {
     let authors = batch.iter().map(|write| write.command.author().map(Author::name));
     let is_named = authors.clone().any(|author| author.is_some());
-    is_named.then(|| Proposal {
-        kind: EntryKind::Noop,
-        stamp,
-        payload: BatchAuthors::payload(authors.flat_map(|author| iter::repeat_n(author, apart as usize))),
+    is_named.then(|| {
+        let authors = authors.flat_map(|author| iter::repeat_n(author, apart as usize));
+        let (kind, payload) = match version {
+            ClusterVersion::V1 => (EntryKind::Noop, BatchAuthors::payload(authors)),
+            _ => (
+                EntryKind::Command,
+                BatchAuthors::command(authors).encoded().clone(),
+            ),
+        };
+        Proposal { kind, stamp, payload }
     })
 }

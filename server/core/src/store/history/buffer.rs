@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::mem;
 
 use bytes::Bytes;
-use raftkv_protocol::Revision;
+use raftkv_protocol::{ClusterVersion, Revision};
 
 use super::events::Event;
 use super::format::{AUTHOR_REVISION, BLOCK_HEADER_BYTES, BlockHeader, Entry, key_hash, short};
@@ -23,13 +23,15 @@ pub struct EventBuffer {
     bytes: Vec<u8>,
     pointers: Vec<Pointer>,
     revisions: Option<(Revision, Revision)>,
+    /// Author of the next event, from cluster version 2 on; empty: none.
+    author: String,
     authors: Authors,
     /// Recently taken blocks, oldest first.
     recent: VecDeque<Bytes>,
     recent_bytes: usize,
 }
 
-/// Authors within the current block. An empty name stands for none.
+/// Authors within the current block, at cluster version 1. An empty name stands for none.
 #[derive(Debug, Default)]
 struct Authors {
     /// Author of the next event.
@@ -48,6 +50,7 @@ impl Default for EventBuffer {
             bytes: vec![0; BLOCK_HEADER_BYTES],
             pointers: Vec::new(),
             revisions: None,
+            author: String::new(),
             authors: Authors::default(),
             recent: VecDeque::new(),
             recent_bytes: 0,
@@ -72,13 +75,23 @@ impl EventBuffer {
         }
         self.pointers
             .push(Pointer::new(key_hash(key), short(self.bytes.len())));
-        Entry::put(&mut self.bytes, revision, key, slot.encoded_len(), |out| {
-            slot.encode(out);
-        });
+        Entry::put(
+            &mut self.bytes,
+            revision,
+            key,
+            &self.author,
+            slot.encoded_len(),
+            |out| {
+                slot.encode(out);
+            },
+        );
     }
 
     /// Sets the author of the following events of this block; empty: none.
-    pub(in crate::store) fn set_author(&mut self, name: &str) {
+    pub(in crate::store) fn set_author(&mut self, name: &str, version: ClusterVersion) {
+        if version >= ClusterVersion::V2 {
+            return name.clone_into(&mut self.author);
+        }
         name.clone_into(&mut self.authors.next);
         self.authors.has_changed = self.authors.last != name;
     }
@@ -89,6 +102,7 @@ impl EventBuffer {
             &mut self.bytes,
             AUTHOR_REVISION,
             authors.next.as_bytes(),
+            "",
             0,
             |_| {},
         );

@@ -40,6 +40,8 @@ pub struct Events<F> {
     block: Option<(BlockHeader, u32)>,
     /// Author of the last event; empty: none.
     author: Bytes,
+    /// Author of the following events of the block, at cluster version 1.
+    announced: Bytes,
     from: Revision,
     to: Revision,
     keys: KeyRange,
@@ -57,6 +59,7 @@ impl<F: DiskFile> Events<F> {
             scans: VecDeque::new(),
             block: None,
             author: Bytes::new(),
+            announced: Bytes::new(),
             from,
             to,
             keys,
@@ -77,7 +80,7 @@ impl<F: DiskFile> Events<F> {
                     scan.skip(u64::from(header.body_bytes));
                 } else {
                     self.block = Some((header, header.entries));
-                    self.author = Bytes::new();
+                    self.announced = Bytes::new();
                 }
                 continue;
             };
@@ -89,9 +92,13 @@ impl<F: DiskFile> Events<F> {
             let log_time_us = header.log_time_us;
             let entry = scan.entry()?;
             if entry.revision == AUTHOR_REVISION {
-                self.author = entry.key;
+                self.announced = entry.key;
                 continue;
             }
+            self.author = match entry.author.is_empty() {
+                true => self.announced.clone(),
+                false => entry.author.clone(),
+            };
             if entry.revision > self.to {
                 self.end();
                 return Ok(None);

@@ -32,15 +32,16 @@
 //! ```text
 //!   0  checksum of the rest           4      12  revision                                8
 //!   4  length of the whole            4      20  key
-//!   8  length of the key              4       .  record (`store/record.rs`), to the end
+//!   8  length of the key              3       .  author
+//!  11  length of the author           1       .  record (`store/record.rs`), to the end
 //! ```
 //! For events, `revision` is that of the event, and a delete has a tombstone as its record. For
 //! before-images, it is the revision of the memtable's first change of the key, and the record is empty if
 //! the key did not exist.
 //!
-//! An entry with revision 0 is no event, and is not in the index. Its key is the author of the following events
-//! of its block, or empty if they have none. Commit 57e2480 skips it, like all entries below the revision that it
-//! searches.
+//! At cluster version 1 the length of the author is always 0. Instead, the key of an entry with revision 0 is the
+//! author of the following events of its block, or empty if they have none. Such an entry is no event, and is not
+//! in the index. raftkv 0.1 skips it, like all entries below the revision that it searches.
 //!
 //! # Index page, 4096 bytes
 //! ```text
@@ -313,6 +314,8 @@ pub(super) struct Stride {
 pub(super) struct Entry {
     pub(super) revision: Revision,
     pub(super) key: Bytes,
+    /// Empty: none.
+    pub(super) author: Bytes,
     pub(super) record: Bytes,
 }
 
@@ -322,18 +325,22 @@ impl Entry {
         out: &mut Vec<u8>,
         revision: Revision,
         key: &[u8],
+        author: &str,
         record_bytes: usize,
         record: impl FnOnce(&mut Vec<u8>),
     ) {
         let start = out.len();
-        let length = ENTRY_HEADER_BYTES + key.len() + record_bytes;
+        let length = ENTRY_HEADER_BYTES + key.len() + author.len() + record_bytes;
         out.reserve(length);
         let mut header = [0; ENTRY_HEADER_BYTES];
         header[4..8].copy_from_slice(&short(length).to_le_bytes());
         header[8..12].copy_from_slice(&short(key.len()).to_le_bytes());
+        assert_eq!(header[11], 0, "keys are limited far below 16 MiB");
+        header[11] = u8::try_from(author.len()).expect("an author has at most 255 bytes");
         header[12..].copy_from_slice(&revision.0.to_le_bytes());
         out.extend_from_slice(&header);
         out.extend_from_slice(key);
+        out.extend_from_slice(author.as_bytes());
         record(out);
         assert_eq!(out.len(), start + length, "a record has the announced length");
         let checksum = crc32c::crc32c(&out[start + 4..]);
@@ -355,15 +362,17 @@ impl Entry {
             return Err(Bad::Damaged("an entry's checksum is wrong"));
         }
         let mut fields = &bytes[8..ENTRY_HEADER_BYTES];
-        let (key_bytes, revision) = (fields.get_u32_le() as usize, Revision(fields.get_u64_le()));
+        let (key_bytes, author_bytes) = (fields.get_uint_le(3) as usize, usize::from(fields.get_u8()));
+        let revision = Revision(fields.get_u64_le());
         bytes.advance(ENTRY_HEADER_BYTES);
-        if key_bytes > bytes.len() {
+        if key_bytes + author_bytes > bytes.len() {
             return Err(Bad::Damaged("an entry's key is longer than the entry"));
         }
         let key = bytes.split_to(key_bytes);
         Ok(Entry {
             revision,
             key,
+            author: bytes.split_to(author_bytes),
             record: bytes,
         })
     }

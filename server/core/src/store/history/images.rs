@@ -208,7 +208,7 @@ pub(super) fn given_up(memtable: Span) -> Span {
 fn put_image(out: &mut Vec<u8>, key: &[u8], first_revision: Revision, image: Option<&Stored>) {
     let slot = image.map(Stored::borrowed);
     let record_bytes = slot.map_or(0, |slot| slot.encoded_len());
-    Entry::put(out, first_revision, key, record_bytes, |out| {
+    Entry::put(out, first_revision, key, "", record_bytes, |out| {
         if let Some(slot) = slot {
             slot.encode(out);
         }

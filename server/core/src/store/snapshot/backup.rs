@@ -1,7 +1,7 @@
 //! Backup files: a snapshot written by `kvctl backup` and read by `server restore`.
 //!
 //! ```text
-//! length u32, header    magic "raftkvBK", format version u32, term u64 and index u64 of the last entry,
+//! length u32, header    magic "raftkvBK", cluster version u32, term u64 and index u64 of the last entry,
 //!                       CRC-32C of these
 //! length u32, part      the parts of the snapshot in order; each has its own checksum (`part.rs`)
 //! ...
@@ -11,6 +11,7 @@
 use std::io::{self, Read};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use raftkv_protocol::ClusterVersion;
 use raftkv_raft::{EntryId, Index, Term};
 use thiserror::Error;
 
@@ -20,17 +21,22 @@ use crate::store::StoreError;
 use crate::store::base::Base;
 
 const MAGIC: &[u8; 8] = b"raftkvBK";
-const FORMAT_VERSION: u32 = 1;
 const TITLE_BYTES: usize = 32;
 /// Maximum length of a part. A part ends with the row that fills it, and no row comes close to this size.
 const LONGEST_PART_BYTES: u32 = 1 << 30;
 
-/// The first chunk of a backup file for a snapshot that ends with the entry `last`.
+/// The first chunk of a backup file for a snapshot that ends with the entry `last`, at cluster version 1.
 #[must_use]
 pub fn backup_title(last: EntryId) -> Bytes {
+    backup_title_at(last, ClusterVersion::V1)
+}
+
+/// Like [`backup_title`], at any cluster version. A build that does not know it refuses the file.
+#[must_use]
+pub fn backup_title_at(last: EntryId, version: ClusterVersion) -> Bytes {
     let mut title = BytesMut::with_capacity(TITLE_BYTES);
     title.put_slice(MAGIC);
-    title.put_u32_le(FORMAT_VERSION);
+    title.put_u32_le(version.0.into());
     title.put_u64_le(last.term.0);
     title.put_u64_le(last.index.get());
     let checksum = crc32c::crc32c(&title);
@@ -117,7 +123,7 @@ fn decode_title(mut title: Bytes) -> Result<EntryId, &'static str> {
         return Err("its header is damaged");
     }
     title.advance(MAGIC.len());
-    if title.get_u32_le() != FORMAT_VERSION {
+    if !u8::try_from(title.get_u32_le()).is_ok_and(|version| ClusterVersion(version).is_known()) {
         return Err("a newer version of raftkv wrote it");
     }
     let term = Term(title.get_u64_le());

@@ -27,7 +27,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 
-pub use backup::{BackupError, BackupFile, backup_title};
+pub use backup::{BackupError, BackupFile, backup_title, backup_title_at};
 pub use part::{Position, positions_of};
 pub use receiver::{BATCH_BYTES, Received, Receiver, Taken, remove_history_of};
 pub use source::Source;

@@ -6,6 +6,7 @@ use raftkv_raft::simulation::mark;
 
 use super::part::{Content, Position, decode, take_row};
 use crate::disk::Disk;
+use crate::identity_file;
 use crate::store::base::{Base, Row};
 use crate::store::error::io_error;
 use crate::store::history::{History, IncomingFile, store_of};
@@ -178,6 +179,12 @@ impl<B: Base, D: Disk> Receiver<B, D> {
         if flush_metadata.applied != self.last {
             return Ok(Taken::Broken("it ends at another entry than announced"));
         }
+        let version = flush_metadata.cluster_version();
+        if !version.is_known() {
+            return Ok(Taken::Broken("it comes from a newer version of the server"));
+        }
+        identity_file::raise_version(&self.disk, version)
+            .map_err(io_error("raising the version in", identity_file::FILE.name))?;
         let tables = tables_in(&view)?;
         let opened = History::open(
             self.disk.clone(),

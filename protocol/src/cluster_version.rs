@@ -1,0 +1,87 @@
+//! The cluster version, which selects the commands, rules and formats of the replicated state machine.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Address, NodeId};
+
+/// Version of the replicated state machine. All members apply the log by the rules of the same version, so a
+/// member needs a build that knows it. It never decreases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ClusterVersion(pub u8);
+
+impl ClusterVersion {
+    /// The version of raftkv 0.1 and 0.2, which do not report it.
+    pub const V1: ClusterVersion = ClusterVersion(1);
+    /// The version that raftkv 0.3 adds.
+    pub const V2: ClusterVersion = ClusterVersion(2);
+    /// The highest version that this build can apply.
+    pub const HIGHEST: ClusterVersion = ClusterVersion::V2;
+
+    /// Returns whether this build can apply the version.
+    #[must_use]
+    pub fn is_known(self) -> bool {
+        (ClusterVersion::V1..=ClusterVersion::HIGHEST).contains(&self)
+    }
+}
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Message between nodes about the highest version that they can apply. A released variant never changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum VersionMessage {
+    /// Request for a [`VersionMessage::Reply`].
+    Query {
+        /// Address of the sender.
+        from: Address,
+        /// Number that the reply repeats. A reply of a process that has ended before the query cannot have it.
+        number: u64,
+    },
+    /// Answer of a member to a query.
+    Reply {
+        /// Identity of the member.
+        identity: NodeId,
+        /// The highest version that the member can apply.
+        highest: ClusterVersion,
+        /// Number of the query.
+        number: u64,
+    },
+    /// Report of a node without a cluster, sent before each introduction and join request.
+    NewNode {
+        /// Identity of the node.
+        identity: NodeId,
+        /// The highest version that the node can apply.
+        highest: ClusterVersion,
+    },
+}
+
+/// Facts about a node in addition to its [`Status`](crate::Status). Later versions append fields, which this
+/// version ignores.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeInfo {
+    /// The committed cluster version; `None` before the node belongs to a cluster.
+    pub cluster_version: Option<ClusterVersion>,
+    /// The highest cluster version that the node's build can apply.
+    pub highest_cluster_version: ClusterVersion,
+    /// Problems that an operator should fix, each in a sentence.
+    pub warnings: Vec<String>,
+}
+
+impl NodeInfo {
+    /// Describes a node without warnings.
+    #[must_use]
+    pub fn new(cluster_version: Option<ClusterVersion>, highest_cluster_version: ClusterVersion) -> NodeInfo {
+        NodeInfo {
+            cluster_version,
+            highest_cluster_version,
+            warnings: Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! Requests to raise the cluster version.
+//!
+//! ```text
+//! follower ──Query──► leader ──Reply──► follower     forwards the request; an older build could not decode it
+//! leader   ──Query──► all members ──Reply──► leader  proposes the same members with the new version
+//! ```
+//! Only replies to the request's own query count, so an absent member blocks the raise, whatever it ran before.
+//! The version is part of a configuration entry, and only one of those is in progress at a time (R57). Therefore
+//! no node is admitted between the check and the raise.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftkv_protocol::{Address, Answer, ClusterVersion, ErrorCode, Member, NodeId, Response, VersionMessage};
+use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::{self as raft, ChangeChecks, RoleName, Time};
+
+use super::{Peers, changes};
+use crate::replica::core::Core;
+use crate::replica::forwarding::Forwarded;
+use crate::replica::new_nodes::send_version;
+use crate::replica::outbox::Outbox;
+use crate::replica::{Hop, Token};
+
+/// Interval between attempts to advance the requests, and so between repeated queries.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+
+const TARGET: ClusterVersion = ClusterVersion::HIGHEST;
+
+/// Pending requests, except those forwarded to the leader.
+#[derive(Debug, Default)]
+pub(super) struct Raising {
+    pending: Vec<Raise>,
+    next_look: Time,
+}
+
+#[derive(Debug)]
+struct Raise {
+    token: Token,
+    hop: Hop,
+    deadline: Time,
+    /// Time until which the request waits for a leader and for replies.
+    replies_until: Time,
+    /// Number of the query.
+    number: u64,
+    replies: BTreeMap<NodeId, ClusterVersion>,
+    is_proposed: bool,
+}
+
+/// Result of an attempt to advance a request.
+enum Next {
+    Wait,
+    Forward(Address),
+    Answer(Box<Response>),
+}
+
+impl Raising {
+    pub(super) fn pending(&self) -> usize {
+        self.pending.len()
+    }
+
+    pub(super) fn next_deadline(&self) -> Time {
+        match self.pending.is_empty() {
+            true => Time::NEVER,
+            false => self.next_look,
+        }
+    }
+}
+
+impl Raise {
+    /// The members whose reply is needed, and is missing or too low.
+    fn blockers<'a>(&self, core: &'a Core, leader: raft::NodeId) -> Vec<&'a Member> {
+        let is_needed = |member: &Member| match leader == core.raft.id() {
+            true => member.identity.0 != leader.0 && !mutant("raised_without_every_member"),
+            false => member.identity.0 == leader.0,
+        };
+        let can_follow = |member: &Member| self.replies.get(&member.identity) >= Some(&TARGET);
+        let everyone = core.members.current().everyone();
+        everyone
+            .filter(|member| is_needed(member) && !can_follow(member))
+            .collect()
+    }
+
+    fn explanation(&self, core: &Core, now: Time, blockers: &[&Member]) -> String {
+        let reason = |member: &&Member| {
+            let name = &member.name;
+            // A follower waits only for its leader, which is alive.
+            let is_alive = core.raft.role() != RoleName::Leader || core.is_alive(now, member.identity);
+            match self.replies.get(&member.identity) {
+                Some(highest) => format!("{name} can apply only version {highest} (upgrade it)"),
+                None if is_alive => format!("{name} reports no version above 1 (upgrade it)"),
+                None => format!("{name} does not answer (start it, or run `kvctl member remove {name}`)"),
+            }
+        };
+        let reasons: Vec<String> = blockers.iter().map(reason).collect();
+        format!(
+            "cluster version {TARGET} needs every member, but {}; nothing was changed",
+            reasons.join(", and ")
+        )
+    }
+}
+
+impl Peers {
+    /// Accepts a request to raise the cluster version.
+    pub(in crate::replica) fn take_raise(
+        &mut self,
+        core: &Core,
+        (token, hop): (Token, Hop),
+        (deadline, leader_deadline): (Time, Time),
+    ) {
+        let deadline = changes::deadline(hop, deadline);
+        self.raising.pending.push(Raise {
+            token,
+            hop,
+            deadline,
+            replies_until: leader_deadline.min(deadline),
+            number: core.presences.incarnation().wrapping_add(token.0),
+            replies: BTreeMap::new(),
+            is_proposed: false,
+        });
+    }
+
+    pub(super) fn version_received(
+        &mut self,
+        core: &Core,
+        now: Time,
+        message: &VersionMessage,
+        out: &mut Outbox,
+    ) {
+        match *message {
+            VersionMessage::Query { ref from, number } => {
+                let (identity, highest) = (core.config.introduction.identity, ClusterVersion::HIGHEST);
+                send_version(
+                    from,
+                    VersionMessage::Reply {
+                        identity,
+                        highest,
+                        number,
+                    },
+                    out,
+                );
+            }
+            VersionMessage::Reply {
+                identity,
+                highest,
+                number,
+            } => {
+                if let Some(raise) = self
+                    .raising
+                    .pending
+                    .iter_mut()
+                    .find(|raise| raise.number == number)
+                {
+                    raise.replies.insert(identity, highest);
+                }
+            }
+            _ => self.new_nodes.note(now, message),
+        }
+    }
+
+    /// Advances the requests. Returns those to forward to the leader.
+    pub(super) fn drive_raises(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        out: &mut Outbox,
+    ) -> Vec<(Address, Forwarded)> {
+        let mut forwarded = Vec::new();
+        if now < self.raising.next_deadline() {
+            return forwarded;
+        }
+        self.raising.next_look = now.after(LOOK_INTERVAL);
+        for mut raise in std::mem::take(&mut self.raising.pending) {
+            let Raise { token, deadline, .. } = raise;
+            match self.advance_raise(core, now, &mut raise, out) {
+                Next::Wait => self.raising.pending.push(raise),
+                Next::Forward(to) => {
+                    assert!(!raise.is_proposed, "a proposed raise is never sent on");
+                    forwarded.push((to, Forwarded::Raise { token, deadline }));
+                }
+                Next::Answer(response) => out.finish(token, *response),
+            }
+        }
+        forwarded
+    }
+
+    fn advance_raise(&mut self, core: &mut Core, now: Time, raise: &mut Raise, out: &mut Outbox) -> Next {
+        let refusal = |code, message: &str| Next::Answer(core.refusal(code, message).into());
+        if core.members.version_as_of(core.raft.commit()) == TARGET {
+            return Next::Answer(core.respond(Ok(Answer::NodeInfo(core.info()))).into());
+        }
+        raise.is_proposed |= core.members.version() == TARGET;
+        if raise.is_proposed {
+            let message = "the raise was proposed but is not committed yet: run the command again";
+            return if now < raise.deadline {
+                Next::Wait
+            } else {
+                refusal(ErrorCode::OutcomeUnknown, message)
+            };
+        }
+        let (leads, is_late) = (core.raft.role() == RoleName::Leader, now >= raise.replies_until);
+        if !leads && raise.hop == Hop::Last {
+            return refusal(
+                ErrorCode::NotLeader,
+                "this node is not the leader; nothing was proposed",
+            );
+        }
+        let is_member = |leader: &raft::NodeId| core.members.current().member(*leader).is_some();
+        let Some((leader, address)) = core.raft.leader().filter(is_member).zip(core.leader_address()) else {
+            return if is_late {
+                Next::Answer(core.no_leader_in_time().into())
+            } else {
+                Next::Wait
+            };
+        };
+        let blockers = raise.blockers(core, leader);
+        match (blockers.is_empty(), is_late) {
+            (false, true) => {
+                mark("raise refused: a member cannot follow");
+                return refusal(
+                    ErrorCode::MembershipRefused,
+                    &raise.explanation(core, now, &blockers),
+                );
+            }
+            (false, false) => query(core, &blockers, raise.number, out),
+            (true, _) if !leads => return Next::Forward(address.clone()),
+            (true, true) => return refusal(ErrorCode::MembershipRefused, changes::IN_PROGRESS),
+            (true, false) => {
+                let members = core.members.current().clone();
+                raise.is_proposed = self.may_change(core)
+                    && changes::propose(core, now, (&members, TARGET), ChangeChecks::SameMembers).is_ok();
+            }
+        }
+        Next::Wait
+    }
+}
+
+fn query(core: &Core, members: &[&Member], number: u64, out: &mut Outbox) {
+    for to in members
+        .iter()
+        .filter_map(|member| core.address_of(raft::NodeId(member.identity.0)))
+    {
+        let from = core.config.introduction.address.clone();
+        send_version(to, VersionMessage::Query { from, number }, out);
+    }
+}
