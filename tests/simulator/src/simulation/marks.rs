@@ -145,6 +145,7 @@ const OWN: &[&str] = &[
     "tenants: a retry was answered by a later leader",
     "tenants: a retry was answered by who had the first answer from a snapshot",
     "tenants: a retry was answered by who started again meanwhile",
+    "upgrades: a member went back to the old build",
 ];
 
 /// Marks of the consensus core and the server, from their sources.

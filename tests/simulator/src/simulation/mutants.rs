@@ -24,7 +24,7 @@ const OWN: &[(&str, &str)] = &[
 ];
 
 /// Planted bugs that the simulator need not find. Each has the test that finds it, named mostly after the
-/// rule that it breaks (the tests in `server/raft/tests/rules`; `tests/mutants.rs` there runs each with its
+/// rule that it breaks (the tests in `server/raft/tests/raft`; `mutants.rs` there runs each with its
 /// bug, and expects it to fail), and the reason why the simulator does not find it.
 pub const ELSEWHERE: &[(&str, &str, &str)] = &[
     (
@@ -99,7 +99,7 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
     ),
     (
         "X29_proposal_stamped_with_a_newer_term",
-        "the random runs of server/raft/tests/mutants.rs",
+        "the random runs of server/raft/tests/raft/mutants.rs",
         "needs proposals that queue in the core: the replica checks the role first",
     ),
 ];

@@ -389,6 +389,9 @@ pub struct Plan {
     /// timeout or longer. Neither is a reason for an election (I21).
     #[serde(default)]
     pub busy: bool,
+    /// Mean time between the steps of an upgrade, in microseconds; 0: all machines have the present build.
+    #[serde(default)]
+    pub upgrade_pause_us: u64,
     /// Whether rare but legal behaviour is forced at named points of the code.
     pub buggify: bool,
     /// Range of a crash-point sweep, if this run belongs to one.
@@ -505,6 +508,7 @@ impl Plan {
             operators: OperatorPlan::default(),
             backup_pause_us: 0,
             busy: false,
+            upgrade_pause_us: 0,
             buggify: false,
             swept: None,
             crash_point: None,

@@ -27,6 +27,7 @@ pub(crate) enum Stream {
     Quarantine = 17,
     Backups = 18,
     Busy = 19,
+    Upgrades = 20,
 }
 
 /// Returns the stream of one component; `which` distinguishes components of a kind.

@@ -80,6 +80,7 @@ fn draw_plan(seed: u64) -> Plan {
     operators::draw_operators(&mut plan);
     tenants::draw_tenants(&mut plan);
     draw_backups(&mut plan);
+    draw_upgrades(&mut plan);
     let is_busy = stream(plan.seed, Stream::Busy, 0).bool();
     plan.busy = is_busy && plan.ending == Ending::Calm;
     plan
@@ -120,6 +121,14 @@ fn draw_lateness(plan: &Plan) -> Vec<Step> {
         at_us += for_us + timeout_us + exponential(rng, 4 * timeout_us);
     }
     steps
+}
+
+/// Draws mixed builds in one of four runs with faults.
+fn draw_upgrades(plan: &mut Plan) {
+    let rng = &mut stream(plan.seed, Stream::Upgrades, 0);
+    if rng.u32(..4) == 0 && !plan.kinds.is_empty() {
+        plan.upgrade_pause_us = log_uniform(rng, 200_000, 4_000_000);
+    }
 }
 
 /// Draws backups in one of four runs.

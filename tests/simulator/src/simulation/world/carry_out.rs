@@ -100,6 +100,7 @@ impl World {
     }
 
     fn carry_out(&mut self, id: ProcessId, effect: Effect) {
+        self.check_builds(id.slot, &effect);
         match effect {
             Effect::Send { to, message } => {
                 if let Some(to) = self.slot_of(&to) {
@@ -191,6 +192,9 @@ impl World {
     }
 
     pub(super) fn send(&mut self, from: usize, to: usize, message: PeerMessage) {
+        if !self.upgrades.understands(from, &message) {
+            return;
+        }
         if let PeerMessage::Raft(raft) = &message {
             self.observer.sends(from, raft);
         }

@@ -22,6 +22,7 @@
 //! requests.rs       delivery of requests to a node
 //! forwarding.rs     requests forwarded to the leader
 //! operators.rs      changes of members and of the leader
+//! upgrades.rs       mixed builds, and raises of the cluster version
 //! recovery.rs       recovery after the loss of a majority
 //! faults.rs         execution of the schedule
 //! quarantine.rs     a node reported as diverged
@@ -50,6 +51,7 @@ mod snapshots;
 mod storage;
 mod store;
 mod tenants;
+mod upgrades;
 mod watch_threads;
 mod watchers;
 mod wire;
@@ -72,6 +74,7 @@ use self::settle::Settling;
 use self::snapshots::SnapshotStep;
 use self::store::StoreStep;
 use self::tenants::{TenantStep, Tenants};
+use self::upgrades::Upgrades;
 use self::watchers::{WatchStep, Watchers};
 use self::wire::fingerprint;
 use super::network::{Arrival, Network};
@@ -207,6 +210,8 @@ enum Happening {
     Tenant(TenantStep),
     /// An event of backups.
     Backup(BackupStep),
+    /// The operator replaces a program, or raises the cluster version.
+    Upgrade,
     /// The range of a crash-point sweep begins or ends.
     SweepBegins,
     SweepEnds,
@@ -249,6 +254,7 @@ impl Happening {
             | Happening::Reply { .. }
             | Happening::ClientTimeout { .. }
             | Happening::ClientRetry { .. }
+            | Happening::Upgrade
             | Happening::SweepBegins
             | Happening::SweepEnds
             | Happening::Settle
@@ -268,6 +274,7 @@ pub(crate) struct World {
     tenants: Tenants,
     watchers: Watchers,
     backups: Backups,
+    upgrades: Upgrades,
     operators: Operators,
     pub(crate) observer: Observer,
     pub(crate) trace: Trace,
@@ -302,6 +309,7 @@ impl World {
             tenants: Tenants::new(plan),
             watchers: Watchers::new(plan),
             backups: Backups::new(plan),
+            upgrades: Upgrades::new(plan),
             operators: Operators::default(),
             observer: Observer::new(
                 plan.nodes,
@@ -348,6 +356,7 @@ impl World {
         }
         self.begin_watchers();
         self.begin_backups();
+        self.arrange_upgrade();
         self.arrange_sweep();
     }
 
@@ -415,6 +424,7 @@ impl World {
             Happening::Watch(step) => self.watch_step(step),
             Happening::Tenant(step) => self.tenant_step(step),
             Happening::Backup(step) => self.backup_step(step),
+            Happening::Upgrade => self.upgrade_step(),
             Happening::SweepBegins => self.sweep_begins(),
             Happening::SweepEnds => self.sweep_ends(),
             Happening::Settle => self.settle(),
@@ -482,6 +492,9 @@ impl World {
     }
 
     fn receive(&mut self, to: usize, message: PeerMessage) {
+        if !self.upgrades.understands(to, &message) {
+            return;
+        }
         let Some(id) = self.machines[to].process_id() else {
             return;
         };

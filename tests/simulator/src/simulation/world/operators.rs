@@ -214,8 +214,7 @@ impl World {
             | MemberCommand::TransferLeader { .. } => None,
         };
         let forced = self.forced(&command, leaves);
-        self.operators.operations += 1;
-        let operation = OperationId(self.operators.operations);
+        let operation = self.next_operation();
         if !matches!(command, MemberCommand::TransferLeader { .. }) {
             let until = self.now + AFTERMATH * patience_us;
             self.operators.asked.insert(
@@ -233,6 +232,11 @@ impl World {
             });
         let waiting = Waiting::Operator(operation);
         self.hand(via, waiting, Request::Member(command), patience_us);
+    }
+
+    pub(super) fn next_operation(&mut self) -> OperationId {
+        self.operators.operations += 1;
+        OperationId(self.operators.operations)
     }
 
     /// Handles the answer to a request.

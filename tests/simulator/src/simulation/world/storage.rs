@@ -315,6 +315,9 @@ impl World {
             Err(refusal) => return self.refused(slot, &refusal),
         };
         let Opened { restored, log, store } = opened;
+        if let Err(refusal) = self.check_directory(slot, restored.as_ref()) {
+            return self.refused(slot, &refusal);
+        }
         self.run_process(slot, life, restored, (log, store));
     }
 

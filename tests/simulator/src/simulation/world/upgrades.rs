@@ -1,0 +1,181 @@
+//! Mixed builds: an operator upgrades and downgrades machines, and tries to raise the cluster version (I28).
+//!
+//! An old build is this one without messages about versions, which the connections of a released build never
+//! carry. It could not decode data of cluster version 2, so it is a violation if it has to.
+
+use fastrand::Rng;
+use raftkv_core::data_directory::identity::{self, IdentityError};
+use raftkv_core::membership::{Membership, cluster_version_in};
+use raftkv_core::replica::{Effect, Restored};
+use raftkv_protocol::{CLUSTER_VERSIONS, ClusterVersion, PeerMessage, Request};
+use raftkv_raft::simulation::mark;
+use raftkv_raft::{Entry, EntryKind};
+
+use super::machine::Waiting;
+use super::storage::Refusal;
+use super::{Happening, Micros, World};
+use crate::simulation::plan::Plan;
+use crate::simulation::random::{Stream, exponential, stream};
+use crate::simulation::schedule::Remains;
+
+/// Time for which a machine is down while its program is replaced.
+const REPLACE_US: Micros = 20_000;
+/// Time for which the operator waits for a raise.
+const PATIENCE_US: Micros = 1_000_000;
+
+/// The builds of all machines.
+pub(super) struct Upgrades {
+    rng: Rng,
+    is_old: Vec<bool>,
+    /// The operator does not go back after the first attempt to raise the version.
+    has_tried_to_raise: bool,
+}
+
+impl Upgrades {
+    pub(super) fn new(plan: &Plan) -> Upgrades {
+        let mut rng = stream(plan.seed, Stream::Upgrades, 1);
+        let is_old = (0..plan.nodes)
+            .map(|_| plan.upgrade_pause_us > 0 && rng.bool())
+            .collect();
+        Upgrades {
+            rng,
+            is_old,
+            has_tried_to_raise: false,
+        }
+    }
+
+    /// Returns whether the build of a machine can send and receive this message.
+    pub(super) fn understands(&self, slot: usize, message: &PeerMessage) -> bool {
+        !self.is_old[slot] || message.features() & CLUSTER_VERSIONS == 0
+    }
+}
+
+impl World {
+    pub(super) fn arrange_upgrade(&mut self) {
+        let plan = &self.scenario.plan;
+        if plan.upgrade_pause_us > 0 {
+            let at = self.now + 1 + exponential(&mut self.upgrades.rng, plan.upgrade_pause_us);
+            self.queue.push(at.min(plan.length_us), Happening::Upgrade);
+        }
+    }
+
+    /// Takes the operator's next step at one machine.
+    pub(super) fn upgrade_step(&mut self) {
+        if self.now >= self.scenario.plan.length_us {
+            // A cluster that waits for an old build to join could not come to rest.
+            return self.upgrades.is_old.fill(false);
+        }
+        self.arrange_upgrade();
+        let slot = self.upgrades.rng.usize(..self.machines.len());
+        let machine = &self.machines[slot];
+        let Some(process) = machine
+            .process
+            .as_ref()
+            .filter(|_| machine.paused_until <= self.now)
+        else {
+            return;
+        };
+        let may_go_back = !self.upgrades.has_tried_to_raise
+            && process.node.info().cluster_version == Some(ClusterVersion::V1);
+        if self.upgrades.is_old[slot] {
+            self.upgrades.is_old[slot] = false;
+            self.kill(slot, Remains::PageCache, REPLACE_US);
+        } else if may_go_back && self.upgrades.rng.bool() {
+            mark("upgrades: a member went back to the old build");
+            self.upgrades.is_old[slot] = true;
+            self.kill(slot, Remains::PageCache, REPLACE_US);
+        } else {
+            self.upgrades.has_tried_to_raise = true;
+            let waiting = Waiting::Operator(self.next_operation());
+            self.hand(slot, waiting, Request::RaiseClusterVersion, PATIENCE_US);
+        }
+    }
+
+    /// Checks that an effect of a node demands nothing of an old build that it cannot do.
+    pub(super) fn check_builds(&mut self, slot: usize, effect: &Effect) {
+        match effect {
+            // A node that founds a cluster alone asks nobody, so it cannot play an old build.
+            Effect::CreateLog { membership, .. } if membership.members.len() == 1 => {
+                self.upgrades.is_old[slot] = false
+            }
+            Effect::CreateLog { bootstrap, .. } => self.check_members(slot, bootstrap),
+            Effect::Write(write) => write
+                .entries
+                .iter()
+                .for_each(|entry| self.check_members(slot, entry)),
+            Effect::Forward {
+                to,
+                request: Request::RaiseClusterVersion,
+                ..
+            } if self.slot_of(to).is_some_and(|to| self.upgrades.is_old[to]) => {
+                self.observer.violate(
+                    "I28",
+                    Some(slot),
+                    format!("forwarded a raise to the old build at {to}"),
+                );
+            }
+            _ => {}
+        }
+    }
+
+    fn check_members(&mut self, slot: usize, entry: &Entry) {
+        if entry.kind != EntryKind::Configuration || cluster_version_in(&entry.payload) == ClusterVersion::V1
+        {
+            return;
+        }
+        let membership = Membership::decode(&entry.payload).expect("a node has decoded it");
+        for old in self
+            .machines
+            .iter()
+            .filter(|machine| self.upgrades.is_old[machine.slot])
+        {
+            if membership
+                .everyone()
+                .any(|member| member.identity == old.identity)
+            {
+                let what = format!(
+                    "entry {} has a cluster version that member {} cannot apply",
+                    entry.id, old.name
+                );
+                self.observer.violate("I28", Some(slot), what);
+            }
+        }
+    }
+
+    /// Gives a directory its identity file, and checks that this file keeps an old build from newer data.
+    pub(super) fn check_directory(
+        &mut self,
+        slot: usize,
+        restored: Option<&Restored>,
+    ) -> Result<(), Refusal> {
+        if self.scenario.plan.upgrade_pause_us == 0 {
+            return Ok(());
+        }
+        let machine = &self.machines[slot];
+        let version = restored.and_then(|Restored { log, state, .. }| {
+            let in_log = log
+                .configurations
+                .iter()
+                .map(|entry| cluster_version_in(&entry.payload));
+            in_log
+                .chain(state.as_ref().map(|state| state.flush_metadata.cluster_version()))
+                .max()
+        });
+        identity::load_or_create(&machine.disk, &machine.name, machine.identity).map_err(
+            |error| match error {
+                IdentityError::File(error) => error.into(),
+                other => Refusal::damage(other.to_string()),
+            },
+        )?;
+        if version > Some(ClusterVersion::V1)
+            && identity::load_up_to(&machine.disk, ClusterVersion::V1).is_ok()
+        {
+            self.observer.violate(
+                "I28",
+                Some(slot),
+                "an old build would start on newer data".to_owned(),
+            );
+        }
+        Ok(())
+    }
+}
