@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_protocol::{
-    Address, ConnectionContext, ErrorCode, FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError,
-    HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, LIFETIMES, Limits, MAX_PAGE_BYTES, ProtocolError,
-    RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker, decode_handshake_reply,
-    decode_response, encode_hello, encode_request,
+    Address, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FRAME_HEADER_BYTES, Failure, FrameDecoder,
+    FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, LIFETIMES, Limits, MAX_PAGE_BYTES,
+    ProtocolError, RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker,
+    decode_handshake_reply, decode_response, encode_hello, encode_request,
 };
 use raftkv_tls::token::{Token, is_loopback};
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
@@ -247,6 +247,13 @@ impl Connection {
             Request::History(_) if self.features & HISTORY == 0 => {
                 let message = format!(
                     "the server at {} is too old to list changes; upgrade all nodes",
+                    self.address
+                );
+                return Err(Failure::new(ErrorCode::BadRequest, message));
+            }
+            Request::NodeInfo | Request::RaiseClusterVersion if self.features & CLUSTER_VERSIONS == 0 => {
+                let message = format!(
+                    "the server at {} can apply only cluster version 1; upgrade all nodes",
                     self.address
                 );
                 return Err(Failure::new(ErrorCode::BadRequest, message));

@@ -78,6 +78,7 @@ mod backup;
 mod builder;
 mod call;
 mod client;
+mod cluster_version;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod command_line;
@@ -128,11 +129,11 @@ pub use into_bytes::IntoBytes;
 pub use lease::{KeepAlive, Lease};
 pub use mirror::{Mirror, MirrorView};
 pub use raftkv_protocol::{
-    Address, At, Branch, Change, CheckedFiles, ClusterId, Consistency, DiffPage, Difference, DifferingMember,
-    ErrorCode, EventFilter, Failure, Force, HistoryEpoch, HistoryPage, KeySpan, KeyValue, LeaderHint,
-    LeaseId, LeaseState, MAX_TXN_KEYS, Member, MemberCommand, NodeName, OpResult, Order, Promotion,
-    ReadBasis, Record, Relation, Revision, RoleName, ScrubPass, ScrubState, Shape, Status, TxnResult,
-    UndoAction, WatchEvent, WhenSlow,
+    Address, At, Branch, Change, CheckedFiles, ClusterId, ClusterVersion, Consistency, DiffPage, Difference,
+    DifferingMember, ErrorCode, EventFilter, Failure, Force, HistoryEpoch, HistoryPage, KeySpan, KeyValue,
+    LeaderHint, LeaseId, LeaseState, MAX_TXN_KEYS, Member, MemberCommand, NodeInfo, NodeName, OpResult,
+    Order, Promotion, ReadBasis, Record, Relation, Revision, RoleName, ScrubPass, ScrubState, Shape, Status,
+    TxnResult, UndoAction, WatchEvent, WhenSlow,
 };
 pub use raftkv_tls::{TlsError, TlsFiles};
 pub use range::{Lifetime, Range, RangeStream};

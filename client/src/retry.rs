@@ -33,7 +33,10 @@ impl Kind {
         match request {
             Request::Write(command) if command.once().is_some() => Kind::NumberedWrite,
             // Like a write, a membership change may have been applied although there was no answer.
-            Request::Write(_) | Request::Member(_) | Request::Scrub(ScrubCommand::Start) => Kind::Write,
+            Request::Write(_)
+            | Request::Member(_)
+            | Request::RaiseClusterVersion
+            | Request::Scrub(ScrubCommand::Start) => Kind::Write,
             Request::Get { consistency, .. } if consistency.is_local() => Kind::Local,
             Request::Get { .. } => Kind::Read,
             Request::Range(range) if range.consistency.is_local() => Kind::Local,
@@ -42,6 +45,7 @@ impl Kind {
             Request::Watch(_)
             | Request::WatchControl(_)
             | Request::Status
+            | Request::NodeInfo
             | Request::Backup(_)
             | Request::Scrub(ScrubCommand::Status) => Kind::Local,
         }
@@ -237,6 +241,7 @@ pub(crate) fn name(answer: &Answer) -> &'static str {
         Answer::SessionOpened { .. } => "an open session",
         Answer::SessionDone => "the end of a session's command",
         Answer::Watch(_) => "an event of a watch",
+        Answer::NodeInfo(_) => "the versions of a node",
         Answer::Scrub(_) => "the state of the scrub",
         Answer::Backup(_) => "a piece of a backup",
     }

@@ -36,7 +36,7 @@ impl Grants {
             return Ok(request);
         }
         match &request {
-            Request::Status | Request::WatchControl(_) => {}
+            Request::Status | Request::NodeInfo | Request::WatchControl(_) => {}
             Request::Get { key, .. } => self.check(Right::Read, &Keys::One(key))?,
             Request::Range(range) => self.check(Right::Read, &keys(&range.span))?,
             Request::History(history) => match &history.subject {
@@ -47,7 +47,7 @@ impl Grants {
             Request::Lease(LeaseQuery::One(id)) if self.owns(Owner::of_lease(*id)) => {}
             Request::Lease(_) => self.check(Right::Read, &keys(&KeySpan::all()))?,
             // The status of a scrub reveals the number of keys, and names some of them.
-            Request::Member(_) | Request::Scrub(_) | Request::Backup(_) => {
+            Request::Member(_) | Request::RaiseClusterVersion | Request::Scrub(_) | Request::Backup(_) => {
                 return Err(self.refusal("do what is reserved for administrators"));
             }
             Request::Write(command) => {
@@ -134,6 +134,8 @@ impl Grants {
             // of history is reserved for administrators.
             Command::Once { .. }
             | Command::Tick
+            | Command::WallTime { .. }
+            | Command::Authors { .. }
             | Command::KeepHistoryFrom { .. }
             | Command::Scrub { .. } => Err(self.refusal("send this command")),
         }

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text};
 use prometheus_client::registry::Registry;
-use raftkv_protocol::{ErrorCode, RoleName};
+use raftkv_protocol::{ErrorCode, NodeInfo, RoleName};
 
 use super::process::Process;
 use super::writer::Writer;
@@ -46,6 +46,7 @@ impl Collector for StatisticsCollector {
         let mut to = Writer(encoder);
         let statistics = &self.statistics;
         to.node(&statistics.node)?;
+        to.cluster_versions(&statistics.info)?;
         if let Some(formed) = &statistics.node.formed {
             to.consensus(formed)?;
             to.followers(&formed.followers)?;
@@ -74,6 +75,19 @@ fn seconds(duration: Duration) -> f64 {
 }
 
 impl Writer<'_> {
+    fn cluster_versions(&mut self, info: &NodeInfo) -> fmt::Result {
+        self.gauge(
+            "raftkv_cluster_version",
+            "Cluster version; 0 before this node belongs to a cluster.",
+            info.cluster_version.map_or(0, |version| u64::from(version.0)),
+        )?;
+        self.gauge(
+            "raftkv_highest_cluster_version",
+            "Highest cluster version that this build can apply.",
+            u64::from(info.highest_cluster_version.0),
+        )
+    }
+
     fn node(&mut self, node: &NodeStatistics) -> fmt::Result {
         let status = &node.status;
         let cluster = status.cluster.map(|cluster| cluster.to_string());

@@ -54,9 +54,9 @@ impl RequestKind {
             Request::Range(_) | Request::History(_) => RequestKind::Range,
             Request::Watch(_) | Request::WatchControl(_) => RequestKind::Watch,
             Request::Lease(_) => RequestKind::Lease,
-            Request::Member(_) => RequestKind::Member,
+            Request::Member(_) | Request::RaiseClusterVersion => RequestKind::Member,
             Request::Backup(_) => RequestKind::Backup,
-            Request::Status | Request::Scrub(_) => RequestKind::Status,
+            Request::Status | Request::NodeInfo | Request::Scrub(_) => RequestKind::Status,
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::time::SystemTime;
 
+use raftkv_protocol::NodeInfo;
+
 use super::etcd::CallCount;
 use super::{Durations, EventCounts, Requests};
 use crate::replica::NodeStatistics;
@@ -11,6 +13,8 @@ use crate::replica::NodeStatistics;
 pub(crate) struct Statistics {
     /// State of consensus, the store and the members.
     pub(crate) node: NodeStatistics,
+    /// Cluster versions.
+    pub(crate) info: NodeInfo,
     /// Size of the LSM store and of history.
     pub(crate) store: StoreStatistics,
     /// Counters of answered requests.

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use raftkv_protocol::{ClusterId, ErrorCode, Member, NodeId, NodeName, Revision, RoleName, Status};
+use raftkv_protocol::{
+    ClusterId, ClusterVersion, ErrorCode, Member, NodeId, NodeInfo, NodeName, Revision, RoleName, Status,
+};
 use raftkv_raft::Index;
 
 use super::*;
@@ -96,6 +98,7 @@ fn leader() -> Statistics {
             waiting_requests: 8,
             formed: Some(formed),
         },
+        info: NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V2),
         store: StoreStatistics {
             base_bytes: 9,
             waiting_tables: 2,

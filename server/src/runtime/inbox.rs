@@ -117,6 +117,8 @@ fn size_bytes(request: &Request) -> usize {
         Request::Watch(watch) => watch.span.from.len(),
         Request::Backup(_)
         | Request::Status
+        | Request::NodeInfo
+        | Request::RaiseClusterVersion
         | Request::Member(_)
         | Request::Scrub(_)
         | Request::Lease(_)

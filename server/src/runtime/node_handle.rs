@@ -161,7 +161,7 @@ impl NodeHandle {
         let (answer, answered) = oneshot::channel();
         let is_write = match &request {
             Request::Write(command) => !command.only_reads(),
-            Request::Member(_) | Request::Scrub(ScrubCommand::Start) => true,
+            Request::Member(_) | Request::RaiseClusterVersion | Request::Scrub(ScrubCommand::Start) => true,
             _ => false,
         };
         let (call, is_taken) = Call::new(request, timeout, CallAnswer::Call(answer));

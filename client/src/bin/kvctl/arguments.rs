@@ -9,6 +9,7 @@ use raftkv_client::{Client, ClientBuilder, Consistency, Error, Writes};
 
 use crate::backup::Backup;
 use crate::certificate::CertificateArguments;
+use crate::cluster_version::ClusterVersionArguments;
 use crate::completions::Completions;
 use crate::delete::Delete;
 use crate::edit::Edit;
@@ -138,6 +139,7 @@ pub(crate) enum Command {
     Import(Import),
     Migrate(Migrate),
     Member(MemberArguments),
+    ClusterVersion(ClusterVersionArguments),
     Scrub(ScrubArguments),
     Status(Status),
     Certificate(CertificateArguments),

@@ -1,8 +1,9 @@
 //! One request to many nodes in parallel.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
-use raftkv_client::{Client, Error};
+use raftkv_client::{Client, Error, Member};
 use tokio::task::JoinSet;
 
 use crate::arguments::Options;
@@ -31,4 +32,35 @@ where
         asking.spawn(async move { (address, answer.await) });
     }
     Ok(asking.join_all().await)
+}
+
+/// Answer of a member.
+pub(crate) struct MemberAnswer<T> {
+    pub(crate) name: String,
+    pub(crate) address: String,
+    pub(crate) outcome: Result<T, Error>,
+}
+
+/// Like [`ask_each`], for members. The answers are sorted by name.
+pub(crate) async fn ask_members<T: Send + 'static, F>(
+    options: &Options,
+    members: &[Member],
+    ask: impl Fn(Client) -> F,
+) -> Result<Vec<MemberAnswer<T>>, Error>
+where
+    F: Future<Output = Result<T, Error>> + Send + 'static,
+{
+    let names: BTreeMap<String, String> = members
+        .iter()
+        .map(|member| (member.address.to_string(), member.name.to_string()))
+        .collect();
+    let named = |(address, outcome)| MemberAnswer {
+        name: names.get(&address).cloned().unwrap_or_default(),
+        address,
+        outcome,
+    };
+    let answers = ask_each(options, names.keys().cloned(), ask).await?;
+    let mut answers: Vec<_> = answers.into_iter().map(named).collect();
+    answers.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(answers)
 }

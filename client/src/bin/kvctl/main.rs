@@ -3,6 +3,7 @@
 mod arguments;
 mod backup;
 mod certificate;
+mod cluster_version;
 mod completions;
 mod confirm;
 mod copy;
@@ -70,6 +71,7 @@ fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
         Command::Set(set) => runtime.block_on(set.run(options)),
         Command::Delete(delete) => runtime.block_on(delete.run(options)),
         Command::Member(member) => runtime.block_on(member.run(options)),
+        Command::ClusterVersion(version) => runtime.block_on(version.run(options)),
         Command::Scrub(scrub) => runtime.block_on(scrub.run(options)),
         Command::Status(status) => runtime.block_on(status.run(options)),
         Command::Watch(watch) => runtime.block_on(watch.run(options)),

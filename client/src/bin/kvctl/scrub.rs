@@ -1,13 +1,11 @@
 //! `kvctl scrub`
 
-use std::collections::BTreeMap;
-
 use clap::{Args, Subcommand};
-use raftkv_client::{CheckedFiles, Error, Member, ScrubPass, ScrubState};
+use raftkv_client::{CheckedFiles, ScrubPass, ScrubState};
 use serde_json::{Value, json};
 
 use crate::arguments::{Format, Options};
-use crate::each::ask_each;
+use crate::each::{MemberAnswer, ask_members};
 use crate::outcome::{Outcome, Trouble};
 use crate::output;
 use crate::table::{Table, columns};
@@ -30,11 +28,7 @@ pub(crate) enum Action {
 }
 
 /// Answer of a member.
-struct Found {
-    name: String,
-    address: String,
-    outcome: Result<ScrubState, Error>,
-}
+type Found = MemberAnswer<ScrubState>;
 
 impl ScrubArguments {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
@@ -56,7 +50,12 @@ async fn start(options: &Options) -> Result<Outcome, Trouble> {
 
 async fn status(options: &Options) -> Result<Outcome, Trouble> {
     let members = options.client()?.status().await?.members;
-    let nodes = ask(options, &members).await?;
+    let nodes = ask_members(
+        options,
+        &members,
+        |client| async move { client.scrub_state().await },
+    )
+    .await?;
     let rows = nodes.iter().map(row);
     output::write(&match options.output {
         Format::Text => columns(&rows.map(labelled).collect::<Vec<_>>()).into_bytes(),
@@ -74,25 +73,6 @@ async fn status(options: &Options) -> Result<Outcome, Trouble> {
         true => Ok(Outcome::Done),
         false => Err(Trouble::NobodyAnswers),
     }
-}
-
-/// Asks all members in parallel and returns their answers, sorted by name.
-async fn ask(options: &Options, members: &[Member]) -> Result<Vec<Found>, Error> {
-    let names: BTreeMap<String, String> = members
-        .iter()
-        .map(|member| (member.address.to_string(), member.name.to_string()))
-        .collect();
-    let answers = ask_each(options, names.keys().cloned(), |client| async move {
-        client.scrub_state().await
-    });
-    let found = |(address, outcome)| Found {
-        name: names.get(&address).cloned().unwrap_or_default(),
-        address,
-        outcome,
-    };
-    let mut found: Vec<Found> = answers.await?.into_iter().map(found).collect();
-    found.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(found)
 }
 
 fn row(node: &Found) -> Vec<String> {

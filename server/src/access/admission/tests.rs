@@ -283,6 +283,7 @@ fn administrators_alone_change_members_and_take_backups() {
     };
     assert_denied(Request::Member(remove));
     assert_denied(Request::Backup(BackupRequest::Begin));
+    assert_denied(Request::RaiseClusterVersion);
     assert_denied(Request::Scrub(ScrubCommand::Start));
     assert_denied(Request::Scrub(ScrubCommand::Status));
     assert_admitted(&Request::Status);

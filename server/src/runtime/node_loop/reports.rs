@@ -31,6 +31,7 @@ impl NodeLoop {
     pub(super) fn statistics(&self) -> Statistics {
         Statistics {
             node: self.node.statistics(self.clock.now()),
+            info: self.node.info(),
             store: self.store.statistics(),
             requests: self.requests.clone(),
             waiting_bytes: self.inbox.pending().size_bytes(),

@@ -56,6 +56,8 @@ pub(super) struct Cluster {
     rng: fastrand::Rng,
     /// Fraction of peer messages that are lost.
     pub(super) loss: f64,
+    /// Machines with a released build, which exchanges no messages about versions.
+    pub(super) old_builds: Vec<usize>,
     /// Machines that neither send nor receive.
     isolated: BTreeSet<usize>,
     /// Whether forwarding connections break right after they have delivered a request.
@@ -101,6 +103,7 @@ impl Cluster {
             now: Time(1_000_000),
             machines: configs.into_iter().enumerate().map(machine).collect(),
             in_flight: BTreeMap::new(),
+            old_builds: Vec::new(),
             sequence: 0,
             rng: fastrand::Rng::with_seed(seed),
             loss: 0.0,
@@ -478,6 +481,12 @@ impl Cluster {
 
     fn carry_out(&mut self, machine: usize, effect: Effect) {
         match effect {
+            Effect::Send { to, message }
+                if message.features() == raftkv_protocol::CLUSTER_VERSIONS
+                    && self
+                        .old_builds
+                        .iter()
+                        .any(|old| *old == machine || address(old + 1) == to) => {}
             Effect::Send { to, message } => self.send(machine, &to, message),
             Effect::Write(write) => {
                 if self.machines[machine].stalled {

@@ -4,6 +4,7 @@ mod backups;
 mod bootstrapping;
 mod claims;
 mod cluster;
+mod cluster_version;
 mod consistency;
 mod divergence;
 mod flushes;

@@ -81,7 +81,7 @@ fn the_time_of_day_is_recorded_once_for_each_change_of_leader() {
         cluster.run_for(SECOND);
     }
     let leader = cluster.leader().unwrap();
-    let recorded = cluster.logged(leader, |command| *command == Command::Tick);
+    let recorded = cluster.logged(leader, |command| matches!(command, Command::WallTime { .. }));
     assert_eq!(recorded, 1, "nothing expires, so there is no other tick");
 }
 

@@ -108,3 +108,23 @@ fn a_member_of_57e2480_that_ignores_authors_has_the_same_hash() {
     });
     assert_eq!(hashes[0], hashes[1]);
 }
+
+#[test]
+fn authors_of_both_cluster_versions_share_a_file_and_outlast_a_restart() {
+    let mut applier = Applier::new();
+    announce(&mut applier, &[Some("a")]);
+    applier.put(0, "k", None);
+    applier.raise_version();
+    let longest = "b".repeat(255);
+    let command = BatchAuthors::command([Some(&*longest), None, Some("c")].into_iter());
+    let entry = applier.entry(EntryKind::Command, 0, command.encoded().clone());
+    applier.apply_first(&[entry]);
+    applier.put(0, "k", None);
+    applier.put(0, "k", None);
+    applier.freeze();
+    applier.flush_memtable();
+    applier.restart();
+    assert_eq!(applier.store.cluster_version().0, 2);
+    applier.put(0, "k", None);
+    assert_eq!(authors(&applier), format!("a{longest}-c"));
+}

@@ -5,16 +5,19 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_protocol::{Answer, CheckedCommand, Command, Condition, Limits, Record, Revision};
+use raftkv_protocol::{
+    Answer, CheckedCommand, ClusterId, ClusterVersion, Command, Condition, Limits, Record, Revision,
+};
 use raftkv_raft::{Entry, EntryId, EntryKind, Index, Stamp, Term};
 
 use crate::disk::{SimulatedDisk, SimulatedFile};
+use crate::membership::Membership;
 use crate::store::base::{Base, TwinBase};
 use crate::store::history::History;
 use crate::store::snapshot::Source;
 use crate::store::{
     Applied, BaseRecords, ImmutableMemtable, Looked, MemtableNumber, Outcome, State, Store, StoreConfig,
-    StoreNumber, flush_memtable, flush_metadata_in, tables_in,
+    StoreNumber, StoredConfiguration, flush_memtable, flush_metadata_in, tables_in,
 };
 
 /// Applies commands one after the other, at log times in milliseconds.
@@ -156,9 +159,24 @@ impl<B: Base> Applier<B> {
         )
     }
 
+    /// Applies an entry that raises the cluster version to the highest one.
+    pub(in crate::store) fn raise_version(&mut self) {
+        let payload = Membership::of(ClusterId(1), Vec::new()).encode_at(ClusterVersion::HIGHEST);
+        let entry = self.entry(EntryKind::Configuration, 0, payload);
+        self.apply_first(&[entry]);
+    }
+
     pub(in crate::store) fn freeze(&mut self) {
         if self.store.applied().is_some() && !self.log.is_empty() {
-            let immutable = self.store.freeze(Vec::new(), None);
+            let latest = self
+                .log
+                .iter()
+                .rfind(|entry| entry.kind == EntryKind::Configuration)
+                .map(|entry| StoredConfiguration {
+                    id: entry.id,
+                    payload: entry.payload.clone(),
+                });
+            let immutable = self.store.freeze(latest.into_iter().collect(), None);
             self.immutable.push_back(immutable);
         }
     }

@@ -1,0 +1,40 @@
+//! The cluster version: reading it, and raising it after an upgrade.
+
+use raftkv_protocol::{Answer, ClusterVersion, ErrorCode, NodeInfo, Request};
+
+use crate::client::{Client, unexpected};
+use crate::error::{Applied, Error};
+
+impl Client {
+    /// Returns the cluster versions and warnings of a node, from the first of the configured endpoints that can
+    /// be reached. A node of raftkv 0.1 or 0.2 counts as version 1.
+    ///
+    /// # Errors
+    /// If no endpoint answers in time.
+    pub async fn node_info(&self) -> Result<NodeInfo, Error> {
+        match self.execute(Request::NodeInfo).await {
+            Ok(Answer::NodeInfo(info)) => Ok(info),
+            Ok(other) => Err(unexpected("the versions of a node", &other, Applied::No)),
+            // The request has no arguments, so only a node that does not know it refuses it.
+            Err(Error::Rejected(failure)) if failure.code == ErrorCode::BadRequest => {
+                Ok(NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V1))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Raises the cluster version to the highest one of the leader's build, and returns it. Older builds cannot
+    /// run in the cluster afterwards. The call can be repeated safely.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`], with their names, while members are absent or have an older build.
+    pub async fn raise_cluster_version(&self) -> Result<ClusterVersion, Error> {
+        match self.execute(Request::RaiseClusterVersion).await? {
+            Answer::NodeInfo(NodeInfo {
+                cluster_version: Some(version),
+                ..
+            }) => Ok(version),
+            other => Err(unexpected("the cluster version", &other, Applied::Unknown)),
+        }
+    }
+}
