@@ -89,7 +89,6 @@ mod endpoint;
 mod endpoints;
 mod error;
 #[cfg(test)]
-#[allow(dead_code, reason = "the unit tests use a part of it")]
 #[path = "../tests/client/fake_server/mod.rs"]
 mod fake_server;
 mod history;

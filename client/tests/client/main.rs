@@ -1,4 +1,8 @@
 //! Tests of the library and the programs against a scripted server.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a test ends where something is not as expected"
+)]
 
 mod behaviour;
 mod fake_server;

@@ -1,4 +1,5 @@
 //! Fake server that speaks the native protocol and follows a script, for tests of the client.
+#![allow(dead_code, reason = "shared by test binaries that each use a part of it")]
 
 pub(crate) mod forwarder;
 pub(crate) mod runtime;

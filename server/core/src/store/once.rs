@@ -158,8 +158,7 @@ impl OnceTable {
         index: Index,
         (key, fingerprint): (&[u8], u64),
         log_time_us: u64,
-        outcome: &Outcome,
-        revision: Revision,
+        (outcome, revision): (&Outcome, Revision),
         rules: &Rules,
     ) {
         let kept = Kept::of(outcome, revision, MAX_KEPT_BYTES, rules);
@@ -267,7 +266,7 @@ mod tests {
         let outcome = Ok(Answer::Put {
             revision: Revision(3),
         });
-        table.remember(index(5), (b"key", 0x1234), 0, &outcome, Revision(3), &Rules::V1);
+        table.remember(index(5), (b"key", 0x1234), 0, (&outcome, Revision(3)), &Rules::V1);
         let rows: Vec<_> = table.take_changed().rows().collect();
         let value = rows[0].value.as_ref().expect("it is remembered");
         let hex: String = value.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -288,13 +287,12 @@ mod tests {
             index(1),
             (&bob.idempotency_key(b"order"), 7),
             0,
-            &outcome,
-            Revision(1),
+            (&outcome, Revision(1)),
             &Rules::V1,
         );
         for at in 2..=MAX_REMEMBERED as u64 + 9 {
             let key = alice.idempotency_key(&at.to_le_bytes());
-            table.remember(index(at), (&key, at), 0, &outcome, Revision(1), &Rules::V1);
+            table.remember(index(at), (&key, at), 0, (&outcome, Revision(1)), &Rules::V1);
         }
         assert_eq!(
             table.find(&bob.idempotency_key(b"order"), 7),
@@ -317,7 +315,13 @@ mod tests {
         }
         for table in [&mut table, &mut restored] {
             let at = MAX_REMEMBERED as u64 + 10;
-            table.remember(index(at), (b"another", at), 0, &outcome, Revision(1), &Rules::V1);
+            table.remember(
+                index(at),
+                (b"another", at),
+                0,
+                (&outcome, Revision(1)),
+                &Rules::V1,
+            );
             assert_eq!(
                 table.find(&alice.idempotency_key(&11_u64.to_le_bytes()), 11),
                 None
@@ -334,8 +338,7 @@ mod tests {
                 index(at),
                 (&at.to_le_bytes(), at),
                 at,
-                &outcome,
-                Revision(1),
+                (&outcome, Revision(1)),
                 &Rules::V1,
             );
         }

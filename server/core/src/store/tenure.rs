@@ -58,8 +58,7 @@ impl Store {
             index,
             (key, fingerprint),
             log_time_us,
-            &outcome,
-            self.revision,
+            (&outcome, self.revision),
             self.rules,
         );
         Some(outcome)
