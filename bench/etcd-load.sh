@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures puts and linearizable gets with the same gRPC client on three nodes of raftkv and of etcd 3.5.1, and prints
+# Measures puts and linearizable gets with the same gRPC client on three nodes of raftkv and of etcd, and prints
 # medians as a Markdown table. The stores take turns. CPU time is the sum over the nodes.
 # Usage: bench/etcd-load.sh        (settings below and RAFTKV_BIN_DIR can be set in the environment)
 source "$(dirname "$0")/../tests/etcd/lib/common.sh"
@@ -31,7 +31,7 @@ row() {
     awk -v name="$2" -v ours="$(median "$work/raftkv.$1")" -v etcd="$(median "$work/etcd.$1")" \
         'BEGIN { printf "| %s | %.0f | %.0f | %.2f |\n", name, ours, etcd, ours / etcd }'
 }
-echo "| median of $rounds, $clients clients | raftkv | etcd 3.5.1 | ratio |"
+echo "| median of $rounds, $clients clients | raftkv | etcd $etcd_version | ratio |"
 echo "|---|---|---|---|"
 for load in put get; do
     row "$load.rate" "${load}s per second"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures watches and paged lists with the Go client of etcd, on three nodes of raftkv and of etcd 3.5.1, and prints
+# Measures watches and paged lists with the Go client of etcd, on three nodes of raftkv and of etcd, and prints
 # medians as a Markdown table. Each measurement has a new cluster. CPU time and memory are sums over its nodes.
 # Usage: bench/etcd-watch-list.sh        (settings below and RAFTKV_BIN_DIR can be set in the environment)
 source "$(dirname "$0")/../tests/etcd/lib/common.sh"
@@ -34,7 +34,7 @@ for round in $(seq "$rounds"); do
 done
 
 row() { echo "| $2 | $(median "$work/raftkv.$1") | $(median "$work/etcd.$1") |"; }
-echo "| median of $rounds | raftkv | etcd 3.5.1 |"
+echo "| median of $rounds | raftkv | etcd $etcd_version |"
 echo "|---|---|---|"
 row create_ms "create $watches watches, ms"
 row events_ms "update $watch_keys keys and deliver $((watch_keys * fan_out)) events, ms"

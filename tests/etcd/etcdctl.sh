@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the commands of etcdctl 3.4 (Debian) and 3.5 (PyPI).
+# Tests the commands of etcdctl 3.4 and of the etcdctl that comes with the reference.
 #   CHECK_PERF=0   leaves out `check perf`, which takes a minute for each version
 source "$(dirname "$0")/lib/common.sh"
 

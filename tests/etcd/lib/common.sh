@@ -16,7 +16,13 @@ unset "${!ETCD_@}" "${!ETCDCTL_@}" "${!KVCTL_@}" "${!PATRONI_@}" KUBECONFIG
 source tests/etcd/lib/install.sh
 
 fail() { echo "FAILED  $*" >&2; exit 1; }
-skip() { echo "skipped $(basename "$0"): $*"; exit 0; }
+
+# skip REASON: ends a script that cannot run on this machine. In CI this is a failure.
+skip() {
+    [ -z "${CI:-}" ] || fail "$(basename "$0") cannot run, and CI is set: $*"
+    echo "skipped $(basename "$0"): $*"
+    exit 0
+}
 
 # start NAME COMMAND...: runs the command in the background, with its output in $work/NAME.log.
 declare -A pid
