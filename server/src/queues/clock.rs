@@ -167,7 +167,7 @@ mod tests {
             .status()
             .is_ok_and(|status| status.success())
         {
-            eprintln!("skipped: time namespaces are not available");
+            raftkv_harness::skip("time namespaces are not available");
             return;
         }
         let tests = std::env::current_exe().expect("the program of the tests");

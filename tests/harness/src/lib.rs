@@ -19,6 +19,7 @@
 //! proxy/           faulty links between the nodes
 //! files.rs         files in a data directory
 //! wait.rs          conditions with a deadline
+//! skip.rs          tests that cannot run
 //! error.rs         errors of the harness
 //! ```
 
@@ -32,6 +33,7 @@ mod kvctl;
 mod node;
 mod ports;
 pub mod proxy;
+mod skip;
 mod wait;
 
 pub use binaries::Binaries;
@@ -43,4 +45,5 @@ pub use http::{HttpClient, Reply, Status, agent, delete, get, post};
 pub use kvctl::{Kvctl, Printed, RunningKvctl, ok};
 pub use node::{Exit, Node, NodeFlags};
 pub use ports::{ConventionPorts, PortBlock};
+pub use skip::skip;
 pub use wait::{Deadline, PATIENCE, eventually, wait_for};

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use raftkv_tests::harness::{
-    Cluster, ConventionPorts, Deadline, Exit, Links, Node, NodeFlags, PortBlock, wait_for,
+    Cluster, ConventionPorts, Deadline, Exit, Links, Node, NodeFlags, PortBlock, skip, wait_for,
 };
 
 /// Timeout in seconds for operations that take less than a second on an idle machine.
@@ -31,10 +31,10 @@ fn three_terminals(directory: &std::path::Path) -> Vec<Node> {
 #[test]
 fn three_terminals_of_the_readme_form_a_cluster() {
     let Some(_ports) = ConventionPorts::take().expect("a directory for locks") else {
-        println!(
-            "skipped: one of the ports {:?} is used by another program",
+        skip(format!(
+            "one of the ports {:?} is used by another program",
             ConventionPorts::ALL
-        );
+        ));
         return;
     };
     let directory = tempfile::tempdir().expect("a temporary directory");

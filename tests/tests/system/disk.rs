@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use raftkv_tests::harness::{Cluster, Deadline, HttpClient, Links, Node, wait_for};
+use raftkv_tests::harness::{Cluster, Deadline, HttpClient, Links, Node, skip, wait_for};
 
 /// Size of the disk, enough for a new node and little more, and its size after the extension.
 const SMALL_MIB: u32 = 160;
@@ -43,7 +43,7 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts a file system. If this is not permitted, prints the reason and returns `None`.
+    /// Mounts a file system. If this is not permitted, skips the test and returns `None`.
     fn mount(path: &Path) -> Option<SmallDisk> {
         std::fs::create_dir_all(path).expect("a directory to mount on");
         match mount(path, &format!("size={SMALL_MIB}m")) {
@@ -51,7 +51,7 @@ impl SmallDisk {
                 path: path.to_owned(),
             }),
             Err(reason) => {
-                println!("skipped: no file system can be mounted here ({reason})");
+                skip(format!("no file system can be mounted here ({reason})"));
                 None
             }
         }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use raftkv_tests::harness::{Cluster, Deadline};
+use raftkv_tests::harness::{Cluster, Deadline, skip};
 
 /// Duration of a pause: a large part of the election timeout, which is at least a second.
 const STANDS_STILL: Duration = Duration::from_millis(400);
@@ -24,14 +24,23 @@ fn terms(cluster: &Cluster) -> Vec<u64> {
 #[test]
 fn late_processes_bring_no_election_and_a_dead_leader_is_replaced_at_once() {
     let mut cluster = Cluster::start(3);
-    let leader = cluster.wait_for_leader(Deadline::seconds(60));
-    let before = terms(&cluster);
-    for _ in 0..3 {
-        // On a very busy machine the pause may have been too long. Then the test proves nothing.
+    let mut leader = cluster.wait_for_leader(Deadline::seconds(60));
+    let mut before = terms(&cluster);
+    let deadline = Deadline::seconds(60);
+    let mut rounds = 0;
+    while rounds < 3 {
+        // On a very busy machine the pause may have been too long. Then the round proves nothing.
         let longest = (0..3).map(|node| stand_still(&cluster, node, STANDS_STILL)).max();
         if longest > Some(2 * STANDS_STILL) {
-            return;
+            if deadline.has_passed() {
+                return skip("the machine is too busy for pauses of an exact length");
+            }
+            leader = cluster.wait_for_leader(Deadline::seconds(60));
+            cluster.wait_until_caught_up();
+            before = terms(&cluster);
+            continue;
         }
+        rounds += 1;
         assert!(
             cluster
                 .node(leader)
