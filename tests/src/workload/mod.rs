@@ -5,12 +5,18 @@
 //! answer identifies the write that it shows.
 //!
 //! ```text
-//! interface.rs    interface to a node, and the HTTP API
+//! interface.rs         interface to a node, and the HTTP API
 //! native_interface.rs  the client library
-//! mix.rs          distribution of the operations
-//! tests.rs        clients with a simulated store
+//! etcd_interface.rs    the etcd API
+//! etcd_watchers.rs     etcd clients that watch and compact
+//! etcd_cache.rs        rules for their events
+//! mix.rs               distribution of the operations
+//! tests.rs             clients with a simulated store
 //! ```
 
+mod etcd_cache;
+mod etcd_interface;
+mod etcd_watchers;
 mod interface;
 mod mix;
 mod native_interface;
@@ -30,6 +36,8 @@ use crate::linearizability::{
     Action, ClientId, History, Operation, Outcome, SharedRecorder, StepLimit, check,
 };
 
+pub use etcd_interface::EtcdInterface;
+pub use etcd_watchers::EtcdWatchers;
 pub use interface::{Ended, HttpInterface, Interface};
 pub use mix::Mix;
 pub use native_interface::NativeInterface;
@@ -197,18 +205,18 @@ impl Client {
     }
 }
 
-/// Returns the interfaces of one client, each with this timeout. Every second client uses the client library,
-/// which knows the whole cluster. The others use the HTTP API of each node.
+/// Returns the interfaces of one client, each with this timeout. A third of the clients each use the HTTP API
+/// of all nodes, the client library, which knows the whole cluster, and the etcd API of all nodes.
 #[must_use]
 pub fn interfaces(cluster: &Cluster, client: ClientId, timeout: Duration) -> Vec<Box<dyn Interface>> {
-    let nodes = cluster.nodes().iter();
-    if client.0 % 2 == 1 {
-        let ports: Vec<u16> = nodes.map(Node::native_port).collect();
-        return vec![Box::new(NativeInterface::new(&ports, timeout))];
+    let ports = cluster.nodes().iter().map(Node::http_port);
+    let http = |port| Box::new(HttpInterface(HttpClient::new(port, timeout))) as Box<dyn Interface>;
+    let etcd = |port| Box::new(EtcdInterface::new(port, timeout)) as Box<dyn Interface>;
+    match client.0 % 3 {
+        0 => ports.map(http).collect(),
+        1 => vec![Box::new(NativeInterface::new(&cluster.native_ports(), timeout))],
+        _ => ports.map(etcd).collect(),
     }
-    nodes
-        .map(|node| Box::new(HttpInterface(HttpClient::new(node.http_port(), timeout))) as Box<dyn Interface>)
-        .collect()
 }
 
 /// Acknowledged put.

@@ -1,15 +1,17 @@
 //! Tests of real processes with real faults. Clients record their answers while nodes are killed, paused, and
-//! separated from each other. Afterwards an order must explain all answers.
+//! separated from each other. Afterwards an order must explain all answers. The clients use the HTTP API, the
+//! client library and the etcd API. Further etcd clients watch all keys and compact the history.
 //!
 //! `FAULT_ROUNDS` sets the number of faults of each kind per test (default 3).
 
 use std::time::Duration;
 
 use raftkv_tests::harness::{Cluster, Deadline, wait_for};
-use raftkv_tests::workload::{Keys, Mix, Plan, Workload, assert_linearizable, interfaces};
+use raftkv_tests::workload::{EtcdWatchers, Keys, Mix, Plan, Workload, assert_linearizable, interfaces};
 
 /// Short timeout, so that clients of a paused node soon contact another one.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const CLIENTS: u32 = 6;
 const PROGRESS_SECONDS: u64 = 60;
 
 fn rounds() -> usize {
@@ -21,19 +23,25 @@ fn rounds() -> usize {
 struct Scene {
     cluster: Cluster,
     load: Workload,
+    watchers: EtcdWatchers,
 }
 
 impl Scene {
     fn start(seed: u64) -> Scene {
         let cluster = Cluster::start_with_proxies(3);
+        let watchers = EtcdWatchers::start(&cluster).compacting_every(100);
         let plan = Plan {
-            clients: 6,
+            clients: CLIENTS,
             keys: Keys::Shared(4),
             mix: Mix::EVERYTHING,
             seed,
         };
         let load = Workload::start(plan, |client| interfaces(&cluster, client, REQUEST_TIMEOUT));
-        let scene = Scene { cluster, load };
+        let scene = Scene {
+            cluster,
+            load,
+            watchers,
+        };
         scene.wait_for_progress();
         scene
     }
@@ -73,7 +81,19 @@ impl Scene {
         let recorder = self.load.finish();
         self.cluster.wait_until_ready();
         self.cluster.wait_until_caught_up();
-        assert_linearizable(&recorder.history());
+        let history = recorder.history();
+        for client in 0..CLIENTS {
+            let mut own = history
+                .operations()
+                .iter()
+                .filter(|operation| operation.client.0 == client);
+            assert!(
+                own.any(|operation| operation.outcome().is_some()),
+                "client {client} got no answer"
+            );
+        }
+        assert_linearizable(&history);
+        self.watchers.assert_consistent(&history);
     }
 }
 

@@ -8,7 +8,6 @@ mod cluster;
 mod copies;
 mod disk;
 mod documents;
-mod etcd_faults;
 mod every_interface;
 mod faults;
 mod identity;

@@ -12,7 +12,7 @@ use raftkv_client::{Client, KeySpan, Revision, WatchEvent, WatchItem};
 use raftkv_protocol::{Address, Request, RequestId, WatchRequest};
 use raftkv_tests::harness::{Cluster, Deadline, Links, wait_for};
 use raftkv_tests::linearizability::SharedRecorder;
-use raftkv_tests::workload::{Keys, Mix, Plan, Workload, acknowledged_puts, interfaces};
+use raftkv_tests::workload::{EtcdWatchers, Keys, Mix, Plan, Workload, acknowledged_puts, interfaces};
 use tokio::sync::watch as latest;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -94,6 +94,7 @@ fn watchers_see_the_history_once_and_in_order_while_nodes_are_killed() {
     let mut cluster = Cluster::prepare_with(3, Links::Direct, &["--overlay-mib", "1"]);
     cluster.start_all();
     cluster.wait_until_ready();
+    let etcd_watchers = EtcdWatchers::start(&cluster);
     let (tell, reported) = latest::channel(None);
     let clients: Vec<Client> = (0..6).map(|number| client_at(&cluster, number)).collect();
     let watchers = std::thread::spawn(move || {
@@ -149,6 +150,7 @@ fn watchers_see_the_history_once_and_in_order_while_nodes_are_killed() {
     for other in &followed[1..] {
         assert_eq!(other, &followed[0], "all watchers see one history");
     }
+    etcd_watchers.assert_consistent(&recorder.history());
     let puts = acknowledged_puts(&recorder.history());
     for put in &puts {
         let event = &followed[0][usize::try_from(put.revision.0 - 2).expect("few")];

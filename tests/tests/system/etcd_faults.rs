@@ -1,1 +1,0 @@
-//! etcd clients under faults.
