@@ -1,7 +1,6 @@
 //! The request for one page of a range at a revision, and its refusal if that revision is not readable.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{
@@ -160,10 +159,10 @@ impl Target {
             Target::Continued(at) => {
                 format!("the listing reads revision {at}, which {kept}: start the listing again")
             }
-            Target::Ago { ago_ms } => {
-                let ago = Duration::from_millis(ago_ms);
-                format!("the state of {ago:?} ago {kept}")
-            }
+            Target::Ago { .. } => format!(
+                "history does not reach back that far; it begins at revision {oldest}: give a shorter time, \
+                 or that revision"
+            ),
             Target::Latest => unreachable!("the latest state is kept"),
         };
         Failure::new(ErrorCode::Compacted, message)

@@ -25,6 +25,9 @@ const MOST_COMPARED: usize = if cfg!(test) { 3 } else { 4096 };
 /// Upper bound of the size of an item without its key and values, in bytes.
 const ITEM_BYTES: usize = 400;
 
+/// Deadlines count as equal up to this difference, in microseconds. An undo restores them only approximately.
+const DEADLINE_TOLERANCE_US: u64 = 1_000_000;
+
 /// Requested content of a page of history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryWanted {
@@ -169,13 +172,36 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
                 continue;
             };
             let before = self.past.stored_at(&key, from)?;
-            if before.as_ref().map(content) != change.live().map(content)
+            if self.differ(before.as_ref(), change.live())?
                 && !self.add(&key, before.as_ref().map(owned), change)
             {
                 return Ok(Some(key));
             }
         }
         Ok(keys.next()?)
+    }
+
+    /// Returns whether two records of a key differ. A renewal of the time to live is no difference: its undo
+    /// would let the key of a live client expire.
+    fn differ(&self, before: Option<&Stored>, after: Option<&Stored>) -> Result<bool, HistoryError> {
+        if before.map(content) != after.map(content) {
+            return Ok(true);
+        }
+        let expiry = |stored: &Stored| Some((stored.mod_revision, stored.deadline_us?));
+        let Some(((old, old_us), (new, new_us))) = before.and_then(expiry).zip(after.and_then(expiry)) else {
+            return Ok(false);
+        };
+        if new_us <= old_us.saturating_add(DEADLINE_TOLERANCE_US) {
+            return Ok(old_us.saturating_sub(new_us) > DEADLINE_TOLERANCE_US);
+        }
+        // A renewal moves the deadline by the time between the two writes. It is assumed if that is unknown.
+        let origins = self.past.view().origins(&[old, new].into())?;
+        Ok(origins
+            .get(&old)
+            .zip(origins.get(&new))
+            .is_some_and(|(old, new)| {
+                new_us - old_us > new.log_time_us.saturating_sub(old.log_time_us) + DEADLINE_TOLERANCE_US
+            }))
     }
 
     /// The last change of a key up to revision `at`, if it is within the interval.
@@ -204,7 +230,7 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
     }
 }
 
-/// The parts of a record that a diff compares. A renewed time to live is no difference.
+/// The parts of a record that a diff compares exactly.
 fn content(stored: &Stored) -> impl PartialEq {
     (&stored.value, stored.lease, stored.deadline_us.is_some())
 }
