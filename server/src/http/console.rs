@@ -2,6 +2,7 @@
 //! permission. The console is a client of the HTTP API like any other; its source is in `server/console`.
 
 use axum::Router;
+use axum::extract::Request;
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get};
@@ -55,9 +56,7 @@ static FILES: &[File] = files![
 
 /// Adds the routes of the console.
 pub(super) fn add_routes<S: Clone + Send + Sync + 'static>(router: Router<S>) -> Router<S> {
-    // The target is relative, because a proxy can serve the API below a path.
-    let redirect = get(async || Redirect::temporary("ui/"));
-    let router = router.route("/ui", only_get(redirect));
+    let router = router.route("/ui", only_get(get(async || redirect())));
     FILES.iter().fold(router, |router, file| {
         let path = format!("/ui/{}", file.name.trim_end_matches("index.html"));
         let handler = get(async move |request: HeaderMap| file.answer(&request));
@@ -66,7 +65,24 @@ pub(super) fn add_routes<S: Clone + Send + Sync + 'static>(router: Router<S>) ->
 }
 
 fn only_get<S: Clone + Send + Sync + 'static>(handler: MethodRouter<S>) -> MethodRouter<S> {
-    handler.fallback(async |method: Method| HttpError::wrong_method(method.as_str(), "/ui", "GET, HEAD"))
+    handler
+        .options(async || [(header::ALLOW, "GET, HEAD, OPTIONS")])
+        .fallback(async |method: Method| HttpError::wrong_method(method.as_str(), "/ui", "GET, HEAD"))
+}
+
+/// Returns whether a browser opens a page with this request.
+pub(super) fn is_navigation(request: &Request) -> bool {
+    let accepted = request
+        .headers()
+        .get(header::ACCEPT)
+        .and_then(|types| types.to_str().ok());
+    matches!(*request.method(), Method::GET | Method::HEAD)
+        && accepted.is_some_and(|types| types.contains("text/html"))
+}
+
+/// Leads from `/` or `/ui` to the console. The target is relative, because a proxy can serve the API below a path.
+pub(super) fn redirect() -> Response {
+    Redirect::temporary("ui/").into_response()
 }
 
 impl File {

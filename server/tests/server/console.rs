@@ -35,6 +35,22 @@ fn each_file_of_the_console_is_served_with_its_policy() {
 }
 
 #[test]
+fn the_root_leads_a_browser_to_the_console_which_names_its_methods() {
+    let cluster = start_nodes(1);
+    let root = agent()
+        .get(cluster.url(0, "/"))
+        .header("accept", "text/html,*/*;q=0.8");
+    let root = root.config().max_redirects(0).build().call().expect("an answer");
+    assert_eq!(root.status(), 307);
+    assert_eq!(root.headers()["location"], "ui/");
+    for path in ["/ui", "/ui/", "/ui/main.js"] {
+        let answer = agent().options(cluster.url(0, path)).call().expect("an answer");
+        assert_eq!(answer.status(), 200, "{path}");
+        assert_eq!(answer.headers()["allow"], "GET, HEAD, OPTIONS");
+    }
+}
+
+#[test]
 fn one_node_reports_all_members_also_without_a_majority() {
     let mut cluster = start_nodes(3);
     let url = cluster.url(0, "/v1/cluster");

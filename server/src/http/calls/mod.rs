@@ -120,6 +120,7 @@ pub(super) fn router(api: Arc<Api>, served: Served) -> Router {
             async move |request: Request| match (request.uri().path(), served) {
                 // Request about the server as a whole, which proxies use as a health check.
                 ("/" | "*", _) if request.method() == http::Method::OPTIONS => allow(ALL_METHODS),
+                ("/", Served::All) if console::is_navigation(&request) => console::redirect(),
                 (path, Served::All | Served::Probes) => HttpError::unknown_path(path, served).into_response(),
                 (_, Served::ProbesWhenFull) => handlers::no_slot(request).await,
             },

@@ -299,7 +299,7 @@ pub(super) static CALLS: &[Call] = &[
         ..call(
             Method::Get,
             "/v1/backup",
-            "A backup of all data, with revisions, leases and history, for `server restore`.",
+            "A backup of all data, with revisions, leases and history, for `raftkv restore`.",
         )
     },
     Call {
