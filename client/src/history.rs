@@ -1,11 +1,14 @@
 //! History: the changes of a key, the differences between two revisions, and undo.
 
+mod plan;
+mod undo;
+
 use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, At, Consistency, DiffPage, Difference, HistoryPage, HistoryRequest, HistorySubject, KeySpan,
-    Request, Revision, UndoAction, UndoOptions, decode_command, undo_actions,
+    Answer, At, Consistency, DiffPage, HistoryPage, HistoryRequest, HistorySubject, KeySpan, Request,
+    Revision,
 };
 
 use crate::client::{Client, unexpected};
@@ -13,6 +16,7 @@ use crate::error::{Applied, Error};
 use crate::into_bytes::{IntoBytes, bytes};
 use crate::range::ago_of;
 use crate::request::NO_LIMITS;
+pub use undo::{Undo, UndoPage};
 
 impl Client {
     /// Reads the changes of a key, newest first, as far back as history is kept.
@@ -155,10 +159,7 @@ impl<'a> Diff<'a> {
 
     /// Takes back the differences that were not read yet. This is a dry run without [`Undo::apply`].
     pub fn undo(self) -> Undo<'a> {
-        Undo {
-            diff: self,
-            options: UndoOptions::default(),
-        }
+        Undo::new(self)
     }
 
     /// Reads the next page; `None` after the last one. After an error the call can be repeated.
@@ -177,83 +178,14 @@ impl<'a> Diff<'a> {
             Some(Answer::Diff(page)) => page,
             Some(other) => return Err(unexpected("differences", &other, Applied::No)),
         };
+        self.fix_revisions(&page);
+        Ok(Some(page))
+    }
+
+    fn fix_revisions(&mut self, page: &DiffPage) {
         self.0.request.to = Some(page.to);
         if let HistorySubject::Diff { from, .. } = &mut self.0.request.subject {
             *from = At::Revision(page.from);
         }
-        Ok(Some(page))
-    }
-}
-
-/// Undo of the differences between two revisions; see [`Diff::undo`].
-///
-/// Each page is one transaction, of up to 1,000 keys or 1 MiB. Other clients can see the state between pages.
-#[derive(Clone, Debug)]
-#[must_use = "an undo is carried out by `next_page`"]
-pub struct Undo<'a> {
-    diff: Diff<'a>,
-    options: UndoOptions,
-}
-
-/// Result of one transaction of an undo.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct UndoPage {
-    /// Revision whose state is restored.
-    pub to: Revision,
-    /// Last revision that is taken back.
-    pub until: Revision,
-    /// The store's revision after the transaction.
-    pub revision: Revision,
-    /// The differences in key order, each with the effect on its key.
-    pub keys: Vec<(Difference, UndoAction)>,
-}
-
-impl<'a> Undo<'a> {
-    /// Writes the keys. Default: a dry run, which only reports the effects.
-    pub fn apply(mut self, apply: bool) -> Undo<'a> {
-        self.options.apply = apply;
-        self
-    }
-
-    /// Also overwrites keys that have changed again after the newer revision. Default: they are skipped as
-    /// [`UndoAction::Conflict`].
-    pub fn force(mut self, force: bool) -> Undo<'a> {
-        self.options.force = force;
-        self
-    }
-
-    /// Takes back the next page; `None` after the last one. After an error the call can be repeated, also
-    /// after an unknown outcome.
-    ///
-    /// # Errors
-    /// The same as [`Diff::next_page`] and [`Client::transact`].
-    pub async fn next_page(&mut self) -> Result<Option<UndoPage>, Error> {
-        let Some(page) = self.diff.peek().await? else {
-            return Ok(None);
-        };
-        let command = self.options.command(&page.differences, &NO_LIMITS);
-        let command = command.map_err(Error::Rejected)?;
-        let client = self.diff.0.client;
-        let answer = match self.options.apply {
-            true => client.execute_write(command).await?,
-            // A read needs no session, which only clients that may write can open.
-            false => {
-                let command = decode_command(command.encoded()).expect("it was just encoded");
-                client.execute_read(&command).await?
-            }
-        };
-        let wrong = || unexpected("the result of an undo", &answer, Applied::Unknown);
-        let Answer::Txn(result) = &answer else {
-            return Err(wrong());
-        };
-        let actions = undo_actions(&page.differences, result).ok_or_else(wrong)?;
-        self.diff.0.continue_at(page.cursor);
-        Ok(Some(UndoPage {
-            to: page.from,
-            until: page.to,
-            revision: result.revision,
-            keys: page.differences.into_iter().zip(actions).collect(),
-        }))
     }
 }

@@ -157,7 +157,8 @@ pub struct HistoryPage {
     pub cursor: Option<Bytes>,
 }
 
-/// A key that differs between two revisions: in its existence, value or lease, or in having a time to live.
+/// A key that differs between two revisions: in its existence, value, lease or time to live. A renewal of the
+/// time to live is no difference.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
     /// The key.

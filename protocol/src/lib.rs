@@ -108,7 +108,7 @@ pub use txn::{
     MAX_TXN_RANGE_BYTES, Op, OpResult, Previous, Relation, Shape, Test, Txn, TxnResult,
 };
 pub use types::{Address, ClusterId, GroupId, HistoryEpoch, NodeId, NodeName, RequestId, Revision};
-pub use undo::{UndoAction, UndoOptions, undo_actions};
+pub use undo::{UndoAction, UndoOptions, UndoPlan, UndoStep, undo_actions, undo_permission_check};
 pub use watch::{EventFilter, PartKind, WatchEvent, WatchPart, WatchRequest, WatchStart, WhenSlow};
 pub use wire::{
     ClientRequest, ConnectionContext, EncodedWatchPart, decode_handshake_reply, decode_hello, decode_peer,

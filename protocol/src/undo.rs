@@ -1,12 +1,15 @@
-//! The transaction that takes back one page of differences. The client library and the HTTP API both use it.
+//! The rules of an undo, which the client library and the HTTP API share. [`UndoPlan`] keeps its pages, and
+//! [`UndoStep`] decides which keys of a page are written. This file has the transaction that writes them.
 //!
-//! Each key has a nested transaction, so a conflict on one key does not stop the others:
+//! Each key has a nested transaction, so a concurrent change of one key does not stop the others:
 //! ```text
-//! if the key is as it was before:        nothing      (so an undo can be repeated)
-//! else if the key has not changed since: put or delete
-//! else:                                  conflict
+//! if the key is as it was before:        nothing
+//! else if the key has not changed since: put or delete    (with force: if it has no lease)
+//! else:                                  conflict, or leased
 //! ```
-//! A dry run evaluates the same conditions without the writes.
+
+mod plan;
+mod step;
 
 use std::fmt;
 
@@ -16,6 +19,8 @@ use crate::{
     Branch, CheckedCommand, Command, Compare, Difference, Failure, Keys, Lifetime, Limits, Op, OpResult,
     Previous, Relation, Revision, Test, Txn, TxnResult,
 };
+pub use plan::UndoPlan;
+pub use step::UndoStep;
 
 /// Effect of an undo on one key. In a dry run, the effect that it would have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +38,14 @@ pub enum UndoAction {
     Leased,
     /// The key is skipped, because the time to live of its older value has passed.
     Expired,
+}
+
+impl UndoAction {
+    /// Returns whether the key is restored or deleted.
+    #[must_use]
+    pub fn is_write(self) -> bool {
+        matches!(self, UndoAction::Restore | UndoAction::Delete)
+    }
 }
 
 impl fmt::Display for UndoAction {
@@ -79,17 +92,23 @@ impl UndoOptions {
         let after = difference.change.record.as_ref();
         let expected = after.map_or(Revision(0), |record| record.mod_revision);
         let is_unchanged = compare(Test::ModRevision(Relation::Equal, expected));
+        let has_no_lease = compare(Test::Lease(Relation::Equal, None));
+        let reason = Txn {
+            compare: vec![has_no_lease],
+            ..Txn::default()
+        };
+        let reason = reason.encode();
         let write = Txn {
-            compare: Vec::from_iter((!self.force).then_some(is_unchanged)),
+            compare: vec![if self.force { has_no_lease } else { is_unchanged }],
             then: Vec::from_iter(self.apply.then_some(write)),
-            otherwise: Vec::new(),
+            otherwise: vec![Op::Txn(&reason)],
         };
         let write = write.encode();
         let is_as_before = match &difference.before {
             None => vec![compare(Test::Absent)],
             Some(before) => vec![
                 compare(Test::Value(Relation::Equal, &before.value)),
-                compare(Test::Lease(Relation::Equal, None)),
+                has_no_lease,
                 // No condition can test the time to live, which may be the only difference.
                 compare(Test::ModRevision(Relation::NotEqual, expected)),
             ],
@@ -103,11 +122,29 @@ impl UndoOptions {
     }
 }
 
+/// Creates a transaction that changes nothing, but needs the permissions for the undo of these differences.
+///
+/// # Errors
+/// `too_large` if the transaction exceeds a limit.
+pub fn undo_permission_check(differences: &[Difference], limits: &Limits) -> Result<CheckedCommand, Failure> {
+    let written = differences.iter().filter(|difference| write(difference).is_ok());
+    let deletes = written.map(|difference| Op::Delete {
+        keys: Keys::One(&difference.key),
+        previous: Previous::Unwanted,
+    });
+    // Without conditions this branch never runs.
+    let txn = Txn {
+        otherwise: deletes.collect(),
+        ..Txn::default()
+    };
+    CheckedCommand::new(&Command::Txn(txn), limits)
+}
+
 /// The operation that takes back a difference, or the reason to skip the key.
 fn write(difference: &Difference) -> Result<Op<'_>, UndoAction> {
     let (key, previous) = (&difference.key[..], Previous::Unwanted);
-    let record = difference.before.as_ref().or(difference.change.record.as_ref());
-    if record.is_some_and(|record| record.lease.is_some()) {
+    let mut records = difference.before.iter().chain(&difference.change.record);
+    if records.any(|record| record.lease.is_some()) {
         return Err(UndoAction::Leased);
     }
     let Some(before) = &difference.before else {
@@ -139,9 +176,12 @@ pub fn undo_actions(differences: &[Difference], result: &TxnResult) -> Option<Ve
         let (Branch::Otherwise, inner) = nested(results.next()?)? else {
             return Some(UndoAction::None);
         };
-        Some(match (nested(inner.first()?)?.0, &difference.before) {
+        let (branch, reason) = nested(inner.first()?)?;
+        let has_lease = matches!(reason.first().and_then(nested), Some((Branch::Otherwise, _)));
+        Some(match (branch, &difference.before) {
             (Branch::Then, Some(_)) => UndoAction::Restore,
             (Branch::Then, None) => UndoAction::Delete,
+            (Branch::Otherwise, _) if has_lease => UndoAction::Leased,
             (Branch::Otherwise, _) => UndoAction::Conflict,
         })
     };

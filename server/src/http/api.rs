@@ -16,6 +16,7 @@ use super::cluster::LatestSurvey;
 use super::content;
 use super::counts::Counts;
 use super::error::HttpError;
+use super::history::UndoPlans;
 use super::idempotency::IdempotencyKey;
 use super::json::{self, Node};
 use super::query::Query;
@@ -33,6 +34,7 @@ pub(super) struct Api {
     pub(super) body_timeout: Duration,
     pub(super) counts: Counts,
     pub(super) survey: Arc<LatestSurvey>,
+    pub(super) undo_plans: Arc<UndoPlans>,
     pub(super) tls: Option<Arc<Tls>>,
     /// Permits for watches, fewer than connections: a watch keeps its connection for ever.
     pub(super) watches: Arc<Semaphore>,

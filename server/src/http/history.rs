@@ -1,24 +1,27 @@
 //! `GET /v1/history`, `GET /v1/diff` and `POST /v1/undo`. Each call handles one page.
 
-use axum::extract::{Request as HttpRequest, State};
+mod plans;
+mod undo;
+
+use axum::extract::State;
 use axum::http::Uri;
 use bytes::Bytes;
 use raftkv_protocol::{
     Answer, At, Change, DiffPage, Header, HistoryRequest, HistorySubject, KeySpan, Request, Revision, Shape,
-    UndoOptions, undo_actions,
+    format_utc,
 };
 
 use super::answer;
 use super::api::{Api, Outcome, Shared, unexpected};
 use super::documents::{Nullable, Octets, Record, Text, history as doc};
 use super::error::HttpError;
-use super::json::Parse;
 use super::list::{self, cursor_of, cursor_text};
 use super::number::Seconds;
 use super::parameter::{self, Necessity, Parameter};
 use super::query::Query;
 use super::read::ReadOf;
-use super::read_state::utc;
+pub(crate) use plans::UndoPlans;
+pub(super) use undo::undo;
 
 static ONE_KEY: Parameter = Parameter {
     about: "Instead of a range: this key.",
@@ -73,9 +76,6 @@ pub(super) static DIFF: [&Parameter; 11] = [
     &parameter::MAX_STALENESS_MS,
 ];
 
-/// A correct body of `/v1/undo`, for error messages.
-const UNDO_EXAMPLE: &str = r#"{"prefix":"app/","to_revision":7}"#;
-
 /// `GET /v1/history`
 pub(super) async fn history(State(api): Shared, uri: Uri) -> Outcome {
     let query = Query::parse(uri.query(), &HISTORY)?;
@@ -125,48 +125,6 @@ pub(super) async fn diff(State(api): Shared, uri: Uri) -> Outcome {
     Ok(answer::json(&header, &body))
 }
 
-/// `POST /v1/undo`
-pub(super) async fn undo(State(api): Shared, request: HttpRequest) -> Outcome {
-    let (node, once) = api.read_json(request, UNDO_EXAMPLE).await?;
-    if once.is_some() {
-        let message = "an undo takes no Idempotency-Key; with until_revision it can be repeated safely";
-        return Err(HttpError::bad_request(message));
-    }
-    let undo = doc::Undo::parse(&node, &api.limits)?;
-    let span = api.key_or_span(undo.key.as_deref(), undo.prefix)?;
-    let from = At::Revision(Revision(undo.to_revision));
-    let request = HistoryRequest {
-        to: undo.until_revision.map(Revision),
-        cursor: undo.cursor.map(|text| cursor_of(text.as_bytes())).transpose()?,
-        ..HistoryRequest::new(HistorySubject::Diff { span, from })
-    };
-    let options = UndoOptions {
-        apply: undo.apply.unwrap_or(false),
-        force: undo.force.unwrap_or(false),
-    };
-    let (_, page) = api.diff(request).await?;
-    let command = options.command(&page.differences, &api.limits)?;
-    let (header, answer) = api.ask(Request::Write(command)).await?;
-    let Answer::Txn(result) = &answer else {
-        return Err(unexpected(&answer));
-    };
-    let actions = undo_actions(&page.differences, result).ok_or_else(|| unexpected(&answer))?;
-    let keys = page.differences.iter().zip(actions);
-    let keys = keys.map(|(difference, action)| doc::UndoneKey {
-        key: Octets::of(&difference.key),
-        action: Text(action),
-    });
-    let body = doc::Undone {
-        applied: options.apply,
-        to_revision: page.from.0,
-        until_revision: page.to.0,
-        revision: result.revision.0,
-        keys: keys.collect(),
-        cursor: cursor(page.cursor.as_ref()),
-    };
-    Ok(answer::json(&header, &body))
-}
-
 impl Api {
     async fn diff(&self, request: HistoryRequest) -> Result<(Header, DiffPage), HttpError> {
         match self.ask(Request::History(Box::new(request))).await? {
@@ -209,7 +167,7 @@ fn change(change: &Change) -> doc::Change<'_> {
     let record = change.record.as_ref();
     doc::Change {
         revision: change.revision.0,
-        time: change.time_us.map(utc),
+        time: change.time_us.map(format_utc),
         author: change.author.as_deref(),
         deleted: record.is_none(),
         value: record.map(|record| Octets::of(&record.value)),

@@ -77,6 +77,7 @@ mod watch;
 mod write;
 
 pub(crate) use calls::Served;
+pub(crate) use history::UndoPlans;
 pub(crate) use server::{HttpPort, HttpServer, HttpSettings, SPARE_CONNECTIONS};
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
 //! Header fields with the revision and time of the state that was read.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-pub(super) use raftkv_protocol::format_utc as utc;
-use raftkv_protocol::{RangePage, Revision};
+use raftkv_protocol::{RangePage, Revision, format_utc};
 
 /// Revision and time of a state that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +25,7 @@ impl ReadState {
             HeaderValue::from(self.revision.0),
         );
         if let Some(as_of_us) = self.as_of_us {
-            let text = HeaderValue::try_from(utc(as_of_us)).expect("digits are a header value");
+            let text = HeaderValue::try_from(format_utc(as_of_us)).expect("digits are a header value");
             fields.insert(HeaderName::from_static("raftkv-read-time"), text);
         }
     }

@@ -67,6 +67,7 @@ pub(crate) struct HttpSettings {
     pub(crate) request_timeout: Duration,
     /// Time-out of a request's body: the request is refused if it is not complete by then.
     pub(crate) body_timeout: Duration,
+    pub(crate) undo_plans: Arc<super::UndoPlans>,
     /// `None`: connections do not use TLS.
     pub(crate) tls: Option<Arc<Tls>>,
     /// `None`: every client may do everything.
@@ -131,6 +132,7 @@ impl HttpServer {
             request_timeout: settings.request_timeout,
             body_timeout: settings.body_timeout,
             counts: Counts::default(),
+            undo_plans: settings.undo_plans,
             survey: Arc::default(),
             tls: settings.tls,
             // A quarter of the connections is reserved for requests that end.

@@ -96,6 +96,7 @@ impl Rote {
             // statistics.
             request_timeout: Duration::from_millis(200),
             body_timeout: Duration::from_millis(200),
+            undo_plans: super::UndoPlans::new(std::env::temp_dir(), 0),
             tls: None,
             access: None,
         };
@@ -429,6 +430,7 @@ fn a_write_whose_answer_is_lost_is_unknown() {
         limits: Limits::default(),
         request_timeout: Duration::from_secs(5),
         body_timeout: Duration::from_secs(5),
+        undo_plans: super::UndoPlans::new(std::env::temp_dir(), 0),
         tls: None,
         access: None,
     };

@@ -100,6 +100,7 @@ impl Server {
             limits: config.limits,
             request_timeout: config.bounds.request_timeout,
             body_timeout: config.bounds.http_body_timeout,
+            undo_plans: crate::http::UndoPlans::new(config.data_dir.clone(), config.retention.reserve_bytes),
             tls: tls.clone(),
             access: access.clone(),
         };

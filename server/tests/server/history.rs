@@ -12,20 +12,20 @@ use serde_json::{Value, json};
 use crate::client::{client, run};
 use crate::{start_nodes, start_nodes_with};
 
-fn read(cluster: &Cluster, node: usize, path: &str) -> Value {
+pub(crate) fn read(cluster: &Cluster, node: usize, path: &str) -> Value {
     let answer = get(&cluster.url(node, path));
     assert_eq!(answer.status, 200, "{}", answer.body);
     answer.body
 }
 
-fn write(cluster: &Cluster, path: &str, body: &Value) -> Value {
+pub(crate) fn write(cluster: &Cluster, path: &str, body: &Value) -> Value {
     let answer = post(&cluster.url(0, path), &body.to_string());
     assert_eq!(answer.status, 200, "{}", answer.body);
     answer.body
 }
 
 /// One field of each item of a list.
-fn column(list: &Value, pointer: &str) -> Value {
+pub(crate) fn column(list: &Value, pointer: &str) -> Value {
     let items = list.as_array().expect("a list").iter();
     items.map(|item| item.pointer(pointer).cloned()).collect()
 }
@@ -267,7 +267,7 @@ fn a_client_cannot_name_itself() {
 }
 
 /// Removes the times from the output of kvctl.
-fn timeless(text: &str) -> String {
+pub(crate) fn timeless(text: &str) -> String {
     let line = |line: &str| {
         let parts: Vec<_> = line.split(", ").filter(|part| !part.ends_with('Z')).collect();
         parts.join(", ") + "\n"
@@ -317,7 +317,8 @@ fn kvctl_shows_changes_and_takes_them_back() {
 
     let dry = kvctl("undo --prefix a/ --to 2");
     assert!(
-        dry.stderr.contains("2 keys, use --to 2 --until 4 --apply"),
+        dry.stderr
+            .contains("restore 1 key and delete 1 key, use kvctl undo --prefix a/ --to 2 --until 4 --apply"),
         "{dry:?}"
     );
     assert_eq!(cluster.set(0, "a/2", "later").revision(), Some(5));

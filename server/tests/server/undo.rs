@@ -1,1 +1,321 @@
-//! Tests of undo.
+//! Undo with leases and times to live, and the output of kvctl. The submodule tests undos of several pages.
+
+mod large;
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use raftkv_client::connection::Connection;
+use raftkv_client::{KeySpan, Revision, UndoAction};
+use raftkv_harness::{Binaries, Cluster, Kvctl, PATIENCE, Printed, eventually, ok};
+use raftkv_protocol::{Limits, RequestId, UndoOptions, UndoStep};
+use serde_json::{Value, json};
+
+use crate::client::{client, run};
+use crate::history::{column, read, timeless, write};
+use crate::start_nodes;
+
+/// A shell command in which `kvctl` connects to the cluster.
+fn command(cluster: &Cluster, line: &str) -> Command {
+    let programs = Binaries::get().kvctl.parent().expect("a directory").display();
+    let mut command = Command::new("bash");
+    command
+        .args(["-c", &format!("exec {line}")])
+        .env(
+            "PATH",
+            format!("{programs}:{}", std::env::var("PATH").expect("a path")),
+        )
+        .env("KVCTL_ENDPOINTS", cluster.endpoints().join(","))
+        .envs([("TERM", "xterm"), ("SHELL", "/bin/sh")])
+        .env_remove("NO_COLOR")
+        .env("TMPDIR", cluster.directory())
+        .current_dir(cluster.directory())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    command
+}
+
+fn shell_with_input(cluster: &Cluster, line: &str, input: &str) -> Printed {
+    let mut child = command(cluster, line).spawn().expect("bash runs");
+    child
+        .stdin
+        .take()
+        .expect("a pipe")
+        .write_all(input.as_bytes())
+        .expect("written");
+    let output = child.wait_with_output().expect("it ends");
+    Printed {
+        code: output.status.code(),
+        stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+    }
+}
+
+fn shell(cluster: &Cluster, line: &str) -> Printed {
+    shell_with_input(cluster, line, "")
+}
+
+/// The command at the end of a message.
+#[track_caller]
+fn advice(message: &str) -> &str {
+    message.rsplit_once(", use ").expect(message).1
+}
+
+/// Deletes all history, as a client of etcd does.
+fn compact(cluster: &Cluster) {
+    let revision = cluster.set(0, "mark", "").revision();
+    write(cluster, "/v3/kv/compaction", &json!({ "revision": revision }));
+}
+
+fn set(cluster: &Cluster, key: &str, value: &str, mut lifetime: Value) -> Value {
+    (lifetime["key"], lifetime["value"]) = (key.into(), value.into());
+    write(cluster, "/set", &lifetime)["revision"].clone()
+}
+
+fn lease(cluster: &Cluster) -> Value {
+    json!({ "lease": write(cluster, "/v1/leases", &json!({"ttl_seconds": 600}))["id"] })
+}
+
+fn actions(cluster: &Cluster, (to, until): (&Value, &Value), apply: bool, force: Force) -> Value {
+    let force = matches!(force, Force::Yes);
+    let body =
+        json!({"prefix": "", "to_revision": to, "until_revision": until, "apply": apply, "force": force});
+    column(&write(cluster, "/v1/undo", &body)["keys"], "/action")
+}
+
+#[derive(Clone, Copy)]
+enum Force {
+    No,
+    Yes,
+}
+
+#[test]
+fn no_key_is_taken_from_a_lease() {
+    let cluster = start_nodes(1);
+    let lease = lease(&cluster);
+    cluster.set(0, "a", "none");
+    let to = set(&cluster, "b", "none", json!({}));
+    set(&cluster, "a", "holder", lease.clone());
+    cluster.set(0, "b", "changed");
+    let until = set(&cluster, "c", "created", json!({}));
+    set(&cluster, "b", "holder", lease.clone());
+    let last = set(&cluster, "c", "holder", lease);
+    for (apply, force) in [(false, Force::Yes), (true, Force::No), (true, Force::Yes)] {
+        assert_eq!(
+            actions(&cluster, (&to, &until), apply, force),
+            json!(["leased", "leased", "leased"])
+        );
+    }
+    assert_eq!(read(&cluster, 0, "/status")["revision"], last);
+}
+
+#[test]
+fn a_change_between_check_and_write_is_noticed() {
+    for (force, expected) in [(false, UndoAction::Conflict), (true, UndoAction::Delete)] {
+        let cluster = start_nodes(1);
+        cluster.set(0, "a", "");
+        cluster.set(0, "b", "");
+        run(async {
+            let page = client(&cluster)
+                .diff(KeySpan::all(), Revision(1))
+                .next_page()
+                .await;
+            let differences = page.expect("read").expect("a page").differences;
+            let mut step = UndoStep::new(UndoOptions { apply: true, force }, &differences);
+            while let Some(request) = step.request(&Limits::default()).expect("it is small") {
+                if step.is_writing() {
+                    set(&cluster, "a", "holder", lease(&cluster));
+                    cluster.set(0, "b", "later");
+                }
+                let address = cluster.endpoints()[0].as_str().into();
+                let mut connection = Connection::open(address, None, PATIENCE)
+                    .await
+                    .expect("a connection");
+                connection
+                    .enqueue(RequestId(1), PATIENCE, &request)
+                    .expect("it is small");
+                let (_, response) = loop {
+                    match connection.next_response().expect("a valid answer") {
+                        Some(response) => break response,
+                        None => connection.drive().await.expect("an open connection"),
+                    };
+                };
+                step.accept(&response.outcome.expect("success"))
+                    .expect("the right answer");
+            }
+            assert_eq!(
+                step.into_effects(),
+                [(UndoAction::Leased, false), (expected, false)]
+            );
+        });
+        assert_eq!(cluster.get(0, "a").body["value"], "holder");
+    }
+}
+
+#[test]
+fn a_time_to_live_is_restored_unless_it_was_only_renewed() {
+    let cluster = start_nodes(1);
+    let kvctl = |line: &str| shell(&cluster, &format!("kvctl {line}"));
+    let remaining = |key: &str| {
+        read(&cluster, 0, &format!("/v1/history?key={key}"))["changes"][0]["remaining_seconds"].as_f64()
+    };
+    ok(kvctl("set renewed v --ttl 600s"));
+    ok(kvctl("set c v --ttl 30d"));
+    ok(kvctl("set c v --ttl 5h"));
+    let preview = ok(kvctl("undo c --to 3"));
+    assert_eq!(preview, "restore c\n  @ time to live: 5h left -> 30d left\n");
+    assert_eq!(
+        timeless(&ok(kvctl("history c -n 1"))),
+        "changed at revision 4, time to live: 5h left\n"
+    );
+    let applied = kvctl("undo c --to 3 --apply");
+    assert!(remaining("c") > Some(29.0 * 86400.0));
+    ok(shell(&cluster, advice(&applied.stderr)));
+    assert!((Some(17_000.0)..Some(19_000.0)).contains(&remaining("c")));
+
+    eventually("more time than the tolerance of a diff", || {
+        remaining("renewed") < Some(598.5)
+    });
+    ok(kvctl("set renewed v --ttl 600s"));
+    assert_eq!(ok(kvctl("diff renewed --from 2")), "");
+}
+
+#[test]
+fn the_older_value_with_another_lifetime_is_a_conflict() {
+    let cluster = start_nodes(1);
+    let ttl = |seconds: u64| json!({ "ttl_seconds": seconds });
+    // The keys between them make the current values need several reads.
+    for key in ["a1", "a2", "a3", "b1", "b2", "a"] {
+        cluster.set(0, key, "old");
+    }
+    set(&cluster, "b", "old", ttl(6000));
+    let to = set(&cluster, "c", "old", ttl(6000));
+    let [.., until] = ["a", "b", "c"].map(|key| set(&cluster, key, "new", json!({})));
+    for (key, lifetime) in [("a", ttl(600)), ("b", ttl(600)), ("c", json!({}))] {
+        set(&cluster, key, "old", lifetime);
+    }
+    for (force, action) in [
+        (Force::No, "conflict"),
+        (Force::Yes, "restore"),
+        (Force::No, "none"),
+    ] {
+        for apply in [false, true] {
+            assert_eq!(
+                actions(&cluster, (&to, &until), apply, force),
+                json!([action, action, action])
+            );
+        }
+    }
+}
+
+#[test]
+fn a_forced_preview_shows_the_current_value_and_printed_commands_work() {
+    let cluster = start_nodes(1);
+    let endpoint = &cluster.endpoints()[0];
+    let cases = [
+        ("f", "f"),
+        ("-it's $x", r#"-- "-it's \$x""#),
+        ("-\n\\'é", r"--prefix=$'-\n\\\'é'"),
+    ];
+    for (key, typed) in cases {
+        let [to, until, _] = ["1", "2", "3"].map(|value| set(&cluster, key, value, json!({})));
+        let line = format!("kvctl undo --endpoints={endpoint} --to {to} --until {until} --force {typed}");
+        let mut printed = shell(&cluster, &line);
+        assert!(printed.stdout.ends_with("\n  - 3\n  + 1\n"), "{printed:?}");
+        for expected in ["1\n", "3\n"] {
+            let line = advice(&printed.stderr);
+            assert!(line.contains(endpoint), "{line}");
+            printed = shell(&cluster, line);
+            assert_eq!(
+                ok(Kvctl::new(&cluster.native_ports()).run(&["get", "--", key])),
+                expected
+            );
+        }
+    }
+}
+
+#[test]
+fn an_undo_of_all_keys_asks_on_a_terminal_and_warns_elsewhere() {
+    let cluster = start_nodes(1);
+    let undo = "kvctl undo --prefix \"$UNSET\" --to 1 --apply";
+    let on_terminal = |flag| format!("script -qec 'stty cols 200 rows 24; {undo} {flag}' /dev/null");
+    for (line, input, is_named, status) in [
+        (on_terminal(""), "n\n", true, 200),
+        (on_terminal(""), "y\n", true, 404),
+        (on_terminal("--all"), "", false, 404),
+        (undo.to_owned(), "", true, 404),
+    ] {
+        cluster.set(0, "k", "v");
+        let printed = shell_with_input(&cluster, &line, input);
+        let screen = printed.stdout + &printed.stderr;
+        assert_eq!(cluster.get(0, "k").status, status, "{screen}");
+        assert_eq!(
+            screen.contains("all keys restores 0 keys and deletes 1 key"),
+            is_named,
+            "{screen}"
+        );
+        assert_eq!(
+            screen.contains("1/1 keys"),
+            line != undo && status == 404,
+            "progress: {screen}"
+        );
+    }
+}
+
+#[test]
+fn a_time_beyond_history_shortens_a_diff_and_refuses_an_undo() {
+    let cluster = start_nodes(1);
+    cluster.set(0, "k", "1");
+    compact(&cluster);
+    cluster.set(0, "k", "2");
+    for keys in ["k", "-p ''"] {
+        let diff = shell(&cluster, &format!("kvctl diff {keys} --ago 10m"));
+        assert!(
+            diff.stderr.contains("starts at the oldest revision, 3"),
+            "{diff:?}"
+        );
+        assert_eq!(timeless(&ok(diff)), "changed k at revision 4\n  - 1\n  + 2\n");
+    }
+    assert_eq!(shell(&cluster, "kvctl diff k --from 2").code, Some(2));
+    let undo = shell(&cluster, "kvctl undo k --ago 10m --apply");
+    assert!(
+        undo.stderr.contains("begins at revision 3: give a shorter time"),
+        "{undo:?}"
+    );
+    assert_eq!(cluster.get(0, "k").body["value"], "2");
+}
+
+#[test]
+fn history_compares_json_by_field_and_shortens_binary_values() {
+    let cluster = start_nodes(1);
+    let kvctl = Kvctl::new(&cluster.native_ports());
+    let difference = |old: &[u8], new: &[u8]| {
+        for value in [old, new] {
+            ok(kvctl.run_with_input(&["set", "k", "-"], value));
+        }
+        let printed = ok(kvctl.run(&["history", "k", "-n", "1"]));
+        printed.lines().skip(1).map(str::to_owned).collect::<Vec<_>>()
+    };
+    assert_eq!(
+        difference(
+            br#"{"z":"\", {", "a":[],"n":1.0}"#,
+            br#"{"z":"\", {", "a":[],"n":2}"#
+        ),
+        [
+            "    {",
+            r#"      "z": "\\", {","#,
+            r#"      "a": [],"#,
+            r#"  -   "n": 1.0"#,
+            r#"  +   "n": 2"#,
+            "    }"
+        ]
+    );
+    assert_eq!(difference(b"[1,2]", b"[1, 2]"), ["  - [1,2]", "  + [1, 2]"]);
+    let binary = vec![0xff; 100_000];
+    let removed = format!("  - {}... (100000 bytes in all)", r"\xff".repeat(64));
+    assert_eq!(
+        difference(&binary, &[&binary[..500], b"x"].concat()),
+        ["  @ binary, from byte 501", &removed, "  + x (501 bytes in all)"]
+    );
+}

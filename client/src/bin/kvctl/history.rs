@@ -3,6 +3,7 @@
 mod diff;
 mod format;
 mod undo;
+mod values;
 
 use std::ffi::OsString;
 
@@ -98,8 +99,8 @@ impl History {
         let text = || {
             let is_comparable = older.is_some() || format::is_creation(change);
             let lines = match is_comparable && !self.values {
-                true => format::difference(older.and_then(|older| older.record.as_ref()), record),
-                false => format::whole(record),
+                true => values::difference(older.and_then(|older| older.record.as_ref()), record),
+                false => values::whole(record),
             };
             format!("{kind} at {}\n{lines}", format::origin(change))
         };

@@ -53,11 +53,14 @@ documents! {
         to_revision: u64 = "The revision whose state is restored.",
         until_revision: u64 = "The last revision that is taken back.",
         revision: u64 = "The store's revision after this operation.",
+        restored: u64 = "Number of keys of this page with the action restore.",
+        deleted: u64 = "Number of keys of this page with the action delete.",
         keys: Vec<UndoneKey<'a>> = "The keys that differ between the two revisions, in order.",
         cursor: Nullable<String> = "Cursor of the next page; null: this is the last page.",
     }
     answer UndoneKey<'a> {
         key: Octets<'a> = "The key.",
         action: Text<UndoAction> = "restore or delete; for a skipped key none, conflict, leased or expired.",
+        forced: Option<bool> = "True if the action overwrites a change after until_revision.",
     }
 }

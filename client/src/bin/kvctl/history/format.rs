@@ -1,23 +1,14 @@
 //! Output of changes and differences. The JSON documents have the fields of the HTTP API.
 
-use std::time::Duration;
-
 use raftkv_client::{Change, Difference, Record};
+use raftkv_protocol::format_utc;
 use serde_json::{Map, Value, json};
-use similar::TextDiff;
-use time::OffsetDateTime;
 
 use crate::arguments::Format;
 use crate::escape::escaped;
 use crate::outcome::Trouble;
-use crate::output::{Printed, Reader, insert_bytes};
+use crate::output::{Printed, Reader, document, insert_bytes};
 use crate::table::Table;
-
-/// Number of unchanged lines that are shown around a change.
-const CONTEXT_LINES: usize = 3;
-
-/// Time limit for the search for the shortest difference of two values. After it, a longer one is printed.
-const DIFF_TIME: Duration = Duration::from_secs(1);
 
 /// A list in one of the output formats. It is written in parts, because it may be larger than memory.
 pub(super) struct Report {
@@ -58,7 +49,10 @@ impl Report {
         match self.format {
             Format::Text => self.printed.push(text().as_bytes()),
             Format::Table => self.table.push(row()),
-            Format::Json => self.printed.push(format!("{comma}{}", json()).as_bytes()),
+            Format::Json => {
+                self.printed.push(comma.as_bytes());
+                self.printed.push(document(&json()).trim_ascii_end());
+            }
         }
         self.count += 1;
     }
@@ -73,8 +67,8 @@ impl Report {
     pub(super) fn finish(&mut self, fields: &Value) -> Result<(), Trouble> {
         self.printed.push(&self.table.take_rows());
         if self.format == Format::Json {
-            let end = format!("{fields}\n").replacen('{', "],", 1);
-            self.printed.push(end.as_bytes());
+            self.printed.push(b"],");
+            self.printed.push(&document(fields)[1..]);
         }
         self.printed.write().map(drop)
     }
@@ -100,12 +94,7 @@ pub(super) fn kind(existed: bool, exists: bool) -> &'static str {
 
 /// Time of a change as in RFC 3339, with milliseconds.
 fn time(change: &Change) -> Option<String> {
-    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(change.time_us?) * 1000).ok()?;
-    let (hour, minute, second, ms) = time.to_hms_milli();
-    Some(format!(
-        "{}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z",
-        time.date()
-    ))
+    change.time_us.map(format_utc)
 }
 
 fn author(change: &Change) -> Option<String> {
@@ -116,6 +105,27 @@ fn lease(change: &Change) -> Option<String> {
     Some(change.record.as_ref()?.lease?.to_string())
 }
 
+/// Formats the rest of a time to live, rounded to a unit.
+fn remaining(ms: u64) -> String {
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")];
+    let (unit_ms, unit) = units
+        .into_iter()
+        .find(|(unit_ms, _)| ms >= 3 * unit_ms)
+        .unwrap_or((1, "ms"));
+    match ms {
+        0 => "passed".to_owned(),
+        _ => format!("{}{unit} left", ms.saturating_add(unit_ms / 2) / unit_ms),
+    }
+}
+
+/// Formats the change of a time to live as a line, or as nothing if it stays about the same.
+pub(super) fn lifetimes(old_ms: Option<u64>, new_ms: Option<u64>) -> String {
+    match [old_ms, new_ms].map(|ms| ms.map_or("none".to_owned(), remaining)) {
+        [old, new] if old == new => String::new(),
+        [old, new] => format!("  @ time to live: {old} -> {new}\n"),
+    }
+}
+
 /// Formats revision, time, author and lifetime of a change, as far as they exist.
 pub(super) fn origin(change: &Change) -> String {
     let parts = [
@@ -123,7 +133,9 @@ pub(super) fn origin(change: &Change) -> String {
         time(change),
         author(change).map(|author| format!("by {author}")),
         lease(change).map(|lease| format!("lease {lease}")),
-        change.remaining_ms.map(|_| "with a time to live".to_owned()),
+        change
+            .remaining_ms
+            .map(|ms| format!("time to live: {}", remaining(ms))),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
@@ -142,40 +154,6 @@ pub(super) fn cells(change: &Change) -> Vec<String> {
 /// Returns a value as a cell of a table.
 pub(super) fn cell(record: Option<&Record>) -> String {
     record.map_or_else(String::new, |record| escaped(&record.value).to_string())
-}
-
-/// The escaped lines of a value. A final newline is followed by an empty line, so that it can differ too.
-fn lines(record: Option<&Record>) -> Vec<String> {
-    let lines = record
-        .into_iter()
-        .flat_map(|record| record.value.split(|byte| *byte == b'\n'));
-    lines.map(|line| escaped(line).to_string()).collect()
-}
-
-/// Formats a whole value, indented.
-pub(super) fn whole(record: Option<&Record>) -> String {
-    lines(record)
-        .iter()
-        .flat_map(|line| ["    ", line, "\n"])
-        .collect()
-}
-
-/// Formats the lines in which two values differ, with some lines around them.
-pub(super) fn difference(old: Option<&Record>, new: Option<&Record>) -> String {
-    let (old, new) = (lines(old), lines(new));
-    let [old, new] = [&old, &new].map(|lines| lines.iter().map(String::as_str).collect::<Vec<_>>());
-    let diff = TextDiff::configure().timeout(DIFF_TIME).diff_slices(&old, &new);
-    let mut text = String::new();
-    for group in diff.grouped_ops(CONTEXT_LINES) {
-        let skipped = group.first().map_or(0, |first| first.new_range().start);
-        if skipped > 0 {
-            text += &format!("  @ line {}\n", skipped + 1);
-        }
-        for line in group.iter().flat_map(|op| diff.iter_changes(op)) {
-            text += &format!("  {} {}\n", line.tag(), line.value());
-        }
-    }
-    text
 }
 
 /// Adds the field of a key to a JSON object.

@@ -1,0 +1,189 @@
+//! The plans of the undos that need several calls. Each is a file without a name in the data directory.
+//!
+//! A plan is a copy of history, so any request for the same keys and revisions can use it: the next page, a
+//! repeated one, or one whose cursor comes from another node.
+
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftkv_protocol::{
+    DiffPage, ErrorCode, Failure, HistoryCursor, HistoryEpoch, KeySpan, Revision, UndoPlan,
+};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout};
+
+/// Maximum number of plans of a node.
+const MAX_PLANS: usize = 8;
+
+/// Time after which an unused plan is deleted.
+const MAX_IDLE: Duration = Duration::from_secs(600);
+
+/// Free space that a plan leaves above the reserve of the disk, in bytes. It exceeds the largest page.
+const MARGIN_BYTES: u64 = 16 << 20;
+
+/// All plans of a node.
+#[derive(Debug)]
+pub(crate) struct UndoPlans {
+    directory: PathBuf,
+    reserve_bytes: u64,
+    places: Arc<Semaphore>,
+    complete: Mutex<Vec<Arc<Plan>>>,
+}
+
+/// The keys and revisions of an undo.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Subject {
+    pub(super) span: KeySpan,
+    pub(super) from: Revision,
+    pub(super) to: Revision,
+}
+
+/// The pages of an undo, from some key to the end.
+#[derive(Debug)]
+pub(super) struct Plan {
+    subject: Subject,
+    epoch: HistoryEpoch,
+    /// The key of the cursor of each page; empty for the first page of the undo.
+    starts: Vec<Bytes>,
+    pages: Mutex<UndoPlan<File>>,
+    created: Instant,
+    used: Arc<Notify>,
+    _place: OwnedSemaphorePermit,
+}
+
+impl UndoPlans {
+    /// Plans are stored in `directory`, and leave `reserve_bytes` of its disk free.
+    pub(crate) fn new(directory: PathBuf, reserve_bytes: u64) -> Arc<UndoPlans> {
+        Arc::new(UndoPlans {
+            directory,
+            reserve_bytes,
+            places: Arc::new(Semaphore::new(MAX_PLANS)),
+            complete: Mutex::default(),
+        })
+    }
+
+    /// Starts an empty plan.
+    pub(super) async fn start(&self, subject: Subject, epoch: HistoryEpoch) -> Result<Plan, Failure> {
+        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
+            let message = format!(
+                "this node holds {MAX_PLANS} unfinished undos; nothing was changed. Finish one, wait {} \
+                 minutes, or use kvctl undo",
+                MAX_IDLE.as_secs() / 60
+            );
+            Failure::new(ErrorCode::Overloaded, message)
+        })?;
+        let (directory, span) = (self.directory.clone(), subject.span.clone());
+        let pages = blocking(move || UndoPlan::open(tempfile::tempfile_in(directory)?, None, &span)).await?;
+        Ok(Plan {
+            subject,
+            epoch,
+            starts: Vec::new(),
+            pages: Mutex::new(pages),
+            created: Instant::now(),
+            used: Arc::default(),
+            _place: place,
+        })
+    }
+
+    /// Adds the page that was read with `cursor`.
+    pub(super) async fn extend(
+        &self,
+        mut plan: Plan,
+        cursor: Option<HistoryCursor>,
+        mut page: DiffPage,
+    ) -> Result<Plan, Failure> {
+        plan.starts
+            .push(cursor.map(|cursor| cursor.key).unwrap_or_default());
+        // Only the older values are written.
+        for newer in page.differences.iter_mut().flat_map(|one| &mut one.change.record) {
+            newer.value.clear();
+        }
+        let needed_bytes = self.reserve_bytes.saturating_add(MARGIN_BYTES);
+        blocking(move || {
+            let disk = rustix::fs::fstatvfs(lock(&plan.pages).storage())?;
+            // A file system without blocks has no limit of its own.
+            if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < needed_bytes {
+                return Err(io::Error::other("its disk is nearly full"));
+            }
+            lock(&plan.pages).push(&page, plan.age_ms())?;
+            Ok(plan)
+        })
+        .await
+    }
+
+    /// Keeps a complete plan until it is finished or no longer used.
+    pub(super) fn keep(self: &Arc<Self>, plan: Plan) -> Arc<Plan> {
+        let plan = Arc::new(plan);
+        lock(&self.complete).push(Arc::clone(&plan));
+        let (plans, used) = (Arc::clone(self), Arc::clone(&plan.used));
+        tokio::spawn(async move {
+            while timeout(MAX_IDLE, used.notified()).await.is_ok() {}
+            plans.delete(|plan| Arc::ptr_eq(&plan.used, &used));
+        });
+        plan
+    }
+
+    /// The plan that contains the page of a cursor.
+    pub(super) fn find(&self, subject: &Subject, cursor: Option<&HistoryCursor>) -> Option<Arc<Plan>> {
+        let contains = |plan: &Plan| match cursor {
+            Some(cursor) => plan.epoch == cursor.epoch && plan.starts[0] <= cursor.key,
+            None => plan.starts[0].is_empty(),
+        };
+        let plans = lock(&self.complete);
+        plans
+            .iter()
+            .find(|plan| plan.subject == *subject && contains(plan))
+            .cloned()
+    }
+
+    /// Deletes the plans of an undo whose last page is written.
+    pub(super) fn finish(&self, subject: &Subject) {
+        self.delete(|plan| plan.subject == *subject);
+    }
+
+    fn delete(&self, is_unused: impl Fn(&Plan) -> bool) {
+        for plan in lock(&self.complete).extract_if(.., |plan| is_unused(plan)) {
+            // Closing a large file can take long.
+            tokio::task::spawn_blocking(move || drop(plan));
+        }
+    }
+}
+
+impl Plan {
+    /// Reads the page of a cursor that the plan contains.
+    pub(super) async fn page(self: Arc<Self>, cursor: Option<HistoryCursor>) -> Result<DiffPage, Failure> {
+        self.used.notify_one();
+        let key = cursor.map(|cursor| cursor.key).unwrap_or_default();
+        let number = self.starts.partition_point(|start| *start <= key) - 1;
+        let page = blocking(move || lock(&self.pages).page(number, self.age_ms())).await?;
+        let mut page = page.expect("each start has a page");
+        // The pages of another node can end at other keys.
+        page.differences.retain(|difference| difference.key >= key);
+        Ok(page)
+    }
+
+    fn age_ms(&self) -> u64 {
+        self.created.elapsed().as_millis().try_into().unwrap_or(u64::MAX)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, Failure> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
+        let message = format!(
+            "this node cannot keep the plan of the undo: {error}; this call changed nothing. Use kvctl undo, \
+             which keeps the plan on its own machine"
+        );
+        Failure::new(ErrorCode::NoSpace, message)
+    })
+}
