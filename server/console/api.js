@@ -47,8 +47,8 @@ async function json(target, options, silence) {
 export const get = (path, parameters = {}) =>
   json(path + toQuery(parameters), { signal: AbortSignal.timeout(READ_TIMEOUT_MS) }, 'The node does not answer.');
 
-export const send = (method, target, body) =>
-  json(target, { method, body: JSON.stringify(body), signal: AbortSignal.timeout(WRITE_TIMEOUT_MS) },
+export const send = (method, target, body, timeoutMs = WRITE_TIMEOUT_MS) =>
+  json(target, { method, body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) },
     'The node did not answer. The change may or may not have been applied.');
 
 /** Follows cursors until the list `name` has `limit` items or ends. A page can be short, or empty. */

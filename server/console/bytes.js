@@ -38,11 +38,19 @@ export function field(object, name) {
   return base64 === undefined ? null : atob(base64);
 }
 
+/** A joiner that changes the look of its neighbours: in an emoji, or in a script with joined letters. */
+const VISIBLE_JOINER = new RegExp([
+  /(?<=\p{Extended_Pictographic}[\p{Emoji_Modifier}\ufe0f]?)\u200d(?=\p{Extended_Pictographic})/u,
+  /(?<=\p{Script_Extensions=Arabic})\u200c(?=\p{Script_Extensions=Arabic})/u,
+  /(?<=[\u0900-\u0dff])(?<=\p{Mn})[\u200c\u200d]/u,
+].map(part => part.source).join('|'), 'u');
+const INVISIBLE = new RegExp(String.raw`(?![\n\t]|${VISIBLE_JOINER.source})[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]`, 'gu');
+
 /** Text for reading. Invalid UTF-8, invisible characters and changes of direction appear as `\xNN`. */
 export function readable(bytes) {
   const sequence = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\x80-\xff]/g;
   const text = toText(bytes) ?? bytes.replace(sequence, part => toText(part) ?? escaped(part));
-  return text.replace(/(?![\n\t])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, character => escaped(fromText(character)));
+  return text.replace(INVISIBLE, character => escaped(fromText(character)));
 }
 
 /** A key as one line. `parseKey` reverses it, so different keys have different text. */

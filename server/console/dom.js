@@ -108,8 +108,11 @@ export function announce(text) {
   setTimeout(() => message.remove(), 6000);
 }
 
-/** Opens a modal form. It stays open if `submit` throws an error, which it shows, or returns false. */
-export function dialog({ heading, content, action, kind = 'primary', disabled = false, submit }) {
+/**
+ * Opens a modal form. It stays open if `submit` throws an error, which it shows, or returns false. While
+ * `objection` returns a text, Escape shows that instead of closing, and the browser asks before leaving the page.
+ */
+export function dialog({ heading, content, action, kind = 'primary', disabled = false, submit, objection }) {
   const errors = h('div');
   // The second half of a double click must not confirm a question that the first half has raised.
   const onclick = event => event.detail > 1 && event.preventDefault();
@@ -122,13 +125,28 @@ export function dialog({ heading, content, action, kind = 'primary', disabled = 
     fill(errors);
     try {
       if ((await submit(confirm)) !== false) element.close();
+      fill(errors);
     } catch (error) {
       fill(errors, problem(error)).scrollIntoView({ block: 'nearest' });
     }
     confirm.ariaDisabled = null;
   }
   const body = form(run, h('h2', heading), content, errors, h('div.actions', cancel, confirm));
-  const element = h('dialog', { 'aria-label': heading, onclose: () => element.remove() }, body);
+  function object(event) {
+    const text = objection?.();
+    if (!text) return;
+    event.preventDefault();
+    fill(errors, h('div.notice.warn', { role: 'alert' }, text)).scrollIntoView({ block: 'nearest' });
+  }
+  const open = new AbortController();
+  // Browsers let a page refuse only the first of several `cancel` events.
+  addEventListener('keydown', event => event.key === 'Escape' && object(event), { signal: open.signal });
+  addEventListener('beforeunload', object, { signal: open.signal });
+  function onclose() {
+    open.abort();
+    element.remove();
+  }
+  const element = h('dialog', { 'aria-label': heading, oncancel: object, onclose }, body);
   document.body.append(element);
   element.showModal();
   return { confirm, cancel };

@@ -20,8 +20,8 @@ export const duration = orDash(seconds => {
   return seconds < 172800 ? `${number(seconds / 3600)} h` : `${number(seconds / 86400)} days`;
 });
 
-/** Local date and time in the order of ISO 8601, which the Swedish locale uses. */
-export const time = date => new Date(date).toLocaleString('sv');
+/** Date and time in UTC, like those of kvctl and the log. */
+export const time = date => `${new Date(date).toISOString().slice(0, 19).replace('T', ' ')} UTC`;
 
 /** Quotes a word for a command that the user copies into a shell. */
 export const shellWord = word => (/^[\w.:/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);

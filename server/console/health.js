@@ -18,7 +18,7 @@ export function quorum(members) {
 
 const warning = (kind, text, advice, command) => ({ kind, text, advice, command });
 
-function* memberWarnings(member, nowSeconds) {
+function* memberWarnings(member, reported, nowSeconds) {
   const { id, status, metrics } = member;
   const replace = `kvctl member replace ${shellWord(id)}`;
   const rejoin = 'start it with --join on an empty data directory and run';
@@ -37,6 +37,9 @@ function* memberWarnings(member, nowSeconds) {
       'Enlarge the disk, or delete keys with', 'kvctl delete --prefix PREFIX');
   } else if (member.warning) {
     yield warning('warn', `${id}: ${member.warning}`, 'Check it with', 'kvctl status');
+  }
+  for (const text of reported.filter(text => text !== member.warning)) {
+    yield warning('warn', `${id}: ${text}`, 'Check it with', 'kvctl status');
   }
   if (metrics.get('damaged_files_total')) {
     yield warning('bad', `${id} has found damaged files`, `Check its disk, ${rejoin}`, replace);
@@ -74,12 +77,19 @@ export function* warnings({ self, members, leader, timeMs }) {
   } else if (spare < 0) {
     yield warning('bad', `No majority: ${self.id} reaches ${reachable} of ${count(voters, 'voter')}`,
       'Start the missing nodes or repair the network. Only if they are lost permanently, copy a surviving ' +
-      'data directory and run', 'server recover --data-dir DIR --new-cluster');
+      'data directory and run', 'raftkv recover --data-dir DIR --new-cluster');
   } else if (!leader) {
     yield warning('bad', 'No leader is reachable', 'An election takes some seconds. Check it with', 'kvctl status');
   } else if (voters % 2 === 0) {
     yield warning('info', `${voters} voters tolerate no more failures than ${voters - 1}`,
       'Start another node with --join and run', 'kvctl member add NAME');
   }
-  for (const member of members) yield* memberWarnings(member, timeMs / 1000);
+  if (self.cluster_version < self.highest_cluster_version) {
+    yield warning('info',
+      `The cluster version is ${self.cluster_version}, and ${self.id} supports ${self.highest_cluster_version}`,
+      'When all members are upgraded and no downgrade is planned, run', 'kvctl cluster-version raise');
+  }
+  for (const member of members) {
+    yield* memberWarnings(member, (member.id === self.id && self.warnings) || [], timeMs / 1000);
+  }
 }

@@ -1,6 +1,6 @@
 // Shows values as text, JSON or hexadecimal digits, and the difference between two values.
 
-import { isText, readable, toArray, toHex, toText } from './bytes.js';
+import { fromText, isText, readable, toArray, toHex, toText } from './bytes.js';
 import { diffLines } from './diff.js';
 import { button, fill, h, moreButton } from './dom.js';
 import { count, size } from './format.js';
@@ -22,6 +22,28 @@ export function isJson(bytes) {
   } catch {
     return false;
   }
+}
+
+/** Position of the first token of a text that JSON does not allow there. Browsers name it only for some errors. */
+export function jsonErrorAt(text) {
+  const closers = [];
+  let [expected, previous] = ['value', ''];
+  for (const { 0: token, index } of text.matchAll(/"(?:[^"\\]|\\.)*"?|[{}[\],:]|[^ \t\r\n"{}[\],:]+/gs)) {
+    const isScalar = !'{}[],:'.includes(token) && isJson(fromText(token));
+    if (token === closers.at(-1) && (expected === ',' || previous === '{' || previous === '[')) {
+      closers.pop();
+      expected = ',';
+    } else if (expected === 'value' && (token === '{' || token === '[')) {
+      closers.push(token === '{' ? '}' : ']');
+      expected = token === '{' ? 'name' : 'value';
+    } else if (expected === 'value' && isScalar) expected = ',';
+    else if (expected === 'name' && isScalar && token[0] === '"') expected = ':';
+    else if (expected === ':' && token === ':') expected = 'value';
+    else if (expected === ',' && token === ',' && closers.length) expected = closers.at(-1) === '}' ? 'name' : 'value';
+    else return index;
+    previous = token;
+  }
+  return text.length;
 }
 
 /** Is this a JSON object or array? */

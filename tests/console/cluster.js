@@ -36,7 +36,7 @@ export default () => {
     assert.ok(await ui.role('button', 'Remove').isDisabled());
     await third.kill();
     await ui.visit('cluster');
-    await ui.sees(/No majority.*server recover/);
+    await ui.sees(/No majority.*raftkv recover/);
   });
 
   it('the page survives the death of its own node and misses no change', async test => {
@@ -97,7 +97,11 @@ export default () => {
 
   it('a full disk causes a warning', async test => {
     const { bavail, bsize } = statfsSync(directory);
-    if (bavail * bsize >= 2 ** 40) return test.skip('the free space exceeds the largest reserve');
+    if (bavail * bsize >= 2 ** 40) {
+      const reason = 'the free space exceeds the largest reserve';
+      assert.ok(!process.env.CI, `the test cannot run, and CI is set: ${reason}`);
+      return test.skip(reason);
+    }
     const [node] = await startNodes(1, ['--disk-reserve-mib', String(2 ** 20)]);
     const ui = await open(test, node, 'cluster');
     await ui.sees(/The disk of node1 is nearly full.*kvctl delete/);
@@ -119,6 +123,29 @@ export default () => {
     });
     assert.deepEqual([running.requests, running.write50, running.write99, running.read50], [50, 1, 2.96, NaN]);
     assert.deepEqual(restarted, {});
+  });
+
+  it('the cluster version and the warnings of the status are shown', async test => {
+    const node = await sharedNode();
+    const status = await node.call('GET', '/status');
+    const json = { ...status, cluster_version: 1, highest_cluster_version: 2, warnings: ['line 3 is doubtful'] };
+    const ui = await open(test, node, 'cluster');
+    await ui.page.route('**/status', route => route.fulfill({ json }));
+    await ui.sees('Cluster version 1 Highest cluster version 2');
+    await ui.sees(/kvctl cluster-version raise.*node1: line 3 is doubtful/, ui.role('status', 'Warnings'));
+    json.cluster_version = 2;
+    await ui.sees('Cluster version 2');
+    assert.doesNotMatch(await ui.role('status', 'Warnings').innerText(), /raise/);
+  });
+
+  it('a lock of an etcd client with a short lease id has its holder', async test => {
+    const node = await sharedNode();
+    await node.call('POST', '/v3/lease/grant', { ID: 255, TTL: 3600 });
+    await node.call('POST', '/v3/lock/lock', { name: btoa('short'), lease: 255 });
+    await node.set('short/add', 'no client', { lease: 'ff' });
+    await node.lock('short', 'native');
+    const ui = await open(test, node, 'locks?name=short');
+    await ui.sees(/short 1 waiting.*holds .* 0+ff .*waits \(1\) native/);
   });
 
   it('a lock lists its holder and the waiting clients in order', async test => {

@@ -17,7 +17,8 @@ export default () => {
     await ui.lists('article:nth-child(2) :is(del, ins)',
       ['  "first": 11,', '  "first": 12,', '  "last": -11', '  "last": -12']);
     await ui.click(`Undo revision ${revision}`);
-    await ui.sees('This changes 1 key');
+    await ui.sees('This restores 1 key, deletes 0 keys');
+    await ui.sees(/\d\d:\d\d:\d\d UTC/);
     assert.equal(await node.value('past'), undefined);
     await ui.confirm('Apply');
     assert.equal(await node.value('past'), valueAt(12));
@@ -42,13 +43,39 @@ export default () => {
     await ui.click('More keys');
     await ui.page.locator('article').nth(49).waitFor();
     await ui.click('Undo all');
-    await ui.sees('This changes 1,502 keys');
+    await ui.sees('This restores 2 keys, deletes 1,500 keys');
+    await ui.lists('dialog .danger', ['Apply']);
     await node.set('undo/contested', 'newest');
     await ui.click('Apply');
-    await ui.sees(/Changed 1,501 keys, skipped 1 key.*undo\/contested skip: changed meanwhile/);
+    await ui.sees(/Restored 1 key, deleted 1,500 keys and skipped 1 key.*undo\/contested skip: changed meanwhile/);
     const { kvs } = await node.call('GET', '/v1/kv?prefix=');
     assert.deepEqual(kvs.map(({ key, value }) => `${key}=${value}`),
       ['outside=new', 'undo/changed=old', 'undo/contested=newest']);
+    await ui.click('Take back');
+    await ui.sees('This restores 1,501 keys');
+    await ui.click('Apply');
+    await ui.sees('Restored 1,501 keys');
+    assert.equal(await node.value('undo/changed'), 'new');
+  });
+
+  it('changes start at the oldest revision, and a stopped undo continues without history', async test => {
+    const [node] = await startNodes(1);
+    const compact = async () => node.call('POST', '/v3/kv/compaction', { revision: await node.set('mark', '') });
+    await node.setAll(1001, at => `key/${at}`, 'old');
+    await compact();
+    await node.call('DELETE', '/v1/kv?prefix=key/');
+    const ui = await open(test, node, 'changes');
+    await ui.sees(/History does not reach back 10m.*oldest revision, 4.*key\/0 deleted/);
+    await ui.click('Undo all');
+    await ui.sees(/all keys of the store.*This restores 1,001 keys/);
+    await ui.page.route('**/v1/undo', route => route[route.request().postDataJSON().cursor ? 'abort' : 'continue']());
+    await ui.click('Apply');
+    await ui.sees('Stopped after restoring 1,000 keys');
+    await ui.page.unroute('**/v1/undo');
+    await compact();
+    await ui.click('Continue');
+    await ui.sees('Restored 1,001 keys');
+    assert.equal(await node.value('key/999'), 'old');
   });
 
   it('a failed read shows its cause and can be repeated', async test => {

@@ -39,7 +39,10 @@ export default () => {
     await ui.choose('Lifetime', 'Time to live');
     await ui.role('spinbutton', 'Seconds').fill('36000');
     await ui.click('Create');
-    await ui.sees('not valid JSON');
+    await ui.sees('not valid JSON at line 1, column 23');
+    await ui.type('Value', '{"a":[{}],\n "b":[1,]}');
+    await ui.click('Create');
+    await ui.sees('not valid JSON at line 2, column 9');
     await ui.type('Value', '{"id":9007199254740993}');
     await ui.confirm('Create');
     await ui.lists('.value', ['{\n  "id": 9007199254740993\n}']);
@@ -93,6 +96,43 @@ export default () => {
     await ui.click('Create');
     await ui.sees('exists already');
     assert.equal(await node.value('conflict'), 'newer');
+  });
+
+  it('Escape closes the editor only while nothing is edited', async test => {
+    const node = await sharedNode();
+    await node.set('escape', 'old');
+    const ui = await open(test, node, 'keys?prefix=escape&key=escape');
+    await ui.click('Edit');
+    await ui.page.keyboard.press('Escape');
+    await ui.lists('dialog', []);
+    await ui.click('Edit');
+    await ui.type('Value', 'new');
+    for (let times = 0; times < 3; times++) await ui.page.keyboard.press('Escape');
+    await ui.sees('The value is not saved');
+    await ui.confirm('Save');
+    assert.equal(await node.value('escape'), 'new');
+  });
+
+  it('a key that ended during the edit needs a new lifetime', async test => {
+    const node = await sharedNode();
+    await node.set('ended', 'old', { ttl_seconds: 3600 });
+    const ui = await open(test, node, 'keys?prefix=ended&key=ended');
+    await ui.click('Edit');
+    await node.call('DELETE', '/delete?key=ended');
+    await ui.click('Save');
+    await ui.click('Create again');
+    await ui.choose('Lifetime', 'Time to live');
+    await ui.role('spinbutton', 'Seconds').fill('36000');
+    await ui.confirm('Create again');
+    await ui.sees(/Version 1 Expires in 10 h.*time to live: 10 h left/);
+  });
+
+  it('joiners are escaped only where they are invisible', async test => {
+    const node = await sharedNode();
+    const joined = '\u0645\u06cc\u200c\u0631\u0648\u0645 \u{1f469}\u{1f3fd}\u200d\u{1f4bb}';
+    await node.set('joiners', `${joined} a\u200db`);
+    const ui = await open(test, node, 'keys?prefix=joiners&key=joiners');
+    await ui.lists('.value', [`${joined} a\\xe2\\x80\\x8db`]);
   });
 
   it('markup in keys and values is text in each view', async test => {

@@ -9,6 +9,8 @@ import { changeBadge, origin } from './history.js';
 import { undo } from './undo.js';
 
 const PAGE_KEYS = 25;
+/** The oldest revision can be trimmed at any moment. */
+const OLDEST_ATTEMPTS = 3;
 
 function item(difference) {
   const { before, change } = difference;
@@ -23,15 +25,32 @@ function items(range, { differences, cursor }) {
   return [differences.map(item), cursor && moreButton('More keys', next)];
 }
 
+/** The two revisions to compare. `isCut`: the time is longer than history, so the older one is the oldest. */
+async function revisions(prefix, since) {
+  const isRevision = /^\d+$/.test(since);
+  let start = isRevision ? { from_revision: since } : { ago: since };
+  for (let attempt = 0; ; attempt++) {
+    try {
+      return { ...(await get('v1/diff', { prefix, ...start, limit: 1 })), isCut: attempt > 0 };
+    } catch (error) {
+      if (isRevision || error.code !== 'compacted' || attempt === OLDEST_ATTEMPTS) throw error;
+    }
+    // The history of any key names the oldest revision, and the user may read the first of the prefix.
+    start = { from_revision: (await get('v1/history', { key: prefix || '\0', limit: 1 })).oldest_revision };
+  }
+}
+
 async function compare(prefix, since) {
-  const start = /^\d+$/.test(since) ? { from_revision: since } : { ago: since };
   // All pages and the undo must refer to the same two revisions.
-  const { from_revision, to_revision } = await get('v1/diff', { prefix, ...start, limit: 1 });
+  const { from_revision, to_revision, isCut } = await revisions(prefix, since);
+  const notice = isCut && h('div.notice.info',
+    `History does not reach back ${since}. The comparison starts at the oldest revision, ${from_revision}.`);
   const range = { prefix, from_revision, to_revision, limit: PAGE_KEYS };
   const page = await collect('v1/diff', 'differences', range);
-  if (!page.differences.length) return empty(`No key differs from revision ${from_revision}.`);
+  if (!page.differences.length) return [notice, empty(`No key differs from revision ${from_revision}.`)];
   const request = { prefix_base64: btoa(prefix), to_revision: from_revision, until_revision: to_revision };
   return [
+    notice,
     h('div.bar', h('h2', `From revision ${from_revision} to ${to_revision}`),
       may('write', prefix) && button('Undo all', () => undo(`Return to revision ${from_revision}`, request))),
     items(range, page),

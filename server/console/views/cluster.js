@@ -73,6 +73,8 @@ function storeFacts() {
     Leases: number(leader?.metrics.get('leases')),
     Watches: number(total('watches')),
     'Cluster id': self.cluster_id ?? '–',
+    'Cluster version': self.cluster_version,
+    'Highest cluster version': self.highest_cluster_version,
   });
 }
 

@@ -3,7 +3,7 @@
 import { readKey, send } from '../api.js';
 import { folderOf, fromHex, fromText, isText, parseKey, showKey, toHex, toQuery, toText } from '../bytes.js';
 import { announce, dialog, fill, go, h, href, input, keyText, labelled, problem, select } from '../dom.js';
-import { diffView, isDocument, isJson } from '../value.js';
+import { diffView, isDocument, isJson, jsonErrorAt } from '../value.js';
 
 /** A text area would change carriage returns. */
 const isEditable = bytes => isText(bytes) && !bytes.includes('\r');
@@ -32,9 +32,17 @@ function valueControl(initial) {
   else show(initial, 'hex');
   function read() {
     if (shown !== 'json' || isJson(bytes())) return bytes();
-    throw new Error('The value is not valid JSON. Correct it, or choose the format Text.');
+    const at = jsonErrorAt(area.value);
+    const lines = area.value.slice(0, at).split('\n');
+    area.setSelectionRange(at, at + 1);
+    area.focus();
+    throw new Error(`The value is not valid JSON at line ${lines.length}, column ${[...lines.at(-1)].length + 1}. ` +
+      'Correct it, or choose the format Text.');
   }
-  return { area: [labelled('Value', area), errors], format: labelled('Format', format), read };
+  let isEdited = false;
+  area.addEventListener('input', () => (isEdited = true));
+  const objection = () => isEdited && 'The value is not saved. To discard it, press Cancel.';
+  return { area: [labelled('Value', area), errors], format: labelled('Format', format), read, objection };
 }
 
 function lifetimeControl(choices) {
@@ -44,12 +52,17 @@ function lifetimeControl(choices) {
   const details = { ttl: labelled('Seconds', seconds), lease: labelled('Lease id', lease) };
   const detail = h('div.field');
   kind.addEventListener('change', () => fill(detail, details[kind.value]));
-  const read = exists => ({
-    keep: exists && { keep_lifetime: true },
+  const read = () => ({
+    keep: { keep_lifetime: true },
     ttl: { ttl_seconds: seconds.valueAsNumber },
     lease: { lease: lease.value.trim() },
   })[kind.value];
-  return { fields: [labelled('Lifetime', kind), detail], read };
+  /** Replaces "Unchanged" by a choice that the user has to make. */
+  function demand() {
+    kind.required = true;
+    Object.assign(kind.options[0], { value: '', text: 'Choose…' });
+  }
+  return { fields: [labelled('Lifetime', kind), detail], read, demand };
 }
 
 /** Sets a key if it is still as in `seen`, a record or null. Returns false otherwise. */
@@ -72,9 +85,10 @@ export function createKey(folder) {
     heading: 'New key',
     content: [labelled('Key', name), value.area, h('div.fields', value.format, lifetime.fields)],
     action: 'Create',
+    objection: value.objection,
     async submit() {
       const key = parseKey(name.value);
-      if (!(await save(key, null, value.read(), lifetime.read(false)))) {
+      if (!(await save(key, null, value.read(), lifetime.read()))) {
         throw new Error('This key exists already. Choose another name, or edit the key.');
       }
       go(href('keys', { prefix: folderOf(key), key }));
@@ -91,14 +105,17 @@ export function editKey(record) {
     heading: 'Edit key',
     content: [keyText(record.key), value.area, h('div.fields', value.format, lifetime.fields), conflict],
     action: 'Save',
+    objection: value.objection,
     async submit(confirm) {
-      if (await save(record.key, seen, value.read(), lifetime.read(seen !== null))) return go();
+      if (await save(record.key, seen, value.read(), lifetime.read())) return go();
       seen = await readKey(record.key);
-      const change = seen ? `changed at revision ${seen.mod_revision}` : 'deleted';
+      if (!seen) lifetime.demand();
+      const change = seen ? `changed at revision ${seen.mod_revision}` : 'deleted or has expired';
       fill(conflict,
         h('div.notice.warn', { role: 'alert' }, h('strong', 'Not saved. '),
           `The key was ${change} while you were editing. This is the other change:`),
-        diffView(record.value, seen?.value ?? null));
+        diffView(record.value, seen?.value ?? null),
+        !seen && h('p', 'Its lifetime has ended with it. Choose one for the new key.'));
       fill(confirm, seen ? 'Overwrite' : 'Create again').className = 'danger';
       conflict.focus();
       return false;

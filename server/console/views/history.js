@@ -4,7 +4,7 @@ import { may } from '../account.js';
 import { collect } from '../api.js';
 import { field } from '../bytes.js';
 import { badge, button, h, moreButton } from '../dom.js';
-import { time } from '../format.js';
+import { duration, time } from '../format.js';
 import { diffView, excerpt } from '../value.js';
 import { undo } from './undo.js';
 
@@ -15,9 +15,10 @@ export function changeBadge({ deleted, created }) {
   return created ? badge('created', 'good') : badge('changed', 'info');
 }
 
-/** Time, author and lease of a change, as far as they are known. */
-export function origin({ time: at, author, lease }) {
-  const parts = [at && time(at), author && `by ${author}`, lease && `lease ${lease}`];
+/** Time, author and lifetime of a change, as far as they are known. */
+export function origin({ time: at, author, lease, remaining_seconds: left }) {
+  const ttl = left !== undefined && `time to live: ${left ? `${duration(left)} left` : 'passed'}`;
+  const parts = [at && time(at), author && `by ${author}`, lease && `lease ${lease}`, ttl];
   return h('span.hint', parts.filter(Boolean).join(' · '));
 }
 

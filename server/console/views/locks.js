@@ -13,8 +13,14 @@ const MAX_LOCKS = 25;
 const MAX_QUEUE_KEYS = 1000;
 const SHOWN_PLACES = 50;
 
-/** The name of the lock that a key of a lease belongs to, or null. */
-const lockOf = (key, lease) => (lease && key.endsWith(`/${lease}`) ? key.slice(0, -lease.length - 1) : null);
+/** The name of the lock that a key belongs to, or null. Clients of etcd have other forms of the lease id. */
+function lockOf(key, lease) {
+  const [, name, id] = key.match(/^(.*)\/(-?[0-9a-f]+)$/s) ?? [];
+  if (/^[0-9a-f]{16}$/.test(id)) return name;
+  if (!lease || !id) return null;
+  const isOwn = [16, 10].some(base => id === BigInt(`0x${lease}`).toString(base));
+  return isOwn || id.startsWith('-') ? name : null;
+}
 
 /** Finds locks through their leases, without a scan of the keys. `known` keeps the results for the next poll. */
 async function findLocks(leases, known, signal) {
@@ -41,8 +47,8 @@ async function locksOfLease(id) {
 }
 
 async function lockCard(name, leases) {
-  // Lease ids are hexadecimal digits.
-  const { kvs, cursor } = await collect('v1/kv', 'kvs', { from: `${name}/0`, to: `${name}/g`, limit: MAX_QUEUE_KEYS });
+  // Lease ids are hexadecimal digits, possibly after a minus sign.
+  const { kvs, cursor } = await collect('v1/kv', 'kvs', { from: `${name}/-`, to: `${name}/g`, limit: MAX_QUEUE_KEYS });
   const card = (note, content) =>
     h('section.card', h('div.bar', h('h2', keyText(name)), h('span.hint', note)), content);
   if (cursor) return card('', empty(`The holder is unknown: this name has ${number(MAX_QUEUE_KEYS)} keys or more.`));
@@ -53,7 +59,7 @@ async function lockCard(name, leases) {
     at === 0 ? badge('holds', 'good') : badge(`waits (${at})`),
     h('span.mono', excerpt(record.value) || '–'),
     record.create_revision,
-    h('a.mono', { href: href('keys', { prefix: `${name}/`, key: record.key }) }, record.lease),
+    h('a.mono', { href: href('keys', { prefix: `${name}/`, key: record.key }) }, record.lease ?? 'none'),
     duration(leases.find(({ id }) => id === record.lease)?.remaining_seconds),
   ]);
   const columns = ['State', 'Owner', 'Fencing token', 'Lease', 'Expires in'];

@@ -11,7 +11,7 @@ import { roleBadge, stateBadge } from './cluster.js';
 const path = id => `v1/members/${encodeURIComponent(id)}`;
 const changed = (id, change) => cluster.members.map(member => (member.id === id ? { ...member, ...change } : member));
 const joinCommand = id =>
-  command(`server --id ${shellWord(id)} --join ${shellWord(cluster.leader?.address ?? 'ADDRESS')} …`);
+  command(`raftkv --id ${shellWord(id)} --join ${shellWord(cluster.leader?.address ?? 'ADDRESS')} …`);
 
 function verdict(now, then) {
   if (then.spare < 0) return h('div.notice.bad', 'The cluster would have no majority. This change is not possible.');

@@ -2,10 +2,12 @@
 
 import { send } from '../api.js';
 import { field } from '../bytes.js';
-import { announce, badge, dialog, fill, go, h, keyText, load, table } from '../dom.js';
+import { announce, badge, button, dialog, fill, go, h, keyText, load, table } from '../dom.js';
 import { count } from '../format.js';
 
 const SHOWN_KEYS = 50;
+/** The first request reads all older values before it writes. */
+const TIMEOUT_MS = 600_000;
 
 const EFFECTS = {
   restore: ['restore', 'good'],
@@ -16,19 +18,28 @@ const EFFECTS = {
   expired: ['skip: expired', 'warn'],
 };
 
-const isWritten = ({ action }) => action === 'restore' || action === 'delete';
+const isRestored = ({ action }) => action === 'restore';
+const isDeleted = ({ action }) => action === 'delete';
+const isWritten = entry => isRestored(entry) || isDeleted(entry);
 const isSkipped = entry => !isWritten(entry) && entry.action !== 'none';
 const keysOf = (entries, test) => count(entries.filter(test).length, 'key');
+const totals = (entries, [restore, remove, skip]) => `${restore} ${keysOf(entries, isRestored)}, ` +
+  `${remove} ${keysOf(entries, isDeleted)} and ${skip} ${keysOf(entries, isSkipped)}`;
 
-/** Sends one request for each page, and adds its keys to `entries`. Stops when the dialog is closed. */
-async function run(request, entries, progress) {
-  let cursor;
+/**
+ * Sends one request for each page after `state.cursor`, and records the keys and the revisions of the writes.
+ * A dry run stops when the dialog is closed.
+ */
+async function run(request, state, progress) {
   do {
-    const page = await send('POST', 'v1/undo', { ...request, cursor });
-    entries.push(...page.keys);
-    cursor = page.cursor;
-    fill(progress, cursor && `${count(entries.length, 'key')} so far…`);
-  } while (cursor && progress.isConnected);
+    const page = await send('POST', 'v1/undo', { ...request, cursor: state.cursor }, TIMEOUT_MS);
+    state.entries.push(...page.keys);
+    state.cursor = page.cursor;
+    if (page.keys.some(isWritten)) {
+      state.written = { to_revision: page.revision - 1, ...state.written, until_revision: page.revision };
+    }
+    fill(progress, page.cursor && `${count(state.entries.length, 'key')} so far…`);
+  } while (state.cursor && (request.apply || progress.isConnected));
 }
 
 const effects = entries => [
@@ -40,28 +51,55 @@ const effects = entries => [
 /** Opens the dialog for a body of `/v1/undo`. */
 export function undo(heading, request, preview) {
   const [plan, progress] = [h('div.stack', { role: 'status' }), h('div.hint')];
+  const done = { entries: [] };
+  async function apply() {
+    cancel.disabled = true;
+    try {
+      await run({ ...request, apply: true }, done, progress);
+    } catch (error) {
+      if (!done.cursor) throw error;
+      const stopped = `Stopped after ${totals(done.entries, ['restoring', 'deleting', 'skipping'])}`;
+      if (!plan.isConnected) announce(`${stopped}.`);
+      fill(confirm, 'Continue');
+      throw new Error(`${stopped}: ${error.message}`);
+    } finally {
+      cancel.disabled = false;
+    }
+  }
+  function takeBack() {
+    plan.closest('dialog').close();
+    undo(`Return to revision ${done.written.to_revision}`, { ...request, ...done.written });
+  }
   async function submit() {
-    const done = [];
-    await run({ ...request, apply: true }, done, progress).catch(error => {
-      throw new Error(`Stopped after ${keysOf(done, isWritten)}: ${error.message}`);
-    });
-    const result = `Changed ${keysOf(done, isWritten)}, skipped ${keysOf(done, isSkipped)}.`;
-    if (!done.some(({ action }) => action === 'conflict')) {
+    await apply();
+    const result = `${totals(done.entries, ['Restored', 'deleted', 'skipped'])}.`;
+    const skipped = done.entries.filter(isSkipped);
+    if (!plan.isConnected) return announce(result);
+    // The history of a key has its own button that takes this back.
+    if (request.key_base64 && !skipped.length) {
       announce(result);
       return go();
     }
-    fill(plan, h('div.notice.warn', result), effects(done.filter(isSkipped)));
-    confirm.remove();
+    fill(plan, h(`div.notice.${skipped.length ? 'warn' : 'info'}`, result), skipped.length > 0 && effects(skipped));
+    confirm.replaceWith(done.written ? button('Take back', takeBack) : '');
     fill(cancel, 'Close').focus();
     cancel.addEventListener('click', () => go());
     return false;
   }
-  const { confirm, cancel } = dialog({ heading, content: [plan, progress], action: 'Apply', disabled: true, submit });
+  const objection = () => (cancel.disabled || done.cursor) && 'The undo is not complete.';
+  const { confirm, cancel } =
+    dialog({ heading, content: [plan, progress], action: 'Apply', disabled: true, submit, objection });
   load(plan, async () => {
     const entries = [];
-    await run(request, entries, progress);
+    await run(request, { entries }, progress);
+    const isOfAll = request.prefix_base64 === '';
     confirm.disabled = !entries.some(isWritten);
-    const summary = `This changes ${keysOf(entries, isWritten)} and skips ${keysOf(entries, isSkipped)}.`;
-    return [h('p', summary), effects(entries), !confirm.disabled && preview];
+    if (isOfAll || entries.some(isDeleted)) confirm.className = 'danger';
+    return [
+      isOfAll && h('div.notice.warn', 'The prefix is empty, so this applies to all keys of the store.'),
+      h('p', `This ${totals(entries, ['restores', 'deletes', 'skips'])}.`),
+      effects(entries),
+      !confirm.disabled && preview,
+    ];
   });
 }
