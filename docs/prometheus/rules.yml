@@ -111,6 +111,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses TLS handshakes: clients with an expired or foreign certificate, mostly. Its log names one a minute."
 
+      - alert: RaftkvAccessReloadFailed
+        expr: raftkv_access_reload_failed > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} can not use its changed access file: deleted tokens still work, and its next start fails. Its log names the error."
+
+      - alert: RaftkvAccessDoubtful
+        expr: raftkv_access_doubtful_lines > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The access file of {{ $labels.instance }} probably grants other permissions than intended. kvctl status names the lines."
+
       # Silent where this cluster was never backed up from its nodes.
       - alert: RaftkvBackupOld
         expr: time() - max by (job) (max_over_time(raftkv_last_backup_timestamp_seconds[30d])) > 2 * 86400

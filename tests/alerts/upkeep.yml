@@ -32,3 +32,27 @@ tests:
         exp_samples:
           - labels: '{alertname="RaftkvHandshakesRefused",instance="n1"}'
             value: 1
+  - name: an access file that is invalid, then doubtful, then correct
+    interval: 1m
+    input_series:
+      - series: 'raftkv_access_reload_failed{job="raftkv",instance="n1"}'
+        values: '0x4 1x4 0x30'
+      - series: 'raftkv_access_doubtful_lines{job="raftkv",instance="n1"}'
+        values: '0x9 2x19 0x10'
+    promql_expr_test:
+      - expr: 'group by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 5m
+        exp_samples: []
+      - expr: 'group by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 7m
+        exp_samples:
+          - labels: '{alertname="RaftkvAccessReloadFailed",instance="n1"}'
+            value: 1
+      - expr: 'group by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 25m
+        exp_samples:
+          - labels: '{alertname="RaftkvAccessDoubtful",instance="n1"}'
+            value: 1
+      - expr: 'group by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 31m
+        exp_samples: []

@@ -28,7 +28,7 @@ use raftkv_tls::token::{TOKEN_PREFIX, TokenError, TokenHash};
 use thiserror::Error;
 use tokio::sync::watch;
 
-use super::{Access, Grants, Rank, TokenHolder};
+use super::{Access, Grants, Problems, Rank, TokenHolder};
 
 /// A file whose last line has no newline may be in the middle of being written, and a truncated line could grant
 /// more than the whole one. Such a file is used if it is the same after this pause.
@@ -65,6 +65,8 @@ pub struct AccessFile {
     access: watch::Sender<Arc<Access>>,
     /// Metadata of the file at the last check; `None`: it was missing. Locked while the file is read.
     stamp: Mutex<Option<FileStamp>>,
+    /// Never locked while the file is read.
+    problems: Mutex<Problems>,
 }
 
 impl AccessFile {
@@ -75,10 +77,11 @@ impl AccessFile {
     pub fn open(path: &Path) -> Result<AccessFile, AccessError> {
         // Taken before the file is read: a change during the read is found by the next check.
         let stamp = FileStamp::of(path);
-        let access = Arc::new(read(path)?);
+        let (access, problems) = read(path)?;
         Ok(AccessFile {
             path: path.to_owned(),
-            access: watch::Sender::new(access),
+            access: watch::Sender::new(Arc::new(access)),
+            problems: Mutex::new(problems),
             stamp: Mutex::new(stamp),
         })
     }
@@ -87,6 +90,20 @@ impl AccessFile {
     #[must_use]
     pub fn access(&self) -> Arc<Access> {
         Arc::clone(&self.access.borrow())
+    }
+
+    /// Describes a failed reload and the first ten doubtful lines, without content of the file. Never waits for
+    /// the file.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        self.problems().warnings()
+    }
+
+    pub(crate) fn problems(&self) -> Problems {
+        self.problems
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     pub(super) fn subscribe(&self) -> watch::Receiver<Arc<Access>> {
@@ -105,7 +122,10 @@ impl AccessFile {
             return Ok(false);
         }
         *last = stamp;
-        let access = read(&self.path)?;
+        let content = read(&self.path);
+        let mut problems = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
+        let (access, found) = content.inspect_err(|error| problems.note_failure(error))?;
+        *problems = found;
         let is_news = access != *self.access();
         if is_news {
             self.access.send_replace(Arc::new(access));
@@ -129,18 +149,26 @@ impl AccessFile {
     }
 }
 
-fn read(path: &Path) -> Result<Access, AccessError> {
+/// Reads the file, and logs its doubtful lines.
+fn read(path: &Path) -> Result<(Access, Problems), AccessError> {
     let bytes =
         settled(|| fs::read(path), || thread::sleep(WRITING_PAUSE)).map_err(|source| AccessError::Read {
             path: path.to_owned(),
             source,
         })?;
-    let access = text(&bytes).and_then(parse);
-    access.map_err(|(line, what)| AccessError::Line {
+    let content = text(&bytes).and_then(|text| Ok((parse(text)?, Problems::of(text))));
+    let (access, problems) = content.map_err(|(line, what)| AccessError::Line {
         path: path.to_owned(),
         line,
-        what,
-    })
+        what: match bytes.contains(&b'\r') && !bytes.contains(&b'\n') {
+            true => "the lines end in CR alone: save the file with LF or CRLF".to_owned(),
+            false => what,
+        },
+    })?;
+    for warning in problems.warnings() {
+        tracing::warn!(file = %path.display(), "{warning}");
+    }
+    Ok((access, problems))
 }
 
 /// Reads a file that nobody is writing. `read` returns the whole content.
@@ -175,6 +203,11 @@ fn text(bytes: &[u8]) -> Result<&str, (usize, String)> {
     })
 }
 
+/// Words of a line without its comment.
+pub(super) fn words(line: &str) -> impl Iterator<Item = &str> {
+    line.split_whitespace().take_while(|word| !word.starts_with('#'))
+}
+
 /// Parses the text of the file. An error contains the number of the line and a description.
 fn parse(text: &str) -> Result<Access, (usize, String)> {
     let mut named: BTreeMap<String, Grants> = BTreeMap::new();
@@ -185,7 +218,7 @@ fn parse(text: &str) -> Result<Access, (usize, String)> {
     let last = text.lines().count();
     for (number, line) in (1..).zip(text.lines()) {
         let wrong = |what: String| (number, what);
-        let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
+        let mut words = words(line);
         let Some(name) = words.next() else { continue };
         let rights = words.next();
         // The messages below would copy the secret into the log.

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! file.rs        parses the file of permissions, and reads it again when it changes
+//! problems.rs    doubtful lines of the file, and a failed reload
 //! login.rs       identifies a client by its certificate or token
 //! admission.rs   checks each request where it enters the cluster
 //! ```
@@ -12,6 +13,7 @@
 mod admission;
 mod file;
 mod login;
+mod problems;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use raftkv_tls::token::{Expiry, TokenHash};
 
 pub use file::{AccessError, AccessFile};
 pub use login::{Certificate, Credentials, Login, LoginError};
+pub(crate) use problems::Problems;
 
 /// Content of the file of permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

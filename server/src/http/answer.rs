@@ -58,8 +58,12 @@ pub(super) fn deleted(header: &Header, key: &[u8], written: &Written, previous: 
     json(header, &body)
 }
 
-pub(super) fn status(header: &Header, status: &Status) -> Response {
-    json(header, &status_document(status))
+pub(super) fn status(header: &Header, status: &Status, warnings: Vec<String>) -> Response {
+    let document = documents::Status {
+        warnings: Some(warnings),
+        ..status_document(status)
+    };
+    json(header, &document)
 }
 
 pub(super) fn status_document(status: &Status) -> documents::Status<'_> {
@@ -75,6 +79,7 @@ pub(super) fn status_document(status: &Status) -> documents::Status<'_> {
         version: &status.version,
         ready: status.ready,
         not_ready_because: status.not_ready_because.as_deref().filter(|_| !status.ready),
+        warnings: None,
         members: member_list(&status.members),
     }
 }

@@ -20,7 +20,7 @@ use super::history::UndoPlans;
 use super::idempotency::IdempotencyKey;
 use super::json::{self, Node};
 use super::query::Query;
-use crate::access::Grants;
+use crate::access::{AccessFile, Grants};
 use crate::metrics;
 use crate::runtime::NodeHandle;
 use crate::transport::Tls;
@@ -36,6 +36,7 @@ pub(super) struct Api {
     pub(super) survey: Arc<LatestSurvey>,
     pub(super) undo_plans: Arc<UndoPlans>,
     pub(super) tls: Option<Arc<Tls>>,
+pub(super) access: Option<Arc<AccessFile>>,
     /// Permits for watches, fewer than connections: a watch keeps its connection for ever.
     pub(super) watches: Arc<Semaphore>,
     /// The rights of the client. `None`: no restrictions.
@@ -114,7 +115,8 @@ impl Api {
     pub(super) async fn metrics(&self) -> Result<String, Failure> {
         let statistics = self.node_handle.statistics(self.request_timeout).await?;
         let tls = self.tls.as_ref().map(|tls| tls.statistics());
-        Ok(metrics::text(*statistics, self.counts.statistics(tls)))
+        let access = self.access.as_ref().map(|file| file.problems());
+Ok(metrics::text(*statistics, self.counts.statistics(tls, access)))
     }
 
     /// Reads a write with a JSON body. `example` is a correct body, for error messages.

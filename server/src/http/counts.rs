@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::http::StatusCode;
 
+use crate::access::Problems;
 use crate::metrics::{CallCounts, HttpStatistics, TlsStatistics};
 
 /// Counters, shared by all clones.
@@ -49,10 +50,11 @@ impl Counts {
     }
 
     /// The current values.
-    pub(super) fn statistics(&self, tls: Option<TlsStatistics>) -> HttpStatistics {
+    pub(super) fn statistics(&self, tls: Option<TlsStatistics>, access: Option<Problems>) -> HttpStatistics {
         let answers = self.0.answers.lock().unwrap_or_else(PoisonError::into_inner);
         HttpStatistics {
             tls,
+            access,
             etcd_calls: self.0.etcd_calls.values(),
             connections: self.0.connections.load(Ordering::Relaxed),
             refused: self.0.refused.load(Ordering::Relaxed),

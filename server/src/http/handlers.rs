@@ -82,7 +82,8 @@ pub(super) async fn delete_key(State(api): Shared, request: HttpRequest) -> Outc
 
 pub(super) async fn status(State(api): Shared) -> Outcome {
     let (header, status) = api.status().await?;
-    Ok(answer::status(&header, &status))
+    let warnings = api.access.iter().flat_map(|file| file.warnings()).collect();
+    Ok(answer::status(&header, &status, warnings))
 }
 
 pub(super) async fn ready(State(api): Shared) -> Outcome {

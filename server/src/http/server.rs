@@ -135,6 +135,7 @@ impl HttpServer {
             undo_plans: settings.undo_plans,
             survey: Arc::default(),
             tls: settings.tls,
+            access: settings.access.clone(),
             // A quarter of the connections is reserved for requests that end.
             watches: Arc::new(Semaphore::new(connections - connections / 4)),
             grants: None,

@@ -14,6 +14,7 @@ use super::writer::Writer;
 use super::{
     EventCounts, HttpStatistics, Requests, Statistics, StoreStatistics, TlsStatistics, WorkStatistics,
 };
+use crate::access::Problems;
 use crate::replica::{FollowerStatistics, FormedStatistics, NodeStatistics};
 
 /// Media type of the output of [`text`].
@@ -58,6 +59,7 @@ impl Collector for StatisticsCollector {
         to.connections(statistics, self.http.connections)?;
         to.http(&self.http)?;
         to.tls(self.http.tls)?;
+        to.access(self.http.access.as_ref())?;
         to.work(&statistics.work)?;
         to.files(&statistics.store)?;
         to.etcd(statistics, &self.http.etcd_calls)?;
@@ -389,6 +391,20 @@ impl Writer<'_> {
             http.answers
                 .iter()
                 .map(|(status, count)| ([("status", status.to_string())], *count)),
+        )
+    }
+
+    fn access(&mut self, problems: Option<&Problems>) -> fmt::Result {
+        let Some(problems) = problems else { return Ok(()) };
+        self.gauge(
+            "raftkv_access_reload_failed",
+            "1 while the access file is invalid or unreadable, and its previous content is in force.",
+            u32::from(problems.reload_failure.is_some()),
+        )?;
+        self.gauge(
+            "raftkv_access_doubtful_lines",
+            "Lines of the access file that probably do not have the intended meaning.",
+            problems.doubtful_lines,
         )
     }
 

@@ -6,6 +6,7 @@ use raftkv_protocol::NodeInfo;
 
 use super::etcd::CallCount;
 use super::{Durations, EventCounts, Requests};
+use crate::access::Problems;
 use crate::replica::NodeStatistics;
 
 /// Statistics of a node, collected by its event loop.
@@ -36,6 +37,8 @@ pub(crate) struct Statistics {
 pub(crate) struct HttpStatistics {
     /// Statistics of TLS; `None`: connections are plain.
     pub(crate) tls: Option<TlsStatistics>,
+    /// Problems of the access file; `None`: the node has no such file.
+    pub(crate) access: Option<Problems>,
     /// Number of open connections.
     pub(crate) connections: usize,
     /// Connections refused at the connection limit.

@@ -127,6 +127,7 @@ fn http() -> HttpStatistics {
             certificate_expires: SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000),
             refused: 20,
         }),
+        access: Some(crate::access::Problems::default()),
         connections: 16,
         refused: 19,
         answers: vec![(200, 17), (404, 18)],

@@ -285,6 +285,7 @@ documents! {
         version: &'a str = "The version of the server.",
         ready: bool = "Does this node serve requests?",
         not_ready_because: Option<&'a str> = "Why it does not.",
+        warnings: Option<Vec<String>> = "Only in /status: problems of this node's access file.",
         members: Vec<Member<'a>> =
             "The members as this node knows them. If it is not ready, they may have changed since.",
     }
