@@ -68,10 +68,11 @@ echo RAFTKV_OVERLAY_MIB=1 >"$root/etc/default/raftkv"
 run systemctl start raftkv
 check "flushes work within the restrictions of the unit" \
     run kvbench put --operations 200 --value-bytes 32768 --clients 2 --warmup 0s --verify
-check "a backup succeeds" run kvctl backup /srv/backup
-run sh -c 'systemctl stop raftkv && rm -r /var/lib/raftkv/* /etc/default/raftkv && chown raftkv /srv/backup'
-run runuser -u raftkv -- raftkv restore /srv/backup --id node1 --data-dir /var/lib/raftkv
-run systemctl start raftkv
+check "a backup succeeds" run kvctl backup /srv/monday.backup
+run rm /etc/default/raftkv
+restore="$(sed -n '/^## Restore of the service/,/^## /s/^sudo //p' "$repository/docs/deployment.md")"
+check "the restore works as the manual prints it" run sh -ec "cd /srv; ${restore/-u raftkv/runuser -u raftkv --}"
+run rm -r /var/lib/raftkv.old
 check "the service uses the restored backup" reads first
 run dpkg --purge raftkv
 run rm -r /var/lib/raftkv

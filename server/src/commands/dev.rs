@@ -14,7 +14,7 @@ use super::dev_plan::DevPlan;
 use crate::config::{DevFlags, LogFlags, LogFormat, LogLevel, VARIABLE_PREFIX};
 use crate::error::ServerError;
 use crate::logging::{tell, write_error};
-use crate::startup::{StopSignals, systemd};
+use crate::startup::{StopSignals, etcd_data, systemd};
 
 /// Time limit for the startup. The log lines of a cluster that is not ready by then show the reason.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,6 +45,10 @@ enum DevEvent {
 /// When the flags contradict the data directory or the ports, or a node can not be started or ends with an
 /// error.
 pub(super) fn run_dev(flags: &DevFlags, log: &LogFlags) -> Result<(), ServerError> {
+    // A cluster that an earlier version created beside data of etcd still starts.
+    if !flags.data_dir.join("node1").exists() {
+        etcd_data::check_directory(&flags.data_dir)?;
+    }
     let plan = DevPlan::of(flags)?;
     let (events, happened) = mpsc::channel();
     watch_signals(events.clone())?;

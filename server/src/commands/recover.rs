@@ -21,6 +21,7 @@ use crate::log::LogConfig;
 use crate::logging::tell;
 use crate::membership::Membership;
 use crate::recovery::{self, BegunAnew, RecoveryError, StateFiles, Successor};
+use crate::startup::etcd_data;
 use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::startup::storage::{self, Storage};
 
@@ -64,6 +65,7 @@ fn recover(directory: &Path, log: LogConfig) -> Result<Report, ServerError> {
     if !directory.is_dir() {
         return Err(nothing());
     }
+    etcd_data::check_directory(directory)?;
     let disk = RealDisk::open(directory)?;
     let mark = recovery_mark::read(&disk)?;
     if let Some(restore) = mark.filter(|mark| mark.stage == Stage::Restore) {

@@ -6,7 +6,8 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{self, BufReader};
+use std::io::{self, BufRead, BufReader};
+use std::os::fd::AsFd;
 use std::path::Path;
 
 use raftkv_protocol::{ClusterId, NodeId, NodeName};
@@ -17,6 +18,7 @@ use crate::disk::{LOCK_FILE, RealDisk};
 use crate::error::ServerError;
 use crate::logging::tell;
 use crate::recovery::{self, BegunAnew, Successor};
+use crate::startup::etcd_data;
 use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::store::base::LsmBase;
 use crate::store::snapshot::{BackupError, BackupFile, Receiver};
@@ -55,8 +57,8 @@ fn restore(file: &Path, id: &str, directory: &Path) -> Result<BegunAnew, ServerE
         file: file.to_owned(),
         source,
     };
-    let backup = File::open(file).and_then(|file| BackupFile::open(BufReader::new(file)));
-    let backup = backup.map_err(unreadable)?;
+    let backup = open_backup(file).map_err(unreadable)?;
+    etcd_data::check_directory(directory)?;
     let was_there = directory.exists();
     // Checked before the lock file is created: nothing is written to a directory with other data.
     if !is_free(directory)? {
@@ -74,6 +76,22 @@ fn restore(file: &Path, id: &str, directory: &Path) -> Result<BegunAnew, ServerE
         let _ = clean_up(&disk, directory, was_there);
     }
     restored
+}
+
+/// Opens a backup; `-` is standard input.
+fn open_backup(path: &Path) -> io::Result<BackupFile<BufReader<File>>> {
+    let file = match path == Path::new("-") {
+        true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+        false => File::open(path),
+    };
+    let mut file = BufReader::new(file.map_err(|error| match error.kind() {
+        io::ErrorKind::PermissionDenied => io::Error::other(format!(
+            "{error}; pass the backup of another user on standard input: `restore - < FILE`"
+        )),
+        _ => error,
+    })?);
+    etcd_data::check_backup(file.fill_buf()?)?;
+    BackupFile::open(file)
 }
 
 fn over_data(directory: &Path) -> ServerError {

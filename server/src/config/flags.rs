@@ -304,7 +304,7 @@ impl Command {
 /// Flags of `server restore`.
 #[derive(Clone, Debug, Args)]
 pub struct RestoreFlags {
-    /// Backup file to read.
+    /// Backup file to read, or - for standard input.
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
 

@@ -36,7 +36,7 @@ pub(super) struct Api {
     pub(super) survey: Arc<LatestSurvey>,
     pub(super) undo_plans: Arc<UndoPlans>,
     pub(super) tls: Option<Arc<Tls>>,
-pub(super) access: Option<Arc<AccessFile>>,
+    pub(super) access: Option<Arc<AccessFile>>,
     /// Permits for watches, fewer than connections: a watch keeps its connection for ever.
     pub(super) watches: Arc<Semaphore>,
     /// The rights of the client. `None`: no restrictions.
@@ -116,7 +116,7 @@ impl Api {
         let statistics = self.node_handle.statistics(self.request_timeout).await?;
         let tls = self.tls.as_ref().map(|tls| tls.statistics());
         let access = self.access.as_ref().map(|file| file.problems());
-Ok(metrics::text(*statistics, self.counts.statistics(tls, access)))
+        Ok(metrics::text(*statistics, self.counts.statistics(tls, access)))
     }
 
     /// Reads a write with a JSON body. `example` is a correct body, for error messages.

@@ -4,12 +4,14 @@
 //! server.rs         starts and stops a server
 //! listeners.rs      binds the ports
 //! storage.rs        opens the data directory
+//! etcd_data.rs      refuses directories and snapshots of etcd
 //! recovery_mark.rs  prevents the start after an interrupted `server recover` or `server restore`
 //! node_thread.rs    assembles the node and runs its event loop
 //! signals.rs        signals of the system that stop a server
 //! systemd.rs        reports readiness and liveness to systemd
 //! ```
 
+pub(crate) mod etcd_data;
 mod listeners;
 mod node_thread;
 pub(crate) mod recovery_mark;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use raftkv_protocol::{NodeId, Revision};
 use raftkv_raft::Index;
 
-use super::recovery_mark;
+use super::{etcd_data, recovery_mark};
 use crate::config::Config;
 use crate::data_directory::{identity, quarantine};
 use crate::disk::RealDisk;
@@ -38,6 +38,7 @@ pub(crate) struct Storage {
 
 /// Opens the data directory, and creates it if it is missing.
 pub(crate) fn open(config: &Config) -> Result<Storage, ServerError> {
+    etcd_data::check_directory(&config.data_dir)?;
     let disk = RealDisk::open(&config.data_dir)?;
     if let Some(mark) = recovery_mark::read(&disk)? {
         return Err(mark.refusal(&config.data_dir));

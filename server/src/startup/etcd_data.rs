@@ -1,0 +1,74 @@
+//! Recognises the files of etcd. A node that ignored them would serve an empty store in their place.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::disk::DataDirectoryError;
+
+const MIGRATION: &str = "run etcd on this data, start raftkv with an empty --data-dir, and copy the keys with \
+                         `kvctl migrate --from-etcd HOST:PORT`";
+
+/// Magic number of a bbolt file, which follows the header of its first page.
+const BOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
+const BOLT_PAGE_HEADER_BYTES: usize = 16;
+
+/// Refuses a directory with data of etcd. One that also has a log of raftkv causes only a warning, because
+/// versions before 0.3 started in such directories.
+pub(crate) fn check_directory(directory: &Path) -> Result<(), DataDirectoryError> {
+    let Some(found) = find_member(directory) else {
+        return Ok(());
+    };
+    let problem = format!(
+        "{} holds data of etcd, which raftkv can not read: {MIGRATION}",
+        found.display()
+    );
+    if has_file(directory, "raftlog") {
+        tracing::warn!("this node has only the keys that were written to raftkv; {problem}");
+        return Ok(());
+    }
+    Err(DataDirectoryError::Io {
+        action: "opening the data directory",
+        path: directory.to_owned(),
+        source: io::Error::other(format!("{problem}. Nothing was changed")),
+    })
+}
+
+/// Refuses a backup that begins like a snapshot of etcd.
+pub(crate) fn check_backup(beginning: &[u8]) -> io::Result<()> {
+    match beginning.get(BOLT_PAGE_HEADER_BYTES..) {
+        Some(rest) if rest.starts_with(&BOLT_MAGIC) => Err(io::Error::other(format!(
+            "it is a snapshot of etcd: unpack it with `etcdutl snapshot restore`, {MIGRATION}"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Finds etcd's directory `member` at, in or two levels below `directory` (Debian uses `default/member`).
+/// `directory` can also be that of `--wal-dir`.
+fn find_member(directory: &Path) -> Option<PathBuf> {
+    let member = directory.join("member");
+    // Only etcd's own user can look into it.
+    if member.is_dir() && fs::read_dir(&member).is_err() {
+        return Some(member);
+    }
+    let below = entries(directory).map(|entry| entry.join("member"));
+    [directory.to_owned(), member]
+        .into_iter()
+        .chain(below)
+        .find(|path| {
+            path.join("snap/db").exists() || has_file(&path.join("wal"), "wal") || has_file(path, "wal")
+        })
+}
+
+fn has_file(directory: &Path, extension: &str) -> bool {
+    entries(directory).any(|path| path.extension().is_some_and(|found| found == extension))
+}
+
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+}
