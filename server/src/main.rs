@@ -63,6 +63,7 @@ fn exit_status(invocation: &Invocation, outcome: Result<(), ServerError>) -> Exi
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(ServerError::CommandLine(error)) => {
+            let error = describe(invocation, &error);
             let sources = invocation.settings.beyond_flags();
             let sources: String = sources.map(|setting| format!("\n  {setting}")).collect();
             let message = format_args!("{error}{sources}\nTry: {} --help", invocation.program);
@@ -74,6 +75,16 @@ fn exit_status(invocation: &Invocation, outcome: Result<(), ServerError>) -> Exi
 }
 
 fn fail(invocation: &Invocation, error: &dyn std::error::Error) -> ExitCode {
-    log_last_words(&invocation.flags.log, format_args!("{error}"));
+    log_last_words(
+        &invocation.flags.log,
+        format_args!("{}", describe(invocation, error)),
+    );
     ExitCode::FAILURE
+}
+
+/// Formats an error, with the installed name of the program in the commands that it advises.
+fn describe(invocation: &Invocation, error: &dyn std::error::Error) -> String {
+    error
+        .to_string()
+        .replace("`server ", &format!("`{} ", invocation.program))
 }

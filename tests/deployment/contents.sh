@@ -35,3 +35,5 @@ check "the package depends on its C library" prints "libc6 (>=" dpkg-deb --field
 check "all users can read the files, only root can write" \
     test -z "$(dpkg-deb --contents raftkv_*.deb | grep -v '^.rw.r-.r-. root/root')"
 for script in postinst prerm postrm; do check "$script is valid" sh -n package/DEBIAN/$script; done
+check "the manual pages of the server use its installed name" \
+    test -z "$(zgrep -E 'server (dev|restore|recover|config|\\-)' archive/share/man/man1/raftkv*)"

@@ -133,7 +133,8 @@ fn watch(nodes: &mut [DevNode], happened: &Receiver<DevEvent>) -> Result<(), Ser
             });
         }
         tell(format_args!(
-            "{} was killed ({status}); the other nodes keep running. Run `server dev` again to restart it.",
+            "{} was killed ({status}); the other nodes keep running. To restart it, press Ctrl-C and repeat this \
+             command; the data is kept.",
             node.name
         ));
         running -= 1;

@@ -49,8 +49,8 @@ impl Status {
         if options.output != Format::Json && !knows_leader(&nodes) {
             eprintln!(
                 "kvctl: no reachable node knows a leader: writes fail, and only stale reads are answered, until a majority of \
-                 the members can reach each other; if the majority is lost for ever, run server recover on a copy of a surviving data \
-                 directory"
+                 the members can reach each other; if the majority is lost for ever, run `raftkv recover` (in a Cargo \
+                 build: `server recover`) on a copy of a surviving data directory"
             );
         }
         match nodes.iter().any(|node| node.outcome.is_ok()) {

@@ -565,7 +565,10 @@ impl Peer {
 
 /// Command that restarts this node with a join request to `at`.
 fn join_command(ours: &Introduction, at: &Address) -> String {
-    format!("server --id {} --listen {} --join {at}", ours.name, ours.address)
+    format!(
+        "this node with --id {} --listen {} --join {at} and without --peers",
+        ours.name, ours.address
+    )
 }
 
 /// Returns whether an introduction may be answered again.

@@ -103,8 +103,8 @@ impl Core {
             return self.no_leader_in_time();
         }
         let message = "no leader is known, so members can not be changed: start nodes until a majority runs; \
-            if the majority is permanently lost, run `server recover` on a copy of a surviving data \
-            directory";
+            if the majority is permanently lost, run `raftkv recover` (in a Cargo build: `server recover`) on a \
+            copy of a surviving data directory";
         self.refusal(ErrorCode::NoLeader, message)
     }
 

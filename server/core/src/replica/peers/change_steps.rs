@@ -161,8 +161,8 @@ impl Peers {
     pub(super) fn nobody_asked_to_join(&self, core: &Core, name: &NodeName) -> String {
         let address = &core.config.introduction.address;
         format!(
-            "no new node named {name} has asked to join: start it on an empty data directory with `server \
-             --id {name} --join {address}`, then retry; nothing was changed"
+            "no new node named {name} has asked to join: start it on an empty data directory with \
+             `--id {name} --join {address}`, then retry; nothing was changed"
         )
     }
 

@@ -171,7 +171,7 @@ fn learner_that_is_held_votes_only_when_it_is_promoted() {
 fn what_can_not_be_done_is_refused_with_the_reason() {
     let mut cluster = three_and(Vec::new(), 206);
     let nobody = cluster.call(0, add(name(4)));
-    assert!(refusal(&nobody).contains("server --id node4"), "{nobody:?}");
+    assert!(refusal(&nobody).contains("`--id node4 --join"), "{nobody:?}");
     let known = cluster.call(1, add(name(2)));
     assert!(refusal(&known).contains("kvctl member replace node2"));
     let unknown = cluster.call(2, remove(name(7)));
