@@ -6,11 +6,13 @@
 
 mod address;
 mod error;
+mod etcd_variables;
 mod file;
 mod flags;
 mod invocation;
 mod peers;
 mod settings;
+mod time_unit;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -28,6 +28,9 @@ fn main() -> ExitCode {
     for variable in &invocation.settings.unknown_variables {
         tracing::warn!(%variable, "ignoring an environment variable that matches no flag");
     }
+    for warning in &invocation.settings.warnings {
+        tracing::warn!("{warning}");
+    }
     let status = match &invocation.describe {
         None => exit_status(&invocation, start(&invocation)),
         Some(describe) => match run_describe(describe, &invocation) {

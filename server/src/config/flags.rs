@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
-use super::{ConfigError, peers};
+use super::{ConfigError, peers, time_unit};
 
 /// A strongly consistent, fault-tolerant key-value store.
 ///
@@ -76,14 +76,14 @@ pub struct Flags {
     pub advertise_http: Option<String>,
 
     /// Timeout of requests that do not set their own, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
+    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = time_unit::milliseconds(1..=600_000))]
     pub request_timeout_ms: u64,
 
     /// Election timeout: how long followers wait for the leader before they elect another one, in
     /// milliseconds. If the leader's process ends, they do not wait. Nodes extend the timeout automatically
     /// if messages arrive late. Raise it only where the round trip between nodes takes 100 ms or more, or
     /// packets are lost, such as between regions. Set the same value on all nodes.
-    #[arg(long, value_name = "MS", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(300..=60_000))]
+    #[arg(long, value_name = "MS", default_value_t = 1000, value_parser = time_unit::milliseconds(300..=60_000))]
     pub election_timeout_ms: u64,
 
     /// Enable leader leases, for reads with the consistency leader_lease, which the leader serves alone. The
@@ -176,7 +176,7 @@ pub struct StorageFlags {
     /// Minimum time that history stays readable, in seconds; it may stay an eighth longer. Time without a
     /// leader does not count. The leader's setting applies to all nodes. Files of older history are deleted
     /// later, as a whole.
-    #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = time_unit::seconds)]
     pub history_seconds: u64,
 
     /// Maximum number of changes kept in history.
@@ -234,10 +234,11 @@ impl FromStr for ScrubHours {
     fn from_str(text: &str) -> Result<ScrubHours, &'static str> {
         match text {
             "off" => Ok(ScrubHours::Off),
-            _ => text
-                .parse()
+            _ => time_unit::hours(text)
+                .ok()
+                .and_then(|hours| NonZeroU32::new(hours.try_into().ok()?))
                 .map(ScrubHours::Every)
-                .map_err(|_| "expected a number of hours, at least 1, or off"),
+                .ok_or("expected a number of hours, at least 1, or off"),
         }
     }
 }

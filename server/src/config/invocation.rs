@@ -14,6 +14,9 @@ use super::settings::{self, Settings, Variables};
 /// Name of the program in packages and images.
 const INSTALLED_NAME: &str = "raftkv";
 
+/// Settings of the installed service.
+const INSTALLED_FILE: &str = "/etc/raftkv/raftkv.toml";
+
 const CONFIG_HELP: &str = "\
 TOML file with settings, such as data-dir = \"/var/lib/raftkv\". Each flag is also an environment variable, \
 such as RAFTKV_DATA_DIR. A flag overrides a variable, and a variable overrides the file";
@@ -23,6 +26,7 @@ such as RAFTKV_DATA_DIR. A flag overrides a variable, and a variable overrides t
 #[non_exhaustive]
 pub enum Describe {
     /// Print the settings that a node would use, and the source of each: flag, variable, file or default.
+    /// Without --config and --id, the file is /etc/raftkv/raftkv.toml if it exists.
     Config {
         /// Also validate the settings, and the files of certificates and permissions.
         #[arg(long)]
@@ -69,14 +73,17 @@ impl Invocation {
         let typed = grammar(program).try_get_matches_from(double_dashes(arguments))?;
         let describes = typed.subcommand_name().is_some_and(Describe::has_subcommand);
         let describe = describes.then(|| Describe::from_arg_matches(&typed));
-        let read = |typed| -> Result<_, clap::Error> {
-            let settings = Settings::read(typed, variables)
+        let read = |typed, fallback| -> Result<_, clap::Error> {
+            let settings = Settings::read(typed, variables, fallback)
                 .map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n")))?;
             Ok((settings.flags()?, settings))
         };
         let (mut flags, settings) = match typed.subcommand() {
-            None => read(&typed)?,
-            Some(("config", typed)) => read(typed)?,
+            None => read(&typed, None)?,
+            Some(("config", typed)) => read(
+                typed,
+                Some(Path::new(INSTALLED_FILE)).filter(|file| file.exists()),
+            )?,
             Some(_) => (Flags::from_arg_matches(&typed)?, Settings::default()),
         };
         // This hidden flag is no setting.

@@ -6,14 +6,15 @@ use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::ffi::{OsStr, OsString};
 use std::fmt;
+use std::num::ParseIntError;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, Parser};
 use thiserror::Error;
 
-use super::file;
 use super::flags::Flags;
+use super::{etcd_variables, file};
 
 /// Environment variables by name.
 pub type Variables = BTreeMap<OsString, OsString>;
@@ -83,6 +84,9 @@ impl Setting {
             let choices = definition.get_possible_values();
             let choices: Vec<_> = choices.iter().map(|choice| choice.get_name()).collect();
             let reason = match error.source() {
+                Some(reason) if reason.is::<ParseIntError>() => {
+                    "expected a whole number without a unit or sign".to_owned()
+                }
                 Some(reason) => reason.to_string(),
                 None if choices.is_empty() => error.kind().to_string(),
                 None => format!("expected one of {}", choices.join(", ")),
@@ -107,28 +111,53 @@ pub struct Settings {
     pub(crate) all: Vec<Setting>,
     /// Variables that begin with `RAFTKV_` and have no known meaning: probably typing errors.
     pub unknown_variables: Vec<String>,
+    /// Descriptions of other variables that have no effect.
+    pub warnings: Vec<String>,
 }
 
 impl Settings {
-    pub(super) fn read(typed: &ArgMatches, variables: &Variables) -> Result<Settings, SettingsError> {
+    /// Reads all sources. The file `fallback` is used if flags and variables name neither a file nor a node.
+    pub(super) fn read(
+        typed: &ArgMatches,
+        variables: &Variables,
+        fallback: Option<&Path>,
+    ) -> Result<Settings, SettingsError> {
         let definitions = definitions();
-        let path = typed.get_one::<PathBuf>(FILE_FLAG).map(PathBuf::as_path);
-        let path = path.or_else(|| variables.get(OsStr::new(&variable(FILE_FLAG))).map(Path::new));
-        let sources: [Vec<Setting>; 3] = [
-            definitions
+        let flags: Vec<_> = definitions
+            .iter()
+            .filter_map(|flag| of_flag(flag, typed))
+            .collect();
+        let mut set: Vec<_> = definitions
+            .iter()
+            .filter_map(|flag| of_variable(flag, variables))
+            .collect();
+        let has = |source: &[Setting], name| {
+            source
                 .iter()
-                .filter_map(|flag| of_flag(flag, typed))
-                .collect(),
-            definitions
-                .iter()
-                .filter_map(|flag| of_variable(flag, variables))
-                .collect(),
-            path.map_or(Ok(Vec::new()), |path| file::read(path, &definitions))?,
-        ];
+                .any(|setting| setting.name == name && !setting.text().is_empty())
+        };
+        let named = variables
+            .get(OsStr::new(&variable(FILE_FLAG)))
+            .filter(|path| !path.is_empty());
+        let path = typed
+            .get_one::<PathBuf>(FILE_FLAG)
+            .map(PathBuf::as_path)
+            .or(named.map(Path::new))
+            .or(fallback.filter(|_| !has(&flags, "id") && !has(&set, "id")));
+        let file = path.map_or(Ok(Vec::new()), |path| file::read(path, &definitions))?;
+        let has_tls = [&flags, &set, &file].iter().any(|source| has(source, "tls-cert"));
+        let is_unset =
+            |setting: &mut Setting| setting.text().is_empty() && !needs_value(&setting.name, has_tls);
+        let unset: Vec<_> = set.extract_if(.., is_unset).collect();
+        let warnings = unset
+            .iter()
+            .map(|setting| format!("the {} is empty and counts as not set", setting.source));
+        let sources = [flags, set, file];
         let all = definitions.iter().map(|definition| select(definition, &sources));
         Ok(Settings {
             all: all.collect::<Result<_, _>>()?,
             unknown_variables: unknown_variables(&definitions, variables),
+            warnings: warnings.chain(etcd_variables::warnings(variables)).collect(),
         })
     }
 
@@ -189,6 +218,12 @@ fn of_variable(definition: &Arg, variables: &Variables) -> Option<Setting> {
         values: vec![variables.get(OsStr::new(&variable))?.clone()],
         source: Source::Variable(variable),
     })
+}
+
+/// Returns whether an empty variable is an error. Without these settings a node would serve an empty store,
+/// or admit clients that it should refuse.
+fn needs_value(name: &str, has_tls: bool) -> bool {
+    matches!(name, "data-dir" | "access") || (has_tls && name.starts_with("tls-"))
 }
 
 /// Takes a setting from the first source that has it or its alternative.

@@ -113,3 +113,18 @@ fn other_subcommands_read_only_their_flags() {
         assert_ne!(invocation.flags.command.is_some(), invocation.describe.is_some());
     }
 }
+
+#[test]
+fn the_installed_file_is_used_only_if_no_other_node_is_described() {
+    let installed = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&installed, "id = 'n1'\ncache-mib = 3").unwrap();
+    for (line, cache_mib) in [
+        ("raftkv", 3),
+        ("raftkv --id n2", 64),
+        ("raftkv --config /dev/null", 64),
+    ] {
+        let typed = crate::config::grammar("raftkv").get_matches_from(line.split(' '));
+        let settings = Settings::read(&typed, &Variables::new(), Some(installed.path())).unwrap();
+        assert_eq!(settings.flags().unwrap().storage.cache_mib, cache_mib, "{line}");
+    }
+}

@@ -1,0 +1,53 @@
+//! Variables with which etcd protects its ports. They have no effect here, which an operator must learn.
+
+use super::Variables;
+
+/// Each variable of etcd, with advice.
+const PROTECTIONS: [(&str, &str); 22] = [
+    ("ETCD_CERT_FILE", "TLS needs --tls-cert"),
+    ("ETCD_PEER_CERT_FILE", "TLS needs --tls-cert"),
+    ("ETCD_AUTO_TLS", "TLS needs --tls-cert"),
+    ("ETCD_PEER_AUTO_TLS", "TLS needs --tls-cert"),
+    ("ETCD_KEY_FILE", "TLS needs --tls-key"),
+    ("ETCD_PEER_KEY_FILE", "TLS needs --tls-key"),
+    (
+        "ETCD_TRUSTED_CA_FILE",
+        "certificates are checked only with --tls-ca",
+    ),
+    (
+        "ETCD_CLIENT_CERT_AUTH",
+        "certificates are checked only with --tls-ca",
+    ),
+    (
+        "ETCD_PEER_CLIENT_CERT_AUTH",
+        "certificates are checked only with --tls-ca",
+    ),
+    ("ETCD_PEER_TRUSTED_CA_FILE", "use --tls-peer-ca"),
+    ("ETCD_PEER_CERT_ALLOWED_CN", "use --tls-node-names"),
+    ("ETCD_PEER_CERT_ALLOWED_HOSTNAME", "use --tls-node-names"),
+    ("ETCD_CLIENT_CRL_FILE", "use --tls-crl"),
+    ("ETCD_PEER_CRL_FILE", "use --tls-crl"),
+    ("ETCD_CLIENT_CERT_ALLOWED_HOSTNAME", "permissions need --access"),
+    ("ETCD_AUTH_TOKEN", "permissions need --access"),
+    ("ETCD_ROOT_PASSWORD", "permissions need --access"),
+    ("ETCD_ROOT_PASSWORD_FILE", "permissions need --access"),
+    ("ETCD_CIPHER_SUITES", "ciphers and versions of TLS are fixed"),
+    ("ETCD_TLS_MIN_VERSION", "ciphers and versions of TLS are fixed"),
+    ("ETCD_HOST_WHITELIST", "use TLS with client certificates"),
+    ("ETCD_CONFIG_FILE", "its TLS settings need the flags of raftkv"),
+];
+
+/// Returns a warning for each variable that would turn a protection on. Values can be secret and are omitted.
+pub(super) fn warnings(variables: &Variables) -> impl Iterator<Item = String> {
+    variables.iter().filter_map(|(name, value)| {
+        let (name, value) = (name.to_str()?, value.to_string_lossy().to_lowercase());
+        let advice = match PROTECTIONS.iter().find(|(known, _)| *known == name) {
+            Some((_, advice)) if !matches!(&*value, "" | "false" | "0") => advice,
+            None if name.starts_with("ETCD_LISTEN_") && value.contains("https://") => "TLS needs --tls-cert",
+            Some(_) | None => return None,
+        };
+        Some(format!(
+            "the variable {name} of etcd does not protect this node: {advice}"
+        ))
+    })
+}
