@@ -27,7 +27,7 @@ pub enum TlsError {
         reason: String,
     },
     /// The certificate cannot be presented: it does not match the key, or the kind of key is not supported.
-    #[error("the certificate {} and the key {} cannot be used together: {source}", certificate.display(), key.display())]
+    #[error("the certificate {} and the key {} cannot be used together: {}", certificate.display(), key.display(), explain_identity(.source))]
     Identity {
         /// The certificate's file.
         certificate: PathBuf,
@@ -82,12 +82,26 @@ pub enum HandshakeError {
     Tls(#[from] rustls::Error),
 }
 
+const ALGORITHMS: &str = "use a key of ECDSA P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits, and a \
+                          certificate that is signed with SHA-256 or SHA-384";
+
+fn explain_identity(error: &rustls::Error) -> String {
+    match error {
+        rustls::Error::InconsistentKeys(_) => "the key belongs to another certificate".to_owned(),
+        rustls::Error::General(_) => format!("the key is damaged or its type is not supported: {ALGORITHMS}"),
+        other => explain(other),
+    }
+}
+
 /// Combines the error of the TLS library with advice for the operator.
 pub(crate) fn explain(error: &rustls::Error) -> String {
     use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
     let advice = match error {
         Error::InvalidMessage(_) => "does the other side speak TLS at all?",
-        Error::InvalidCertificate(Bad::UnknownIssuer | Bad::BadSignature) => {
+        Error::InvalidCertificate(Bad::BadSignature) => {
+            "its certificate is not signed by the authority configured here, or an RSA key has fewer than 2048 bits"
+        }
+        Error::InvalidCertificate(Bad::UnknownIssuer) => {
             "its certificate is not signed by the authority configured here"
         }
         Error::InvalidCertificate(Bad::NotValidForName | Bad::NotValidForNameContext { .. }) => {
@@ -97,7 +111,8 @@ pub(crate) fn explain(error: &rustls::Error) -> String {
             "its certificate has expired: renew it"
         }
         Error::InvalidCertificate(Bad::InvalidPurpose | Bad::InvalidPurposeContext { .. }) => {
-            "its certificate does not allow this use: a node certificate needs both serverAuth and clientAuth (extended key usage)"
+            "its certificate does not allow this use: a client needs clientAuth (extended key usage), and a node \
+             needs both serverAuth and clientAuth"
         }
         Error::InvalidCertificate(Bad::Revoked) => "its certificate has been revoked",
         Error::InvalidCertificate(Bad::UnknownRevocationStatus) => {
@@ -115,6 +130,31 @@ pub(crate) fn explain(error: &rustls::Error) -> String {
             "the other side does not trust the authority of the local certificate"
         }
         Error::AlertReceived(Alert::CertificateExpired) => "the local certificate has expired: renew it",
+        Error::InvalidCertificate(
+            Bad::UnsupportedSignatureAlgorithmContext { .. }
+            | Bad::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => {
+            return format!("TLS failed: the algorithm of its certificate is not supported; {ALGORITHMS}");
+        }
+        Error::PeerIncompatible(_) | Error::AlertReceived(Alert::HandshakeFailure) => {
+            return format!(
+                "TLS failed: {error}; the two sides have no version or algorithm in common: allow TLS 1.3, {ALGORITHMS}"
+            );
+        }
+        Error::InvalidCertificate(Bad::NotValidYet | Bad::NotValidYetContext { .. }) => {
+            "check the clocks of both sides"
+        }
+        Error::InvalidCertificate(Bad::Other(_) | Bad::BadEncoding) => {
+            "issue its certificates again as X.509 version 3, without unknown critical extensions, and with CA:TRUE \
+             for each intermediate authority"
+        }
+        Error::AlertReceived(
+            Alert::BadCertificate
+            | Alert::CertificateUnknown
+            | Alert::UnsupportedCertificate
+            | Alert::DecryptError,
+        ) => "the other side refuses the local certificate: its log names the cause",
+        Error::General(reason) => return reason.clone(),
         _ => return format!("TLS failed: {error}"),
     };
     format!("TLS failed: {error}; {advice}")

@@ -163,7 +163,15 @@ fn expiry(path: &Path, chain: &[CertificateDer<'static>]) -> Result<SystemTime, 
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_file(path).map_err(|error| unread(path, "private key", error))
+    let is_encrypted = || std::fs::read_to_string(path).is_ok_and(|text| text.contains("ENCRYPTED"));
+    PrivateKeyDer::from_pem_file(path).map_err(|error| match unread(path, "private key", error) {
+        TlsError::Content { path, wanted, .. } if is_encrypted() => TlsError::Content {
+            path,
+            wanted,
+            reason: "the key has a password; remove it with `openssl pkey -in FILE -out NEW`".to_owned(),
+        },
+        other => other,
+    })
 }
 
 fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {

@@ -19,10 +19,12 @@ mod files;
 mod holder;
 #[cfg(feature = "mint")]
 pub mod mint;
+mod provider;
 mod read_size;
 mod reload;
 mod session;
 mod settings;
+mod stand_in;
 mod stream;
 pub mod token;
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
@@ -13,7 +12,9 @@ use tokio::net::TcpStream;
 
 use crate::files::{Identity, Material};
 use crate::holder::is_for_both_ends;
+use crate::provider::{WithStandIns, certified_key, provider};
 use crate::reload::{Reload, Reloading};
+use crate::stand_in::stand_in;
 use crate::{HandshakeError, Stream, TlsError, TlsFiles};
 
 /// Requirement for client certificates.
@@ -151,8 +152,9 @@ pub(crate) fn judge_server(
     chain: &[CertificateDer<'static>],
 ) -> Result<(), rustls::Error> {
     let (leaf, between) = leaf_and_between(chain)?;
-    let algorithms = ring::default_provider().signature_verification_algorithms.all;
-    let leaf = ParsedCertificate::try_from(leaf)?;
+    let algorithms = provider().signature_verification_algorithms.all;
+    let leaf = stand_in(leaf);
+    let leaf = ParsedCertificate::try_from(&leaf)?;
     verify_server_cert_signed_by_trust_anchor(&leaf, roots, between, UnixTime::now(), algorithms)
 }
 
@@ -174,16 +176,10 @@ fn judge_own(
     roots: &RootCertStore,
     clients: &dyn ClientCertVerifier,
 ) -> Result<(), TlsError> {
-    use rustls::CertificateError::{
-        Expired, ExpiredContext, InvalidPurpose, NotValidYet, NotValidYetContext,
-    };
-    let says_so = match is_for_both_ends(&identity.chain[0]) {
-        true => Ok(()),
-        false => Err(InvalidPurpose.into()),
-    };
+    use rustls::CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
     let as_server = judge_server(roots, &identity.chain);
     let as_both = as_server.and_then(|()| judge_client(clients, &identity.chain));
-    match as_both.and(says_so) {
+    match as_both {
         Ok(())
         | Err(rustls::Error::InvalidCertificate(
             Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. },
@@ -257,10 +253,6 @@ static NATIVE_VERSIONS: Versions = &[&rustls::version::TLS13];
 /// TLS 1.3 and 1.2. etcd and its Go client offer only TLS 1.2 up to version 3.5.7.
 static HTTP_VERSIONS: Versions = rustls::ALL_VERSIONS;
 
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
-}
-
 fn node(files: &TlsFiles, read: &Material, clients: ClientCertificates) -> Result<Node, TlsError> {
     let Some(identity) = &read.identity else {
         return Err(TlsError::HalfIdentity);
@@ -298,7 +290,8 @@ fn judge_of_clients(
         ClientCertificates::Required => judge,
         ClientCertificates::Optional => judge.allow_unauthenticated(),
     };
-    judge.build().map_err(|error| files.no_judge(&error))
+    let judge = judge.build().map_err(|error| files.no_judge(&error))?;
+    Ok(Arc::new(WithStandIns(judge)))
 }
 
 fn acceptor(
@@ -314,8 +307,8 @@ fn acceptor(
         None => builder.with_no_client_auth(),
         Some(judge) => builder.with_client_cert_verifier(judge),
     };
-    let mut config = builder
-        .with_single_cert(identity.chain.clone(), identity.key.clone_key())
+    let mut config = certified_key(identity)
+        .map(|key| builder.with_cert_resolver(key))
         .map_err(|error| files.unusable(error))?;
     // Without session resumption, every connection verifies the certificate again, including its expiry.
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -343,11 +336,12 @@ fn dialler(
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(versions)
         .map_err(|error| files.unusable(error))?
-        .with_webpki_verifier(judge);
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(WithStandIns(judge)));
     match identity {
         None => Ok(builder.with_no_client_auth()),
-        Some(identity) => builder
-            .with_client_auth_cert(identity.chain.clone(), identity.key.clone_key())
+        Some(identity) => certified_key(identity)
+            .map(|key| builder.with_client_cert_resolver(key))
             .map_err(|error| files.unusable(error)),
     }
 }

@@ -4,6 +4,9 @@
     reason = "a test ends where something is not as expected"
 )]
 
+#[path = "connections/openssl.rs"]
+mod openssl;
+
 use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
@@ -225,8 +228,7 @@ async fn a_certificate_that_says_nothing_of_its_use_makes_no_node() {
         assert!(dialled.is_ok(), "{name}");
         assert_eq!(server.is_node(&accepted.unwrap()), is_node, "{name}");
     }
-    let error = message_of(ServerTls::new(files("any-use"), ClientCertificates::Required).unwrap_err());
-    assert!(error.contains("needs both serverAuth and clientAuth"), "{error}");
+    ServerTls::new(files("any-use"), ClientCertificates::Required).unwrap();
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftkv_tls::HandshakeError;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -42,8 +43,8 @@ pub(super) async fn accept(
         let accepted = TlsAcceptor::from(config).accept(stream).await;
         // The error includes the alert of TLS itself.
         accepted.inspect_err(|error| {
-            if error.kind() == io::ErrorKind::InvalidData {
-                tls.note_refused(from, error);
+            if let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref()).cloned() {
+                tls.note_refused(from, &HandshakeError::Tls(cause));
             }
         })
     };

@@ -1,0 +1,63 @@
+//! Certificates as OpenSSL creates them (`certificates/make.sh`).
+
+use raftkv_tls::{ClientCertificates, ClientTls, ServerTls, TlsFiles, common_name};
+
+use super::connect;
+
+fn files(certificate: &str, key: &str, authority: &str) -> TlsFiles {
+    let path = |name, ending| Some(format!("tests/certificates/{name}.{ending}").into());
+    TlsFiles {
+        certificate: path(certificate, "pem"),
+        key: path(key, "key"),
+        authorities: path(authority, "pem"),
+        revoked: path(authority, "crl").filter(|_| authority == "ca"),
+    }
+}
+
+/// Returns the name under which a server accepts a client, or the server's error.
+async fn accepted(server: TlsFiles, client: TlsFiles) -> Result<String, String> {
+    let server = ServerTls::new(server, ClientCertificates::Required).unwrap();
+    let (accepted, _dialled) = connect(&server, &ClientTls::for_grpc(client).unwrap(), "127.0.0.1:1").await;
+    let chain = accepted
+        .map_err(|error| error.to_string())?
+        .peer_certificates()
+        .unwrap();
+    Ok(common_name(&chain[0]).unwrap())
+}
+
+#[tokio::test]
+async fn version_1_ca_true_and_self_signed_certificates_are_accepted() {
+    for (name, key) in [("version-1", "p256"), ("ca-true", "p256"), ("ca", "ca")] {
+        let outcome = accepted(files("ca", "ca", "ca"), files(name, key, "ca")).await;
+        assert_eq!(outcome.as_deref(), Ok(name));
+    }
+}
+
+#[tokio::test]
+async fn certificates_of_version_1_get_all_checks() {
+    for (name, cause) in [
+        ("expired", "renew it"),
+        ("revoked", "has been revoked"),
+        ("below-version-1", "not signed by the authority"),
+        ("sha-1", "signed with SHA-256"),
+    ] {
+        let error = accepted(files("ca", "ca", "ca"), files(name, "p256", "ca"))
+            .await
+            .unwrap_err();
+        assert!(error.contains(cause), "{name}: {error}");
+    }
+}
+
+#[test]
+fn an_unusable_key_is_reported_with_its_cause() {
+    for (key, cause) in [
+        ("ca", "belongs to another certificate"),
+        ("ed448", "use a key of ECDSA"),
+        ("password", "openssl pkey"),
+    ] {
+        let error = ClientTls::new(files("version-1", key, "ca"))
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains(cause), "{key}: {error}");
+    }
+}
