@@ -162,8 +162,10 @@ fn check_proof(speaker: Speaker, proof: Proof) -> Result<(), Rejection> {
         (Speaker::Client, _) | (_, Proof::NotAsked | Proof::Node) => Ok(()),
         (Speaker::Peer | Speaker::Forwarder, Proof::NoNode) => reject(
             RejectionCode::Authentication,
-            "the other side claims to be a node, but does not prove it: it needs a certificate of the same authority \
-             that allows both serverAuth and clientAuth (extended key usage)",
+            "the other side claims to be a node, but does not prove it: it needs a certificate for its host \
+             that allows both serverAuth and clientAuth (extended key usage), and that matches --tls-peer-ca \
+             and --tls-node-names; without these flags, that of a member, with a name that is not in the file \
+             of --access",
         ),
     }
 }

@@ -10,6 +10,7 @@ mod etcd_variables;
 mod file;
 mod flags;
 mod invocation;
+mod node_trust;
 mod peers;
 mod settings;
 mod time_unit;
@@ -29,6 +30,7 @@ pub use flags::{
 };
 pub(crate) use invocation::grammar;
 pub use invocation::{Describe, Invocation};
+pub use node_trust::NodeTrustFlags;
 pub(crate) use settings::{Setting, Source, VARIABLE_PREFIX};
 pub use settings::{Settings, Variables};
 

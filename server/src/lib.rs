@@ -27,4 +27,4 @@ pub use logging::{
     complain, end_process_on_panic, flush_logging, init_logging, log_last_words, name_log_lines,
 };
 pub use raftkv_core::{cold_files, data_directory, disk, log, membership, recovery, replica, store, watch};
-pub use startup::{Listeners, Server, ServerHandle, run, run_flags};
+pub use startup::{Listeners, Server, ServerHandle, run, run_flags, run_invocation};

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use raftkv_server::config::{Config, Invocation};
 use raftkv_server::{
     DescribeError, ServerError, end_process_on_panic, flush_logging, init_logging, log_last_words,
-    name_log_lines, run_command, run_describe, run_flags,
+    name_log_lines, run_command, run_describe, run_invocation,
 };
 use tikv_jemallocator::Jemalloc;
 
@@ -59,7 +59,7 @@ fn start(invocation: &Invocation) -> Result<(), ServerError> {
         data = %std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone()).display(),
         "opening the data directory"
     );
-    run_flags(flags, &config)
+    run_invocation(invocation, &config)
 }
 
 fn exit_status(invocation: &Invocation, outcome: Result<(), ServerError>) -> ExitCode {

@@ -96,9 +96,9 @@ impl TlsFiles {
         })
     }
 
-    pub(crate) fn stamp(&self) -> Stamp {
+    pub(crate) fn stamp(&self, also: Option<&PathBuf>) -> Stamp {
         let files = [&self.certificate, &self.key, &self.authorities, &self.revoked];
-        let files = files.into_iter().flatten();
+        let files = files.into_iter().flatten().chain(also);
         Stamp(files.map(|path| FileStamp::of(path)).collect())
     }
 
@@ -174,7 +174,7 @@ fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     })
 }
 
-fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
+pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
     roots(certificates(path)?).map_err(|error| TlsError::Authority {
         path: path.to_owned(),
         reason: error.to_string(),

@@ -1,11 +1,89 @@
 //! Name and permitted uses of a certificate's holder.
 
+use rustls::client::verify_server_name;
 use rustls::pki_types::CertificateDer;
+use rustls::server::ParsedCertificate;
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
+use x509_cert::der::oid::AssociatedOid;
 use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 use x509_cert::der::oid::db::rfc5280::{ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
-use x509_cert::ext::pkix::ExtendedKeyUsage;
+use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
+
+use crate::settings::host_of;
+
+/// Beginning of the name of each authority that `kvctl certificate` creates.
+pub(crate) const MINTED_AUTHORITY: &str = "raftkv authority ";
+
+/// Statement of a certificate about its use by a node, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum NodeUse {
+    /// The certificate names no host, is not for servers, or is not of the peer authority.
+    Excluded,
+    /// The certificate does not restrict its use.
+    Possible,
+    /// The certificate lists `serverAuth` and `clientAuth`. Many authorities give both to clients, too.
+    BothEnds,
+    /// The certificate is from `kvctl certificate node`.
+    Minted,
+}
+
+/// Holder of a certificate that a handshake has verified.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Subject {
+    /// The holder's own certificate.
+    pub certificate: CertificateDer<'static>,
+    /// Result of [`common_name`].
+    pub name: Option<String>,
+    /// Suitability of the certificate for a node.
+    pub node_use: NodeUse,
+}
+
+impl Subject {
+    /// `is_server`: an authority of nodes has signed the certificate, and it is valid for a server.
+    pub(crate) fn of(certificate: &CertificateDer<'static>, is_server: bool) -> Subject {
+        Subject {
+            certificate: certificate.clone(),
+            name: common_name(certificate),
+            node_use: node_use(certificate)
+                .filter(|_| is_server)
+                .unwrap_or(NodeUse::Excluded),
+        }
+    }
+
+    /// Returns whether the certificate covers the host of `address` (`host:port`).
+    #[must_use]
+    pub fn covers(&self, address: &str) -> bool {
+        let leaf = ParsedCertificate::try_from(&self.certificate);
+        leaf.is_ok_and(|leaf| host_of(address).is_ok_and(|host| verify_server_name(&leaf, &host).is_ok()))
+    }
+}
+
+fn node_use(certificate: &CertificateDer<'_>) -> Option<NodeUse> {
+    let parsed = Certificate::from_der(certificate).ok()?;
+    let content = parsed.tbs_certificate();
+    content
+        .extensions()?
+        .iter()
+        .find(|extension| extension.extn_id == SubjectAltName::OID)?;
+    let issuer = content.issuer().common_name().ok().flatten();
+    let is_minted = issuer.is_some_and(|issuer| issuer.value().starts_with(MINTED_AUTHORITY));
+    Some(match (is_for_both_ends(certificate), is_minted) {
+        (false, _) => NodeUse::Possible,
+        (true, false) => NodeUse::BothEnds,
+        (true, true) => NodeUse::Minted,
+    })
+}
+
+/// Returns whether the extended key usage of a certificate excludes servers.
+pub(crate) fn excludes_servers(certificate: &CertificateDer<'_>) -> bool {
+    Certificate::from_der(certificate).is_ok_and(|certificate| {
+        let usage = certificate.tbs_certificate().get_extension::<ExtendedKeyUsage>();
+        matches!(usage, Ok(Some((_, usage))) if !usage.0.contains(&ID_KP_SERVER_AUTH))
+    })
+}
 
 /// Common name of a certificate's holder; `None` if the certificate has no common name, or an ambiguous
 /// number of them.

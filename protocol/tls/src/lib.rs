@@ -9,9 +9,7 @@
 //! - `session`: the part of TLS that needs no socket; received bytes go in, bytes to send come out.
 //! - `mint` (a feature): creates certificates for clusters without their own certificate authority.
 //!
-//! Certificates alone decide who acts as a node: a node presents a certificate of the same authority that
-//! allows both ends of TLS (extended key usage `serverAuth` and `clientAuth`); the certificate of a client
-//! allows only `clientAuth`.
+//! [`Subject`] has the facts of a certificate from which the server decides who acts as a node.
 
 mod addresses;
 mod error;
@@ -31,9 +29,9 @@ pub mod token;
 pub use addresses::{Addresses, RESOLUTION_TIMEOUT};
 pub use error::{HandshakeError, TlsError};
 pub use files::{FileStamp, TlsFiles};
-pub use holder::common_name;
+pub use holder::{NodeUse, Subject, common_name};
 pub use read_size::ReadSize;
 pub use reload::Reload;
 pub use rustls::pki_types::CertificateDer;
-pub use settings::{ClientCertificates, ClientTls, ServerTls};
+pub use settings::{ClientCertificates, ClientTls, Peers, ServerTls};
 pub use stream::{Flushed, Stream};

@@ -16,6 +16,7 @@ use x509_cert::crl::CertificateList;
 use x509_cert::der::{self, Decode};
 
 use crate::files::roots;
+use crate::holder::MINTED_AUTHORITY;
 use crate::settings::judge_server;
 
 /// Lifetime of an authority. Long, because replacing an authority requires changes on every machine.
@@ -237,7 +238,7 @@ fn authority_params(key: &KeyPair) -> CertificateParams {
     let public = key.public_key_raw();
     let end = &public[public.len().saturating_sub(8)..];
     let number: String = end.iter().map(|byte| format!("{byte:02x}")).collect();
-    let name = format!("raftkv authority {number}");
+    let name = format!("{MINTED_AUTHORITY}{number}");
     params.distinguished_name.push(DnType::CommonName, name);
     // The authority signs certificates of holders, not of further authorities.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

@@ -2,6 +2,7 @@
 //! without a restart.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 use std::time::{Duration, Instant};
 
@@ -29,6 +30,8 @@ type Make<T> = dyn Fn(&TlsFiles, &Material) -> Result<T, TlsError> + Send + Sync
 /// A value built from files.
 pub(crate) struct Reloading<T> {
     files: TlsFiles,
+    /// A further file that `make` reads itself.
+    also: Option<PathBuf>,
     make: Box<Make<T>>,
     /// Locked only briefly, never while a file is read.
     made: Mutex<Arc<T>>,
@@ -53,14 +56,16 @@ struct Look {
 impl<T> Reloading<T> {
     pub(crate) fn new(
         files: TlsFiles,
+        also: Option<PathBuf>,
         make: impl Fn(&TlsFiles, &Material) -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Reloading<T>, TlsError> {
         // Taken before the files are read, so that the next check detects a change in between.
-        let stamp = files.stamp();
+        let stamp = files.stamp(also.as_ref());
         let made = Arc::new(make(&files, &files.read()?)?);
         let at = Instant::now();
         Ok(Reloading {
             files,
+            also,
             make: Box::new(make),
             made: Mutex::new(made),
             look: Mutex::new(Look { stamp, at }),
@@ -83,7 +88,7 @@ impl<T> Reloading<T> {
             return Reload::Same;
         }
         look.at = now;
-        let stamp = self.files.stamp();
+        let stamp = self.files.stamp(self.also.as_ref());
         if stamp == look.stamp {
             return Reload::Same;
         }
@@ -116,7 +121,7 @@ mod tests {
         let slow = directory.path().join("authorities");
         fs::write(&slow, "").unwrap();
         let files = TlsFiles::default();
-        let reloading = Reloading::new(files, |_, _| Ok(1)).unwrap();
+        let reloading = Reloading::new(files, None, |_, _| Ok(1)).unwrap();
         // A pipe is a file whose reader waits until the writer is done.
         fs::remove_file(&slow).unwrap();
         assert!(Command::new("mkfifo").arg(&slow).status().unwrap().success());

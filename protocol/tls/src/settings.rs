@@ -1,17 +1,18 @@
 //! TLS configuration of nodes and clients.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
 
-use crate::files::{Identity, Material};
-use crate::holder::is_for_both_ends;
+use crate::files::{Identity, Material, authorities};
+use crate::holder::{Subject, excludes_servers, is_for_both_ends};
 use crate::provider::{WithStandIns, certified_key, provider};
 use crate::reload::{Reload, Reloading};
 use crate::stand_in::stand_in;
@@ -24,6 +25,18 @@ pub enum ClientCertificates {
     Required,
     /// Clients without a certificate are accepted as anonymous. Other nodes must always present one.
     Optional,
+}
+
+/// Signer of the certificates of other nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Peers {
+    /// The authorities that also sign clients.
+    Shared,
+    /// The authorities in this file, which sign no clients.
+    Separate(PathBuf),
+    /// There are no other nodes, so any server certificate suits this one.
+    Absent,
 }
 
 /// TLS configuration of a node. It uses one certificate to accept connections and to dial other nodes.
@@ -39,11 +52,35 @@ struct Node {
     accept_http: Arc<ServerConfig>,
     /// Configuration for dialling other nodes; `None`: without authorities, no node can be trusted.
     dial: Option<Arc<ClientConfig>>,
-    authorities: Option<Arc<RootCertStore>>,
+    authorities: Option<NodeAuthorities>,
     /// Verifier of client certificates; `None`: clients are not asked for one.
     judge: Option<Arc<dyn ClientCertVerifier>>,
-    certificate: CertificateDer<'static>,
+    own: Subject,
     expires: SystemTime,
+}
+
+/// Authorities that sign nodes.
+#[derive(Debug)]
+struct NodeAuthorities {
+    roots: Arc<RootCertStore>,
+    /// Authorities of clients, if they are separate. What they have signed is no node, even if they are
+    /// subordinate to `roots`.
+    of_clients: Option<Arc<RootCertStore>>,
+}
+
+impl NodeAuthorities {
+    fn judge(&self, chain: &[CertificateDer<'static>]) -> Result<(), rustls::Error> {
+        if self
+            .of_clients
+            .as_ref()
+            .is_some_and(|roots| judge_server(roots, chain).is_ok())
+        {
+            let reason = "an authority of clients has signed it: with --tls-peer-ca, a node needs a certificate of \
+                          that authority, and --tls-ca must not contain it";
+            return Err(rustls::Error::General(reason.to_owned()));
+        }
+        judge_server(&self.roots, chain)
+    }
 }
 
 impl ServerTls {
@@ -53,11 +90,27 @@ impl ServerTls {
     /// If a file cannot be used, if the certificate is missing, or if client certificates are required but no
     /// authority is configured.
     pub fn new(files: TlsFiles, clients: ClientCertificates) -> Result<ServerTls, TlsError> {
+        ServerTls::with_peers(files, clients, Peers::Shared)
+    }
+
+    /// Like [`ServerTls::new`], with a choice of the authorities of nodes.
+    ///
+    /// # Errors
+    /// As for [`ServerTls::new`].
+    pub fn with_peers(
+        files: TlsFiles,
+        clients: ClientCertificates,
+        peers: Peers,
+    ) -> Result<ServerTls, TlsError> {
+        let also = match &peers {
+            Peers::Separate(path) => Some(path.clone()),
+            Peers::Shared | Peers::Absent => None,
+        };
         if clients == ClientCertificates::Required && files.authorities.is_none() {
             return Err(TlsError::NoAuthority);
         }
         Ok(ServerTls {
-            reloading: Reloading::new(files, move |files, read| node(files, read, clients))?,
+            reloading: Reloading::new(files, also, move |files, read| node(files, read, clients, &peers))?,
         })
     }
 
@@ -70,9 +123,24 @@ impl ServerTls {
     /// that address accept it.
     #[must_use]
     pub fn names(&self, address: &str) -> bool {
-        let node = self.reloading.current();
-        let leaf = ParsedCertificate::try_from(&node.certificate);
-        leaf.is_ok_and(|leaf| host_of(address).is_ok_and(|host| verify_server_name(&leaf, &host).is_ok()))
+        self.reloading.current().own.covers(address)
+    }
+
+    /// Holder of this node's certificate.
+    #[must_use]
+    pub fn own_subject(&self) -> Subject {
+        self.reloading.current().own.clone()
+    }
+
+    /// Holder of a chain that a handshake has accepted; `None`: the chain is empty.
+    #[must_use]
+    pub fn subject(&self, chain: &[CertificateDer<'static>]) -> Option<Subject> {
+        Some(Subject::of(chain.first()?, self.is_server(chain)))
+    }
+
+    fn is_server(&self, chain: &[CertificateDer<'static>]) -> bool {
+        let nodes = &self.reloading.current().authorities;
+        nodes.as_ref().is_some_and(|nodes| nodes.judge(chain).is_ok())
     }
 
     /// Earliest expiry of this node's certificate and its intermediate certificates.
@@ -107,7 +175,7 @@ impl ServerTls {
         Stream::connect(tcp, dial, host_of(address)?).await
     }
 
-    /// Returns whether the other side of a connection presented the certificate of a node.
+    /// Returns whether the other side of a connection presented a certificate for both ends of TLS.
     #[must_use]
     pub fn is_node(&self, stream: &Stream) -> bool {
         stream
@@ -115,17 +183,11 @@ impl ServerTls {
             .is_some_and(|chain| self.is_nodes(&chain))
     }
 
-    /// Returns whether a certificate chain identifies a node. The handshake must already have accepted it for
-    /// a client.
+    /// Returns whether a certificate chain is for both ends of TLS, which alone does not prove a node. The
+    /// handshake must already have accepted it for a client.
     #[must_use]
     pub fn is_nodes(&self, chain: &[CertificateDer<'static>]) -> bool {
-        // The handshake verified the chain for client use. A node certificate must be valid for server use,
-        // too, and say so explicitly.
-        let authorities = &self.reloading.current().authorities;
-        let is_servers = authorities
-            .as_ref()
-            .is_some_and(|roots| judge_server(roots, chain).is_ok());
-        is_servers && chain.first().is_some_and(is_for_both_ends)
+        self.is_server(chain) && chain.first().is_some_and(is_for_both_ends)
     }
 
     /// Returns whether a chain would be accepted now: it is signed by the authorities, not revoked and not
@@ -173,11 +235,11 @@ fn judge_client(
 fn judge_own(
     files: &TlsFiles,
     identity: &Identity,
-    roots: &RootCertStore,
+    nodes: &NodeAuthorities,
     clients: &dyn ClientCertVerifier,
 ) -> Result<(), TlsError> {
     use rustls::CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
-    let as_server = judge_server(roots, &identity.chain);
+    let as_server = nodes.judge(&identity.chain);
     let as_both = as_server.and_then(|()| judge_client(clients, &identity.chain));
     match as_both {
         Ok(())
@@ -204,7 +266,7 @@ impl ClientTls {
     /// If a file cannot be used, or no authority is configured.
     pub fn new(files: TlsFiles) -> Result<ClientTls, TlsError> {
         Ok(ClientTls {
-            reloading: Reloading::new(files, |files, read| client(files, read, NATIVE_VERSIONS))?,
+            reloading: Reloading::new(files, None, |files, read| client(files, read, NATIVE_VERSIONS))?,
         })
     }
 
@@ -213,7 +275,7 @@ impl ClientTls {
     /// # Errors
     /// As for [`ClientTls::new`].
     pub fn for_grpc(files: TlsFiles) -> Result<ClientTls, TlsError> {
-        let reloading = Reloading::new(files, |files, read| {
+        let reloading = Reloading::new(files, None, |files, read| {
             let mut config = client(files, read, HTTP_VERSIONS)?;
             config.alpn_protocols = vec![b"h2".to_vec()];
             Ok(config)
@@ -253,24 +315,49 @@ static NATIVE_VERSIONS: Versions = &[&rustls::version::TLS13];
 /// TLS 1.3 and 1.2. etcd and its Go client offer only TLS 1.2 up to version 3.5.7.
 static HTTP_VERSIONS: Versions = rustls::ALL_VERSIONS;
 
-fn node(files: &TlsFiles, read: &Material, clients: ClientCertificates) -> Result<Node, TlsError> {
+fn node(
+    files: &TlsFiles,
+    read: &Material,
+    clients: ClientCertificates,
+    peers: &Peers,
+) -> Result<Node, TlsError> {
     let Some(identity) = &read.identity else {
         return Err(TlsError::HalfIdentity);
     };
-    let roots = read.authorities.as_ref();
-    let judge = roots.map(|roots| judge_of_clients(files, read, roots, clients));
+    let nodes = match peers {
+        Peers::Separate(path) => Some(NodeAuthorities {
+            roots: Arc::new(authorities(path)?),
+            of_clients: read.authorities.clone(),
+        }),
+        Peers::Shared | Peers::Absent => read.authorities.clone().map(|roots| NodeAuthorities {
+            roots,
+            of_clients: None,
+        }),
+    };
+    let judge = nodes.as_ref().map(|nodes| {
+        let all = nodes
+            .of_clients
+            .iter()
+            .chain([&nodes.roots])
+            .flat_map(|store| store.roots.clone());
+        judge_of_clients(files, read, &Arc::new(all.collect()), clients)
+    });
     let judge = judge.transpose()?;
-    if let (Some(roots), Some(judge)) = (roots, &judge) {
-        judge_own(files, identity, roots, &**judge)?;
+    if let (Some(nodes), Some(judge)) = (&nodes, &judge)
+        && (*peers != Peers::Absent || excludes_servers(&identity.chain[0]))
+    {
+        judge_own(files, identity, nodes, &**judge)?;
     }
-    let dial = roots.map(|roots| dialler(files, read, Some(identity), roots, NATIVE_VERSIONS));
+    let dial = nodes
+        .as_ref()
+        .map(|nodes| dialler(files, read, Some(identity), &nodes.roots, NATIVE_VERSIONS));
     Ok(Node {
         accept: acceptor(files, identity, judge.clone(), NATIVE_VERSIONS)?,
         accept_http: acceptor(files, identity, judge.clone(), HTTP_VERSIONS)?,
         dial: dial.transpose()?.map(Arc::new),
-        authorities: read.authorities.clone(),
+        authorities: nodes,
         judge,
-        certificate: identity.chain[0].clone(),
+        own: Subject::of(&identity.chain[0], true),
         expires: identity.expires,
     })
 }
@@ -347,7 +434,7 @@ fn dialler(
 }
 
 /// Host name that the certificate of the listener at `address` must contain.
-fn host_of(address: &str) -> Result<ServerName<'static>, HandshakeError> {
+pub(crate) fn host_of(address: &str) -> Result<ServerName<'static>, HandshakeError> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     ServerName::try_from(host.to_owned()).map_err(|_| HandshakeError::Name(host.to_owned()))

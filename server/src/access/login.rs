@@ -29,7 +29,7 @@ pub struct Credentials {
 pub struct Certificate {
     /// Common name in the certificate.
     pub name: Option<Arc<str>>,
-    /// True if the certificate identifies a node.
+    /// True if the certificate identifies a node. It is an administrator unless the access file lists its name.
     pub is_node: bool,
 }
 
@@ -167,7 +167,9 @@ impl Login {
     fn look_up(&self, access: &Access) -> Result<(Arc<Grants>, Option<Expiry>), LoginError> {
         let Some(hash) = &self.token else {
             let grants = match &self.credentials.certificate {
-                Some(certificate) if certificate.is_node => Arc::new(Grants::of_a_node()),
+                Some(certificate) if certificate.is_node && !access.lists(self.name()) => {
+                    Arc::new(Grants::of_a_node())
+                }
                 _ => access.of(self.name()),
             };
             return Ok((grants, None));

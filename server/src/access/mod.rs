@@ -4,6 +4,7 @@
 //! file.rs        parses the file of permissions, and reads it again when it changes
 //! problems.rs    doubtful lines of the file, and a failed reload
 //! login.rs       identifies a client by its certificate or token
+//! nodes.rs       decides which certificates identify nodes
 //! admission.rs   checks each request where it enters the cluster
 //! ```
 //! The store does not know permissions. Each node checks the requests of its own clients and trusts other
@@ -13,6 +14,7 @@
 mod admission;
 mod file;
 mod login;
+mod nodes;
 mod problems;
 
 use std::collections::BTreeMap;
@@ -24,6 +26,7 @@ use raftkv_tls::token::{Expiry, TokenHash};
 
 pub use file::{AccessError, AccessFile};
 pub use login::{Certificate, Credentials, Login, LoginError};
+pub(crate) use nodes::{KnownNodes, NodeRule, Standing};
 pub(crate) use problems::Problems;
 
 /// Content of the file of permissions.
@@ -63,6 +66,13 @@ enum Rank {
 }
 
 impl Access {
+    /// Returns whether the file has a line for this name.
+    fn lists(&self, name: Option<&str>) -> bool {
+        name.is_some_and(|name| {
+            self.by_name.contains_key(name) || self.tokens.values().any(|holder| holder.name == name)
+        })
+    }
+
     /// Permissions of the client with this name; `None`: the client is anonymous.
     #[must_use]
     pub fn of(&self, name: Option<&str>) -> Arc<Grants> {

@@ -33,7 +33,7 @@ pub fn run_describe(describe: &Describe, invocation: &Invocation) -> Result<(), 
                 .collect();
             print(lines.as_bytes())?;
             if *check {
-                check_files(&config.map_err(ServerError::from)?)?;
+                check_files(&config.map_err(ServerError::from)?, &invocation.node_trust)?;
                 print(b"# The settings are valid.\n")?;
             }
         }

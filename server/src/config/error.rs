@@ -98,7 +98,8 @@ pub enum ConfigError {
     )]
     NoAuthority,
     #[error(
-        "nodes prove to each other that they are nodes: name the authority that signed their certificates with --tls-ca"
+        "nodes prove to each other that they are nodes: name the authority that signed their certificates with --tls-ca \
+         (beside --tls-peer-ca, it names the authority of clients)"
     )]
     NoAuthorityForNodes,
     #[error(

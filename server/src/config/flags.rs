@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
-use super::{ConfigError, peers, time_unit};
+use super::{ConfigError, NodeTrustFlags, peers, time_unit};
 
 /// A strongly consistent, fault-tolerant key-value store.
 ///
@@ -127,8 +127,7 @@ pub struct TlsFlags {
     #[arg(long, value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
 
-    /// Certificate authorities that sign the certificates of nodes and clients (PEM). A certificate with the
-    /// extended key usages serverAuth and clientAuth identifies a node, one with clientAuth alone a client.
+    /// Certificate authorities that sign the certificates of nodes and clients (PEM).
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
 
@@ -383,6 +382,12 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Flags, cla
     Flags::try_parse_from(double_dashes(arguments))
 }
 
+/// Grammar of [`Flags`] and of the groups of flags beside it.
+pub(super) fn all_flags() -> clap::Command {
+    let trust = NodeTrustFlags::augment_args(clap::Command::new("trust").next_display_order(None));
+    Flags::command().args(trust.get_arguments())
+}
+
 /// Turns `-id` and `-id=x` into `--id` and `--id=x`, except for values of flags and for arguments after `--`.
 /// Unknown names are converted, too: no single-letter flags can be combined, and an error should show the
 /// whole word.
@@ -427,7 +432,7 @@ struct LongName {
 }
 
 fn long_names() -> Vec<LongName> {
-    let mut program = Flags::command();
+    let mut program = all_flags();
     program.build();
     let commands = std::iter::once(&program).chain(program.get_subcommands());
     commands

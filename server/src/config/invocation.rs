@@ -5,10 +5,11 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
-use clap::{Arg, CommandFactory, FromArgMatches, Subcommand, value_parser};
+use clap::{Arg, FromArgMatches, Subcommand, value_parser};
 use clap_complete::Shell;
 
-use super::flags::{Flags, double_dashes};
+use super::NodeTrustFlags;
+use super::flags::{Flags, all_flags, double_dashes};
 use super::settings::{self, Settings, Variables};
 
 /// Name of the program in packages and images.
@@ -55,6 +56,8 @@ pub struct Invocation {
     pub describe: Option<Describe>,
     /// Values in force, from all sources.
     pub flags: Flags,
+    /// Values in force for the certificates of nodes.
+    pub node_trust: NodeTrustFlags,
     /// Source of each value. Empty for subcommands that read only their own flags.
     pub settings: Settings,
 }
@@ -92,6 +95,7 @@ impl Invocation {
             program,
             describe: describe.transpose()?,
             flags,
+            node_trust: settings.flags()?,
             settings,
         })
     }
@@ -107,7 +111,7 @@ pub(crate) fn grammar(program: &'static str) -> clap::Command {
         .display_order(0)
         .help(CONFIG_HELP);
     let describe = Describe::augment_subcommands(clap::Command::new(program).next_display_order(None));
-    let node = Flags::command().name(program);
+    let node = all_flags().name(program);
     let examples = node.get_after_help().map(ToString::to_string).unwrap_or_default();
     node.after_help(examples.replace("    server ", &format!("    {program} ")))
         .arg(&file)

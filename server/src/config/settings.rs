@@ -1,6 +1,6 @@
 //! Merges the sources of settings in this order: flag, environment variable, configuration file, default.
 //!
-//! Names and parsers come from [`Flags`], so a new flag is also a variable and a key of the file.
+//! Names and parsers come from [`all_flags`], so a new flag is also a variable and a key of the file.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -10,10 +10,10 @@ use std::num::ParseIntError;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, CommandFactory, Parser};
+use clap::{Arg, ArgMatches, FromArgMatches};
 use thiserror::Error;
 
-use super::flags::Flags;
+use super::flags::all_flags;
 use super::{etcd_variables, file};
 
 /// Environment variables by name.
@@ -161,8 +161,8 @@ impl Settings {
         })
     }
 
-    pub(super) fn flags(&self) -> Result<Flags, clap::Error> {
-        parse(self.explicit().flat_map(Setting::arguments))
+    pub(super) fn flags<T: FromArgMatches>(&self) -> Result<T, clap::Error> {
+        T::from_arg_matches(&parse(self.explicit().flat_map(Setting::arguments))?)
     }
 
     /// Describes each value from a variable or the file, such as `--id n1 (variable RAFTKV_ID)`. Errors name
@@ -181,7 +181,7 @@ impl Settings {
 
 /// The flags that are settings. Each has a long name and takes a value.
 pub(super) fn definitions() -> Vec<Arg> {
-    let flags = Flags::command();
+    let flags = all_flags();
     flags
         .get_arguments()
         .filter(|flag| !flag.is_hide_set())
@@ -193,8 +193,8 @@ pub(super) fn name_of(definition: &Arg) -> &str {
     definition.get_long().expect("each setting has a long flag")
 }
 
-pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Flags, clap::Error> {
-    Flags::try_parse_from(std::iter::once("server".into()).chain(arguments))
+pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
+    all_flags().try_get_matches_from(std::iter::once("server".into()).chain(arguments))
 }
 
 fn variable(name: &str) -> String {

@@ -7,9 +7,11 @@ use raftkv_protocol::{Address, JoinRequestPath, MembershipMessage, NodeId, PeerM
 use raftkv_tls::Stream;
 
 use super::ListenerContext;
+use crate::access::Standing;
 use crate::replica::Event;
 use crate::transport::handshake::{self, Incoming};
 use crate::transport::socket::{self, Read};
+use crate::transport::{Tls, inquire};
 
 /// Serves a connection until the peer closes it or violates the protocol. An event reports a connection that
 /// the peer's process has ended, but not one that this node closed because of a violation.
@@ -19,10 +21,16 @@ use crate::transport::socket::{self, Read};
 /// event is sent.
 pub(super) async fn serve(
     stream: Stream,
-    incoming: Incoming,
+    mut incoming: Incoming,
     peer: NodeId,
     shared: &Rc<ListenerContext>,
 ) -> io::Result<()> {
+    if let Some(tls) = &shared.context.tls {
+        serve_candidate(&stream, &mut incoming, tls, shared).await?;
+    }
+    incoming
+        .decoder
+        .set_max_frame_bytes(shared.context.bounds.max_peer_frame_bytes);
     if let Some(address) = shared.context.peer_address(peer) {
         shared.peers.nudge(&address);
     }
@@ -35,6 +43,35 @@ pub(super) async fn serve(
         shared.local_events.push(Event::PeerReset(address));
     }
     ended
+}
+
+/// Passes on only the messages that are open to candidates, until the certificate is known as that of a node.
+/// Nodes repeat what is lost meanwhile.
+async fn serve_candidate(
+    stream: &Stream,
+    incoming: &mut Incoming,
+    tls: &Tls,
+    shared: &ListenerContext,
+) -> io::Result<()> {
+    let subject = tls.subject(stream).ok_or(io::ErrorKind::PermissionDenied)?;
+    loop {
+        match tls.standing(&subject) {
+            Standing::Peer | Standing::Node => return Ok(()),
+            Standing::Candidate => {}
+            Standing::Client => return Err(io::ErrorKind::PermissionDenied.into()),
+        }
+        while let Some(frame) = incoming.next_frame()? {
+            let message = decode_peer(frame).map_err(handshake::invalid)?;
+            if tls.known().is_open_to_candidates(&subject, &message) {
+                shared.local_events.push(Event::Peer(message));
+            } else {
+                inquire(&shared.context, &subject);
+            }
+        }
+        if incoming.buffer.fill(stream).await? == Read::End {
+            return Err(handshake::closed());
+        }
+    }
 }
 
 async fn read_messages(stream: &Stream, mut incoming: Incoming, shared: &ListenerContext) -> io::Result<()> {

@@ -22,5 +22,5 @@ pub(crate) mod systemd;
 
 pub use listeners::Listeners;
 pub(crate) use server::check_files;
-pub use server::{Server, ServerHandle, run, run_flags};
+pub use server::{Server, ServerHandle, run, run_flags, run_invocation};
 pub(crate) use signals::StopSignals;

@@ -12,7 +12,7 @@ use super::node_thread::{self, NodeSetup};
 use super::signals::{self, StopSignals};
 use super::{storage, systemd};
 use crate::access::AccessFile;
-use crate::config::{Bounds, Config, Flags, HostPort};
+use crate::config::{Bounds, Config, Flags, HostPort, Invocation, NodeTrustFlags};
 use crate::error::ServerError;
 use crate::http::{self, HttpPort, HttpServer, HttpSettings, Served};
 use crate::logging::flush_logging;
@@ -60,15 +60,23 @@ impl Server {
     /// # Errors
     /// When the data directory is locked, damaged or belongs to another node.
     pub fn start_on(config: &Config, listeners: Listeners) -> Result<ServerHandle, ServerError> {
+        Server::start_trusting(config, &NodeTrustFlags::default(), listeners)
+    }
+
+    fn start_trusting(
+        config: &Config,
+        trust: &NodeTrustFlags,
+        listeners: Listeners,
+    ) -> Result<ServerHandle, ServerError> {
         config.raft.validate()?;
         let native = listeners.native_address()?;
         let (http, probes) = (listeners.http_address()?, listeners.probes_address()?);
-        let tls = config.tls.as_ref().map(Tls::new).transpose()?.map(Arc::new);
         let access = config
             .access_file()
             .map(AccessFile::open)
             .transpose()?
             .map(Arc::new);
+        let tls = Tls::new(config, trust, access.clone())?.map(Arc::new);
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
         listeners::announce(config, native, http, probes);
         let storage = storage::open(config)?;
@@ -198,8 +206,8 @@ impl Drop for ServerHandle {
 }
 
 /// Reads the certificates and permissions as a start does, without using ports or the data directory.
-pub(crate) fn check_files(config: &Config) -> Result<(), ServerError> {
-    config.tls.as_ref().map(Tls::new).transpose()?;
+pub(crate) fn check_files(config: &Config, trust: &NodeTrustFlags) -> Result<(), ServerError> {
+    Tls::new(config, trust, None)?;
     config.access_file().map(AccessFile::open).transpose()?;
     Ok(())
 }
@@ -209,7 +217,7 @@ pub(crate) fn check_files(config: &Config) -> Result<(), ServerError> {
 /// # Errors
 /// When it can not start, and when it fails.
 pub fn run(config: &Config) -> Result<(), ServerError> {
-    supervise(config, std::future::pending())
+    supervise(config, &NodeTrustFlags::default(), std::future::pending())
 }
 
 /// Runs a server with the flags of the command line; see [`run`].
@@ -217,18 +225,34 @@ pub fn run(config: &Config) -> Result<(), ServerError> {
 /// # Errors
 /// When it can not start, and when it fails.
 pub fn run_flags(flags: &Flags, config: &Config) -> Result<(), ServerError> {
+    run_trusting(flags, config, &NodeTrustFlags::default())
+}
+
+/// Like [`run_flags`], with all settings of the program.
+///
+/// # Errors
+/// When it can not start, and when it fails.
+pub fn run_invocation(invocation: &Invocation, config: &Config) -> Result<(), ServerError> {
+    run_trusting(&invocation.flags, config, &invocation.node_trust)
+}
+
+fn run_trusting(flags: &Flags, config: &Config, trust: &NodeTrustFlags) -> Result<(), ServerError> {
     if flags.stop_with_input {
-        supervise(config, signals::input_ended())
+        supervise(config, trust, signals::input_ended())
     } else {
-        run(config)
+        supervise(config, trust, std::future::pending())
     }
 }
 
-fn supervise(config: &Config, stop: impl Future<Output = ()>) -> Result<(), ServerError> {
+fn supervise(
+    config: &Config,
+    trust: &NodeTrustFlags,
+    stop: impl Future<Output = ()>,
+) -> Result<(), ServerError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(ServerError::Threads)?;
     open_files::raise_limit();
-    let mut server = Server::start(config)?;
+    let mut server = Server::start_trusting(config, trust, Listeners::bind(config)?)?;
     // Installed after the start: a signal during a long start ends the process at once, which loses nothing.
     let mut signals = runtime.block_on(async { StopSignals::handle() });
     let ended = server.ended.take();

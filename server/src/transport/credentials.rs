@@ -7,7 +7,7 @@ use raftkv_tls::token::is_loopback;
 use raftkv_tls::{CertificateDer, common_name};
 
 use super::tls::Tls;
-use crate::access::{AccessFile, Certificate, Credentials};
+use crate::access::{AccessFile, Certificate, Credentials, Standing};
 
 /// Returns the credentials of a connection from the address `from`. `tls` is `None` for a plain connection;
 /// `chain` is the certificate that its handshake has verified.
@@ -21,7 +21,10 @@ pub(crate) fn credentials(
         rules: access.cloned(),
         certificate: tls.zip(chain).map(|(tls, chain)| Certificate {
             name: chain.first().and_then(common_name).map(Arc::from),
-            is_node: tls.node().is_nodes(chain),
+            is_node: tls
+                .node()
+                .subject(chain)
+                .is_some_and(|subject| tls.standing(&subject) == Standing::Node),
         }),
         is_private: tls.is_some() || from.is_some_and(|from| is_loopback(from.ip())),
     }

@@ -93,7 +93,7 @@ impl Dialer {
             let trust = Trust::begin(self.context.tls.as_ref());
             let stream = match &self.context.tls {
                 None => Stream::from(tcp),
-                Some(tls) => tls.node().dial(tcp, &address.0).await?,
+                Some(tls) => tls.dial(tcp, address).await?,
             };
             let (welcome, incoming) = handshake::greet(&stream, &self.context, speaker).await?;
             Ok(Dialled {

@@ -13,9 +13,10 @@ use raftkv_tls::Stream;
 use thiserror::Error;
 use tokio_util::codec::Decoder;
 
+use super::inquire;
 use super::node_context::{NodeContext, Open};
 use super::socket::{Read, ReadBuffer};
-use crate::access::{Credentials, Login};
+use crate::access::{Credentials, Login, Standing};
 
 /// Additional bytes allowed in a client's frame beside the command. So a command slightly over the limit is
 /// still decoded, and refused with an answer instead of a closed connection.
@@ -106,7 +107,10 @@ pub(crate) async fn receive(
         message: error.to_string(),
     });
     let availability = context.availability(open, hello.speaker);
-    let outcome = negotiate(&hello, &listener(context, availability, proof(context, stream)));
+    let outcome = negotiate(
+        &hello,
+        &listener(context, availability, proof(context, stream, hello.speaker)),
+    );
     let outcome = outcome.and_then(|welcome| login.clone().map(|_| welcome));
     let mut reply = BytesMut::new();
     encode_handshake_reply(&mut reply, &HandshakeReply::from(outcome.clone()));
@@ -115,21 +119,28 @@ pub(crate) async fn receive(
     let speaks = match hello.speaker {
         Speaker::Client => Speaks::Client(login?),
         Speaker::Forwarder => Speaks::Forwarder,
-        Speaker::Peer => {
-            incoming
-                .decoder
-                .set_max_frame_bytes(context.bounds.max_peer_frame_bytes);
-            Speaks::Peer(hello.node.ok_or(HandshakeError::Anonymous)?)
-        }
+        Speaker::Peer => Speaks::Peer(hello.node.ok_or(HandshakeError::Anonymous)?),
     };
     Ok((speaks, incoming))
 }
 
-fn proof(context: &NodeContext, stream: &Stream) -> Proof {
-    match &context.tls {
-        None => Proof::NotAsked,
-        Some(tls) if tls.is_node(stream) => Proof::Node,
-        Some(_) => Proof::NoNode,
+fn proof(context: &Rc<NodeContext>, stream: &Stream, speaker: Speaker) -> Proof {
+    let Some(tls) = &context.tls else {
+        return Proof::NotAsked;
+    };
+    let needed = match speaker {
+        Speaker::Client => return Proof::NoNode,
+        // `native/peer.rs` checks each message of a candidate.
+        Speaker::Peer => Standing::Candidate,
+        Speaker::Forwarder => Standing::Node,
+    };
+    match tls.subject(stream) {
+        Some(subject) if tls.standing(&subject) >= needed => Proof::Node,
+        Some(subject) => {
+            inquire(context, &subject);
+            Proof::NoNode
+        }
+        None => Proof::NoNode,
     }
 }
 

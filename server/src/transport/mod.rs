@@ -16,7 +16,7 @@
 //! tls.rs           certificates                 peer_queue.rs      its unsent messages
 //! node_context.rs  what the handshake contains  forward_link.rs    requests to the leader
 //! open_files.rs    budget of connections        backoff.rs         delays between attempts
-//! credentials.rs   identity of a client
+//! credentials.rs   identity of a client         inquiry.rs         certificates of members
 //! plain_http.rs    answer to misdirected HTTP   survey.rs          status of other members
 //! ```
 
@@ -25,6 +25,7 @@ mod credentials;
 mod dial;
 mod forward_link;
 pub(crate) mod handshake;
+mod inquiry;
 mod names;
 mod node_context;
 pub(crate) mod open_files;
@@ -38,6 +39,7 @@ mod tls;
 pub(crate) use credentials::credentials;
 pub(crate) use dial::Dialer;
 pub(crate) use forward_link::{Forward, ForwardLinks};
+pub(crate) use inquiry::inquire;
 pub(crate) use node_context::{Identity, NodeContext, Open};
 pub(crate) use open_files::{FileBudget, FilePermit};
 pub(crate) use peer_link::PeerLinks;

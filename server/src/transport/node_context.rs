@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use raftkv_protocol::{Address, Availability, ClusterId, HistoryEpoch, Limits, NodeId, NodeName, Speaker};
 
+use super::inquiry::Inquiries;
 use super::tls::Tls;
 use crate::config::Bounds;
 use crate::membership::{FIRST_EPOCH, Membership};
@@ -23,6 +24,7 @@ pub(crate) struct NodeContext {
     pub(crate) bounds: Bounds,
     /// TLS settings; `None`: connections are plain.
     pub(crate) tls: Option<Arc<Tls>>,
+    pub(super) inquiries: Inquiries,
     cluster: Cell<Option<ClusterId>>,
     epoch: Cell<HistoryEpoch>,
     peers: RefCell<BTreeMap<NodeId, Address>>,
@@ -59,6 +61,7 @@ impl NodeContext {
             limits,
             bounds,
             tls,
+            inquiries: Inquiries::default(),
             cluster: Cell::new(identity.cluster),
             epoch: Cell::new(FIRST_EPOCH),
             peers: RefCell::default(),
@@ -84,6 +87,9 @@ impl NodeContext {
 
     pub(crate) fn know_members(&self, membership: &Membership) {
         self.epoch.set(membership.epoch);
+        if let Some(tls) = &self.tls {
+            tls.known().set_members(membership);
+        }
         for member in membership.everyone() {
             self.note_peer(member.identity, &member.address);
         }

@@ -7,8 +7,8 @@ use std::io;
 
 use bytes::BytesMut;
 use raftkv_protocol::{
-    Address, Answer, ClusterId, ConnectionContext, Hello, Member, Request, RequestId, Speaker, Status,
-    decode_response, encode_request,
+    Address, Answer, ClusterId, ConnectionContext, Hello, Member, NodeId, Request, RequestId, Speaker,
+    Status, decode_response, encode_request,
 };
 use raftkv_tls::{Addresses, Stream};
 use tokio::net::TcpStream;
@@ -32,16 +32,25 @@ pub(crate) async fn status(
     cluster: Option<ClusterId>,
     tls: Option<&Tls>,
 ) -> io::Result<Box<Status>> {
-    let stream = connect(&member.address, tls).await?;
+    match status_at(&member.address, cluster, tls).await? {
+        (node, status) if node == member.identity => Ok(status),
+        _ => Err(io::Error::other(
+            "a node with another data directory has its address",
+        )),
+    }
+}
+
+/// Returns identity and status of the node at an address.
+pub(super) async fn status_at(
+    address: &Address,
+    cluster: Option<ClusterId>,
+    tls: Option<&Tls>,
+) -> io::Result<(NodeId, Box<Status>)> {
+    let stream = connect(address, tls).await?;
     // Not as a peer: the end of a peer's connection means that its process has ended.
     let hello = Hello::new(Speaker::Client, cluster, None);
     let greeted = handshake::send_hello(&stream, &hello, MAX_ANSWER_BYTES).await;
     let (welcome, mut incoming) = greeted.map_err(io::Error::other)?;
-    if welcome.node != member.identity {
-        return Err(io::Error::other(
-            "a node with another data directory has its address",
-        ));
-    }
     let mut request = BytesMut::new();
     encode_request(&mut request, RequestId(1), STATUS_TIMEOUT_MS, &Request::Status);
     stream.write_all(&request).await?;
@@ -55,7 +64,7 @@ pub(crate) async fn status(
     };
     let (_, response) = decode_response(frame, &ConnectionContext::from(&welcome)).map_err(invalid)?;
     match response.outcome.map_err(io::Error::other)? {
-        Answer::Status(status) => Ok(status),
+        Answer::Status(status) => Ok((welcome.node, status)),
         _ => Err(io::Error::other("the answer is not a status")),
     }
 }
@@ -113,7 +122,7 @@ async fn connect(address: &Address, tls: Option<&Tls>) -> io::Result<Stream> {
     socket::configure(&tcp)?;
     match tls {
         None => Ok(Stream::from(tcp)),
-        Some(tls) => tls.node().dial(tcp, &address.0).await.map_err(io::Error::other),
+        Some(tls) => tls.dial(tcp, address).await.map_err(io::Error::other),
     }
 }
 

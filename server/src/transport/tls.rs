@@ -5,14 +5,17 @@ use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use raftkv_protocol::Address;
-use raftkv_tls::{CertificateDer, Reload, ServerTls};
+use raftkv_tls::{CertificateDer, HandshakeError, Peers, Reload, ServerTls, Stream, Subject, TlsError};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio_rustls::rustls;
 
-use crate::config::TlsConfig;
+use crate::access::{AccessFile, KnownNodes, NodeRule, Standing};
+use crate::config::{Config, NodeTrustFlags, TlsConfig};
 use crate::error::ServerError;
 use crate::metrics::TlsStatistics;
 
@@ -30,6 +33,9 @@ const REFUSAL_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct Tls {
     node: ServerTls,
+    rule: NodeRule,
+    known: Mutex<KnownNodes>,
+    access: Option<Arc<AccessFile>>,
     /// Signals that the files were read again.
     renewals: watch::Sender<()>,
     warned_at: Mutex<Option<Instant>>,
@@ -39,18 +45,47 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    /// Reads the files.
+    /// Reads the files. `None`: the node has no TLS.
     ///
     /// # Errors
     /// When a file can not be used.
-    pub(crate) fn new(config: &TlsConfig) -> Result<Tls, ServerError> {
-        Ok(Tls {
-            node: ServerTls::new(config.files.clone(), config.clients)?,
+    pub(crate) fn new(
+        config: &Config,
+        trust: &NodeTrustFlags,
+        access: Option<Arc<AccessFile>>,
+    ) -> Result<Option<Tls>, ServerError> {
+        trust.check(config)?;
+        let Some(settings) = &config.tls else {
+            return Ok(None);
+        };
+        let tls = Tls {
+            node: read_files(config, settings, trust)?,
+            rule: match (&trust.tls_node_names[..], &trust.tls_peer_ca) {
+                ([], None) => NodeRule::Known,
+                ([], Some(_)) => NodeRule::Authority,
+                (names, _) => NodeRule::Names(names.iter().map(|name| name.trim().to_owned()).collect()),
+            },
+            known: Mutex::new(KnownNodes::new(
+                &config.peers,
+                config.join.as_ref().map(Address::from),
+            )),
+            access,
             renewals: watch::Sender::new(()),
             warned_at: Mutex::default(),
             refused: AtomicU64::new(0),
             refusal_logged: Mutex::default(),
-        })
+        };
+        let own = tls.node.own_subject();
+        if !trust.tls_node_names.is_empty() && tls.standing(&own) != Standing::Node {
+            let name = own.name.unwrap_or_default();
+            let reason =
+                format!("--tls-node-names must contain its common name {name:?}, and it must name a host");
+            return Err(ServerError::Tls(TlsError::Unfit {
+                certificate: settings.files.certificate.clone().unwrap_or_default(),
+                source: rustls::Error::General(reason),
+            }));
+        }
+        Ok(Some(tls))
     }
 
     /// Settings of TLS with the last valid content of the certificate files. Never waits for a disk.
@@ -73,9 +108,32 @@ impl Tls {
         }
     }
 
-    /// Is the other side of this connection a node?
-    pub(crate) fn is_node(&self, stream: &raftkv_tls::Stream) -> bool {
-        self.node.is_node(stream)
+    pub(crate) fn known(&self) -> MutexGuard<'_, KnownNodes> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The other side of a connection; `None`: it has no certificate.
+    pub(crate) fn subject(&self, stream: &Stream) -> Option<Subject> {
+        self.node.subject(&stream.peer_certificates()?)
+    }
+
+    /// Current rights of a certificate among nodes.
+    pub(crate) fn standing(&self, subject: &Subject) -> Standing {
+        let access = self.access.as_ref().map(|file| file.access());
+        self.known()
+            .standing(&self.rule, subject, &self.node.own_subject(), access.as_deref())
+    }
+
+    /// Dials another node, and remembers its certificate.
+    pub(super) async fn dial(&self, tcp: TcpStream, address: &Address) -> Result<Stream, HandshakeError> {
+        let stream = self.node.dial(tcp, &address.0).await?;
+        let subject = self.subject(&stream).filter(|subject| {
+            matches!(self.rule, NodeRule::Known) || self.standing(subject) == Standing::Node
+        });
+        let reason = "its certificate is not that of a node: check --tls-node-names and --tls-peer-ca";
+        let subject = subject.ok_or_else(|| rustls::Error::General(reason.to_owned()))?;
+        self.known().note_presented(address, subject);
+        Ok(stream)
     }
 
     /// Warns the operator if the certificate does not cover one of these addresses of this node, because
@@ -136,6 +194,21 @@ impl Tls {
     }
 }
 
+/// Reads the certificates. A node without `--peers` and `--join` can do with one that suits only a server.
+fn read_files(config: &Config, settings: &TlsConfig, trust: &NodeTrustFlags) -> Result<ServerTls, TlsError> {
+    let read = |peers| ServerTls::with_peers(settings.files.clone(), settings.clients, peers);
+    if let Some(path) = &trust.tls_peer_ca {
+        return read(Peers::Separate(path.clone()));
+    }
+    match read(Peers::Shared) {
+        Err(reason @ TlsError::Unfit { .. }) if config.peers.is_empty() && config.join.is_none() => {
+            read(Peers::Absent)
+                .inspect(|_| tracing::warn!(%reason, "this node works only as a cluster of one"))
+        }
+        outcome => outcome,
+    }
+}
+
 /// Trust in the other side of a connection. It begins before the certificate is checked, so that no change of
 /// the files in between is missed.
 #[derive(Debug)]
@@ -150,9 +223,10 @@ impl Trust {
     /// Waits until `chain` is not accepted any more, or not in the same role.
     pub(crate) async fn lost(self, chain: Option<Vec<CertificateDer<'static>>>) -> io::Error {
         if let (Trust(Some((tls, mut renewals))), Some(chain)) = (self, chain) {
-            let was_node = tls.node.is_nodes(&chain);
+            let role = || tls.node.subject(&chain).map(|subject| subject.node_use);
+            let first_role = role();
             while renewals.changed().await.is_ok() {
-                if !tls.node.still_accepts(&chain) || tls.node.is_nodes(&chain) != was_node {
+                if !tls.node.still_accepts(&chain) || role() != first_role {
                     let reason = "the other side's certificate is no longer accepted";
                     return io::Error::new(io::ErrorKind::PermissionDenied, reason);
                 }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::config::{Config, ConfigError, Invocation};
+use crate::config::{Config, ConfigError, Flags, Invocation};
 
 /// Reads arguments, variables (`NAME=VALUE ...`), and a file that `RAFTKV_CONFIG` names.
 fn read(arguments: &str, variables: &str, file: &str) -> Result<Invocation, clap::Error> {
@@ -28,7 +28,8 @@ fn the_order_is_flag_variable_file_default() {
 #[test]
 fn every_flag_is_a_variable_and_a_key() {
     let flags = |arguments: &str, variables: &str, file: &str| {
-        format!("{:?}", read(arguments, variables, file).unwrap().flags)
+        let read = read(arguments, variables, file).unwrap();
+        format!("{:?} {:?}", read.flags, read.node_trust)
     };
     for definition in definitions() {
         let name = name_of(&definition);
@@ -125,6 +126,10 @@ fn the_installed_file_is_used_only_if_no_other_node_is_described() {
     ] {
         let typed = crate::config::grammar("raftkv").get_matches_from(line.split(' '));
         let settings = Settings::read(&typed, &Variables::new(), Some(installed.path())).unwrap();
-        assert_eq!(settings.flags().unwrap().storage.cache_mib, cache_mib, "{line}");
+        assert_eq!(
+            settings.flags::<Flags>().unwrap().storage.cache_mib,
+            cache_mib,
+            "{line}"
+        );
     }
 }

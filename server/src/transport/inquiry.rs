@@ -1,0 +1,62 @@
+//! Asks the known nodes for their certificates and members when an unknown certificate claims to be a node. It
+//! can belong to a member that this node has not dialled yet, or that joined while this node was down.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use raftkv_protocol::Address;
+use raftkv_tls::{NodeUse, Subject};
+
+use super::{NodeContext, Tls, survey};
+use crate::access::Standing;
+
+/// Minimum interval between inquiries. With their time limit, it bounds the connections that they open.
+const INTERVAL: Duration = Duration::from_secs(1);
+const TIME_LIMIT: Duration = Duration::from_secs(3);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Times of the last inquiry and of the last warning.
+#[derive(Debug, Default)]
+pub(super) struct Inquiries {
+    begun: Cell<Option<Instant>>,
+    warned: Cell<Option<Instant>>,
+}
+
+/// Starts an inquiry, unless one has just begun. Logs a warning if `subject` stays unknown.
+pub(crate) fn inquire(context: &Rc<NodeContext>, subject: &Subject) {
+    let Some(tls) = context.tls.clone() else { return };
+    if subject.node_use == NodeUse::Excluded || !is_due(&context.inquiries.begun, INTERVAL) {
+        return;
+    }
+    let (context, subject) = (context.clone(), subject.clone());
+    tokio::task::spawn_local(async move {
+        let first = tls.known().addresses();
+        join_all(first.iter().map(|address| ask(&context, &tls, address))).await;
+        let all = tls.known().addresses();
+        join_all(all.difference(&first).map(|address| ask(&context, &tls, address))).await;
+        if tls.standing(&subject) < Standing::Peer && is_due(&context.inquiries.warned, WARNING_INTERVAL) {
+            tracing::warn!(
+                name = ?subject.name.unwrap_or_default(),
+                "ignoring messages from a certificate of no known node; if its holder is a node, list the common \
+                             names of all nodes in --tls-node-names"
+            );
+        }
+    });
+}
+
+async fn ask(context: &NodeContext, tls: &Tls, address: &Address) {
+    let asking = survey::status_at(address, context.cluster(), Some(tls));
+    if let Ok(Ok((_, status))) = tokio::time::timeout(TIME_LIMIT, asking).await {
+        tls.known().note_reported(status.members);
+    }
+}
+
+fn is_due(last: &Cell<Option<Instant>>, interval: Duration) -> bool {
+    let is_due = last.get().is_none_or(|last| last.elapsed() >= interval);
+    if is_due {
+        last.set(Some(Instant::now()));
+    }
+    is_due
+}
