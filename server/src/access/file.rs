@@ -149,6 +149,16 @@ impl AccessFile {
     }
 }
 
+impl Access {
+    /// Parses the content of an access file.
+    ///
+    /// # Errors
+    /// The number of the first invalid line, and the reason.
+    pub fn parse(bytes: &[u8]) -> Result<Access, (usize, String)> {
+        text(bytes).and_then(parse)
+    }
+}
+
 /// Reads the file, and logs its doubtful lines.
 fn read(path: &Path) -> Result<(Access, Problems), AccessError> {
     let bytes =
@@ -156,8 +166,7 @@ fn read(path: &Path) -> Result<(Access, Problems), AccessError> {
             path: path.to_owned(),
             source,
         })?;
-    let content = text(&bytes).and_then(|text| Ok((parse(text)?, Problems::of(text))));
-    let (access, problems) = content.map_err(|(line, what)| AccessError::Line {
+    let access = Access::parse(&bytes).map_err(|(line, what)| AccessError::Line {
         path: path.to_owned(),
         line,
         what: match bytes.contains(&b'\r') && !bytes.contains(&b'\n') {
@@ -165,6 +174,7 @@ fn read(path: &Path) -> Result<(Access, Problems), AccessError> {
             false => what,
         },
     })?;
+    let problems = Problems::of(&String::from_utf8_lossy(&bytes));
     for warning in problems.warnings() {
         tracing::warn!(file = %path.display(), "{warning}");
     }
