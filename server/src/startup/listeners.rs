@@ -196,6 +196,8 @@ mod tests {
         TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("IPv4 works");
         if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
             TcpStream::connect((Ipv6Addr::LOCALHOST, port)).expect("IPv6 works");
+        } else {
+            raftkv_harness::skip("this machine has no IPv6");
         }
     }
 
@@ -218,7 +220,7 @@ mod tests {
         let address = listener.local_addr().expect("bound");
         let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").ok();
         if allowed.and_then(|text| text.trim().parse().ok()).unwrap_or(128) < 400 {
-            return;
+            return raftkv_harness::skip("net.core.somaxconn is below 400");
         }
         // With a shorter queue this would wait for a lost packet, and time out.
         let waiting: Vec<_> = (0..300)
