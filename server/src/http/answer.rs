@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
-use raftkv_protocol::{Header, LeaderHint, Member, Previous, ReadBasis, Record, Status};
+use raftkv_protocol::{Header, LeaderHint, Member, NodeInfo, Previous, ReadBasis, Record, Status};
 use serde::Serialize;
 
 use super::documents::{self, Nullable, Octets, Text, Word};
@@ -58,9 +58,11 @@ pub(super) fn deleted(header: &Header, key: &[u8], written: &Written, previous: 
     json(header, &body)
 }
 
-pub(super) fn status(header: &Header, status: &Status, warnings: Vec<String>) -> Response {
+pub(super) fn status(header: &Header, status: &Status, info: NodeInfo) -> Response {
     let document = documents::Status {
-        warnings: Some(warnings),
+        warnings: Some(info.warnings),
+        cluster_version: info.cluster_version.map(|version| version.0.into()),
+        highest_cluster_version: Some(info.highest_cluster_version.0.into()),
         ..status_document(status)
     };
     json(header, &document)
@@ -80,6 +82,8 @@ pub(super) fn status_document(status: &Status) -> documents::Status<'_> {
         ready: status.ready,
         not_ready_because: status.not_ready_because.as_deref().filter(|_| !status.ready),
         warnings: None,
+        cluster_version: None,
+        highest_cluster_version: None,
         members: member_list(&status.members),
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use axum::extract::{MatchedPath, Request as HttpRequest, State};
 use axum::http::{HeaderValue, Method, Uri, header};
 use axum::response::{IntoResponse, Response};
-use raftkv_protocol::{ErrorCode, Keys, Op, Previous};
+use raftkv_protocol::{Answer, ErrorCode, Keys, Op, Previous, Request};
 
-use super::api::{Outcome, Shared, discard};
+use super::api::{Outcome, Shared, discard, unexpected};
 use super::documents::{Healthy, Set};
 use super::error::HttpError;
 use super::idempotency::IdempotencyKey;
@@ -82,8 +82,10 @@ pub(super) async fn delete_key(State(api): Shared, request: HttpRequest) -> Outc
 
 pub(super) async fn status(State(api): Shared) -> Outcome {
     let (header, status) = api.status().await?;
-    let warnings = api.access.iter().flat_map(|file| file.warnings()).collect();
-    Ok(answer::status(&header, &status, warnings))
+    match api.ask(Request::NodeInfo).await? {
+        (_, Answer::NodeInfo(info)) => Ok(answer::status(&header, &status, info)),
+        (_, other) => Err(unexpected(&other)),
+    }
 }
 
 pub(super) async fn ready(State(api): Shared) -> Outcome {

@@ -381,13 +381,19 @@ fn status_reports_the_node() {
             r#""ready":false,"not_ready_because":"no leader; start the others""#,
         ),
     ] {
-        let answer = Rote::answering(Ok(status_answer(is_ready))).call("GET", "/status", "");
+        let info = raftkv_protocol::NodeInfo::new(None, raftkv_protocol::ClusterVersion::V2);
+        let node = Rote::deciding(move |request| match request {
+            Request::NodeInfo => Ok(Answer::NodeInfo(info.clone())),
+            _ => Ok(status_answer(is_ready)),
+        });
+        let answer = node.call("GET", "/status", "");
         let expected = [
             r#"{"id":"n1","role":"follower","leader":"#,
             leader,
             r#","term":3,"commit_index":8,"applied_index":7,"revision":9,"#,
             r#""cluster_id":"00000000000000c1","version":"1.2.3","#,
             ready,
+            r#","warnings":[],"highest_cluster_version":2"#,
             r#","members":[{"id":"n1","address":"h:1","http":null,"voter":true}]}"#,
         ];
         assert_eq!((status(&answer), &answer.1), ("200", &expected.concat()));

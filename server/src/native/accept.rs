@@ -2,7 +2,6 @@
 
 use std::io;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_tls::{HandshakeError as TlsFailure, Stream};
@@ -11,7 +10,6 @@ use tokio::time::Instant;
 
 use super::connection_limit::{ConnectionLimit, Slot};
 use super::{client, peer};
-use crate::access::AccessFile;
 use crate::queues::LocalEvents;
 use crate::replica::Hop;
 use crate::runtime::{Clients, Inbox, MemoryBudget, WatchRegistry};
@@ -26,8 +24,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) struct ListenerContext {
     pub(crate) context: Rc<NodeContext>,
-    /// `None`: every client may do everything.
-    pub(crate) access: Option<Arc<AccessFile>>,
     pub(crate) clients: Rc<Clients>,
     pub(crate) local_events: Rc<LocalEvents>,
     pub(crate) inbox: Rc<Inbox>,
@@ -76,7 +72,7 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
         .map_err(handshake::invalid)?;
     let (presented, from) = (stream.peer_certificates(), stream.tcp().peer_addr().ok());
     let credentials = credentials(
-        shared.access.as_ref(),
+        context.access.as_ref(),
         context.tls.as_deref(),
         presented.as_deref(),
         from,

@@ -358,7 +358,8 @@ impl NodeLoop {
         Ok(())
     }
 
-    fn answer(&mut self, token: Token, response: Response) {
+    fn answer(&mut self, token: Token, mut response: Response) {
+        self.context.add_warnings(&mut response);
         let waiting = self.inbox.pending().remove(token);
         match waiting {
             Some(Waiting {

@@ -95,6 +95,7 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         setup.limits,
         setup.bounds,
         setup.tls,
+        setup.access,
     ));
     let clients = Rc::new(Clients::default());
     let dialer = Rc::new(Dialer::new(context.clone()));
@@ -154,9 +155,8 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
             file.tend()
         })
     };
-    let access_file = setup.access.clone().map(tend).transpose()?;
+    let access_file = context.access.clone().map(tend).transpose()?;
     let shared = ListenerContext {
-        access: setup.access,
         context: context.clone(),
         clients: clients.clone(),
         local_events: local_events.clone(),

@@ -4,10 +4,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raftkv_protocol::{Address, Availability, ClusterId, HistoryEpoch, Limits, NodeId, NodeName, Speaker};
+use raftkv_protocol::{
+    Address, Answer, Availability, ClusterId, HistoryEpoch, Limits, NodeId, NodeName, Response, Speaker,
+};
 
 use super::inquiry::Inquiries;
 use super::tls::Tls;
+use crate::access::AccessFile;
 use crate::config::Bounds;
 use crate::membership::{FIRST_EPOCH, Membership};
 
@@ -24,6 +27,8 @@ pub(crate) struct NodeContext {
     pub(crate) bounds: Bounds,
     /// TLS settings; `None`: connections are plain.
     pub(crate) tls: Option<Arc<Tls>>,
+    /// `None`: every client may do everything.
+    pub(crate) access: Option<Arc<AccessFile>>,
     pub(super) inquiries: Inquiries,
     cluster: Cell<Option<ClusterId>>,
     epoch: Cell<HistoryEpoch>,
@@ -54,6 +59,7 @@ impl NodeContext {
         limits: Limits,
         bounds: Bounds,
         tls: Option<Arc<Tls>>,
+        access: Option<Arc<AccessFile>>,
     ) -> NodeContext {
         NodeContext {
             identity: identity.identity,
@@ -61,11 +67,19 @@ impl NodeContext {
             limits,
             bounds,
             tls,
+            access,
             inquiries: Inquiries::default(),
             cluster: Cell::new(identity.cluster),
             epoch: Cell::new(FIRST_EPOCH),
             peers: RefCell::default(),
             is_stopping: Cell::new(false),
+        }
+    }
+
+    /// Adds the problems of files, which the replica does not know, to a description of this node.
+    pub(crate) fn add_warnings(&self, response: &mut Response) {
+        if let (Ok(Answer::NodeInfo(info)), Some(file)) = (&mut response.outcome, &self.access) {
+            info.warnings.extend(file.warnings());
         }
     }
 

@@ -161,6 +161,13 @@ fn a_change_of_the_file_holds_without_a_restart_and_nonsense_changes_nothing() {
         }
     });
     ok(kvctl("alice", &["set", "app/a", "2"]));
+    let status = kvctl("alice", &["status"]);
+    assert!(
+        status.stderr.contains("warning: n1: line 1 of the access file"),
+        "{status:?}"
+    );
+    assert!(ok(status).ends_with("ready, 1 warning\n"));
+    assert!(ok(kvctl("alice", &["status", "-o", "json"])).contains("line 1 of the access file"));
 
     write(cluster.directory(), "client admin\nalice read public/\n");
     let ended = watch.wait(Deadline::seconds(GENEROUS));

@@ -3,18 +3,23 @@
 mod repeating;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
 use raftkv_client::command_line::parse_duration;
-use raftkv_client::{ClusterId, Error, ErrorCode, Member, RoleName, Status as NodeStatus};
+use raftkv_client::{ClusterId, Error, ErrorCode, Member, NodeInfo, RoleName, Status as NodeStatus};
 use serde_json::{Value, json};
 
 use crate::arguments::{Format, Options};
+use crate::cluster_version;
 use crate::each::ask_each;
 use crate::outcome::{Outcome, Trouble};
 use crate::output;
 use crate::table::{Table, columns};
+
+/// Width of lines beyond which the text on a terminal omits the log indexes.
+const NARROW_COLUMNS: usize = 80;
 
 /// Print the status of all nodes
 ///
@@ -33,6 +38,14 @@ pub(crate) struct Status {
 struct Found {
     address: String,
     outcome: Result<NodeStatus, Error>,
+    /// Versions and warnings; `None`: no answer.
+    info: Option<NodeInfo>,
+}
+
+impl Found {
+    fn warnings(&self) -> &[String] {
+        self.info.as_ref().map_or(&[], |info| &info.warnings)
+    }
 }
 
 impl Status {
@@ -45,6 +58,7 @@ impl Status {
         }
         let survey = Survey::take(options, options.timeout).await?;
         output::write(&survey.formatted(options.output))?;
+        survey.print_remarks(options.output);
         let nodes = survey.nodes;
         if options.output != Format::Json && !knows_leader(&nodes) {
             eprintln!(
@@ -100,9 +114,34 @@ impl Survey {
         })
     }
 
+    /// Prints warnings and the cluster version to standard error, so that the output has one line per node.
+    fn print_remarks(&self, format: Format) {
+        if format == Format::Json {
+            return;
+        }
+        let mut infos = BTreeMap::new();
+        for node in &self.nodes {
+            let Ok(status) = &node.outcome else { continue };
+            for warning in node.warnings() {
+                eprintln!("warning: {}: {warning}", status.name);
+            }
+            if !is_of_another(status, self.cluster) {
+                infos.insert(status.name.to_string(), node.info.as_ref());
+            }
+        }
+        let infos: Vec<_> = self.members.keys().map(|name| *infos.get(name)?).collect();
+        if let Some(summary) = cluster_version::summary(&infos) {
+            eprintln!("{summary}");
+        }
+    }
+
     fn formatted(&self, format: Format) -> Vec<u8> {
         match format {
-            Format::Text => text(&self.nodes, &self.members, self.cluster).into_bytes(),
+            Format::Text => {
+                let text = |is_narrow| text(&self.nodes, &self.members, self.cluster, is_narrow);
+                let is_wide = text(false).lines().any(|line| line.len() > NARROW_COLUMNS);
+                text(is_wide && io::stdout().is_terminal()).into_bytes()
+            }
             Format::Table => table(&self.nodes, &self.members, self.cluster),
             Format::Json => output::document(&json(&self.nodes, &self.members, self.cluster)),
         }
@@ -125,10 +164,16 @@ fn refusal(found: &[Found]) -> Option<Error> {
 /// Asks the nodes at all of these addresses in parallel.
 async fn ask(options: &Options, addresses: &[String], limit: Duration) -> Result<Vec<Found>, Error> {
     let answers = ask_each(options, addresses.iter().cloned(), |client| async move {
-        let answer = tokio::time::timeout(limit, client.status()).await;
+        // The status comes last: it teaches the client other members, which could then answer for this node.
+        let both = async { Ok((client.node_info().await?, client.status().await?)) };
+        let answer = tokio::time::timeout(limit, both).await;
         answer.unwrap_or(Err(Error::TimedOut { after: limit }))
     });
-    let found = |(address, outcome)| Found { address, outcome };
+    let found = |(address, answer): (_, Result<(NodeInfo, _), _>)| Found {
+        address,
+        info: answer.as_ref().ok().map(|(info, _)| info.clone()),
+        outcome: answer.map(|(_, status)| status),
+    };
     Ok(answers.await?.into_iter().map(found).collect())
 }
 
@@ -225,7 +270,12 @@ fn name_at<'a>(members: &'a BTreeMap<String, Member>, address: &str) -> Option<&
         .map(|member| &*member.name.0)
 }
 
-fn text(nodes: &[Found], members: &BTreeMap<String, Member>, cluster: Option<ClusterId>) -> String {
+fn text(
+    nodes: &[Found],
+    members: &BTreeMap<String, Member>,
+    cluster: Option<ClusterId>,
+    is_narrow: bool,
+) -> String {
     let rows: Vec<Vec<String>> = nodes
         .iter()
         .map(|node| match &node.outcome {
@@ -235,8 +285,12 @@ fn text(nodes: &[Found], members: &BTreeMap<String, Member>, cluster: Option<Clu
                 node.address.clone(),
                 format!("term {}", status.term),
                 format!("revision {}", status.revision),
-                format!("applied {} of {}", status.applied_index, status.commit_index),
-                readiness(status, cluster),
+                match status.commit_index.saturating_sub(status.applied_index) {
+                    0 if is_narrow => String::new(),
+                    behind if is_narrow => format!("{behind} to apply"),
+                    _ => format!("applied {} of {}", status.applied_index, status.commit_index),
+                },
+                readiness(node, status, cluster),
             ],
             Err(error) => {
                 let name = name_at(members, &node.address).unwrap_or("-").to_owned();
@@ -282,7 +336,7 @@ fn table(nodes: &[Found], members: &BTreeMap<String, Member>, cluster: Option<Cl
                 status.revision.to_string(),
                 status.applied_index.to_string(),
                 status.commit_index.to_string(),
-                readiness(status, cluster),
+                readiness(node, status, cluster),
             ],
             Err(error) => {
                 let name = name_at(members, &node.address).unwrap_or("-");
@@ -296,12 +350,17 @@ fn table(nodes: &[Found], members: &BTreeMap<String, Member>, cluster: Option<Cl
     table.take()
 }
 
-fn readiness(status: &NodeStatus, cluster: Option<ClusterId>) -> String {
+fn readiness(node: &Found, status: &NodeStatus, cluster: Option<ClusterId>) -> String {
     let ready = match (&status.not_ready_because, status.ready) {
         (None, true) => "ready".to_owned(),
         (Some(hindrance), true) => format!("ready, but {hindrance}"),
         (Some(reason), false) => format!("not ready: {reason}"),
         (None, false) => "not ready".to_owned(),
+    };
+    let ready = match node.warnings().len() {
+        0 => ready,
+        1 => format!("{ready}, 1 warning"),
+        count => format!("{ready}, {count} warnings"),
     };
     match status.cluster.filter(|_| is_of_another(status, cluster)) {
         Some(other) => format!("belongs to another cluster ({other}), {ready}"),
@@ -313,7 +372,7 @@ fn json(nodes: &[Found], members: &BTreeMap<String, Member>, cluster: Option<Clu
     let nodes: Vec<Value> = nodes
         .iter()
         .map(|node| match &node.outcome {
-            Ok(status) => status_json(&node.address, status, cluster),
+            Ok(status) => status_json(node, status, cluster),
             Err(error) => json!({
                 "id": name_at(members, &node.address),
                 "endpoint": node.address,
@@ -326,10 +385,10 @@ fn json(nodes: &[Found], members: &BTreeMap<String, Member>, cluster: Option<Clu
 }
 
 /// Returns the fields of `GET /status`, with the endpoint that answered.
-fn status_json(address: &str, status: &NodeStatus, cluster: Option<ClusterId>) -> Value {
+fn status_json(node: &Found, status: &NodeStatus, cluster: Option<ClusterId>) -> Value {
     json!({
         "id": &*status.name.0,
-        "endpoint": address,
+        "endpoint": node.address,
         "reachable": true,
         "role": role(status.role),
         "leader": status.leader.as_ref().map(ToString::to_string),
@@ -340,6 +399,9 @@ fn status_json(address: &str, status: &NodeStatus, cluster: Option<ClusterId>) -
         "cluster_id": status.cluster.map(|cluster| cluster.to_string()),
         "in_another_cluster": is_of_another(status, cluster),
         "version": status.version,
+        "cluster_version": node.info.as_ref().and_then(|info| info.cluster_version),
+        "highest_cluster_version": node.info.as_ref().map(|info| info.highest_cluster_version),
+        "warnings": node.warnings(),
         "ready": status.ready,
         "not_ready_because": status.not_ready_because.as_ref().filter(|_| !status.ready),
         "hindrance": status.not_ready_because.as_ref().filter(|_| status.ready),
@@ -362,5 +424,41 @@ fn role(role: RoleName) -> &'static str {
         RoleName::Follower => "follower",
         RoleName::Candidate => "candidate",
         RoleName::Learner => "learner",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_client::Revision;
+
+    use super::*;
+
+    #[test]
+    fn the_narrow_text_of_a_busy_cluster_fits_a_terminal() {
+        let status = NodeStatus {
+            name: "node1".into(),
+            role: RoleName::Follower,
+            leader: None,
+            term: 120,
+            commit_index: 1_234_567_890,
+            applied_index: 1_234_567_890,
+            revision: Revision(1_000_234_567_890),
+            cluster: None,
+            version: String::new(),
+            ready: true,
+            not_ready_because: None,
+            members: Vec::new(),
+        };
+        let node = Found {
+            address: "192.168.100.101:7001".to_owned(),
+            outcome: Ok(status),
+            info: None,
+        };
+        let line = text(&[node], &BTreeMap::new(), None, true);
+        assert_eq!(
+            line,
+            "node1  follower  192.168.100.101:7001  term 120  revision 1000234567890  ready\n"
+        );
+        assert!(line.len() <= NARROW_COLUMNS);
     }
 }

@@ -286,6 +286,8 @@ documents! {
         ready: bool = "Does this node serve requests?",
         not_ready_because: Option<&'a str> = "Why it does not.",
         warnings: Option<Vec<String>> = "Only in /status: problems of this node's access file.",
+        cluster_version: Option<u64> = "Only in /status of a member: the version of the cluster.",
+        highest_cluster_version: Option<u64> = "Only in /status: the highest one that this node can apply.",
         members: Vec<Member<'a>> =
             "The members as this node knows them. If it is not ready, they may have changed since.",
     }

@@ -32,6 +32,7 @@ pub(super) async fn wait(options: &Options, limit: Duration) -> Result<Outcome, 
         if readiness.is_ok() || start.elapsed() >= limit {
             bar.finish_and_clear();
             output::write(&survey.formatted(options.output))?;
+            survey.print_remarks(options.output);
             readiness.map_err(|reason| Trouble::NotReady { after: limit, reason })?;
             return Ok(Outcome::Done);
         }
@@ -88,6 +89,7 @@ async fn print_changes(options: &Options) -> Result<Outcome, Trouble> {
             if printed.write()? == Reader::Gone {
                 return Ok(Outcome::Done);
             }
+            survey.print_remarks(options.output);
             last = current;
         }
         sleep(WATCH_INTERVAL).await;
