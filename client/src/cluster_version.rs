@@ -16,7 +16,7 @@ impl Client {
             Ok(Answer::NodeInfo(info)) => Ok(info),
             Ok(other) => Err(unexpected("the versions of a node", &other, Applied::No)),
             // The request has no arguments, so only a node that does not know it refuses it.
-            Err(Error::Rejected(failure)) if failure.code == ErrorCode::BadRequest => {
+            Err(Error::Rejected(failure)) if failure.code == ErrorCode::MembershipRefused => {
                 Ok(NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V1))
             }
             Err(error) => Err(error),

@@ -256,7 +256,7 @@ impl Connection {
                     "the server at {} can apply only cluster version 1; upgrade all nodes",
                     self.address
                 );
-                return Err(Failure::new(ErrorCode::BadRequest, message));
+                return Err(Failure::new(ErrorCode::MembershipRefused, message));
             }
             _ => encode_request(&mut self.outgoing, id, timeout_ms, request),
         }
