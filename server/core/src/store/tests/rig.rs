@@ -163,6 +163,7 @@ impl<B: Base> Applier<B> {
     pub(in crate::store) fn raise_version(&mut self) {
         let payload = Membership::of(ClusterId(1), Vec::new()).encode_at(ClusterVersion::HIGHEST);
         let entry = self.entry(EntryKind::Configuration, 0, payload);
+        self.log.push(entry.clone());
         self.apply_first(&[entry]);
     }
 

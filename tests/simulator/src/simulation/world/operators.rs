@@ -214,7 +214,7 @@ impl World {
             | MemberCommand::TransferLeader { .. } => None,
         };
         let forced = self.forced(&command, leaves);
-        let operation = self.next_operation();
+        let operation = self.next_operation_id();
         if !matches!(command, MemberCommand::TransferLeader { .. }) {
             let until = self.now + AFTERMATH * patience_us;
             self.operators.asked.insert(
@@ -234,7 +234,7 @@ impl World {
         self.hand(via, waiting, Request::Member(command), patience_us);
     }
 
-    pub(super) fn next_operation(&mut self) -> OperationId {
+    pub(super) fn next_operation_id(&mut self) -> OperationId {
         self.operators.operations += 1;
         OperationId(self.operators.operations)
     }

@@ -207,6 +207,7 @@ fn outlives_recovery(happening: &Happening) -> bool {
         | Happening::LagEnds { .. }
         | Happening::ClockIsTrue { .. }
         | Happening::Accuse { .. }
+        | Happening::Upgrade
         | Happening::SweepBegins
         | Happening::SweepEnds
         | Happening::Settle

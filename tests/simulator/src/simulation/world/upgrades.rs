@@ -86,7 +86,7 @@ impl World {
             self.kill(slot, Remains::PageCache, REPLACE_US);
         } else {
             self.upgrades.has_tried_to_raise = true;
-            let waiting = Waiting::Operator(self.next_operation());
+            let waiting = Waiting::Operator(self.next_operation_id());
             self.hand(slot, waiting, Request::RaiseClusterVersion, PATIENCE_US);
         }
     }
