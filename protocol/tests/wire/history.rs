@@ -12,7 +12,7 @@ use crate::messages::CONTEXT;
 
 /// Checks the encoding of a request after its group, id and time-out.
 #[track_caller]
-fn assert_request(request: Request, golden: &[u8]) {
+pub(crate) fn assert_request(request: Request, golden: &[u8]) {
     let encoded = body(|out| encode_request(out, RequestId(1), 2, &request));
     assert_eq!(&encoded[3..], golden);
     let decoded = decode_request(encoded, &Limits::default()).expect("a request");
@@ -21,7 +21,7 @@ fn assert_request(request: Request, golden: &[u8]) {
 
 /// Checks the encoding of an answer after its group, id, term and revision.
 #[track_caller]
-fn assert_answer(answer: Answer, golden: &[u8]) {
+pub(crate) fn assert_answer(answer: Answer, golden: &[u8]) {
     let encoded = Bytes::from([b"\0\x01\x02\x03", golden].concat());
     let (id, response) = decode_response(encoded.clone(), &CONTEXT).expect("a response");
     assert_eq!(response.outcome, Ok(answer));

@@ -1,5 +1,6 @@
 //! Tests of the public wire API: round trips of all messages, hostile bytes, and golden bytes.
 
+mod cluster_version;
 mod frames;
 mod golden;
 mod history;

@@ -1,0 +1,70 @@
+//! Golden bytes of the messages about the cluster version, and of the commands of version 2.
+
+use bytes::Bytes;
+use raftkv_protocol::{
+    Answer, CLUSTER_VERSIONS, CheckedCommand, ClusterVersion, ErrorCode, Limits, MembershipMessage, NodeId,
+    NodeInfo, PeerMessage, Request, VersionMessage, decode_peer, decode_response, encode_peer,
+};
+
+use crate::body;
+use crate::history::{assert_answer, assert_request};
+use crate::messages::CONTEXT;
+
+#[test]
+fn requests_and_answers_keep_their_bytes_and_later_fields_are_ignored() {
+    assert_request(Request::NodeInfo, &[14]);
+    assert_request(Request::RaiseClusterVersion, &[15]);
+    let info = Answer::NodeInfo(NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V2));
+    assert_answer(info.clone(), &[23, 1, 1, 2, 0]);
+    let longer = Bytes::from_static(&[0, 1, 2, 3, 23, 1, 1, 2, 0, 99]);
+    assert_eq!(decode_response(longer, &CONTEXT).unwrap().1.outcome, Ok(info));
+}
+
+#[test]
+fn messages_between_nodes_keep_their_bytes_and_need_their_feature() {
+    let (from, identity, highest, number) = ("a".into(), NodeId(7), ClusterVersion::V2, 9);
+    for (message, golden) in [
+        (VersionMessage::Query { from, number }, &[0, 1, b'a', 9][..]),
+        (
+            VersionMessage::Reply {
+                identity,
+                highest,
+                number,
+            },
+            &[1, 7, 2, 9],
+        ),
+        (VersionMessage::NewNode { identity, highest }, &[2, 7, 2]),
+    ] {
+        let message = PeerMessage::Membership(MembershipMessage::Version(message));
+        assert_eq!(message.features(), CLUSTER_VERSIONS);
+        let encoded = body(|out| encode_peer(out, &message));
+        assert_eq!(encoded, [&[0, 3, 5], golden].concat());
+        assert_eq!(decode_peer(encoded).unwrap(), message);
+    }
+}
+
+#[test]
+fn commands_of_the_leader_keep_their_bytes_and_are_refused_from_clients() {
+    for (command, golden) in [
+        (CheckedCommand::wall_time(300), &[14, 0xac, 2][..]),
+        (
+            CheckedCommand::authors(vec!["a".into()], vec![None, Some(0)]),
+            &[15, 1, 1, b'a', 2, 0, 1, 0],
+        ),
+    ] {
+        assert_eq!(command.encoded(), golden);
+        assert_eq!(command.cluster_version(), ClusterVersion::V2);
+        assert!(CheckedCommand::from_client(command.encoded().clone(), &Limits::default()).is_err());
+    }
+}
+
+/// A released client ends its connection at any other code. A new one needs a feature bit, and a known code in
+/// its place for clients without that bit.
+#[test]
+fn only_the_released_error_codes_exist() {
+    let decode = |number| postcard::from_bytes::<ErrorCode>(&[number]).ok();
+    assert_eq!(
+        (decode(19), decode(20)),
+        (Some(ErrorCode::PermissionDenied), None)
+    );
+}
