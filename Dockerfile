@@ -2,8 +2,8 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --bin server --bin kvctl
-RUN packaging/image/root target/release /image
+RUN cargo build --profile dist --locked --bin server --bin kvctl
+RUN packaging/image/root target/dist /image
 
 FROM scratch
 COPY --from=build /image /

@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-cargo build --release --quiet --package raftkv-server --bin server
-cargo build --release --quiet --package raftkv-client --bin kvbench --features etcd,redis
+cargo build --profile dist --quiet --package raftkv-server --bin server
+cargo build --profile dist --quiet --package raftkv-client --bin kvbench --features etcd,redis
 # kvbench stores the data next to its own binary, which is on a disk. /tmp may be in memory.
-exec "${CARGO_TARGET_DIR:-target}/release/kvbench" compare "$@"
+exec "${CARGO_TARGET_DIR:-target}/dist/kvbench" compare "$@"

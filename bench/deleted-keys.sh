@@ -16,8 +16,8 @@ port=${PORT:-7581}         # native port; HTTP uses the next one
 flags=${FLAGS:-}           # additional flags of the server
 
 if [ -z "${BIN_DIR:-}" ]; then
-    cargo build --release --quiet --package raftkv-server --bin server --package raftkv-client --bins
-    BIN_DIR=${CARGO_TARGET_DIR:-target}/release
+    cargo build --profile dist --quiet --package raftkv-server --bin server --package raftkv-client --bins
+    BIN_DIR=${CARGO_TARGET_DIR:-target}/dist
 fi
 BIN_DIR=$(cd "$BIN_DIR" && pwd)
 work=$(mktemp -d)

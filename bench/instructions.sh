@@ -15,8 +15,8 @@ baseline=bench/instructions.baseline
 tolerance=${TOLERANCE:-3}
 
 command -v valgrind >/dev/null || { echo "valgrind is not installed" >&2; exit 2; }
-cargo build --release --quiet --package raftkv-bench --bin instructions
-program=${CARGO_TARGET_DIR:-target}/release/instructions
+cargo build --profile dist --quiet --package raftkv-bench --bin instructions
+program=${CARGO_TARGET_DIR:-target}/dist/instructions
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 

@@ -18,8 +18,8 @@ port=${PORT:-7571}                 # native port; HTTP uses the next one
 flags=${FLAGS:-}                   # additional flags of the server
 
 if [ -z "${BIN_DIR:-}" ]; then
-    cargo build --release --quiet --package raftkv-server --bin server --package raftkv-client --bin kvbench
-    BIN_DIR=${CARGO_TARGET_DIR:-target}/release
+    cargo build --profile dist --quiet --package raftkv-server --bin server --package raftkv-client --bin kvbench
+    BIN_DIR=${CARGO_TARGET_DIR:-target}/dist
 fi
 mkdir -p "${CARGO_TARGET_DIR:-target}"
 # The directory is below target/, because /tmp may be in memory.
