@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::objects::{Object, Within};
+use super::objects::{Object, Within, number};
 use super::record::Record;
 use super::source::Source;
 use crate::export::END;
@@ -76,7 +76,7 @@ impl Decoder {
         if let Some(error) = object.field("error").as_str() {
             return Err(format!("the listing ends with the error {error:?}"));
         }
-        if let Some(keys) = object.field(END)["keys"].as_u64() {
+        if let Some(keys) = number(&object.field(END)["keys"]).map(|keys| keys as u64) {
             self.missing = self.missing.saturating_add(keys.saturating_sub(self.records));
         } else if object.has("kvs") || object.has("header") {
             self.has_more = *object.field("more") == true || object.field("cursor").is_string();

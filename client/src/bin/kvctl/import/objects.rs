@@ -83,6 +83,8 @@ impl From<serde_json::Error> for Unreadable {
             .replace(&format!(" at line {line} column "), " at column ");
         if reason.starts_with("invalid unicode") {
             reason.push_str("; save the file as UTF-8");
+        } else if error.is_syntax() {
+            reason.insert_str(0, "invalid JSON, ");
         }
         Unreadable::Invalid { line, reason }
     }
@@ -174,4 +176,9 @@ impl Object {
     pub(super) fn field(&self, name: &str) -> &Value {
         self.fields.get(name).unwrap_or(&Value::Null)
     }
+}
+
+/// Returns a number, also if it is written as a string.
+pub(super) fn number(value: &Value) -> Option<f64> {
+    value.as_f64().or_else(|| value.as_str()?.parse().ok())
 }

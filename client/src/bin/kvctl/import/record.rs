@@ -9,6 +9,7 @@ use raftkv_client::LeaseId;
 use raftkv_protocol::{MAX_TTL_MS, parse_duration};
 use serde_json::{Map, Value};
 
+use super::objects::number;
 use super::source::Source;
 use crate::export::TTL;
 
@@ -29,7 +30,7 @@ impl Record {
     pub(super) fn take(fields: &mut Fields, source: Source) -> Result<Record, String> {
         // These values mean "none".
         fields.retain(|name, value| match name.as_str() {
-            "flags" | "lease" if *value == 0 => false,
+            "flags" | "lease" if *value == 0 || *value == "0" => false,
             _ => !value.is_null(),
         });
         let key = take_bytes(fields, "key", source)?.ok_or("it has neither key nor key_base64")?;
@@ -70,7 +71,7 @@ fn take_ttl(fields: &mut Fields) -> Result<Option<Duration>, String> {
         let invalid = || format!("its {TTL} is not a number of seconds from 0.001 to 100 years");
         return ttl(&value).map(Some).ok_or_else(invalid);
     }
-    let remaining = |value: &Value| ttl(value).or((*value == 0.0).then_some(Duration::ZERO));
+    let remaining = |value: &Value| ttl(value).or((number(value) == Some(0.0)).then_some(Duration::ZERO));
     Ok(take_valid(fields, "remaining_seconds", remaining).or_else(|| take_valid(fields, "ttl", ttl)))
 }
 
@@ -83,7 +84,7 @@ fn take_valid<T>(fields: &mut Fields, name: &str, parse: impl Fn(&Value) -> Opti
 
 /// Parses a number of seconds, or a duration with units.
 fn ttl(value: &Value) -> Option<Duration> {
-    let ttl = match value.as_f64().or_else(|| value.as_str()?.parse().ok()) {
+    let ttl = match number(value) {
         Some(seconds) => Duration::try_from_secs_f64(seconds).ok()?,
         None => parse_duration(value.as_str()?).ok()?,
     };

@@ -5,7 +5,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::ValueEnum;
 
-use super::objects::{Object, Within};
+use super::objects::{Object, Within, number};
 
 /// Store that wrote the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -38,7 +38,7 @@ impl Source {
         if is_of_etcd || record.within == Within::EtcdListing {
             return Some(Source::Etcd);
         }
-        record.field("flags").is_number().then_some(Source::Consul)
+        number(record.field("flags")).map(|_| Source::Consul)
     }
 
     /// Reports whether this source can have written the record.

@@ -45,6 +45,7 @@ fn only_the_encoding_of_the_source_is_decoded() {
 {"key":"YWJj","value":"ZGIx","create_revision":2,"mod_revision":2,"version":1} -> YWJj=ZGIx
 {"kvs":[{"key":"YWJj","mod_revision":2,"value":"ZGIx","version":1}],"revision":2} -> YWJj=ZGIx
 [{"key":"k","flags":0,"value":"////"}] -> k=\xff\xff\xff
+[{"key":"k","flags":"0","value":"ZGIx"}] -> k=db1
 {"key":"d/","flags":0,"value":""} {"key":"k","flags":0,"value":"ZGIx"} -> d/= k=db1
 {"key":"k","flags":0,"value":"8080"} -> k=8080
 {"key":"k","flags":0,"value":"ZGIx"} {"key":"l","flags":0,"value":"db1"} -> k=ZGIx l=db1
@@ -92,7 +93,7 @@ fn unused_missing_and_doubtful_data_is_reported() {
 [{"key":"k","flags":42,"value":""}] -> not used: "flags"
 {"key":"k","value":"ZGIx"} -> --format consul
 {"key":"k","flags":0,"value":"8080"} -> --format consul
-{"end":{"keys":2}} {"end":{"keys":0}} -> 2 records of the export are missing
+{"end":{"keys":2.0}} {"end":{"keys":"0"}} -> 2 records of the export are missing
 {"header":{},"kvs":[],"more":true} -> without a limit
 {"kvs":[],"cursor":"x"} -> without a limit
 {"header":{},"kvs":[{"key":"YQ=="}]} -> 1 records have no value"#;
