@@ -75,6 +75,11 @@ impl Channel {
         self.begin(path, framed(first), false).await
     }
 
+    /// Reports whether the connection can still begin calls.
+    pub async fn is_open(&self) -> bool {
+        self.sender.clone().ready().await.is_ok()
+    }
+
     async fn begin(&self, path: &str, first: Bytes, is_last: bool) -> Result<Streaming, Status> {
         let mut request = Request::post(format!("{}{path}", self.origin))
             .header(header::CONTENT_TYPE, CONTENT_TYPE)
