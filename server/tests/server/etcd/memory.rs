@@ -220,6 +220,7 @@ fn requests_beyond_the_queue_are_refused_and_the_others_finish() {
             .count()
     };
     assert!(count(Code::InvalidArgument) >= 512);
+    assert!(count(Code::ResourceExhausted) > 0);
     assert_eq!(
         count(Code::InvalidArgument) + count(Code::ResourceExhausted),
         1500
@@ -306,10 +307,10 @@ fn a_listing_of_keys_does_not_hold_their_values() {
         }
     });
     let txn = message!(TxnRequest {
-        success: vec![keys; 6]
+        success: vec![keys; 16]
     });
     let read: TxnResponse =
         block_on(async { Etcd::of(&cluster, 0).await.call("KV/Txn", txn).await.unwrap() });
-    assert_eq!(read.responses[5].response_range.as_ref().unwrap().kvs.len(), 400);
-    assert_peak_below(&cluster, before + 60);
+    assert_eq!(read.responses[15].response_range.as_ref().unwrap().kvs.len(), 400);
+    assert_peak_below(&cluster, before + 100);
 }
