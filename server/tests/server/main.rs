@@ -17,6 +17,7 @@ mod members;
 mod metrics;
 mod native_input;
 mod node_rights;
+mod parsers;
 mod probes;
 mod process;
 mod program;
