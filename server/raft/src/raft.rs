@@ -141,6 +141,14 @@ impl Raft {
         }
     }
 
+    /// Makes a leader announce the commit of all entries so far without
+    /// [`commit_notice_delay`](crate::Config::commit_notice_delay), because a follower waits for one of them.
+    pub fn expedite_commit_notice(&mut self) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.expedite_commit_notice(&self.shared);
+        }
+    }
+
     /// Appends the queued proposals of a deposed leader under the newer term (R26): a planted bug.
     fn append_as_follower(&mut self, proposals: Vec<Proposal>) -> EntryId {
         let first = self.shared.log.last().index.next();

@@ -1,10 +1,12 @@
 //! Requests that this node has forwarded to the leader, because only a leader can carry them out. A request is
 //! forwarded once, and sent again only if it was certainly not carried out.
+//!
+//! The answer to a write waits until this node has applied it, so that the client's next local read sees it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_protocol::{Address, ErrorCode, Request, Response, ScrubCommand};
+use raftkv_protocol::{Address, Answer, ErrorCode, Request, Response, ScrubCommand};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, mutant};
 
@@ -18,6 +20,9 @@ use super::{Effect, ForwardOutcome, Token};
 /// Maximum time to wait for answers of a former leader once another node leads: it may be disconnected and
 /// never answer.
 const FORMER_LEADER_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
+
+/// Maximum time for which an answer waits for the local store. A node that lags more still reports the result.
+const APPLIED_WITHIN: Duration = Duration::from_secs(1);
 
 /// A request that only the leader can carry out.
 #[derive(Debug)]
@@ -101,6 +106,17 @@ impl Forwarded {
     }
 }
 
+/// The leader's answer to a write that this node has not applied yet.
+#[derive(Debug)]
+struct Unapplied {
+    token: Token,
+    response: Response,
+    /// Time at which the client's request times out.
+    deadline: Time,
+    /// End of the wait; the first poll sets it.
+    until: Option<Time>,
+}
+
 /// Forwarded requests that have no answer yet.
 #[derive(Debug)]
 pub(super) struct Forwards {
@@ -108,6 +124,7 @@ pub(super) struct Forwards {
     sent: BTreeMap<Token, Forwarded>,
     /// Not later than the first deadline.
     until: Time,
+    unapplied: Vec<Unapplied>,
 }
 
 impl Forwards {
@@ -115,11 +132,13 @@ impl Forwards {
         Forwards {
             sent: BTreeMap::new(),
             until: Time::NEVER,
+            unapplied: Vec::new(),
         }
     }
 
     pub(super) fn next_deadline(&self) -> Time {
-        self.until
+        let waits = self.unapplied.iter().filter_map(|answer| answer.until);
+        waits.fold(self.until, Time::min)
     }
 
     /// Number of forwarded membership changes.
@@ -180,6 +199,14 @@ impl Forwards {
                 }
                 return Some(request);
             }
+            ForwardOutcome::Answered(response) if is_write && !is_renewal(&response) => {
+                self.unapplied.push(Unapplied {
+                    token,
+                    response: passed_on(core, response),
+                    deadline: request.deadline(),
+                    until: None,
+                });
+            }
             ForwardOutcome::Answered(response) => out.finish(token, passed_on(core, response)),
             ForwardOutcome::NotSent => return Some(request),
             ForwardOutcome::Lost if is_write && mutant("forwarded_write_retried_after_lost") => {
@@ -190,8 +217,23 @@ impl Forwards {
         None
     }
 
-    /// Ends the requests that have timed out. They were sent, so they may have been carried out.
+    /// Passes on the answers whose revision this node has reached, or that have waited too long for it.
+    fn answer_applied(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+        let is_due = |answer: &mut Unapplied| {
+            // The answer must reach the client before its timeout.
+            let wait = APPLIED_WITHIN.min(answer.deadline.since(now) / 2);
+            answer.response.header.revision <= core.store.revision()
+                || now >= *answer.until.get_or_insert(now.after(wait))
+        };
+        for answer in self.unapplied.extract_if(.., is_due) {
+            out.finish(answer.token, answer.response);
+        }
+    }
+
+    /// Answers applied writes, and ends the requests that have timed out. These were sent, so they may have been
+    /// carried out.
     pub(super) fn poll(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+        self.answer_applied(core, now, out);
         if now < self.until {
             return;
         }
@@ -222,6 +264,14 @@ fn passed_on(core: &Core, response: Response) -> Response {
         header,
         outcome: response.outcome,
     }
+}
+
+/// Returns whether this answers a renewal, which is urgent and changes no key.
+fn is_renewal(response: &Response) -> bool {
+    matches!(
+        response.outcome,
+        Ok(Answer::LeasesRenewed(_) | Answer::SessionDone)
+    )
 }
 
 /// Returns whether nothing was proposed and another node may accept the request.

@@ -398,6 +398,9 @@ impl Writes {
         proposals.splice(..0, authors);
         match core.raft.propose(now, proposals) {
             Ok(mut first) => {
+                if batch.iter().any(|write| write.hop == Hop::Last) {
+                    core.raft.expedite_commit_notice();
+                }
                 first.index = first.index.plus(before_first);
                 self.proposed_batch(core, (first, apart), &batch, out);
                 self.give_back(batch);

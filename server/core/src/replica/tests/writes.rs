@@ -55,6 +55,36 @@ fn every_node_takes_writes_and_reads() {
 }
 
 #[test]
+fn a_follower_answers_a_write_as_soon_as_it_has_applied_it() {
+    let mut cluster = Cluster::ready(61);
+    let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
+    let [direct, forwarded] = [leader, follower].map(|machine| {
+        let asked = cluster.now;
+        let revision = cluster.call(machine, put("k", "v")).header.revision;
+        assert_eq!(cluster.node(machine).store().unwrap().revision(), revision);
+        cluster.now.since(asked)
+    });
+    assert!(forwarded < direct + cluster.settings(leader).raft.commit_notice_delay);
+}
+
+#[test]
+fn a_follower_that_cannot_apply_a_write_reports_its_success_in_time() {
+    let mut cluster = Cluster::ready(62);
+    let follower = cluster.follower();
+    cluster.stall_disk(follower);
+    let (asked, timeout) = (cluster.now, Duration::from_millis(40));
+    let token = cluster.ask_within(follower, put("k", "v"), timeout);
+    assert_eq!(
+        cluster.wait(token).outcome,
+        Ok(Answer::Put {
+            revision: Revision(2)
+        })
+    );
+    assert_eq!(cluster.node(follower).store().unwrap().revision(), Revision(1));
+    assert!(cluster.now.since(asked) < timeout);
+}
+
+#[test]
 fn what_waits_together_goes_as_one_batch_and_keeps_its_order() {
     let mut cluster = Cluster::ready(2);
     let leader = cluster.leader().unwrap();

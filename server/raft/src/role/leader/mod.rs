@@ -39,6 +39,8 @@ pub(crate) struct Leader {
     /// Time at which a heartbeat sends the commit index to peers that do not know it for all of their
     /// entries.
     commit_notice_due: Time,
+    /// Last entry whose commit is sent without that delay.
+    awaited_commit: Option<Index>,
     /// Last confirmation round; never reused in this term.
     round: Round,
     reads: ReadRounds,
@@ -86,6 +88,7 @@ impl Leader {
             peers: BTreeMap::new(),
             heartbeat_due: now.after(shared.config.heartbeat_interval),
             commit_notice_due: Time::NEVER,
+            awaited_commit: None,
             round: Round(0),
             reads: ReadRounds::default(),
             uncommitted_bytes: 0,

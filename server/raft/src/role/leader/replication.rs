@@ -25,13 +25,23 @@ impl Leader {
         self.arrange_commit_notice(shared, now);
     }
 
+    /// See [`Raft::expedite_commit_notice`](crate::Raft::expedite_commit_notice).
+    pub(crate) fn expedite_commit_notice(&mut self, shared: &Shared) {
+        self.awaited_commit = Some(shared.log.last().index);
+    }
+
     /// Schedules a heartbeat for the commit index. Under load the next entries carry it; after the last ones,
     /// the periodic heartbeat would be much later.
-    fn arrange_commit_notice(&mut self, shared: &Shared, now: Time) {
+    fn arrange_commit_notice(&mut self, shared: &mut Shared, now: Time) {
         let is_lagging = |progress: &Progress| {
             let holds = progress.matched().map(|matched| matched.min(shared.commit()));
             progress.sent_commit < holds
         };
+        let is_waiting =
+            |progress: &Progress| progress.sent_commit < self.awaited_commit && is_lagging(progress);
+        if self.peers.values().any(is_waiting) {
+            return self.start_round(shared, now);
+        }
         self.commit_notice_due = match self.peers.values().any(is_lagging) {
             true => self
                 .commit_notice_due
