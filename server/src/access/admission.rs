@@ -1,11 +1,14 @@
 //! Checks requests against the permissions of their client. Everything that is not granted is refused.
 
+mod leases;
+
 use raftkv_protocol::{
     Author, CheckedCommand, Command, ErrorCode, Failure, HistorySubject, KeySpan, Keys, LeaseId, LeaseQuery,
     Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, Txn, decode_command,
 };
 
 use super::{Grants, Rank, is_within};
+pub(crate) use leases::{Admitted, LeaseCheck};
 
 /// Kind of access to keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -24,6 +24,7 @@ use bytes::Bytes;
 use raftkv_protocol::{KeySpan, Keys, Owner};
 use raftkv_tls::token::{Expiry, TokenHash};
 
+pub(crate) use admission::{Admitted, LeaseCheck};
 pub use file::{AccessError, AccessFile};
 pub use login::{Certificate, Credentials, Login, LoginError};
 pub(crate) use nodes::{KnownNodes, NodeRule, Standing};

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 use super::key_counts::KeyCounts;
 use super::{Result, errors};
-use crate::access::Login;
+use crate::access::{Admitted, Login};
 use crate::metrics::{CallCounts, Statistics};
 use crate::runtime::{MemoryBudget, NodeHandle, Stop};
 
@@ -65,8 +65,9 @@ impl Service {
     }
 
     /// Sends a request without a check of permissions.
-    pub(super) async fn ask(&self, request: Request) -> Result<(Header, Answer)> {
-        let translate: fn(Failure) -> _ = match request {
+    pub(super) async fn ask(&self, request: impl Into<Admitted>) -> Result<(Header, Answer)> {
+        let request = request.into();
+        let translate: fn(Failure) -> _ = match request.last_request() {
             Request::Write(_) => errors::of_write,
             _ => errors::of_read,
         };
@@ -128,7 +129,8 @@ impl Session {
     }
 
     pub(super) async fn ask(&self, request: Request) -> Result<(Header, Answer)> {
-        self.service.ask(self.admit(request)?).await
+        let admitted = Admitted::new(self.login.grants(), request, self.limits());
+        self.service.ask(admitted.map_err(errors::of_read)?).await
     }
 
     pub(super) async fn write(&self, command: &Command<'_>) -> Result<(Header, Answer)> {

@@ -20,7 +20,7 @@ use super::history::UndoPlans;
 use super::idempotency::IdempotencyKey;
 use super::json::{self, Node};
 use super::query::Query;
-use crate::access::{AccessFile, Grants};
+use crate::access::{AccessFile, Admitted, Grants};
 use crate::metrics;
 use crate::runtime::NodeHandle;
 use crate::transport::Tls;
@@ -72,7 +72,8 @@ impl Api {
         request: Request,
         timeout: Duration,
     ) -> Result<(Header, Answer), HttpError> {
-        let response = self.node_handle.call(self.admitted(request)?, timeout).await?;
+        let request = Admitted::new(self.grants.as_ref(), request, &self.limits)?;
+        let response = self.node_handle.call(request, timeout).await?;
         match response.outcome {
             Ok(answer) => Ok((response.header, answer)),
             Err(failure) => Err(HttpError::from(failure).given_by(response.header)),

@@ -10,7 +10,7 @@ use raftkv_protocol::{ClientRequest, Failure, Request, decode_request};
 use raftkv_tls::Stream;
 
 use super::ListenerContext;
-use crate::access::Grants;
+use crate::access::{Admitted, Grants};
 use crate::metrics::{Asking, RequestKind};
 use crate::replica::Hop;
 use crate::runtime::{Asked, ClientOutbox, Origin, UNCOUNTED_BYTES};
@@ -135,11 +135,11 @@ impl Reader<'_> {
         if let (Hop::First, Ok(Request::Write(command))) = (self.hop, &mut received) {
             command.set_author(None);
         }
-        let admitted = received.and_then(|request| match &self.grants {
-            Some(grants) => grants.admit(request, &self.shared.context.limits),
-            None => Ok(request),
-        });
-        let is_watch = matches!(admitted, Ok(Request::Watch(_)));
+        let limits = &self.shared.context.limits;
+        let admitted = received.and_then(|request| Admitted::new(self.grants.as_ref(), request, limits));
+        let is_watch = admitted
+            .as_ref()
+            .is_ok_and(|admitted| matches!(admitted.request, Request::Watch(_)));
         let (outbox, id) = (self.outbox.clone(), request.id);
         let mut origin = Origin::Native { outbox, request: id };
         if is_watch {

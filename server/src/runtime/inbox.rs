@@ -1,20 +1,24 @@
 //! Requests on their way to the node: every protocol passes them to [`Inbox::ask`].
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::Duration;
 
-use raftkv_protocol::{ErrorCode, Failure, Request};
+use raftkv_protocol::{ErrorCode, Failure, Request, Response};
+use raftkv_raft::Time;
 
 use super::pending::{Origin, Pending, Waiting};
+use crate::access::{Admitted, LeaseCheck};
 use crate::metrics::{Asking, RequestKind};
 use crate::queues::{Clock, LocalEvents};
-use crate::replica::{Event, Hop};
+use crate::replica::{Event, Hop, Token};
 
 /// A received request.
 #[derive(Debug)]
 pub(crate) struct Asked {
-    pub(crate) request: Request,
+    pub(crate) request: Admitted,
     pub(crate) hop: Hop,
     pub(crate) timeout: Duration,
 }
@@ -34,6 +38,8 @@ pub(crate) struct Inbox {
     events: Rc<LocalEvents>,
     refusals: RefCell<Vec<Refusal>>,
     pending: RefCell<Pending>,
+    /// Checks that wait for the answer to a pending request, each with the client's deadline.
+    checks: RefCell<BTreeMap<Token, (Box<LeaseCheck>, Time)>>,
     max_pending_bytes: usize,
     is_closed: Cell<bool>,
 }
@@ -47,6 +53,7 @@ impl Inbox {
             events,
             refusals: RefCell::default(),
             pending: RefCell::default(),
+            checks: RefCell::default(),
             is_closed: Cell::new(false),
         }
     }
@@ -55,9 +62,10 @@ impl Inbox {
     /// large in total: the node limits their number, but a few thousand large ones could still exhaust the
     /// memory.
     pub(crate) fn ask(&self, asked: Asked, origin: Origin) {
-        let size_bytes = size_bytes(&asked.request);
+        let Admitted { request, check } = asked.request;
+        let size_bytes = size_bytes(&request);
         let asking = Asking {
-            kind: RequestKind::of(&asked.request),
+            kind: RequestKind::of(&request),
             hop: asked.hop,
         };
         if self.pending.borrow().size_bytes() + size_bytes > self.max_pending_bytes {
@@ -70,12 +78,44 @@ impl Inbox {
             since: now,
         };
         let token = self.pending.borrow_mut().insert(waiting, size_bytes);
+        let deadline = now.after(asked.timeout);
+        if let Some(check) = check {
+            self.checks.borrow_mut().insert(token, (check, deadline));
+        }
         self.events.push(Event::Request {
             token,
-            request: asked.request,
+            request,
             hop: asked.hop,
-            deadline: now.after(asked.timeout),
+            deadline,
         });
+    }
+
+    /// Passes an answer to the check that waits for it, if any. Returns the response for the client; `None`: the
+    /// check has queued another request.
+    pub(crate) fn follow_up(
+        &self,
+        token: Token,
+        origin: Origin,
+        response: Response,
+    ) -> Option<(Origin, Response)> {
+        let Some((check, deadline)) = self.checks.borrow_mut().remove(&token) else {
+            return Some((origin, response));
+        };
+        match check.next(response) {
+            ControlFlow::Break(response) => Some((origin, response)),
+            ControlFlow::Continue(request) => {
+                let (hop, timeout) = (Hop::First, deadline.since(self.clock.now()));
+                self.ask(
+                    Asked {
+                        request,
+                        hop,
+                        timeout,
+                    },
+                    origin,
+                );
+                None
+            }
+        }
     }
 
     /// Queues an error for a request that never reaches the node. The loop sends it with the next batch,
@@ -150,7 +190,7 @@ mod tests {
             ttl_ms: None,
         };
         Asked {
-            request: Request::Write(CheckedCommand::new(&put, &Limits::default()).expect("valid")),
+            request: Request::Write(CheckedCommand::new(&put, &Limits::default()).expect("valid")).into(),
             hop: Hop::First,
             timeout: Duration::from_secs(1),
         }

@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::request_queue::{Calls, PutError, RequestQueue, request_queue};
 use super::watch_set::WatchSet;
+use crate::access::{Admitted, LeaseCheck};
 use crate::metrics::Statistics;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::watch::ConnectionId;
@@ -21,6 +22,7 @@ use crate::workers::{Sink, WatchKey, WatchSender};
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) request: Request,
+    pub(super) check: Option<Box<LeaseCheck>>,
     /// Time limit for the answer.
     pub(crate) timeout: Duration,
     pub(crate) answer: CallAnswer,
@@ -29,10 +31,16 @@ pub(crate) struct Call {
 
 impl Call {
     /// Creates a call, and a flag that shows later whether the node has taken it.
-    pub(super) fn new(request: Request, timeout: Duration, answer: CallAnswer) -> (Call, Arc<AtomicBool>) {
+    pub(super) fn new(
+        request: impl Into<Admitted>,
+        timeout: Duration,
+        answer: CallAnswer,
+    ) -> (Call, Arc<AtomicBool>) {
         let is_taken = Arc::<AtomicBool>::default();
+        let Admitted { request, check } = request.into();
         let call = Call {
             request,
+            check,
             timeout,
             answer,
             is_taken: is_taken.clone(),
@@ -157,9 +165,14 @@ impl NodeHandle {
     /// # Errors
     /// `Overloaded` when the queue is full, `NotServing` when the node stops before it has taken the request,
     /// `OutcomeUnknown` when it stops afterwards.
-    pub(crate) async fn call(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
+    pub(crate) async fn call(
+        &self,
+        request: impl Into<Admitted>,
+        timeout: Duration,
+    ) -> Result<Response, Failure> {
         let (answer, answered) = oneshot::channel();
-        let is_write = match &request {
+        let request = request.into();
+        let is_write = match request.last_request() {
             Request::Write(command) => !command.only_reads(),
             Request::Member(_) | Request::RaiseClusterVersion | Request::Scrub(ScrubCommand::Start) => true,
             _ => false,

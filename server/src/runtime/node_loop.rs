@@ -370,7 +370,9 @@ impl NodeLoop {
                 let failure = response.outcome.as_ref().err().map(|failure| failure.code);
                 self.requests
                     .record(asking, failure, self.answered_at.since(since));
-                self.deliver(origin, response);
+                if let Some((origin, response)) = self.inbox.follow_up(token, origin, response) {
+                    self.deliver(origin, response);
+                }
             }
             None => tracing::error!(
                 ?token,

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use super::inbox::{Asked, Inbox};
 use super::node_handle::{Call, CallAnswer};
 use super::pending::Origin;
+use crate::access::Admitted;
 use crate::replica::Hop;
 
 /// Maximum number of queued requests. The node thread takes all of them at once, so a full queue means that
@@ -130,7 +131,10 @@ impl Calls {
             for call in taken.drain(..) {
                 call.take();
                 let asked = Asked {
-                    request: call.request,
+                    request: Admitted {
+                        request: call.request,
+                        check: call.check,
+                    },
                     hop: Hop::First,
                     timeout: call.timeout,
                 };

@@ -1,7 +1,8 @@
 use bytes::Bytes;
 use raftkv_protocol::{
-    BackupRequest, Compare, Condition, Consistency, MAX_IDEMPOTENCY_KEY_BYTES, MemberCommand, NodeName, Once,
-    Owner, Relation, ScrubCommand,
+    Answer, BackupRequest, Compare, Condition, Consistency, Header, HistoryEpoch, LeaseState,
+    MAX_IDEMPOTENCY_KEY_BYTES, MemberCommand, NodeId, NodeName, Once, Owner, Relation, Response, Revision,
+    ScrubCommand,
 };
 
 use super::*;
@@ -309,4 +310,40 @@ fn history_needs_the_permission_to_read() {
     assert_admitted(&diff(span("public/")));
     assert_denied(request(HistorySubject::Key("drop/k".into())));
     assert_denied(diff(span("app")));
+}
+
+#[test]
+fn a_new_lease_gets_another_id_if_the_first_one_is_taken() {
+    let answer = |admitted: Admitted, is_taken: bool| {
+        let Request::Lease(LeaseQuery::One(id)) = admitted.request else {
+            panic!("{admitted:?}");
+        };
+        let state = LeaseState {
+            id,
+            ttl_ms: 9,
+            remaining_ms: 9,
+            key_count: 0,
+            keys: Vec::new(),
+        };
+        let header = Header {
+            cluster: None,
+            node: NodeId(1),
+            term: 1,
+            revision: Revision(1),
+            epoch: HistoryEpoch(0),
+        };
+        let outcome = Ok(Answer::Lease(is_taken.then_some(state)));
+        let next = admitted.check.unwrap().next(Response { header, outcome });
+        (id, next.continue_value().unwrap())
+    };
+    fastrand::seed(1);
+    let admit = |id| {
+        let grant = write(&Command::GrantLease { id, ttl_ms: 9 });
+        Admitted::new(Some(&alice().into()), grant, &Limits::default()).unwrap()
+    };
+    let (taken, second) = answer(admit(None), true);
+    let (free, grant) = answer(second, false);
+    assert_ne!(taken, free);
+    assert_eq!(grant.request, admit(Some(free)).request);
+    assert!(grant.check.is_none());
 }
