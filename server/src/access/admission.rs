@@ -7,8 +7,11 @@ use raftkv_protocol::{
     Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, Txn, decode_command,
 };
 
-use super::{Grants, Rank, is_within};
+use super::{Grants, Rank, is_within, prefixes};
 pub(crate) use leases::{Admitted, LeaseCheck};
+
+/// Maximum number of granted prefixes that a refusal names.
+const NAMED_PREFIXES: usize = 10;
 
 /// Kind of access to keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -217,7 +220,7 @@ impl Grants {
                 format!("all requested keys from \"{}\"", from.escape_ascii())
             }
         };
-        Err(self.refusal(&format!("{verb} {what}")))
+        Err(self.refusal(&format!("{verb} {what}{}", alternatives(granted))))
     }
 
     fn check_lease(&self, id: LeaseId) -> Result<(), Failure> {
@@ -233,7 +236,10 @@ impl Grants {
         match self.owns(Owner::of_session(session)) {
             true => Ok(()),
             false => {
-                let message = format!("{} has no session {session}: open another one", self.name);
+                let message = format!(
+                    "{} has no session {session}: open another one",
+                    self.name.escape_debug()
+                );
                 Err(Failure::new(ErrorCode::SessionExpired, message))
             }
         }
@@ -244,9 +250,25 @@ impl Grants {
     }
 
     fn refusal(&self, what: &str) -> Failure {
-        let name = &self.name;
+        let name = self.name.escape_debug();
         let message = format!("{name} may not {what}; permissions are set in the file of --access");
         Failure::new(ErrorCode::PermissionDenied, message)
+    }
+}
+
+/// The end of a refusal, with the prefixes that the client may use.
+fn alternatives(granted: &[KeySpan]) -> String {
+    let quoted = granted
+        .iter()
+        .flat_map(prefixes)
+        .map(|prefix| format!("\"{}\"", prefix.escape_ascii()));
+    let mut named: Vec<String> = quoted.take(NAMED_PREFIXES + 1).collect();
+    if let Some(more) = named.get_mut(NAMED_PREFIXES) {
+        "...".clone_into(more);
+    }
+    match named.is_empty() {
+        true => String::new(),
+        false => format!(", only keys that begin with {}", named.join(", ")),
     }
 }
 

@@ -347,3 +347,12 @@ fn a_new_lease_gets_another_id_if_the_first_one_is_taken() {
     assert_eq!(grant.request, admit(Some(free)).request);
     assert!(grant.check.is_none());
 }
+
+#[test]
+fn a_refusal_escapes_the_name_and_lists_the_granted_prefixes() {
+    let name = "eve\x1b[2J\u{202e}".to_owned();
+    let refused = Grants { name, ..alice() }.admit(write(&put("x")), &Limits::default());
+    let expected =
+        r#"eve\u{1b}[2J\u{202e} may not write the key "x", only keys that begin with "app/", "drop/""#;
+    assert_eq!(refused.unwrap_err().message.split(';').next(), Some(expected));
+}
