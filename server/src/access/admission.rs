@@ -223,8 +223,13 @@ impl Grants {
         Err(self.refusal(&format!("{verb} {what}{}", alternatives(granted))))
     }
 
+    /// Returns whether the client may renew this lease and attach keys to it.
+    pub(crate) fn may_use_lease(&self, id: LeaseId) -> bool {
+        self.is_administrator() || self.owns(Owner::of_lease(id))
+    }
+
     fn check_lease(&self, id: LeaseId) -> Result<(), Failure> {
-        match self.owns(Owner::of_lease(id)) {
+        match self.may_use_lease(id) {
             true => Ok(()),
             false => Err(self.refusal("use a lease that is not its own")),
         }

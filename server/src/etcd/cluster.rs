@@ -97,7 +97,7 @@ pub(super) async fn alarm(session: &Session, request: AlarmRequest) -> Result<Al
             .filter(|raised| [AlarmType::None as i32, raised.alarm].contains(&request.alarm))
             .collect(),
         // An alarm ends with its cause.
-        Some(AlarmAction::Deactivate) => Vec::new(),
+        Some(AlarmAction::Deactivate) => session.check_administrator().map(|()| Vec::new())?,
         Some(AlarmAction::Activate) | None => {
             let message = "clients cannot raise alarms; `kvctl status` shows the problems of each node";
             return Err(errors::own(Code::Unimplemented, message));
@@ -111,6 +111,7 @@ pub(super) async fn alarm(session: &Session, request: AlarmRequest) -> Result<Al
 
 /// Succeeds at once: compactions of the LSM store free space continuously.
 pub(super) async fn defragment(session: &Session, _: Empty) -> Result<Done> {
+    session.check_administrator()?;
     Ok(Done {
         header: records::header(&session.service.status().await?.0),
     })
@@ -142,6 +143,7 @@ pub(super) async fn hash(session: &Session, request: HashKvRequest) -> Result<Ha
 }
 
 pub(super) async fn move_leader(session: &Session, request: MoveLeaderRequest) -> Result<Done> {
+    session.check_administrator()?;
     let (mut header, status) = session.service.status().await?;
     if status.role != RoleName::Leader {
         return Err(errors::NOT_LEADER);

@@ -19,6 +19,7 @@ errors! {
     DUPLICATE_KEY: InvalidArgument "duplicate key given in txn request";
     INVALID_SORT: InvalidArgument "invalid sort option";
     TOO_LARGE: InvalidArgument "request is too large";
+    USER_EMPTY: InvalidArgument "user name is empty";
     AUTH_FAILED: InvalidArgument "authentication failed, invalid user ID or password";
     LEASE_NOT_FOUND: NotFound "requested lease not found";
     PERMISSION_DENIED: PermissionDenied "permission denied";

@@ -49,7 +49,8 @@ async fn put_with_options(session: &Session, mut request: PutRequest) -> Result<
                 key: request.key.clone(),
                 ..RangeRequest::default()
             };
-            let current = range(session, read)
+            let reader = session.preparing(&Command::Txn(only(put_op(&request))))?;
+            let current = range(&reader, read)
                 .await?
                 .kvs
                 .pop()
@@ -107,6 +108,8 @@ async fn delete_in_portions(
     request: &DeleteRangeRequest,
     sum: &mut DeleteRangeResponse,
 ) -> Result<()> {
+    let whole = deletion(records::keys(&request.key, &request.range_end), request);
+    let reader = session.preparing(&Command::Txn(whole))?;
     let mut rest = records::span(&request.key, &request.range_end);
     loop {
         // The page contains the values, so that it also limits the size of the portion.
@@ -114,7 +117,7 @@ async fn delete_in_portions(
             limit: Some(PORTION_KEYS),
             ..native::RangeRequest::new(rest.clone())
         };
-        let (_, page) = Pages::new(session, portion)?.next(&session.service).await?;
+        let (_, page) = Pages::new(&reader, portion)?.next(&session.service).await?;
         let end = page
             .cursor
             .and(page.kvs.last())
@@ -131,6 +134,18 @@ async fn delete_in_portions(
     }
 }
 
+fn only(op: Op<'_>) -> Txn<'_> {
+    Txn {
+        then: vec![op],
+        ..Txn::default()
+    }
+}
+
+fn deletion<'a>(keys: Keys<'a>, request: &DeleteRangeRequest) -> Txn<'a> {
+    let previous = records::previous(request.prev_kv);
+    only(Op::Delete { keys, previous })
+}
+
 /// Deletes keys at one revision, and adds the result to `sum`.
 async fn delete(
     session: &Session,
@@ -138,18 +153,7 @@ async fn delete(
     request: &DeleteRangeRequest,
     sum: &mut DeleteRangeResponse,
 ) -> Result<()> {
-    let then = vec![Op::Delete {
-        keys,
-        previous: records::previous(request.prev_kv),
-    }];
-    let (header, mut result) = execute(
-        session,
-        Txn {
-            then,
-            ..Txn::default()
-        },
-    )
-    .await?;
+    let (header, mut result) = execute(session, deletion(keys, request)).await?;
     let Some(OpResult::Deleted { count, previous }) = result.results.pop() else {
         return Err(errors::defect());
     };

@@ -6,7 +6,10 @@ use raftkv_etcd::messages::{
     Done, Empty, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
-use raftkv_protocol::{Answer, Command, LeaseId, LeaseQuery, MAX_PAGE_LEASES, MAX_TTL_MS, Request};
+use raftkv_protocol::{
+    Answer, Command, Consistency, Header, LeaseId, LeaseQuery, LeaseState, Lifetime, MAX_PAGE_LEASES,
+    MAX_TTL_MS, Op, Request, Txn, decode_command,
+};
 
 use super::call::Requests;
 use super::session::Session;
@@ -83,24 +86,74 @@ pub(super) fn keep_alive(
     batches.try_flatten()
 }
 
+/// Renews the client's own leases. The others are reported as ended, because an error would end the stream for
+/// all of them.
 async fn renew(session: &Session, leases: &[Lease]) -> Result<Vec<LeaseResponse>> {
-    let ids = leases
-        .iter()
-        .map(|lease| LeaseId(lease.id.cast_unsigned()))
-        .collect();
-    match session.write(&Command::RenewLeases { ids }).await {
-        Ok((header, Answer::LeasesRenewed(times))) => {
-            let response = |(lease, ttl_ms): (&Lease, Option<u64>)| LeaseResponse {
-                header: records::header(&header),
-                id: lease.id,
-                ttl: ttl_ms.map_or(0, granted_seconds),
-            };
-            Ok(leases.iter().zip(times).map(response).collect())
-        }
-        Ok((_, other)) => Err(errors::unexpected(&other)),
+    let ids = leases.iter().map(|lease| LeaseId(lease.id.cast_unsigned()));
+    let own: Vec<LeaseId> = ids.clone().filter(|id| !session.is_foreign(*id)).collect();
+    let (header, times) = match own.is_empty() {
+        true => (session.service.status().await?.0, Vec::new()),
+        false => match write_renewal(session, &Command::RenewLeases { ids: own }).await? {
+            (header, Answer::LeasesRenewed(times)) => (header, times),
+            (_, other) => return Err(errors::unexpected(&other)),
+        },
+    };
+    let mut times = times.into_iter();
+    let response = |id: LeaseId| LeaseResponse {
+        header: records::header(&header),
+        id: id.0.cast_signed(),
+        ttl: match session.is_foreign(id) {
+            true => 0,
+            false => times.next().flatten().map_or(0, granted_seconds),
+        },
+    };
+    Ok(ids.map(response).collect())
+}
+
+async fn write_renewal(session: &Session, renewal: &Command<'_>) -> Result<(Header, Answer)> {
+    match session.write(renewal).await {
         // Clients open another stream only after `Unavailable`.
         Err(status) if status == errors::TOO_MANY_REQUESTS => Err(errors::TIMED_OUT),
-        Err(status) => Err(status),
+        outcome => outcome,
+    }
+}
+
+/// Fails if a refused command uses a lease that does not exist. Such an id belongs to nobody, and clients
+/// replace their lease only after this error.
+pub(super) async fn check_existence(session: &Session, command: &Command<'_>) -> Result<()> {
+    if let Some(id) = used_leases(command)
+        .into_iter()
+        .find(|id| session.is_foreign(*id))
+    {
+        look_up(session, id).await?.1.ok_or(errors::LEASE_NOT_FOUND)?;
+    }
+    Ok(())
+}
+
+fn used_leases(command: &Command<'_>) -> Vec<LeaseId> {
+    let of_op = |op: &Op<'_>| match op {
+        Op::Put {
+            lifetime: Lifetime::Lease(id),
+            ..
+        } => vec![*id],
+        Op::Txn(nested) => Txn::decode(nested).map_or(Vec::new(), |txn| used_leases(&Command::Txn(txn))),
+        _ => Vec::new(),
+    };
+    match command {
+        Command::RevokeLease { id } => vec![*id],
+        Command::Txn(txn) => txn.then.iter().chain(&txn.otherwise).flat_map(of_op).collect(),
+        Command::Once { command, .. } => {
+            decode_command(command).map_or(Vec::new(), |inner| used_leases(&inner))
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Reads a lease without a check of permissions.
+async fn look_up(session: &Session, id: LeaseId) -> Result<(Header, Option<LeaseState>)> {
+    match session.service.ask(Request::Lease(LeaseQuery::One(id))).await? {
+        (header, Answer::Lease(state)) => Ok((header, state)),
+        (_, other) => Err(errors::unexpected(&other)),
     }
 }
 
@@ -108,11 +161,19 @@ pub(super) async fn time_to_live(
     session: &Session,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse> {
-    let query = LeaseQuery::One(LeaseId(request.id.cast_unsigned()));
-    let (header, state) = match session.ask(Request::Lease(query)).await? {
-        (header, Answer::Lease(state)) => (header, state),
-        (_, other) => return Err(errors::unexpected(&other)),
+    let id = LeaseId(request.id.cast_unsigned());
+    let admitted = match session.admit(Request::Lease(LeaseQuery::One(id))) {
+        Err(status) if status != errors::PERMISSION_DENIED => return Err(status),
+        admitted => admitted,
     };
+    let (header, state) = look_up(session, id).await?;
+    if let Some(state) = &state {
+        admitted?;
+        for key in state.keys.iter().filter(|_| request.keys).cloned() {
+            let consistency = Consistency::Linearizable;
+            session.admit(Request::Get { key, consistency })?;
+        }
+    }
     Ok(LeaseTimeToLiveResponse {
         header: records::header(&header),
         id: request.id,

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, CheckedCommand, Command, Consistency, Failure, Header, Limits, Request, Revision, Status,
+    Answer, CheckedCommand, Command, Consistency, ErrorCode, Failure, Header, LeaseId, Limits, Request,
+    Revision, Status,
 };
 use tokio::sync::Semaphore;
 
 use super::key_counts::KeyCounts;
-use super::{Result, errors};
-use crate::access::{Admitted, Login};
+use super::{Result, errors, lease};
+use crate::access::{Admitted, Credentials, Login};
 use crate::metrics::{CallCounts, Statistics};
 use crate::runtime::{MemoryBudget, NodeHandle, Stop};
 
@@ -125,17 +126,76 @@ impl Session {
 
     /// Checks the permissions of the client.
     pub(super) fn admit(&self, request: Request) -> Result<Request> {
-        self.login.admit(request, self.limits()).map_err(errors::of_read)
+        self.login
+            .admit(request, self.limits())
+            .map_err(|failure| self.refusal(failure))
+    }
+
+    fn refusal(&self, failure: Failure) -> raftkv_etcd::Status {
+        match failure.code {
+            ErrorCode::PermissionDenied => self.denial(),
+            _ => errors::of_read(failure),
+        }
+    }
+
+    /// The error for a missing permission. The one for anonymous clients makes them log in.
+    fn denial(&self) -> raftkv_etcd::Status {
+        match self.login.name() {
+            Some(_) => errors::PERMISSION_DENIED,
+            None => errors::USER_EMPTY,
+        }
+    }
+
+    pub(super) fn check_administrator(&self) -> Result<()> {
+        match self.login.grants() {
+            Some(grants) if !grants.is_administrator() => Err(self.denial()),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns whether the client has a name, and the lease does not belong to it.
+    pub(super) fn is_foreign(&self, lease: LeaseId) -> bool {
+        self.login.name().is_some()
+            && self
+                .login
+                .grants()
+                .is_some_and(|grants| !grants.may_use_lease(lease))
+    }
+
+    /// Checks that the client may run `command`. Returns a session without restrictions for the reads that
+    /// prepare it, whose results must not reach the client.
+    pub(super) fn preparing(&self, command: &Command<'_>) -> Result<Session> {
+        self.admit(self.request(command)?)?;
+        let login = Credentials::default()
+            .log_in(None)
+            .map_err(|_| errors::defect())?;
+        Ok(Session {
+            login,
+            ..self.clone()
+        })
+    }
+
+    fn request(&self, command: &Command<'_>) -> Result<Request> {
+        CheckedCommand::new(command, self.limits())
+            .map(Request::Write)
+            .map_err(errors::of_write)
     }
 
     pub(super) async fn ask(&self, request: Request) -> Result<(Header, Answer)> {
         let admitted = Admitted::new(self.login.grants(), request, self.limits());
-        self.service.ask(admitted.map_err(errors::of_read)?).await
+        self.service
+            .ask(admitted.map_err(|failure| self.refusal(failure))?)
+            .await
     }
 
     pub(super) async fn write(&self, command: &Command<'_>) -> Result<(Header, Answer)> {
-        let command = CheckedCommand::new(command, self.limits()).map_err(errors::of_write)?;
-        self.ask(Request::Write(command)).await
+        match self.ask(self.request(command)?).await {
+            Err(status) if status == errors::PERMISSION_DENIED => {
+                Box::pin(lease::check_existence(self, command)).await?;
+                Err(status)
+            }
+            outcome => outcome,
+        }
     }
 
     /// Returns the status that ends a failed stream. After "no leader" the Go client closes its watches for

@@ -21,8 +21,8 @@ fn a_token_is_the_password_and_its_permissions_apply_until_it_is_revoked() {
     block_on(async {
         let mut etcd = Etcd::of(&cluster, 0).await;
         assert_eq!(
-            etcd.call::<Done>("KV/Range", filled()).await.unwrap_err().code,
-            Code::PermissionDenied
+            etcd.call::<Done>("KV/Range", filled()).await.unwrap_err().message,
+            "etcdserver: user name is empty"
         );
         let log_in = async |name: &str, password: &str| {
             etcd.call::<AuthenticateResponse>(
