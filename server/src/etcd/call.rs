@@ -5,7 +5,7 @@ use std::task::Poll;
 
 use axum::http::{HeaderMap, Request, header};
 use axum::response::Response;
-use futures_util::future::OptionFuture;
+use futures_util::future::{FutureExt, OptionFuture};
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use hyper::body::Incoming;
 use raftkv_etcd::{Code, Message, Status};
@@ -86,10 +86,14 @@ impl Call {
         let ended = ending
             .is_possible()
             .then(|| Box::pin(ending.reached(session.clone())));
+        let answer = async {
+            session.check_leader().await?;
+            handler(&session, request).await
+        };
         let outcome = tokio::select! {
             biased;
             Some(status) = OptionFuture::from(ended) => Err(status),
-            outcome = handler(&session, request) => outcome,
+            outcome = answer => outcome,
         };
         drop(held);
         reply.one(outcome).await
@@ -155,7 +159,7 @@ async fn begin_stream<R: Message>(
     ending: Ending,
     responses: Result<impl Stream<Item = Result<R>> + Send + 'static>,
 ) -> Response {
-    let responses = match session.check_leader().await.and(responses) {
+    let responses = match session.leader_lost().now_or_never().map_or(responses, Err) {
         Ok(responses) => responses,
         Err(status) => return reply.refuse(&status),
     };

@@ -127,7 +127,7 @@ pub(super) async fn hash(session: &Session, request: HashKvRequest) -> Result<Ha
             ..native::RangeRequest::new(KeySpan::all())
         },
     )?;
-    let compacted = session.service.compacted_at().await?;
+    let compacted = session.service.compacted_at();
     let mut response = HashKvResponse {
         compact_revision: compacted.map_or(-1, |oldest| oldest.0.cast_signed()),
         ..HashKvResponse::default()

@@ -1,4 +1,5 @@
-//! Reasons to end a call before its handler does: its deadline, lost permissions, and the stop of the node.
+//! Reasons to end a call before its handler does: its deadline, lost permissions, a lost leader, and
+//! the stop of the node.
 
 use std::time::Duration;
 
@@ -53,6 +54,7 @@ impl Ending {
     pub(super) async fn reached(self, session: Session) -> Status {
         let mut stop = session.service.settings.stop.guard();
         let deadline = tokio::time::sleep_until(self.deadline.unwrap_or_else(Instant::now));
+        let leader_lost = session.leader_lost();
         // A task that has used up its budget would skip the checks, and still send data.
         tokio::task::unconstrained(async {
             tokio::select! {
@@ -61,6 +63,7 @@ impl Ending {
                     errors::own(Code::Unavailable, "the permissions of this client have changed")
                 }
                 () = stop.begun(), if self.is_endless => errors::STOPPED,
+                status = leader_lost, if self.is_endless => status,
                 () = deadline, if self.deadline.is_some() => {
                     Status::fixed(Code::DeadlineExceeded, "context deadline exceeded")
                 }

@@ -69,6 +69,11 @@ pub(super) fn of_write(failure: Failure) -> Status {
     }
 }
 
+/// Returns whether the same request can succeed later on this node.
+pub(super) fn is_transient(status: &Status) -> bool {
+    [NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS].contains(status)
+}
+
 /// Creates an error that etcd does not have.
 pub(super) fn own(code: Code, message: &str) -> Status {
     Status::new(code, format!("raftkv: {message}"))

@@ -170,7 +170,7 @@ pub(super) async fn compact(session: &Session, request: CompactionRequest) -> Re
     if oldest > service.catch_up().await?.revision {
         return Err(errors::FUTURE_REVISION);
     }
-    if Some(oldest) <= service.compacted_at().await? {
+    if Some(oldest) <= service.compacted_at() {
         return Err(errors::COMPACTED);
     }
     service.ask(trim).await.map_err(|status| match status.code {

@@ -10,10 +10,12 @@ use raftkv_protocol::{
     Answer, Command, Consistency, Header, LeaseId, LeaseQuery, LeaseState, Lifetime, MAX_PAGE_LEASES,
     MAX_TTL_MS, Op, Request, Txn, decode_command,
 };
+use tokio::time::Instant;
 
 use super::call::Requests;
 use super::session::Session;
 use super::{Result, errors, records};
+use crate::runtime::Absence;
 
 /// etcd's bounds of a time to live, in seconds. A shorter one is raised, a longer one refused.
 const MIN_TTL: i64 = 2;
@@ -110,11 +112,20 @@ async fn renew(session: &Session, leases: &[Lease]) -> Result<Vec<LeaseResponse>
     Ok(ids.map(response).collect())
 }
 
+/// Writes a renewal. A short lease cannot wait for the timeout of a leader that is cut off, so the renewal is
+/// repeated at each new leader. Without one it fails early, and the client continues at another node.
 async fn write_renewal(session: &Session, renewal: &Command<'_>) -> Result<(Header, Answer)> {
-    match session.write(renewal).await {
-        // Clients open another stream only after `Unavailable`.
-        Err(status) if status == errors::TOO_MANY_REQUESTS => Err(errors::TIMED_OUT),
-        outcome => outcome,
+    let service = &session.service;
+    let state = service.node.state();
+    let deadline = Instant::now() + service.settings.request_timeout;
+    loop {
+        tokio::select! {
+            biased;
+            () = state.leader_absent(Absence::Short) => return Err(errors::TIMED_OUT),
+            outcome = service.retry(|| session.write(renewal)) => return outcome,
+            () = state.leader_after(state.leader_term()) => {}
+            () = tokio::time::sleep_until(deadline) => return Err(errors::TIMED_OUT),
+        }
     }
 }
 

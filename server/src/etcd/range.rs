@@ -28,9 +28,6 @@ pub(super) async fn range_within(
     held: &mut Reservation,
 ) -> Result<RangeResponse> {
     let selection = Selection::new(&request)?;
-    if request.serializable {
-        session.check_leader().await?;
-    }
     if request.range_end.is_empty() && request.revision <= 0 {
         return get(session, &request, selection, held).await;
     }

@@ -14,7 +14,7 @@ use super::key_counts::KeyCounts;
 use super::{Result, errors, lease};
 use crate::access::{Admitted, Credentials, Login};
 use crate::metrics::{CallCounts, Statistics};
-use crate::runtime::{MemoryBudget, NodeHandle, Stop};
+use crate::runtime::{Absence, MemoryBudget, NodeHandle, Stop};
 
 /// Pages that are read at the same time: half of the node's limit. Further ones wait, where the node would
 /// refuse them.
@@ -23,10 +23,8 @@ const CONCURRENT_PAGES: usize = 32;
 /// Sorted or filtered responses to `RangeStream` that are sent at the same time.
 const CONCURRENT_LARGE_RANGES: usize = 4;
 
-/// Time for an election before a call with `hasleader` is refused. Clients reopen their watches the moment
-/// the leader dies, and after a refusal kube-apiserver lists all objects again.
-const LEADER_WAIT: Duration = Duration::from_secs(3);
-const LEADER_INTERVAL: Duration = Duration::from_millis(50);
+/// Pause before a failed request is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Limits and properties of the port.
 #[derive(Debug)]
@@ -104,9 +102,23 @@ impl Service {
     }
 
     /// The oldest readable revision; `None`: history is complete.
-    pub(super) async fn compacted_at(&self) -> Result<Option<Revision>> {
-        let formed = self.statistics().await?.node.formed.ok_or(errors::NO_LEADER)?;
-        Ok(Some(formed.oldest_revision).filter(|oldest| *oldest > Revision(1)))
+    pub(super) fn compacted_at(&self) -> Option<Revision> {
+        Some(self.node.state().oldest_revision()).filter(|oldest| *oldest > Revision(1))
+    }
+
+    /// Repeats an idempotent step after transient errors, whenever there is a leader. The caller limits the time.
+    pub(super) async fn retry<T, F: Future<Output = Result<T>>>(
+        &self,
+        mut step: impl FnMut() -> F,
+    ) -> Result<T> {
+        loop {
+            match step().await {
+                Err(status) if errors::is_transient(&status) => {}
+                outcome => return outcome,
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+            self.node.state().leader_after(None).await;
+        }
     }
 }
 
@@ -208,16 +220,32 @@ impl Session {
         Err(errors::TIMED_OUT)
     }
 
-    /// Enforces `hasleader` for calls that would succeed without a leader.
+    /// Enforces `hasleader` at the start of a call. During an election it waits for the result.
     pub(super) async fn check_leader(&self) -> Result<()> {
-        let mut waited = Duration::ZERO;
-        while self.requires_leader && self.service.status().await?.1.leader.is_none() {
-            if waited >= LEADER_WAIT {
-                return Err(errors::NO_LEADER);
-            }
-            tokio::time::sleep(LEADER_INTERVAL).await;
-            waited += LEADER_INTERVAL;
+        let state = self.service.node.state();
+        if !self.requires_leader || state.leader_term().is_some() {
+            return Ok(());
         }
-        Ok(())
+        // The rare case is boxed, because each call contains this future.
+        Box::pin(async {
+            tokio::select! {
+                () = state.leader_after(None) => Ok(()),
+                status = self.leader_lost() => Err(status),
+            }
+        })
+        .await
+    }
+
+    /// Waits until `hasleader` ends the call. An election does not: after this error kube-apiserver lists all
+    /// objects again.
+    pub(super) fn leader_lost(&self) -> impl Future<Output = raftkv_etcd::Status> + use<> {
+        let service = self.requires_leader.then(|| self.service.clone());
+        async move {
+            match service {
+                Some(service) => service.node.state().leader_absent(Absence::Long).await,
+                None => std::future::pending().await,
+            }
+            errors::NO_LEADER
+        }
     }
 }

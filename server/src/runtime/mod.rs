@@ -17,6 +17,7 @@
 //! # Files
 //! ```text
 //! node_handle.rs     requests of other threads; request_queue.rs is their queue
+//! node_state.rs      leader and oldest revision, for other threads
 //! inbox.rs           accepts requests, and limits the memory that they use
 //! pending.rs         pending requests, and the receivers of their answers
 //! node_loop.rs       the event loop; watches and reports are in its folder
@@ -35,6 +36,7 @@ mod log_event;
 mod memory;
 mod node_handle;
 mod node_loop;
+mod node_state;
 mod pending;
 mod reply_batch;
 mod request_queue;
@@ -51,6 +53,7 @@ pub(crate) use memory::{
 };
 pub(crate) use node_handle::{NodeHandle, WatchCall, stopping};
 pub(crate) use node_loop::{NodeLoop, Parts};
+pub(crate) use node_state::Absence;
 pub(crate) use pending::Origin;
 pub(crate) use reply_batch::{ReplyBatch, ReplyBatches, reply_batch};
 pub(crate) use request_queue::Calls;

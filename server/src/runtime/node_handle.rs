@@ -10,6 +10,7 @@ use raftkv_protocol::{
 };
 use tokio::sync::{mpsc, oneshot};
 
+use super::node_state::NodeState;
 use super::request_queue::{Calls, PutError, RequestQueue, request_queue};
 use super::watch_set::WatchSet;
 use crate::access::{Admitted, LeaseCheck};
@@ -140,6 +141,7 @@ pub(crate) struct NodeHandle {
     event_queue: EventQueue,
     /// Number of watches begun so far.
     watches: Arc<AtomicU64>,
+    state: Arc<NodeState>,
 }
 
 impl NodeHandle {
@@ -150,6 +152,7 @@ impl NodeHandle {
             calls,
             event_queue,
             watches: Arc::default(),
+            state: taken.state.clone(),
         };
         (node_handle, taken)
     }
@@ -263,6 +266,11 @@ impl NodeHandle {
         let (call, _) = Call::new(Request::Watch(request), timeout, CallAnswer::Watch(watcher));
         self.send(call)?;
         Ok(received)
+    }
+
+    /// The state that the node has published last.
+    pub(crate) fn state(&self) -> &NodeState {
+        &self.state
     }
 
     /// Does the node still accept requests?

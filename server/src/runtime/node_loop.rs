@@ -9,6 +9,7 @@ mod watches;
 
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use super::clients::Clients;
 use super::inbox::Inbox;
 use super::log_event::LogEventWriter;
 use super::node_handle;
+use super::node_state::NodeState;
 use super::pending::{Origin, Waiting};
 use super::reply_batch::ReplyBatch;
 use super::watch_registry::WatchRegistry;
@@ -49,6 +51,7 @@ pub(crate) struct NodeLoop {
     forwards: ForwardLinks,
     /// Answers to callers on other threads.
     answers: ReplyBatch,
+    state: Arc<NodeState>,
     log: LogWorkers,
     store: StoreWorkers,
     snapshots: SnapshotWorkers,
@@ -85,6 +88,7 @@ pub(crate) struct Parts {
     pub(crate) peers: Rc<PeerLinks>,
     pub(crate) forwards: ForwardLinks,
     pub(crate) answers: ReplyBatch,
+    pub(crate) state: Arc<NodeState>,
     pub(crate) log: LogWorkers,
     pub(crate) store: StoreWorkers,
     pub(crate) snapshots: SnapshotWorkers,
@@ -108,6 +112,7 @@ impl NodeLoop {
             peers: parts.peers,
             forwards: parts.forwards,
             answers: parts.answers,
+            state: parts.state,
             log: parts.log,
             store: parts.store,
             snapshots: parts.snapshots,
@@ -173,6 +178,7 @@ impl NodeLoop {
         }
         let mut effects = std::mem::take(&mut self.effects);
         self.node.poll(now, &mut effects);
+        self.publish_state();
         self.answered_at = self.clock.now();
         for effect in effects.drain(..) {
             self.carry_out(effect)?;

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 
 use super::inbox::{Asked, Inbox};
 use super::node_handle::{Call, CallAnswer};
+use super::node_state::NodeState;
 use super::pending::Origin;
 use crate::access::Admitted;
 use crate::replica::Hop;
@@ -64,13 +65,21 @@ pub(super) struct RequestQueue {
 #[derive(Debug)]
 pub(crate) struct Calls {
     queue: Arc<Queue>,
+    /// The state that the callers see.
+    pub(crate) state: Arc<NodeState>,
 }
 
 /// Creates both sides of the queue.
 pub(super) fn request_queue() -> (RequestQueue, Calls) {
     let queue = Arc::<Queue>::default();
     let requests = RequestQueue { queue: queue.clone() };
-    (requests, Calls { queue })
+    (
+        requests,
+        Calls {
+            queue,
+            state: Arc::default(),
+        },
+    )
 }
 
 impl RequestQueue {

@@ -171,6 +171,7 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         .map_err(ServerError::Threads)?;
     let listener = TcpListener::from_std(setup.listener).map_err(ServerError::Threads)?;
     tokio::task::spawn_local(native::accept(listener, setup.files, Rc::new(shared)));
+    let state = setup.calls.state.clone();
     tokio::task::spawn_local(setup.calls.pass_to(inbox.clone()));
     let node_loop = NodeLoop::new(Parts {
         node,
@@ -183,6 +184,7 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         clients,
         peers,
         answers: setup.answers,
+        state,
         log,
         store,
         snapshots,

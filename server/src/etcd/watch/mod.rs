@@ -75,12 +75,12 @@ impl Watches {
             if let Some(response) = self.unsent.pop_front() {
                 return Ok(response);
             }
-            // The rare cases are boxed, because this future is created for each response.
+            // The rare case is boxed, because this future is created for each response.
             tokio::select! {
                 delivery = self.set.next() => match delivery {
                     Delivery::Part { request, response, .. } => {
                         if let Some(header) = self.receive(request, response)? {
-                            Box::pin(self.end_compacted(request, &header)).await?;
+                            self.end_compacted(request, &header);
                         }
                     }
                     Delivery::Progress(header) => return Ok(response(&header, NO_WATCH)),
@@ -225,11 +225,11 @@ impl Watches {
     }
 
     /// Ends a watch with a revision from which the client can start again.
-    async fn end_compacted(&mut self, request: RequestId, header: &Header) -> Result<()> {
+    fn end_compacted(&mut self, request: RequestId, header: &Header) {
         let Some(watch) = self.remove(request) else {
-            return Ok(());
+            return;
         };
-        let agreed = self.session.service.compacted_at().await?.unwrap_or_default();
+        let agreed = self.session.service.compacted_at().unwrap_or_default();
         // This node may have less history than the members have agreed on.
         let mut oldest = agreed.max(Revision(watch.next.unwrap_or_default().0 + 1));
         if records::precedes_restore(oldest, header) {
@@ -240,7 +240,6 @@ impl Watches {
             compact_revision: oldest.0.cast_signed(),
             ..response(header, watch.id)
         });
-        Ok(())
     }
 }
 

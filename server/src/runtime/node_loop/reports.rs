@@ -1,14 +1,15 @@
-//! Reports of the loop: statistics for metrics, and log lines.
+//! Reports of the loop: statistics for metrics, the state for other threads, and log lines.
 
 use std::time::{Duration, SystemTime};
 
 use raftkv_protocol::{PeerMessage, RaftBody};
-use raftkv_raft::Time;
+use raftkv_raft::{Raft, Time};
 use tracing::info;
 
 use super::NodeLoop;
 use crate::metrics::Statistics;
 use crate::replica::LogEvent;
+use crate::store::Store;
 
 /// Interval between log lines about the progress of a received snapshot.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -40,6 +41,17 @@ impl NodeLoop {
             native_clients: self.clients.count(),
             watches: self.watches.watch_sender().watching(),
         }
+    }
+
+    pub(super) fn publish_state(&self) {
+        let leader_term = self
+            .node
+            .raft()
+            .filter(|raft| raft.leader().is_some())
+            .map(Raft::term);
+        let oldest = self.node.store().map(Store::oldest_kept).unwrap_or_default();
+        self.state
+            .publish(leader_term, self.context.bounds.leader_wait, oldest);
     }
 
     pub(super) fn log_event(&mut self, log_event: &LogEvent) {

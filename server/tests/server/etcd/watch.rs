@@ -121,12 +121,10 @@ fn only_streams_that_require_a_leader_end_with_no_leader() {
                 (Code::Unavailable, format!("etcdserver: {text}"))
             );
         }
-        let asked = std::time::Instant::now();
         assert_eq!(
             strict.0.stream(WATCH, &Empty {}).await.unwrap_err().message,
             "etcdserver: no leader"
         );
-        assert!(asked.elapsed().as_secs() >= 3, "an election has time to end");
         let mut renewals = plain
             .0
             .stream("/etcdserverpb.Lease/LeaseKeepAlive", &Lease { id: 1 })

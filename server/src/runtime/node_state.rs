@@ -1,0 +1,110 @@
+//! Facts about the node that other threads read or wait for without a request.
+
+use std::future::pending;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use raftkv_protocol::Revision;
+use raftkv_raft::Term;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// What the node knows of a leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Leader {
+    /// The event loop has not run yet.
+    #[default]
+    Unreported,
+    Known(Term),
+    Missing {
+        since: Instant,
+        /// Time that requests wait for a leader.
+        leader_wait: Duration,
+    },
+}
+
+/// Length of a time without a leader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Absence {
+    /// Longer than one round of votes: by default half a second.
+    Short,
+    /// Longer than an election with repeated votes: by default 2.5 s.
+    Long,
+}
+
+impl Leader {
+    /// Time at which the absence reaches this length; `None`: the leader is not missing.
+    fn absent_at(self, absence: Absence) -> Option<Instant> {
+        match (self, absence) {
+            (Leader::Missing { since, leader_wait }, Absence::Short) => Some(since + leader_wait / 5),
+            (Leader::Missing { since, leader_wait }, Absence::Long) => Some(since + leader_wait),
+            (Leader::Unreported | Leader::Known(_), _) => None,
+        }
+    }
+}
+
+/// The state after the last batch of the event loop. It is published before the answers of that batch.
+#[derive(Debug, Default)]
+pub(crate) struct NodeState {
+    leader: watch::Sender<Leader>,
+    oldest_revision: AtomicU64,
+}
+
+impl NodeState {
+    /// Publishes the term of the known leader, and the oldest readable revision.
+    pub(super) fn publish(&self, leader_term: Option<Term>, leader_wait: Duration, oldest: Revision) {
+        self.oldest_revision.store(oldest.0, Ordering::Release);
+        self.leader.send_if_modified(|leader| {
+            let new = match (leader_term, *leader) {
+                (Some(term), _) => Leader::Known(term),
+                (None, Leader::Missing { .. }) => return false,
+                (None, _) => Leader::Missing {
+                    since: Instant::now(),
+                    leader_wait,
+                },
+            };
+            std::mem::replace(leader, new) != new
+        });
+    }
+
+    /// The oldest readable revision, as agreed by the members.
+    pub(crate) fn oldest_revision(&self) -> Revision {
+        Revision(self.oldest_revision.load(Ordering::Acquire))
+    }
+
+    /// The term of the leader; `None`: no leader is known.
+    pub(crate) fn leader_term(&self) -> Option<Term> {
+        match *self.leader.borrow() {
+            Leader::Known(term) => Some(term),
+            Leader::Unreported | Leader::Missing { .. } => None,
+        }
+    }
+
+    /// Waits for a leader of a later term than `former`; with `None` for any leader.
+    pub(crate) async fn leader_after(&self, former: Option<Term>) {
+        let is_later = |leader: &Leader| matches!(leader, Leader::Known(term) if Some(*term) > former);
+        // `self` owns the sender, so the channel stays open.
+        let _ = self.leader.subscribe().wait_for(is_later).await;
+    }
+
+    /// Waits until the node has had no leader for this long. The time counts from the loss of the leader, so
+    /// the future may be ready at once.
+    pub(crate) async fn leader_absent(&self, absence: Absence) {
+        let mut changes = self.leader.subscribe();
+        loop {
+            let at = changes.borrow_and_update().absent_at(absence);
+            let reached = async {
+                match at {
+                    Some(at) if at <= Instant::now() => {}
+                    Some(at) => tokio::time::sleep_until(at).await,
+                    None => pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = reached => return,
+            }
+        }
+    }
+}
