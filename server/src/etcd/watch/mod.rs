@@ -50,6 +50,8 @@ struct Watch {
     id: i64,
     /// First revision that was not sent; `None`: the watch has not begun, and starts with the next change.
     next: Option<Revision>,
+    /// The compacted revision when the watch began. etcd has no previous records for its events.
+    compacted: Option<Revision>,
     omits_all: bool,
     allows_fragments: bool,
 }
@@ -153,6 +155,7 @@ impl Watches {
         let watch = Watch {
             id,
             next: records::past(create.start_revision),
+            compacted: self.session.service.compacted_at(),
             omits_all: translate::omits(create, FilterType::NoPut)
                 && translate::omits(create, FilterType::NoDelete),
             allows_fragments: create.fragment,
@@ -208,7 +211,10 @@ impl Watches {
             return Ok(None);
         }
         let whole = WatchResponse {
-            events: events.into_iter().map(translate::event).collect(),
+            events: events
+                .into_iter()
+                .map(|event| translate::event(event, watch.compacted))
+                .collect(),
             ..response(
                 &Header {
                     revision: through,

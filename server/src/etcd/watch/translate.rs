@@ -1,7 +1,7 @@
 //! Requests and events of one watch in both forms.
 
 use raftkv_etcd::messages::{Event, EventType, FilterType, KeyValue, WatchCreateRequest, WatchResponse};
-use raftkv_protocol::{self as native, EventFilter, WatchEvent, WatchRequest, WatchStart};
+use raftkv_protocol::{self as native, EventFilter, Revision, WatchEvent, WatchRequest, WatchStart};
 
 use crate::etcd::records;
 
@@ -38,7 +38,9 @@ pub(super) fn request(create: &WatchCreateRequest) -> WatchRequest {
     }
 }
 
-pub(super) fn event(event: WatchEvent) -> Event {
+/// Translates an event. At the `compacted` revision it has no previous record.
+pub(super) fn event(event: WatchEvent, compacted: Option<Revision>) -> Event {
+    let has_previous = Some(event.revision()) != compacted;
     let (kind, kv, previous) = match event {
         WatchEvent::Put { kv, previous } => (EventType::Put, records::key_value(kv), previous),
         WatchEvent::Delete {
@@ -55,7 +57,7 @@ pub(super) fn event(event: WatchEvent) -> Event {
             previous,
         ),
     };
-    let previous = previous.map(|record| native::KeyValue {
+    let previous = previous.filter(|_| has_previous).map(|record| native::KeyValue {
         key: kv.key.clone(),
         record,
     });

@@ -191,3 +191,28 @@ fn revisions_from_before_a_restore_are_compacted() {
         assert_eq!(next(&mut again).await.events[0].kv.as_ref().unwrap().value, "new");
     });
 }
+
+#[test]
+fn events_of_the_compacted_revision_have_no_previous_record() {
+    let cluster = start_nodes(1);
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        etcd.put("k", "1").await;
+        let revision = etcd.put("k", "2").await;
+        etcd.call::<Done>("KV/Compact", CompactionRequest { revision })
+            .await
+            .unwrap();
+        let mut stream = etcd
+            .watch(WatchCreateRequest {
+                prev_kv: true,
+                ..from(revision)
+            })
+            .await;
+        assert_eq!(next(&mut stream).await.events[0].prev_kv, None);
+        etcd.put("k", "3").await;
+        assert_eq!(
+            next(&mut stream).await.events.remove(0).prev_kv.unwrap().value,
+            "2"
+        );
+    });
+}
