@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use futures_util::stream::{self, Stream};
 use raftkv_etcd::messages::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
 use raftkv_protocol::{
-    self as native, Answer, ErrorCode, Header, Request, RequestId, Response, Revision, WatchPart,
+    self as native, Answer, ErrorCode, Failure, Header, Request, RequestId, Response, Revision, WatchPart,
 };
 
 use super::call::Requests;
@@ -174,7 +174,8 @@ impl Watches {
     }
 
     /// Translates a response of the node. Returns its header if history lacks the next events of the watch.
-    /// Other failures end the stream, so that the client continues at another node.
+    /// The node's limit refuses only this watch. Other failures end the stream, so that the client continues
+    /// at another node.
     fn receive(
         &mut self,
         request: RequestId,
@@ -187,6 +188,17 @@ impl Watches {
             Ok(Answer::Watch(part)) => Some(part),
             Ok(other) => return Err(errors::unexpected(&other)),
             Err(failure) if failure.code == ErrorCode::Compacted => None,
+            Err(failure) if self.beginning == Some(request) && is_watch_limit(&failure) => {
+                self.beginning = None;
+                self.remove(request);
+                self.unsent.push_back(WatchResponse {
+                    created: true,
+                    canceled: true,
+                    cancel_reason: format!("raftkv: {}", failure.message),
+                    ..response(&header, NO_WATCH)
+                });
+                return Ok(None);
+            }
             Err(failure) => return Err(errors::of_read(failure)),
         };
         let is_first = self
@@ -247,6 +259,11 @@ impl Watches {
             ..response(header, watch.id)
         });
     }
+}
+
+/// Tells the node's limit of watches from a passing overload, which has the same code.
+fn is_watch_limit(failure: &Failure) -> bool {
+    failure.code == ErrorCode::Overloaded && failure.message.contains(" watches")
 }
 
 fn response(header: &Header, watch_id: i64) -> WatchResponse {

@@ -1,8 +1,10 @@
 //! Streams of watches: progress, slow readers, large revisions, and their ends.
 
 use raftkv_etcd::messages::*;
-use raftkv_etcd::{COMPACTED, Code};
-use raftkv_harness::{Binaries, Kvctl, block_on, ok};
+use raftkv_etcd::{COMPACTED, Channel, Code};
+use raftkv_harness::{Binaries, Kvctl, block_on, eventually, get, ok};
+use raftkv_server::Server;
+use raftkv_server::config::Config;
 
 use super::{Etcd, WATCH, filled, message, next, wait_for_metric};
 use crate::start_nodes;
@@ -215,4 +217,31 @@ fn events_of_the_compacted_revision_have_no_previous_record() {
             "2"
         );
     });
+}
+
+#[test]
+fn a_watch_beyond_the_limit_of_the_node_is_refused_and_its_stream_continues() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = Config::local("node1", directory.path().join("data"));
+    config.bounds.max_watches = 1;
+    let server = Server::start(&config).unwrap();
+    let address = server.http_address().unwrap();
+    eventually("the node is ready", || {
+        get(&format!("http://{address}/readyz")).status == 200
+    });
+    block_on(async {
+        let tcp = tokio::net::TcpStream::connect(address).await.unwrap();
+        let etcd = Etcd(Channel::new(tcp, format!("http://{address}")).await.unwrap());
+        let mut stream = etcd.watch(from(0)).await;
+        stream
+            .send(&message!(WatchRequest {
+                create_request: from(0)
+            }))
+            .unwrap();
+        let refused = next(&mut stream).await;
+        assert!(refused.created && refused.canceled && refused.cancel_reason.contains("limit of 1 watches"));
+        etcd.put("k", "v").await;
+        assert_eq!(next(&mut stream).await.events.len(), 1);
+    });
+    server.stop().unwrap();
 }
