@@ -42,7 +42,7 @@ pub(super) fn of_read(failure: Failure) -> Status {
     match failure.code {
         // Clients repeat reads only after `Unavailable`.
         ErrorCode::Overloaded | ErrorCode::OutcomeUnknown | ErrorCode::WatchTooSlow => TIMED_OUT,
-        ErrorCode::TooLarge => TOO_LARGE,
+        ErrorCode::TooLarge => too_large(&failure.message),
         ErrorCode::NoLeader | ErrorCode::NotLeader => NO_LEADER,
         ErrorCode::NoSpace => NO_SPACE,
         ErrorCode::Compacted => COMPACTED,
@@ -67,6 +67,15 @@ pub(super) fn of_write(failure: Failure) -> Status {
         ErrorCode::Overloaded => TOO_MANY_REQUESTS,
         _ => of_read(failure),
     }
+}
+
+/// Reports a limit that etcd does not have. Its own limit keeps the exact text of [`TOO_LARGE`].
+pub(super) fn too_large(limit: &str) -> Status {
+    Status::new(TOO_LARGE.code, format!("{TOO_LARGE}: {limit}"))
+}
+
+pub(super) fn is_too_large(status: &Status) -> bool {
+    status.message.starts_with(&*TOO_LARGE.message)
 }
 
 /// Returns whether the same request can succeed later on this node.

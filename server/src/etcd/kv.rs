@@ -91,7 +91,7 @@ pub(super) async fn delete_range(
     let mut response = DeleteRangeResponse::default();
     let keys = records::keys(&request.key, &request.range_end);
     let mut outcome = delete(session, keys, &request, &mut response).await;
-    if outcome == Err(errors::TOO_LARGE) && matches!(keys, Keys::Range { .. }) {
+    if outcome.as_ref().is_err_and(errors::is_too_large) && matches!(keys, Keys::Range { .. }) {
         outcome = delete_in_portions(session, &request, &mut response).await;
     }
     match outcome {

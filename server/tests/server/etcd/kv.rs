@@ -193,7 +193,7 @@ fn refused_writes_name_the_cause_and_change_nothing() {
             (
                 put("k".repeat(4097), 1),
                 Code::InvalidArgument,
-                "request is too large",
+                "request is too large: the key has 4097 bytes, the limit is 4096 bytes",
             ),
             (
                 put("k1".into(), 1536 << 10),
