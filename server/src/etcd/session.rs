@@ -24,7 +24,7 @@ const CONCURRENT_PAGES: usize = 32;
 const CONCURRENT_LARGE_RANGES: usize = 4;
 
 /// Pause before a failed request is repeated.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Limits and properties of the port.
 #[derive(Debug)]

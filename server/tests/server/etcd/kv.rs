@@ -2,9 +2,9 @@
 
 use raftkv_etcd::messages::*;
 use raftkv_etcd::{COMPACTED, Code};
-use raftkv_harness::block_on;
+use raftkv_harness::{PATIENCE, block_on};
 
-use super::{Etcd, filled, message, metrics};
+use super::{Etcd, filled, message, metrics, next};
 use crate::start_nodes;
 
 #[test]
@@ -216,5 +216,29 @@ fn refused_writes_name_the_cause_and_change_nothing() {
             assert!(status.code == code && status.message.contains(text), "{status:?}");
         }
         assert_eq!(etcd.range(filled()).await.header.unwrap().revision, 1);
+    });
+}
+
+#[test]
+fn a_large_delete_is_completed_after_its_client_has_gone() {
+    let cluster = start_nodes(1);
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        etcd.fill(16, 600_000).await;
+        let mut first = etcd.watch(message!(WatchCreateRequest { key: "k00000" })).await;
+        let mut last = etcd.watch(message!(WatchCreateRequest { key: "k00015" })).await;
+        let delete = DeleteRangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            prev_kv: true,
+        };
+        tokio::select! {
+            _ = next(&mut first) => {}
+            _ = etcd.call::<Done>("KV/DeleteRange", delete) => {}
+        }
+        tokio::time::timeout(PATIENCE, next(&mut last))
+            .await
+            .expect("the last key is deleted");
+        assert_eq!(etcd.range(filled()).await.count, 0);
     });
 }
