@@ -49,7 +49,7 @@ pub(super) async fn members(session: &Session, request: MemberListRequest) -> Re
 }
 
 /// The alarms of this node, with their names.
-fn alarms(statistics: &Statistics) -> impl Iterator<Item = (AlarmType, &'static str)> {
+pub(super) fn alarms(statistics: &Statistics) -> impl Iterator<Item = (AlarmType, &'static str)> {
     let raised = statistics.node.formed.iter().flat_map(|formed| {
         [
             formed.disk.is_low.then_some((AlarmType::NoSpace, "NOSPACE")),

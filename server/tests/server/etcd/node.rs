@@ -103,6 +103,22 @@ fn a_token_is_the_password_and_its_permissions_apply_until_it_is_revoked() {
 fn a_full_disk_refuses_puts_and_raises_the_alarm() {
     let cluster = start_nodes_with(1, &["--disk-reserve-mib", "1048576"]);
     wait_for_metric(&cluster, "raftkv_disk_is_low 1");
+    let health = raftkv_harness::get(&cluster.url(0, "/health"));
+    assert_eq!(
+        (health.status, health.body["reason"].as_str()),
+        (503, Some("ALARM NOSPACE"))
+    );
+    for path in [
+        "/health?exclude=NOSPACE&serializable=true",
+        "/livez/serializable_read",
+        "/readyz/serializable_read",
+        "/readyz/linearizable_read",
+        "/readyz/data_corruption",
+        "/readyz/non_learner",
+    ] {
+        let answer = raftkv_harness::agent().get(cluster.url(0, path)).call();
+        assert_eq!(answer.unwrap().status(), 200, "{path}");
+    }
     block_on(async {
         let etcd = Etcd::of(&cluster, 0).await;
         let refused = etcd
