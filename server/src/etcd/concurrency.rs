@@ -4,28 +4,27 @@
 //! for the end of its predecessor. etcd's client libraries use the same keys, so both kinds of participants
 //! exclude each other.
 
+mod queue;
+
 use bytes::Bytes;
 use futures_util::stream::{self, Stream};
 use raftkv_etcd::messages::{
     CampaignRequest, CampaignResponse, DeleteRangeRequest, Done, KeyValue, LeaderKey, LeaderRequest,
-    LeaderResponse, LeaseGrantRequest, LockRequest, LockResponse, ProclaimRequest, PutRequest, RangeRequest,
-    ResignRequest, ResponseHeader, SortOrder, SortTarget, UnlockRequest,
+    LeaderResponse, LockRequest, LockResponse, ProclaimRequest, PutRequest, RangeRequest, ResignRequest,
+    SortOrder, SortTarget, UnlockRequest,
 };
 use raftkv_etcd::{Code, Status};
 use raftkv_protocol::{
-    Answer, Compare, KeySpan, Keys, Op, Previous, Relation, Request, Revision, Shape, Test, Txn,
-    WatchRequest, WatchStart,
+    Answer, Compare, KeySpan, Keys, Op, Previous, Relation, Request, Revision, Test, Txn, WatchRequest,
+    WatchStart,
 };
 
 use super::range::range;
 use super::session::Session;
 use super::txn::{execute, put_op};
-use super::{Result, errors, kv, lease, records};
+use super::{Result, errors, kv, records};
+use queue::acquire;
 
-/// Time to live in seconds for a participant without a lease, as in etcd.
-const DEFAULT_TTL: i64 = 60;
-
-const EXPIRED: Status = Status::fixed(Code::Unknown, "mutex: session is expired");
 const NOT_LEADER: Status = Status::fixed(Code::Unknown, "election: not leader");
 const NO_LEADER: Status = Status::fixed(Code::Unknown, "election: no leader");
 const MISSING_LEADER: Status = Status::fixed(Code::Unknown, "\"leader\" field must be provided");
@@ -165,112 +164,6 @@ fn if_present<'a>(own: &'a LeaderKey, then: Vec<Op<'a>>) -> Txn<'a> {
         }],
         then,
         otherwise: Vec::new(),
-    }
-}
-
-/// Joins the queue and waits until all older participants have left.
-async fn acquire(session: &Session, request: CampaignRequest) -> Result<(Option<ResponseHeader>, LeaderKey)> {
-    // A task of its own completes the write if the call is cancelled, and then leaves the queue again.
-    let joined = tokio::spawn(join(session.clone(), request)).await;
-    let mut waiter = joined.map_err(|_| errors::STOPPED)??;
-    let own = waiter.own.clone();
-    loop {
-        let youngest = RangeRequest {
-            limit: 2,
-            keys_only: true,
-            max_create_revision: own.rev,
-            ..by_age(&own.name, SortOrder::Descend)
-        };
-        let found = range(session, youngest).await?;
-        match &found.kvs[..] {
-            [first] if first.key == own.key => {
-                waiter.leaves = false;
-                return Ok((found.header, own));
-            }
-            [first, predecessor] if first.key == own.key => {
-                let seen = records::revision_of(found.header.as_ref());
-                tokio::select! {
-                    changed = next_change(session, KeySpan::one(&predecessor.key), seen) => changed?,
-                    changed = next_change(session, KeySpan::one(&own.key), seen) => changed?,
-                };
-            }
-            _ => return Err(EXPIRED),
-        }
-    }
-}
-
-async fn join(
-    session: Session,
-    CampaignRequest {
-        name,
-        mut lease,
-        value,
-    }: CampaignRequest,
-) -> Result<Waiter> {
-    if lease == 0 {
-        lease = lease::grant(
-            &session,
-            LeaseGrantRequest {
-                ttl: DEFAULT_TTL,
-                id: 0,
-            },
-        )
-        .await?
-        .id;
-    }
-    let key = Bytes::from([&name, format!("/{lease:x}").as_bytes()].concat());
-    let put = PutRequest {
-        key: key.clone(),
-        value,
-        lease,
-        ..PutRequest::default()
-    };
-    let get = Op::Get {
-        keys: Keys::One(&key),
-        shape: Shape::KeysOnly,
-        limit: None,
-    };
-    // A repeated call keeps its place, because a put does not change the revision that created the key.
-    let txn = Txn {
-        compare: vec![Compare {
-            keys: Keys::One(&key),
-            test: Test::Value(Relation::Equal, &put.value),
-        }],
-        then: vec![get.clone()],
-        otherwise: vec![get, put_op(&put)],
-    };
-    let (_, result) = execute(&session, txn).await?;
-    let existing = result.read(0).first().map(|kv| kv.record.create_revision);
-    let rev = existing.unwrap_or(result.revision).0.cast_signed();
-    Ok(Waiter {
-        session,
-        own: LeaderKey {
-            name,
-            key,
-            rev,
-            lease,
-        },
-        leaves: existing.is_none(),
-    })
-}
-
-/// A place in the queue.
-struct Waiter {
-    session: Session,
-    own: LeaderKey,
-    /// The key is deleted if the call ends now. The key of an earlier call stays, because it may hold the lock.
-    leaves: bool,
-}
-
-impl Drop for Waiter {
-    fn drop(&mut self) {
-        // If the server stops or the delete fails, the key ends with its lease.
-        if self.leaves
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            let (session, leader) = (self.session.clone(), Some(self.own.clone()));
-            runtime.spawn(async move { resign(&session, ResignRequest { leader }).await });
-        }
     }
 }
 
