@@ -10,6 +10,7 @@ use raftkv_etcd::messages::{
     ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
 use raftkv_protocol::{Answer, Branch, Command, OpResult, Txn, TxnResult};
+use tokio::time::Instant;
 
 use super::range::range_within;
 use super::select::Selection;
@@ -75,6 +76,18 @@ pub(super) async fn execute(session: &Session, txn: Txn<'_>) -> Result<(Option<R
 /// Reads ranges at one revision, without a log entry and without the limits of a transaction.
 async fn read_together(session: &Session, ops: Vec<RequestOp>) -> Result<TxnResponse> {
     let reads: Vec<RangeRequest> = ops.into_iter().filter_map(|op| op.request_range).collect();
+    // Clients never repeat a transaction.
+    let deadline = Instant::now() + session.service.settings.request_timeout;
+    while Instant::now() < deadline {
+        if let Some(response) = read_latest(session, &reads).await? {
+            return Ok(response);
+        }
+    }
+    Err(errors::TIMED_OUT)
+}
+
+/// One attempt of [`read_together`]; `None`: a compaction has overtaken it.
+async fn read_latest(session: &Session, reads: &[RangeRequest]) -> Result<Option<TxnResponse>> {
     let header = match !reads.is_empty() && reads.iter().all(|read| read.serializable) {
         true => session.service.status().await?.0,
         false => session.service.catch_up().await?,
@@ -88,10 +101,10 @@ async fn read_together(session: &Session, ops: Vec<RequestOp>) -> Result<TxnResp
         let read = RangeRequest {
             revision,
             serializable: true,
-            ..read
+            ..read.clone()
         };
         let response = match range_within(session, read, &mut held).await {
-            Err(status) if is_latest && status == errors::COMPACTED => return Err(errors::TIMED_OUT),
+            Err(status) if is_latest && status == errors::COMPACTED => return Ok(None),
             outcome => outcome?,
         };
         responses.push(ResponseOp {
@@ -102,11 +115,11 @@ async fn read_together(session: &Session, ops: Vec<RequestOp>) -> Result<TxnResp
             ..ResponseOp::default()
         });
     }
-    Ok(TxnResponse {
+    Ok(Some(TxnResponse {
         header: records::header(&header),
         succeeded: true,
         responses,
-    })
+    }))
 }
 
 fn past_reads(txn: &TxnRequest) -> Vec<&RangeRequest> {
