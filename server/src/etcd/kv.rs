@@ -98,7 +98,11 @@ pub(super) async fn delete_range(
     match delete(session, keys, &request, &mut response).await {
         Err(status) if errors::is_too_large(&status) && matches!(keys, Keys::Range { .. }) => {
             // A task of its own completes the delete if the call ends.
-            let task = tokio::spawn(delete_in_portions(session.clone(), request));
+            let task = session
+                .service
+                .settings
+                .stop
+                .spawn(delete_in_portions(session.clone(), request));
             task.await.map_err(|_| errors::TIMED_OUT)?
         }
         outcome => outcome.map(|()| response),

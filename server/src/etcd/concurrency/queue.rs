@@ -64,7 +64,7 @@ pub(super) async fn acquire(session: &Session, request: CampaignRequest) -> Resu
         idempotency_key: Owner::of(KEY_OWNER).idempotency_key(&random),
     };
     let (call, outcome) = oneshot::channel();
-    tokio::spawn(participant.run(call));
+    session.service.settings.stop.spawn(participant.run(call));
     outcome.await.map_err(|_| errors::STOPPED)?
 }
 
@@ -107,7 +107,6 @@ impl Participant {
             Ok(mut place) => {
                 let outcome = tokio::select! {
                     outcome = self.wait(&mut place) => outcome,
-                    status = self.session.leader_lost() => Err(status),
                     () = call.closed() => Err(errors::STOPPED),
                 };
                 let is_acquired = outcome.is_ok();
