@@ -116,7 +116,14 @@ async fn delete_in_portions(session: Session, request: DeleteRangeRequest) -> Re
     let mut rest = records::span(&request.key, &request.range_end);
     let mut sum = DeleteRangeResponse::default();
     let (mut failures, mut is_sum_known) = (0, true);
+    let (mut held, mut counted) = (session.service.settings.memory.response(), 0);
     loop {
+        let added = sum.prev_kvs[counted..].iter();
+        let bytes: usize = added
+            .map(|kv| size_of_val(kv) + kv.key.len() + kv.value.len())
+            .sum();
+        counted = sum.prev_kvs.len();
+        held.resize(held.bytes() + bytes).await;
         match delete_portion((&session, &reader), &rest, &request, &mut sum).await {
             Ok(Some(end)) => (rest.from, failures) = (end, 0),
             Ok(None) if is_sum_known => return Ok(sum),
