@@ -26,6 +26,9 @@ const RECORD_WITHIN: Duration = Duration::from_secs(5);
 /// Minimum interval between ticks for deadlines that have passed.
 const DUE_TICK_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Minimum interval between ticks for a backlog of expiries. It limits the repetition of refused proposals.
+const BACKLOG_TICK_INTERVAL: Duration = Duration::from_millis(1);
+
 /// The log time: the highest one in the log, plus the monotonic time that has passed since while this node
 /// leads.
 ///
@@ -246,8 +249,8 @@ impl Core {
         if now < self.next_tick() {
             return;
         }
-        // If the proposal is refused, the next one follows half a second later. Log time waits until then, as
-        // it does without a leader.
+        // If the proposal is refused, the next one follows within half a second. Log time waits until then,
+        // as it does without a leader.
         if self.propose_own(now, &CheckedCommand::tick()).is_ok() {
             mark("tick proposed");
         }
@@ -299,10 +302,16 @@ impl Core {
 
     /// Time of the next tick; never, unless this node leads and something can expire.
     pub(super) fn next_tick(&self) -> Time {
-        match self.store.next_deadline_us() {
-            Some(deadline_us) if self.raft.role() == RoleName::Leader => self.clock.next_tick(deadline_us),
-            Some(_) | None => Time::NEVER,
+        let next_us = self.store.next_deadline_us();
+        let Some(deadline_us) = next_us.filter(|_| self.raft.role() == RoleName::Leader) else {
+            return Time::NEVER;
+        };
+        // One entry expires a limited number of items. Each tick for the rest waits until the log is applied,
+        // so slow commits do not fill the log with ticks.
+        if deadline_us <= self.store.log_time_us() && self.applied() == self.raft.last().index {
+            return self.clock.stamped_at.after(BACKLOG_TICK_INTERVAL);
         }
+        self.clock.next_tick(deadline_us)
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::Consistency;
+use raftkv_protocol::{Command, Consistency, LeaseId, Lifetime, Op, Previous, Txn};
 
 use crate::store::Looked;
 
 use super::cluster::{Cluster, found, get, put, put_with_ttl};
+use super::tenure::write;
 
 fn is_present(cluster: &Cluster, machine: usize, key: &str) -> bool {
     let store = cluster.node(machine).store().unwrap();
@@ -92,4 +93,45 @@ fn write_without_ttl_keeps_the_key() {
     assert!(cluster.call(2, put("k", "w")).outcome.is_ok());
     cluster.run_for(Duration::from_secs(3));
     assert!(found(&cluster.call(0, get("k", Consistency::Linearizable))).is_some());
+}
+
+#[test]
+fn thirty_thousand_due_keys_expire_within_a_second() {
+    let mut cluster = Cluster::ready(6);
+    let leader = cluster.leader().unwrap();
+    let ids = Vec::from_iter((1..=30).map(LeaseId));
+    for &id in &ids {
+        let keys = Vec::from_iter((0..1000).map(|number| format!("{}/{number}", id.0)));
+        let puts = keys.iter().map(|key| Op::Put {
+            key: key.as_bytes(),
+            value: b"",
+            lifetime: Lifetime::Lease(id),
+            previous: Previous::Unwanted,
+        });
+        let grant = Command::GrantLease {
+            id: Some(id),
+            ttl_ms: 5000,
+        };
+        let attach = Command::Txn(Txn {
+            then: puts.collect(),
+            ..Txn::default()
+        });
+        for command in [grant, attach] {
+            cluster.call(leader, write(&command)).outcome.unwrap();
+        }
+    }
+    cluster
+        .call(leader, write(&Command::RenewLeases { ids }))
+        .outcome
+        .unwrap();
+    let leases =
+        |cluster: &Cluster| [0, 1, 2].map(|machine| cluster.node(machine).store().unwrap().lease_count());
+    let ticks = |cluster: &Cluster| cluster.logged(leader, |command| *command == Command::Tick);
+    cluster.run_for(Duration::from_millis(4900));
+    assert_eq!(leases(&cluster), [30; 3]);
+    let before = ticks(&cluster);
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(leases(&cluster), [0; 3]);
+    assert!(!is_present(&cluster, leader, "30/999"));
+    assert!(ticks(&cluster) <= before + 31, "one tick for each lease");
 }
