@@ -321,7 +321,7 @@ impl NodeLoop {
                 ..
             } => self.store.flush_memtable(immutable, most_image_bytes),
             Effect::Discard(released) => self.store.discard(released),
-            Effect::TrimHistory { oldest_kept } => self.store.trim(oldest_kept),
+            Effect::TrimHistory { oldest_kept } => self.trim_history(oldest_kept),
             Effect::CutLog { keep_from } => self.log.cut(keep_from),
             other => unreachable!("not for the store: {other:?}"),
         }

@@ -8,6 +8,7 @@
 //! compactor.rs         merges tables of the LSM store
 //! snapshot_workers.rs  send and receive snapshots
 //! watch_worker.rs      finds and encodes the events of each watch; watch_sender.rs is its queue
+//! watch_trims.rs       delays trims of history for watches that lag
 //! periodic.rs          repeats work in an interval
 //! panic_guard.rs       reports the panic of a thread
 //! ```
@@ -20,6 +21,7 @@ mod range_workers;
 mod snapshot_workers;
 mod store_workers;
 mod watch_sender;
+mod watch_trims;
 pub(crate) mod watch_worker;
 
 pub(crate) use log_workers::{LogSetup, LogWorkers};

@@ -12,8 +12,8 @@
 //! ```
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -50,6 +50,19 @@ enum HistoryJob {
     Trim(Revision),
 }
 
+/// Passes trims to the history thread, as long as its store is in use.
+#[derive(Default)]
+pub(crate) struct Trimmer(Weak<Sender<HistoryJob>>);
+
+impl Trimmer {
+    pub(crate) fn trim(&self, oldest_kept: Revision) {
+        if let Some(jobs) = self.0.upgrade() {
+            // If the thread has ended, it has reported the reason.
+            let _ = jobs.send(HistoryJob::Trim(oldest_kept));
+        }
+    }
+}
+
 struct FlushJob {
     immutable: Arc<ImmutableMemtable>,
     most_image_bytes: Option<u64>,
@@ -72,7 +85,7 @@ pub(crate) struct StoreFiles {
 /// Threads of the store with their queues.
 pub(crate) struct StoreWorkers {
     files: StoreFiles,
-    history_jobs: Sender<HistoryJob>,
+    history_jobs: Arc<Sender<HistoryJob>>,
     flush_jobs: Sender<FlushJob>,
     released: Sender<Vec<Arc<ImmutableMemtable>>>,
     lookup_jobs: Sender<LookupJob>,
@@ -130,7 +143,7 @@ impl StoreWorkers {
         threads.extend(range_readers);
         Ok(StoreWorkers {
             files,
-            history_jobs,
+            history_jobs: Arc::new(history_jobs),
             flush_jobs,
             released,
             lookup_jobs,
@@ -171,8 +184,8 @@ impl StoreWorkers {
         self.ask_history(HistoryJob::Seal(memtable));
     }
 
-    pub(crate) fn trim(&self, oldest_kept: Revision) {
-        self.ask_history(HistoryJob::Trim(oldest_kept));
+    pub(crate) fn trimmer(&self) -> Trimmer {
+        Trimmer(Arc::downgrade(&self.history_jobs))
     }
 
     fn ask_history(&self, job: HistoryJob) {

@@ -7,7 +7,7 @@ use std::sync::mpsc::Sender;
 use raftkv_protocol::{Failure, Header, RequestId, Response, Revision, WatchControl};
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::store_workers::StoreFiles;
+use super::store_workers::{StoreFiles, Trimmer};
 use crate::store::MemoryView;
 use crate::store::base::LsmView;
 use crate::store::history::EventBlock;
@@ -95,6 +95,8 @@ pub(super) enum Order {
     },
     /// Requests the progress of all watches of a connection.
     Progress(ConnectionId, UnboundedSender<Delivery>),
+    /// History before this revision can be removed once the watches have read it.
+    Trim(Trimmer, Revision),
     EndAll(Failure),
     /// A snapshot of this revision has replaced the store.
     Replaced(StoreFiles, Revision),
@@ -166,6 +168,14 @@ impl WatchSender {
 
     pub(crate) fn request_progress(&self, connection: ConnectionId, receiver: UnboundedSender<Delivery>) {
         self.order(Order::Progress(connection, receiver));
+    }
+
+    /// Trims history, after a short delay if running watches still need it.
+    pub(crate) fn trim(&self, trimmer: Trimmer, oldest_kept: Revision) {
+        match self.watching() {
+            0 => trimmer.trim(oldest_kept),
+            _ => self.order(Order::Trim(trimmer, oldest_kept)),
+        }
     }
 
     pub(crate) fn end_all(&self, failure: Failure) {

@@ -15,8 +15,9 @@ use raftkv_protocol::{
 };
 use raftkv_raft::Time;
 
-use super::store_workers::{StoreFiles, worker};
+use super::store_workers::{StoreFiles, Trimmer, worker};
 use super::watch_sender::{Beginning, Counts, Delivery, Order, Sink, WatchKey, WatchSender};
+use super::watch_trims::DelayedTrims;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::queues::{Bundle, Clock, EventQueue, LoopEvent};
@@ -41,6 +42,8 @@ pub(crate) fn start(
         let worker = Worker {
             hub: Hub::new(HubSettings::default()),
             reader: reader(files),
+            trims: DelayedTrims::default(),
+            trimmer: Trimmer::default(),
             clock,
             header,
             clients: Vec::new(),
@@ -69,6 +72,8 @@ struct Client {
 struct Worker {
     hub: Hub,
     reader: Reader<RealDisk, LsmBase>,
+    trims: DelayedTrims,
+    trimmer: Trimmer,
     clock: Clock,
     /// Header of outgoing parts.
     header: Header,
@@ -121,6 +126,9 @@ impl Worker {
                 self.hub.tick(now, &mut self.output);
                 self.carry_out();
             }
+            if let Some(oldest_kept) = self.trims.release(now, |kept| self.hub.oldest_needed(kept)) {
+                self.trimmer.trim(oldest_kept);
+            }
             work = self.read()?;
             self.hand_over();
         }
@@ -129,7 +137,7 @@ impl Worker {
     fn time_to_next_tick(&self) -> Duration {
         // Without watches no progress is due.
         const LONGEST: Duration = Duration::from_secs(60);
-        match self.hub.next_tick() {
+        match self.hub.next_tick().min(self.trims.next_check()) {
             Time::NEVER => LONGEST,
             at => at.since(self.clock.now()).min(LONGEST),
         }
@@ -174,9 +182,14 @@ impl Worker {
                     }));
                 }
             }
+            Order::Trim(trimmer, oldest_kept) => {
+                self.trimmer = trimmer;
+                self.trims.push(self.clock.now(), oldest_kept);
+            }
             Order::EndAll(failure) => self.hub.end_all(&failure, &mut self.output),
             Order::Replaced(files, revision) => {
                 self.reader = reader(files);
+                self.trims = DelayedTrims::default();
                 // Events up to there come with the snapshot's history, and were not queued.
                 self.hub.jump(revision);
             }

@@ -136,6 +136,19 @@ impl Hub {
         }
     }
 
+    /// Oldest revision that a watch has yet to receive; `None`: there is no watch. Watches that lag behind
+    /// `oldest_kept` do not count, because they cannot continue. Visits all watches.
+    #[must_use]
+    pub fn oldest_needed(&self, oldest_kept: Revision) -> Option<Revision> {
+        let watches = self.watches.names().filter_map(|id| self.watches.get(id));
+        let positions = watches.map(|watch| match &watch.phase {
+            Phase::Snapshot(snapshot) => Revision(snapshot.at.0 + 1),
+            Phase::CatchingUp { next, .. } | Phase::Future { next } => *next,
+            Phase::Live => Revision(self.head.0 + 1),
+        });
+        positions.filter(|next| *next >= oldest_kept).min()
+    }
+
     fn give_up_below(&mut self, oldest_kept: Revision, out: &mut Output) {
         let below = self.ready.range(..(oldest_kept, WatchId(0)));
         let below: Vec<_> = below.copied().collect();

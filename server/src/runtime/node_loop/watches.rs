@@ -25,6 +25,12 @@ impl NodeLoop {
         self.watches.watch_sender().recorded(events, term);
     }
 
+    pub(super) fn trim_history(&self, oldest_kept: Revision) {
+        self.watches
+            .watch_sender()
+            .trim(self.store.trimmer(), oldest_kept);
+    }
+
     /// Passes a new watch to the watch thread.
     pub(super) fn begin_watch(&mut self, begin: WatchBegin) -> Result<(), ServerError> {
         let WatchBegin {
