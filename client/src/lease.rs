@@ -60,10 +60,19 @@ impl Client {
     /// # Errors
     /// The same as any write.
     pub async fn renew_lease(&self, lease: LeaseId) -> Result<Option<Duration>, Error> {
-        match write(self, &Command::RenewLeases { ids: vec![lease] }).await? {
-            Answer::LeasesRenewed(renewed) => {
-                Ok(renewed.first().copied().flatten().map(Duration::from_millis))
-            }
+        Ok(self.renew_leases(&[lease]).await?.pop().flatten())
+    }
+
+    /// Renews up to 10,000 leases with one write. Returns the result of [`Client::renew_lease`] for each.
+    ///
+    /// # Errors
+    /// The same as any write.
+    pub async fn renew_leases(&self, leases: &[LeaseId]) -> Result<Vec<Option<Duration>>, Error> {
+        match write(self, &Command::RenewLeases { ids: leases.to_vec() }).await? {
+            Answer::LeasesRenewed(renewed) => Ok(renewed
+                .into_iter()
+                .map(|ttl_ms| ttl_ms.map(Duration::from_millis))
+                .collect()),
             other => Err(unexpected("a renewed lease", &other, Applied::Unknown)),
         }
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, Command, Compare, Keys, LeaseId, Lifetime, Op, OpResult, Previous, Relation, Revision, Shape,
-    Test, Txn, TxnResult,
+    Answer, Command, Compare, ErrorCode, Failure, Keys, LeaseId, Lifetime, Op, OpResult, Previous, Relation,
+    Revision, Shape, Test, Txn, TxnResult,
 };
 
 use crate::client::{Client, unexpected};
@@ -362,6 +362,28 @@ impl Client {
         let inner = transaction.borrow().encode();
         let done = run(self, once, guarded(&transaction.guards, &inner)).await?;
         within_guards(done, &transaction.guards)
+    }
+
+    /// Runs a transaction that brings in keys of another store. Each change gets a revision of its own, in the
+    /// order of the operations and at least `floor`. History before `floor` is trimmed, for all keys. The
+    /// result has no results of operations.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] if the client is no administrator, if the cluster version is below 2, if the
+    /// transaction has guards, or as for [`Client::transact`]. Nothing is changed then.
+    pub async fn import(&self, floor: Revision, transaction: Transaction) -> Result<TxnResult, Error> {
+        if !transaction.guards.is_empty() {
+            let message = "an import cannot have guards; use conditions";
+            return Err(Error::Rejected(Failure::new(ErrorCode::BadRequest, message)));
+        }
+        let command = Command::Import {
+            floor,
+            txn: transaction.borrow(),
+        };
+        match write_once(self, transaction.idempotency_key.as_deref(), &command).await? {
+            Answer::Txn(result) => Ok(result),
+            other => Err(unexpected("the result of an import", &other, Applied::Unknown)),
+        }
     }
 
     /// Adds to the number stored in a key, in decimal digits, and returns the sum. A key

@@ -18,6 +18,9 @@ pub const MAX_IDEMPOTENCY_KEY_BYTES: usize = 255;
 /// Maximum time to live, in milliseconds: 100 years, so that adding it to a clock value cannot overflow.
 pub const MAX_TTL_MS: u64 = 100 * 365 * 86_400_000;
 
+/// Highest revision that an import can ask for: half the range of exact JSON numbers.
+const MAX_IMPORT_FLOOR: Revision = Revision(1 << 52);
+
 /// Upper bound of a command's encoded size without its key and value, in bytes.
 const COMMAND_OVERHEAD_BYTES: usize = 48;
 
@@ -141,6 +144,15 @@ pub enum Command<'a> {
         /// For each entry, the position of its author in `names`.
         entries: Vec<Option<usize>>,
     },
+    /// A transaction that brings in keys of another store. Each change gets a revision of its own, in the
+    /// order of the operations. The answer has no results. Reserved for administrators.
+    Import {
+        /// Lowest revision of the changes, at most 2^52. If there is a change, older history is trimmed.
+        floor: Revision,
+        /// Conditions and operations.
+        #[serde(borrow)]
+        txn: Txn<'a>,
+    },
 }
 
 impl Command<'_> {
@@ -164,7 +176,7 @@ impl Command<'_> {
             Command::Once { command, .. } => {
                 decode_command(command).map_or(ClusterVersion::V1, |inner| inner.cluster_version())
             }
-            Command::WallTime { .. } | Command::Authors { .. } => ClusterVersion::V2,
+            Command::WallTime { .. } | Command::Authors { .. } | Command::Import { .. } => ClusterVersion::V2,
         }
     }
 }
@@ -355,7 +367,7 @@ fn grows(command: &Command<'_>) -> bool {
         | Command::GrantLease { .. }
         | Command::OpenSession { .. }
         | Command::OpenSessionAs { .. } => true,
-        Command::Txn(txn) => txn.has_puts(),
+        Command::Txn(txn) | Command::Import { txn, .. } => txn.has_puts(),
         Command::Once { command, .. } => decode_command(command).is_ok_and(|command| grows(&command)),
         Command::Delete { .. }
         | Command::Tick
@@ -390,7 +402,10 @@ fn check(command: &Command<'_>, limits: &Limits) -> Result<(), Failure> {
             refused("history cannot be trimmed in a session or under an idempotency key")
         }
         Command::Scrub { .. } => refused("only the leader can compare replicas"),
-        Command::Txn(txn) => txn.check(limits),
+        Command::Import { floor, .. } if *floor > MAX_IMPORT_FLOOR => {
+            refused("an import cannot raise the revision above 2^52")
+        }
+        Command::Txn(txn) | Command::Import { txn, .. } => txn.check(limits),
         Command::Once {
             idempotency_key,
             command,
@@ -580,6 +595,16 @@ mod tests {
         let received = CheckedCommand::outside_session(encode(&command), &LIMITS);
         assert_eq!(received.as_ref(), Ok(&checked));
         assert_eq!(decode_command(checked.encoded()), Ok(command));
+    }
+
+    #[test]
+    fn an_import_leaves_room_for_later_revisions() {
+        let import = |floor| Command::Import {
+            floor: Revision(floor),
+            txn: Txn::default(),
+        };
+        assert!(CheckedCommand::new(&import(1 << 52), &LIMITS).is_ok());
+        assert_eq!(refusal(&import((1 << 52) + 1)).0, ErrorCode::BadRequest);
     }
 
     #[test]

@@ -137,12 +137,13 @@ impl Grants {
             | Command::RenewSession { session }
             | Command::CloseSession { session } => self.check_session(*session),
             // The decoder refuses nested idempotency keys, and commands that only the leader writes. A trim
-            // of history is reserved for administrators.
+            // of history and an import are reserved for administrators.
             Command::Once { .. }
             | Command::Tick
             | Command::WallTime { .. }
             | Command::Authors { .. }
             | Command::KeepHistoryFrom { .. }
+            | Command::Import { .. }
             | Command::Scrub { .. } => Err(self.refusal("send this command")),
         }
     }

@@ -28,6 +28,7 @@ impl Store {
             } => Some(Ok(self.put(key, value, condition, ttl_ms))),
             Command::Delete { key, condition } => Some(Ok(self.delete(key, condition))),
             Command::Txn(ref txn) => Some(self.transact(txn)),
+            Command::Import { floor, ref txn } => Some(self.import(floor, txn)),
             Command::Once {
                 idempotency_key,
                 command,
@@ -115,6 +116,27 @@ impl Store {
             revision: self.revision,
             branch: plan.branch,
             results: plan.results,
+        }))
+    }
+
+    /// Applies each change of a transaction at a revision of its own, from `floor` on. Revisions are skipped
+    /// only before a change, so the last event of history always has the current revision.
+    fn import(&mut self, floor: Revision, txn: &Txn<'_>) -> Outcome {
+        let plan = Plan::of(self, txn)?;
+        for (key, change) in &plan.changes {
+            let next = self.next_revision();
+            if next < floor {
+                self.events.skip_from(next);
+                self.revision = floor;
+            }
+            self.effects.add(kind::TXN, self.revision.0);
+            self.carry_out(key, change, self.revision);
+            self.keep_history_from(floor);
+        }
+        Ok(Answer::Txn(TxnResult {
+            revision: self.revision,
+            branch: plan.branch,
+            results: Vec::new(),
         }))
     }
 

@@ -25,7 +25,7 @@
 //! # Invariants
 //! - `revision` is 1 for an empty store and increases by exactly 1 for each transaction that changes
 //!   something. Failed conditions, deletes of missing keys, no-ops, ticks and configurations do not increase
-//!   it.
+//!   it. An import takes one revision for each change, and can skip revisions before its first one.
 //! - A key's `version` counts its writes since it was created, and starts at 1 again after a delete.
 //! - Log time never decreases: an entry with an older stamp is applied at the current log time.
 //! - Expiry happens only when an entry is applied, before its command: first keys in (deadline, key) order,

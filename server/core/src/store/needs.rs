@@ -36,7 +36,7 @@ pub(super) fn tell_needs<'a>(command: &Command<'a>, tell: &mut dyn FnMut(Keys<'a
         // The records to hash are read on another thread, and no command depends on the result.
         | Command::Scrub { .. } => {}
         Command::Put { key, .. } | Command::Delete { key, .. } => tell(Keys::One(key), Need::Record),
-        Command::Txn(txn) => tell_needs_of_txn(txn, tell),
+        Command::Txn(txn) | Command::Import { txn, .. } => tell_needs_of_txn(txn, tell),
         Command::Once { command, .. } => {
             let command = decode_command(command).expect("a command with an idempotency key was checked");
             tell_needs(&command, tell);

@@ -94,6 +94,12 @@ impl<D: Disk, B: Base> Reader<D, B> {
             bytes += event.key.len() + event.slot.live().map_or(0, |stored| stored.value.len());
             read.push(event);
         }
+        // The trim that belongs to an import may not have reached history yet.
+        if read.is_empty()
+            && let Some(oldest_kept) = view.floor_above(window.to)?
+        {
+            return Ok(WindowRead::Compacted { oldest_kept });
+        }
         Ok(WindowRead::Events {
             events: read,
             through: view.leapt(window.to),

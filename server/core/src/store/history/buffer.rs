@@ -87,6 +87,11 @@ impl EventBuffer {
         );
     }
 
+    /// Lets the block cover the unused revisions from `first` up to the next event, which must follow at once.
+    pub(in crate::store) fn skip_from(&mut self, first: Revision) {
+        self.revisions.get_or_insert((first, first));
+    }
+
     /// Sets the author of the following events of this block; empty: none.
     pub(in crate::store) fn set_author(&mut self, name: &str, version: ClusterVersion) {
         if version >= ClusterVersion::V2 {
@@ -192,7 +197,7 @@ impl EventBlock {
         self.header.memtable
     }
 
-    /// Revisions of the first and the last event.
+    /// The first and the last revision. Each has events, unless an import has skipped it.
     #[must_use]
     pub fn revisions(&self) -> (Revision, Revision) {
         (self.header.first, self.header.last)

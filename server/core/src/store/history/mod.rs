@@ -23,7 +23,8 @@
 //! - A recovery never truncates a file. If the LSM store contains the memtables up to g, the files of later
 //!   ones are deleted, because the log is replayed, and those up to g are complete. Anything else is reported
 //!   as damage.
-//! - The retained memtables and their revisions have no gaps.
+//! - The retained memtables and their revisions have no gaps. Revisions that an import skips belong to the
+//!   block of its first event.
 //! - The newest flushed memtable is never trimmed: its two files prove at the next start that history is
 //!   complete.
 //! - A reader keeps the files that existed when it began; a trim removes only their names.

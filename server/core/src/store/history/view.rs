@@ -159,6 +159,17 @@ impl<F: DiskFile> HistoryView<F> {
         memtable.and_then(|g| g.ends_without_events()).unwrap_or(at)
     }
 
+    /// The floor of the import that has skipped revision `at`; `None` if no import has.
+    pub(crate) fn floor_above(&self, at: Revision) -> Result<Option<Revision>, StoreError> {
+        let memtable = self.changed_after(at).first().filter(|g| g.span().before < at);
+        let memtables = memtable.into_iter().cloned().collect();
+        let next = Events::new(memtables, at, Revision(u64::MAX), KeyRange::all()).next();
+        Ok(next
+            .transpose()?
+            .map(|event| event.revision)
+            .filter(|floor| *floor > at))
+    }
+
     /// The first revision whose events are available.
     #[must_use]
     pub fn first_event(&self) -> Revision {

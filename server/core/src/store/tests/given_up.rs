@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv_protocol::{Command, Condition, KeyValue, Revision, Shape};
+use raftkv_protocol::{Command, Condition, KeyValue, Lifetime, Op, Previous, Revision, Shape, Txn};
 
 use super::rig::{Applier, delete, put};
 use crate::store::history::{Direction, KeyRange};
@@ -18,6 +18,22 @@ fn give_up(applier: &mut Applier, oldest: Revision) {
         .history()
         .trim(applier.store.oldest_kept())
         .expect("a trim");
+}
+
+fn import<'a>(floor: u64, keys: &[&'a [u8]]) -> Command<'a> {
+    let puts = keys.iter().map(|key| Op::Put {
+        key,
+        value: b"imported",
+        lifetime: Lifetime::Unlimited,
+        previous: Previous::Unwanted,
+    });
+    Command::Import {
+        floor: Revision(floor),
+        txn: Txn {
+            then: puts.collect(),
+            ..Txn::default()
+        },
+    }
 }
 
 fn records(applier: &Applier, at: Revision, direction: Direction) -> Vec<KeyValue> {
@@ -79,10 +95,11 @@ fn each_revision_that_is_kept_reads_as_it_was() {
 fn live(seed: u64) {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut applier = Applier::with_memtables([600, 1 << 30][random.usize(..2)]);
+    applier.raise_version();
     let mut states: BTreeMap<Revision, Vec<KeyValue>> = BTreeMap::new();
     for _ in 0..60 {
         let key = KEYS[random.usize(..KEYS.len())].as_bytes();
-        match random.u8(..12) {
+        match random.u8(..13) {
             0..5 => {
                 let value = vec![b'v'; random.usize(..30)];
                 applier.apply(0, &put(key, &value, Condition::Always, None));
@@ -96,6 +113,10 @@ fn live(seed: u64) {
             }
             9 => applier.freeze(),
             10 => applier.flush_with_images((random.u8(..3) == 0).then_some(0)),
+            11 => {
+                let floor = random.u64(..applier.store.revision().0 * 2);
+                applier.apply(0, &import(floor, &[b"d", b"b"]));
+            }
             _ => applier.flush_memtable(),
         }
         let revision = applier.store.revision();
@@ -116,6 +137,44 @@ fn live(seed: u64) {
             back.reverse();
             assert_eq!(&back, expected, "seed {seed}: backwards, at {at} of {revision}");
         }
+    }
+}
+
+#[test]
+fn an_import_continues_at_its_floor_with_one_revision_for_each_change() {
+    const FLOOR: u64 = 5_000_000_000;
+    let mut applier = Applier::new();
+    applier.raise_version();
+    applier.apply(0, &put(b"a", b"value", Condition::Always, None));
+    applier.apply(0, &import(FLOOR, &[]));
+    assert_eq!(
+        (applier.store.revision().0, applier.store.oldest_kept().0),
+        (2, 1)
+    );
+    applier.apply(0, &import(FLOOR, &[b"c", b"b"]));
+    applier.apply(0, &import(7, &[b"d"]));
+    let floor_above = |at| {
+        applier
+            .history()
+            .view()
+            .floor_above(Revision(at))
+            .unwrap()
+            .map(|floor| floor.0)
+    };
+    assert_eq!(
+        [1, 2, 3, FLOOR - 1, FLOOR].map(floor_above),
+        [None, None, Some(FLOOR), Some(FLOOR), None]
+    );
+    // The first restart replays the log, and the second one opens the flushed files.
+    for _ in 0..2 {
+        applier.restart();
+        assert_eq!(applier.store.oldest_kept().0, FLOOR);
+        let created = [b"a", b"c", b"b", b"d"].map(|key| applier.get(key).unwrap().create_revision.0);
+        assert_eq!(created, [2, FLOOR, FLOOR + 1, FLOOR + 2]);
+        assert_eq!(records(&applier, Revision(FLOOR), Direction::Ascending).len(), 2);
+        applier.apply(0, &put(b"e", b"value", Condition::Always, None));
+        applier.freeze();
+        applier.flush_memtable();
     }
 }
 

@@ -204,7 +204,8 @@ impl Model {
                 ttl_ms,
             } => Ok(self.put(key, value, condition, ttl_ms)),
             Command::Delete { key, condition } => Ok(self.delete(key, condition)),
-            Command::Txn(ref txn) => self.transact(txn),
+            Command::Txn(ref txn) => self.transact(txn, None),
+            Command::Import { floor, ref txn } => self.transact(txn, Some(floor)),
             Command::Once {
                 idempotency_key,
                 command,

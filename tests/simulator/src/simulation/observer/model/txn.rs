@@ -36,7 +36,8 @@ fn holds_key((from, to): &Span, key: &[u8]) -> bool {
 }
 
 impl Model {
-    pub(super) fn transact(&mut self, txn: &Txn<'_>) -> Outcome {
+    /// With a `floor`, the transaction is an import: each change has its own revision, from there on.
+    pub(super) fn transact(&mut self, txn: &Txn<'_>, floor: Option<Revision>) -> Outcome {
         let mut scratch = Scratch {
             model: self,
             written: BTreeMap::new(),
@@ -44,16 +45,28 @@ impl Model {
             deleted: BTreeSet::new(),
             cleared: Vec::new(),
         };
-        let (branch, results) = scratch.run(txn)?;
+        let (branch, mut results) = scratch.run(txn)?;
         let Scratch {
             mut written, changed, ..
         } = scratch;
-        if !changed.is_empty() {
+        if floor.is_some() {
+            results.clear();
+        } else if !changed.is_empty() {
             self.revision += 1;
         }
         for key in changed {
+            if let Some(floor) = floor {
+                self.revision = floor.0.max(self.revision + 1);
+                self.oldest_kept = self.oldest_kept.max(floor.0);
+            }
             match written.remove(&key).flatten() {
-                Some((record, deadline_us)) => self.set(&key, Some(record), deadline_us),
+                Some((mut record, deadline_us)) => {
+                    record.mod_revision = Revision(self.revision);
+                    if record.version == 1 {
+                        record.create_revision = record.mod_revision;
+                    }
+                    self.set(&key, Some(record), deadline_us);
+                }
                 None => self.set(&key, None, None),
             }
         }
