@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests `kvctl migrate` from etcd 3.5.1 under writes, and the way back. etcdctl compares the data independently.
+# Tests `kvctl migrate` from etcd under writes, and the way back. etcdctl compares the data independently.
 source "$(dirname "$0")/lib/common.sh"
 
 ctl() { "$etcd_bin/etcdctl" --dial-timeout 30s --command-timeout 30s --endpoints "$@"; }
@@ -9,6 +9,8 @@ back() { ctl "${address[back1]}" "$@"; }
 secured() { ctl "https://${address[secured1]}" "${as_admin[@]}" "$@"; }
 migrate() { timeout 120 "${kvctl[@]}" --from-etcd "${address[old1]}" "$@"; }
 start_migration() { start migrate "${kvctl[@]}" --from-etcd "${address[old1]}"; }
+
+revision() { "$1" get any -w fields | sed -n 's/^"Revision" : //p'; }
 
 # same_data STORE STORE PREFIX
 same_data() { "$1" get --prefix "$3" >"$work/expected" && "$2" get --prefix "$3" | cmp "$work/expected"; }
@@ -32,11 +34,14 @@ copies_and_follows_under_writes() {
         prints 'SUCCESS*' old txn < <(echo && seq -f "put data/$batch/%g value-$batch" 125 && printf '\n\n')
     done
     prints OK old put $'data/\xff' < <(head -c 1000000 /dev/urandom)
-    # raftkv accepts the first id, and must replace the second one.
+    # raftkv accepts the first id, and must replace the second one. They differ only in bit 62.
     gateway old1 lease/grant '{"ID":"16","TTL":900}' >/dev/null
-    gateway old1 lease/grant "{\"ID\":\"$((0x7000000000000000))\",\"TTL\":800}" >/dev/null
+    gateway old1 lease/grant "{\"ID\":\"$((0x4000000000000010))\",\"TTL\":800}" >/dev/null
     prints OK old put data/same-lease 1 --lease 10
-    prints OK old put data/new-lease 1 --lease 7000000000000000
+    prints OK old put data/new-lease 1 --lease 4000000000000010
+    gateway old1 lease/grant '{"ID":"32","TTL":700}' >/dev/null
+    prints OK old put lock/z holder --lease 20
+    prints OK old put lock/a waiter --lease 10
     prints OK old put data/round 0
     start writer write_continuously
     start_migration
@@ -65,7 +70,7 @@ survives_a_restart_of_etcd() {
 
 needs_a_new_copy_after_a_compaction() {
     prints 125 old del --prefix data/2/
-    prints 'compacted*' old compaction "$(old get any -w fields | sed -n 's/^"Revision" : //p')"
+    prints 'compacted*' old compaction "$(revision old)"
     refuses 'run again with --overwrite' migrate --finish
     start overwrite "${kvctl[@]}" --from-etcd "${address[old1]}" --overwrite
     eventually grep following "$work/overwrite.log"
@@ -81,7 +86,11 @@ verification_finds_a_foreign_write() {
 finishes_with_the_last_changes_and_the_leases() {
     local lease
     prints OK old put data/3/1 last
-    prints '*verified*created 2 leases*new id*' migrate --finish
+    prints '*verified*created 3 leases*new id*' migrate --finish
+    [ "$(revision new)" -gt "$(revision old)" ] || fail "the revision has fallen"
+    refuses 'has been compacted' new get data/round --rev "$(revision old)"
+    prints 'lock/z lock/a' new get --prefix lock/ --sort-by CREATE --keys-only
+    prints '*TTL(700s)*lock/z*' new lease timetolive --keys 20
     same_data old new ''
     prints '*TTL(900s)*data/same-lease*' new lease timetolive --keys 10
     lease=$(new get data/new-lease -w fields | sed -n 's/^"Lease" : //p')
@@ -90,22 +99,45 @@ finishes_with_the_last_changes_and_the_leases() {
 }
 
 reads_with_tls_and_a_password() {
-    local command=("${kvctl[@]}" --from-etcd "https://${address[secured1]}" --prefix secured/ --finish
+    local command=("${kvctl[@]}" --from-etcd "https://${address[secured1]}" --prefix secured/ --finish --quiet-for 0s
         --etcd-ca "$certificates/ca.pem" --etcd-cert "$certificates/admin.pem" --etcd-key "$certificates/admin.key")
     prints OK secured put secured/key 1
     prints OK secured put unrelated 1
     prints '*created' secured user add root:password
     prints '*Enabled' secured auth enable
     refuses 'authentication failed' "${command[@]}" --etcd-user root:wrong
-    prints '*verified 1 key*' "${command[@]}" --etcd-user root:password
+    prints '*WITHOUT authentication*verified 1 key*' "${command[@]}" --etcd-user root:password
     prints 'secured/key 1' new get secured/ --from-key
+}
+
+names_all_large_keys_before_the_copy() {
+    local long command=(migrate --prefix wide/ --finish --quiet-for 0s)
+    long=$(printf %05000d 0)
+    prints OK old put wide/a 1
+    prints OK old put "wide/b$long" 1
+    prints OK old put "wide/c$long" 1
+    refuses 'cannot copy "wide/b000' "${command[@]}"
+    refuses 'cannot copy "wide/c000' "${command[@]}"
+    prints '' new get --prefix wide/
+    prints 1 old del --prefix wide/b
+    prints 1 old del --prefix wide/c
+    start wide "${kvctl[@]}" --from-etcd "${address[old1]}" --prefix wide/
+    eventually grep following "$work/wide.log"
+    prints OK old put "wide/d$long" 1
+    eventually grep 'cannot copy "wide/d000' "$work/wide.log"
+    finish wide && fail "the migration has skipped a key"
+    prints 1 old del --prefix wide/d
+    prints '*verified 1 key*' "${command[@]}"
 }
 
 make_mirror_is_the_way_back() {
     # make-mirror writes one key at a time, so most keys are deleted first.
-    prints '????' new del data/1/ data/9/
+    prints '*[0-9][0-9][0-9][0-9]' new del data/1/ data/9/
+    local lease
+    for lease in $(new lease list | tail -n +2); do prints '*revoked' new lease revoke "$lease"; done
     start mirror "$etcd_bin/etcdctl" --endpoints "$endpoints" make-mirror "${address[back1]}"
     eventually same_data new back ''
+    prints '' back get --prefix lock/
     prints OK new put later 1
     prints 1 new del data/round
     eventually same_data new back ''
@@ -119,4 +151,5 @@ start_cluster raftkv
 kvctl=("$RAFTKV_BIN_DIR/kvctl" --endpoints "${peer_address[node1]}" migrate)
 check copies_and_follows_under_writes resumes_after_a_kill_without_a_second_copy survives_a_restart_of_etcd \
     needs_a_new_copy_after_a_compaction verification_finds_a_foreign_write \
-    finishes_with_the_last_changes_and_the_leases reads_with_tls_and_a_password make_mirror_is_the_way_back
+    finishes_with_the_last_changes_and_the_leases reads_with_tls_and_a_password names_all_large_keys_before_the_copy \
+    make_mirror_is_the_way_back

@@ -2,18 +2,22 @@
 //!
 //! The revision of etcd that was reached is stored with each batch of keys, so a run can end at any moment.
 //! Keys get their leases only at the end. Until then etcd decides when they expire.
+//! Revisions are not copied. They continue far above those of etcd, which count as compacted.
 
 mod comparison;
 mod destination;
+mod finish;
+mod leases;
+mod sizes;
 mod source;
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
 use raftkv_client::KeySpan;
+use raftkv_client::command_line::parse_duration;
 use raftkv_etcd::messages::{EventType, KeyValue};
 use raftkv_etcd::{COMPACTED, Status};
 use thiserror::Error;
@@ -32,7 +36,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 ///
 /// The command runs until it is interrupted, and the next run continues from there. To switch, stop the
 /// programs that write to etcd, interrupt the command, and run it with --finish. Until then, do not write to
-/// the copied keys here. Revisions are not copied, so restart the programs with the new address.
+/// the copied keys here. Then give the programs the new address.
+///
+/// The revision of this cluster rises above that of etcd, and its earlier history ends, for all keys. This
+/// needs an administrator and cluster version 2.
 ///
 /// Example: kvctl migrate --from-etcd etcd1:2379,etcd2:2379
 #[derive(Args, Debug)]
@@ -51,6 +58,9 @@ pub(crate) struct Migrate {
     /// Copy the last changes, compare all keys, create the leases, and end
     #[arg(long)]
     finish: bool,
+    /// Minimum time for which --finish checks that etcd is not written. Later writes are not noticed
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "3s", requires = "finish")]
+    quiet_for: Duration,
     /// Begin with a new copy that replaces differing keys, and DELETES keys of the prefix that etcd does not have
     #[arg(long)]
     overwrite: bool,
@@ -81,8 +91,10 @@ pub(crate) enum MigrationError {
         first.escape_ascii()
     )]
     Differs { count: u64, first: Bytes },
-    #[error("\"{}\" was written in etcd during the verification: stop its clients and run again", .0.escape_ascii())]
+    #[error("\"{}\" was written in etcd during --finish: stop its clients and run again", .0.escape_ascii())]
     StillWritten(Bytes),
+    #[error("a lease has ended here before the migration was complete: run again")]
+    LeaseEnded,
 }
 
 impl From<Status> for Trouble {
@@ -100,7 +112,7 @@ impl Migrate {
         let span = KeySpan::prefix(&output::argument_bytes(&self.prefix));
         let mut source = Source::connect(&self.source).await?;
         let cluster = source.header().await?.cluster_id;
-        let mut destination = Destination::open(options.client()?, span, cluster).await?;
+        let mut destination = Destination::open(options.lasting_client()?, span, cluster).await?;
         let copied = if self.overwrite {
             None
         } else {
@@ -111,15 +123,34 @@ impl Migrate {
             Some(revision) => revision,
             None => migration.copy().await?,
         };
+        self.warn_about_permissions(options)?;
         if self.finish {
-            migration.finish(revision).await?;
+            migration.finish(revision, self.quiet_for).await?;
         } else {
             eprintln!(
                 "kvctl: following etcd from revision {revision}; to switch, interrupt and run with --finish"
             );
-            migration.follow(revision, i64::MAX).await?;
+            migration.follow(revision, i64::MAX, |_, _| {}).await?;
         }
         Ok(Outcome::Done)
+    }
+
+    /// Warns if etcd has checked its clients. This cluster has accepted the credentials in `options`.
+    fn warn_about_permissions(&self, options: &Options) -> Result<(), Trouble> {
+        if !self.source.has_credentials() {
+            return Ok(());
+        }
+        let has_certificate = options
+            .tls
+            .environment()
+            .any(|(name, _)| name == "KVCTL_TLS_CERT");
+        let advice = if has_certificate || options.tls.token()?.is_some() {
+            "check that all nodes run with --access, and that its file lists each client"
+        } else {
+            "this cluster serves the keys WITHOUT authentication; start its nodes with --access"
+        };
+        eprintln!("kvctl: warning: the users and roles of etcd are not copied: {advice}");
+        Ok(())
     }
 }
 
@@ -132,6 +163,8 @@ impl Migration {
     /// Writes the keys that differ from the latest state of etcd. Returns the revision of that state.
     async fn copy(&mut self) -> Result<i64, Trouble> {
         let revision = self.source.header().await?.revision;
+        sizes::check_all(&mut self.source, &self.destination.span, revision).await?;
+        self.destination.stay_above(revision);
         let mut comparison = Comparison::begin(&mut self.source, &self.destination, revision).await?;
         let (keys, mut written) = (comparison.keys, 0_u64);
         while let Some(pair) = comparison.next().await? {
@@ -148,11 +181,16 @@ impl Migration {
         Ok(revision)
     }
 
-    /// Applies the changes after `revision`, at least up to `until`. Returns the revision that was reached,
-    /// and the last key that was set.
-    async fn follow(&mut self, mut revision: i64, until: i64) -> Result<(i64, Option<Bytes>), Trouble> {
+    /// Applies the changes after `revision`, at least up to `until`. Returns the revision that was reached.
+    /// `note` receives the key of each change, and whether it is a put.
+    async fn follow(
+        &mut self,
+        mut revision: i64,
+        until: i64,
+        mut note: impl FnMut(&Bytes, bool),
+    ) -> Result<i64, Trouble> {
         let shown = progress::keys(None);
-        let (mut reported, mut last_put) = (Instant::now(), None);
+        let mut reported = Instant::now();
         while revision < until {
             for event in self.source.changes_after(revision).await? {
                 let KeyValue {
@@ -162,9 +200,15 @@ impl Migration {
                     ..
                 } = event.kv.unwrap_or_default();
                 revision = mod_revision;
+                self.destination.stay_above(revision);
                 if self.destination.takes(&key) {
                     let is_put = event.kind == EventType::Put as i32;
-                    last_put = is_put.then(|| key.clone()).or(last_put);
+                    if let Err(trouble) = sizes::check(&key, &value) {
+                        // The next run must not meet this change again.
+                        self.destination.require_new_copy().await?;
+                        return Err(trouble);
+                    }
+                    note(&key, is_put);
                     self.destination.add(key, is_put.then_some(value)).await?;
                     shown.inc(1);
                 }
@@ -176,63 +220,6 @@ impl Migration {
                 shown.suspend(|| eprintln!("kvctl: copied up to revision {revision}; etcd is at {latest}"));
             }
         }
-        Ok((revision, last_put))
-    }
-
-    async fn catch_up(&mut self, revision: i64) -> Result<(i64, Option<Bytes>), Trouble> {
-        let latest = self.source.header().await?.revision;
-        self.follow(revision, latest).await
-    }
-
-    async fn finish(&mut self, revision: i64) -> Result<(), Trouble> {
-        let (revision, _) = self.catch_up(revision).await?;
-        let (keys, mut leases) = self.verify(revision).await?;
-        // Deletes are expected, because the leases of the stopped clients expire.
-        if let (_, Some(key)) = self.catch_up(revision).await? {
-            return Err(MigrationError::StillWritten(key).into());
-        }
-        if self.destination.span == KeySpan::all() {
-            for lease in self.source.leases().await? {
-                leases.entry(lease.id).or_default();
-            }
-        }
-        let (count, mut renamed) = (leases.len(), 0);
-        let shown = progress::activity("creating leases");
-        for (id, kvs) in leases {
-            let ttl = self.source.granted_ttl(id).await?;
-            renamed += u64::from(self.destination.attach(id, ttl, kvs).await?.0 != id.cast_unsigned());
-        }
-        self.destination.close().await?;
-        drop(shown);
-        eprintln!(
-            "kvctl: verified {keys} keys as of revision {revision} of etcd, and created {count} leases"
-        );
-        if renamed > 0 {
-            eprintln!("kvctl: {renamed} leases have a new id, so their clients cannot renew them");
-        }
-        Ok(())
-    }
-
-    /// Compares all keys. Returns their number, and the records of each lease.
-    async fn verify(&mut self, revision: i64) -> Result<(u64, BTreeMap<i64, Vec<KeyValue>>), Trouble> {
-        let mut comparison = Comparison::begin(&mut self.source, &self.destination, revision).await?;
-        let (mut leases, mut count, mut first) = (BTreeMap::<i64, Vec<KeyValue>>::new(), 0, None);
-        while let Some(pair) = comparison.next().await? {
-            if !pair.is_equal {
-                count += 1;
-                first.get_or_insert(pair.key);
-            } else if let Some(kv) = pair.original.filter(|kv| kv.lease != 0) {
-                // A slice would keep its whole page in memory.
-                let (key, value) = (Bytes::copy_from_slice(&kv.key), Bytes::copy_from_slice(&kv.value));
-                leases
-                    .entry(kv.lease)
-                    .or_default()
-                    .push(KeyValue { key, value, ..kv });
-            }
-        }
-        match first {
-            Some(first) => Err(MigrationError::Differs { count, first }.into()),
-            None => Ok((comparison.keys, leases)),
-        }
+        Ok(revision)
     }
 }

@@ -1,14 +1,28 @@
 //! `kvctl migrate`, with another raftkv as the source. `tests/etcd` migrates from etcd itself.
 
+use futures_util::future::join_all;
+use raftkv_etcd::COMPACTED;
 use raftkv_etcd::messages::*;
 use raftkv_harness::{Cluster, Kvctl, Printed, block_on, eventually, ok};
+use raftkv_tls::token::TokenHash;
 
-use super::{Etcd, filled, message};
-use crate::start_nodes;
+use super::{Etcd, filled, message, next};
+use crate::{start_nodes, start_nodes_with};
 
 fn finish(from: &Cluster, to: &Cluster, more: &[&str]) -> Printed {
-    Kvctl::new(&to.native_ports())
-        .run(&[&["migrate", "--finish", "--from-etcd", &from.url(0, "")], more].concat())
+    Kvctl::new(&to.native_ports()).run(
+        &[
+            &[
+                "migrate",
+                "--finish",
+                "--quiet-for=0s",
+                "--from-etcd",
+                &from.url(0, ""),
+            ],
+            more,
+        ]
+        .concat(),
+    )
 }
 
 #[track_caller]
@@ -93,4 +107,163 @@ fn keys_of_others_are_replaced_only_on_request() {
     assert_eq!(to.get(0, "app/a").body["value"], "2");
     assert_eq!(to.get(0, "app/b").status, 404);
     assert_eq!(to.get(0, "other").body["value"], "of the destination");
+}
+
+#[test]
+fn revisions_never_fall_and_those_of_the_source_are_compacted() {
+    let (first, from, mut to) = (start_nodes(1), start_nodes(1), start_nodes(3));
+    // An earlier migration gives the source a revision above 10^9.
+    ok(finish(&first, &from, &[]));
+    block_on(async {
+        let source = Etcd::of(&from, 0).await;
+        let mut last = 0;
+        for _ in 0..20 {
+            last = source.put("k", "v").await;
+        }
+        let mut running = Etcd::of(&to, 0)
+            .await
+            .watch(message!(WatchCreateRequest { key: "k" }))
+            .await;
+        ok(finish(&from, &to, &[]));
+        let copy = next(&mut running).await.events.remove(0).kv.unwrap();
+        assert!(copy.create_revision > last, "{copy:?} after {last}");
+        to.kill9_all();
+        to.start_all();
+        to.wait_until_ready();
+        for node in 0..3 {
+            let etcd = Etcd::of(&to, node).await;
+            assert_eq!(etcd.range(filled()).await.kvs[0], copy);
+            // The source can continue to count after the migration.
+            for revision in [last, last + 1, last + 999_999_999] {
+                let read = etcd
+                    .call::<Done>("KV/Range", RangeRequest { revision, ..filled() })
+                    .await;
+                assert_eq!(read.unwrap_err(), COMPACTED);
+                let mut resumed = etcd
+                    .watch(message!(WatchCreateRequest {
+                        key: "k",
+                        start_revision: revision
+                    }))
+                    .await;
+                assert_eq!(next(&mut resumed).await.compact_revision, copy.create_revision);
+            }
+        }
+    });
+}
+
+#[test]
+fn leased_keys_keep_their_order_and_separate_leases() {
+    let (from, to) = (start_nodes(1), start_nodes(1));
+    block_on(async {
+        let source = Etcd::of(&from, 0).await;
+        // The source chooses the first id. It is a little above 2^62, so its low bits equal another one.
+        let enqueue = async |id: i64| {
+            let grant = source.call::<LeaseResponse>("Lease/LeaseGrant", LeaseGrantRequest { ttl: 900, id });
+            let lease = grant.await.unwrap().id;
+            let put = message!(PutRequest {
+                key: format!("k/{lease:x}"),
+                lease: lease
+            });
+            source.call::<Done>("KV/Put", put).await.unwrap();
+        };
+        enqueue(0).await;
+        join_all((1..300).rev().map(enqueue)).await;
+        ok(finish(&from, &to, &[]));
+        let queue = async |cluster| {
+            let mut kvs = Etcd::of(cluster, 0).await.range(filled()).await.kvs;
+            kvs.sort_by_key(|kv| kv.lease);
+            kvs.dedup_by_key(|kv| kv.lease);
+            assert_eq!(kvs.len(), 300, "each key has its own lease");
+            kvs.sort_by_key(|kv| kv.create_revision);
+            kvs.dedup_by_key(|kv| kv.create_revision);
+            Vec::from_iter(kvs.into_iter().map(|kv| kv.key))
+        };
+        assert_eq!(queue(&to).await, queue(&from).await);
+    });
+}
+
+#[test]
+fn a_client_that_still_puts_or_deletes_fails_the_finish() {
+    let (from, to) = (start_nodes(1), start_nodes(1));
+    block_on(async { Etcd::of(&from, 0).await.fill(1000, 1).await });
+    for is_put in [true, false] {
+        let (kvctl, url) = (Kvctl::new(&to.native_ports()), from.url(0, ""));
+        let run = std::thread::spawn(move || kvctl.run(&["migrate", "--finish", "--from-etcd", &url]));
+        for key in (0..1000)
+            .take_while(|_| !run.is_finished())
+            .map(|number| format!("k{number:05}"))
+        {
+            match is_put {
+                true => _ = from.set(0, &key, "late"),
+                false => _ = from.node(0).http().delete(&key).unwrap(),
+            }
+            // The pace of the client: a comparison of the keys fits between two writes.
+            std::thread::sleep(std::time::Duration::from_millis(500));
+        }
+        assert_refused(&run.join().unwrap(), "was written in etcd");
+    }
+    ok(finish(&from, &to, &[]));
+}
+
+#[test]
+fn the_checkpoint_of_another_prefix_is_no_key_of_the_range() {
+    let (from, to) = (start_nodes(1), start_nodes(1));
+    to.set(0, "kvctl-migrate:app/", "{}");
+    ok(finish(&from, &to, &["-p", "k"]));
+    assert_eq!(to.get(0, "kvctl-migrate:app/").status, 200);
+}
+
+#[test]
+fn a_copy_by_version_0_2_is_written_again_with_higher_revisions() {
+    let (from, to) = (start_nodes(1), start_nodes(1));
+    let read = |cluster| block_on(async { Etcd::of(cluster, 0).await.range(filled()).await });
+    for cluster in [&from, &from, &to] {
+        cluster.set(0, "k", "v");
+    }
+    let ResponseHeader {
+        cluster_id, revision, ..
+    } = read(&from).header.unwrap();
+    to.set(
+        0,
+        "kvctl-migrate:",
+        &format!(r#"{{"etcd_cluster":{cluster_id},"etcd_revision":{revision}}}"#),
+    );
+    ok(finish(&from, &to, &[]));
+    assert!(read(&to).kvs[0].mod_revision > revision);
+}
+
+#[test]
+fn a_migration_needs_an_administrator_and_warns_about_what_clients_lose() {
+    let access = tempfile::NamedTempFile::new().unwrap();
+    let (root, app) = (TokenHash::of(b"first"), TokenHash::of(b"second"));
+    std::fs::write(
+        &access,
+        format!("root admin\nroot token {root}\napp read,write *\napp token {app}\n"),
+    )
+    .unwrap();
+    let guarded = start_nodes_with(1, &["--access", access.path().to_str().unwrap()]);
+    let (from, open) = (start_nodes(1), start_nodes(1));
+    from.set(0, "large", &"v".repeat(1_600_000));
+    for (printed, code, text) in [
+        (
+            finish(&from, &guarded, &["--token", "second"]),
+            2,
+            "needs the right `admin`",
+        ),
+        (
+            finish(&from, &guarded, &["--token", "first"]),
+            0,
+            "cannot write \"large\" again",
+        ),
+        (
+            finish(&guarded, &open, &["--etcd-user", "root:first"]),
+            0,
+            "WITHOUT authentication",
+        ),
+    ] {
+        assert!(
+            printed.code == Some(code) && printed.stderr.contains(text),
+            "{printed:?}"
+        );
+    }
 }

@@ -17,7 +17,7 @@ pub(super) struct Pair {
     pub(super) key: Bytes,
     /// The record in etcd.
     pub(super) original: Option<etcd::KeyValue>,
-    /// The copy has the same value, and no lease yet.
+    /// The copy has the same value, a higher revision, and no lease yet.
     pub(super) is_equal: bool,
 }
 
@@ -77,7 +77,9 @@ impl<'s> Comparison<'s> {
             self.shown.inc(u64::from(original.is_some()));
             if !is_checkpoint(&key) {
                 let is_equal = original.as_ref().zip(copy).is_some_and(|(original, copy)| {
-                    original.value == copy.record.value && copy.record.lease.is_none()
+                    original.value == copy.record.value
+                        && copy.record.mod_revision.0 > original.mod_revision.cast_unsigned()
+                        && copy.record.lease.is_none()
                 });
                 return Ok(Some(Pair {
                     key,

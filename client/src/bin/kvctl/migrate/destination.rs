@@ -1,11 +1,11 @@
 //! Writes of a migration. Each one also writes the checkpoint, and fails if another run has changed that.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_client::{
-    Check, Client, ErrorCode, KeySpan, LeaseId, Operation, RangeStream, Relation, Revision, Transaction,
+    Check, Client, Error, ErrorCode, KeySpan, LeaseId, Operation, RangeStream, Relation, Revision,
+    Transaction,
 };
 use raftkv_etcd::messages::KeyValue;
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,15 @@ const CHECKPOINT_PREFIX: &[u8] = b"kvctl-migrate:";
 const BATCH_KEYS: usize = 2000;
 const BATCH_BYTES: usize = 1 << 20;
 
+/// Minimum distance between the revisions of etcd and those of the copy. etcd keeps counting after the
+/// migration, when leases expire or other prefixes are written, and its clients can learn those revisions.
+const REVISION_MARGIN: u64 = 1_000_000_000;
+
+/// Lowest revision for copies from this revision of etcd. It is rounded, because each rise ends the history.
+fn floor_for(etcd_revision: i64) -> Revision {
+    Revision(etcd_revision.unsigned_abs().next_multiple_of(REVISION_MARGIN) + REVISION_MARGIN)
+}
+
 pub(super) fn is_checkpoint(key: &[u8]) -> bool {
     key.starts_with(CHECKPOINT_PREFIX)
 }
@@ -33,7 +42,7 @@ struct Checkpoint {
 }
 
 pub(super) struct Destination {
-    client: Client,
+    pub(super) client: Client,
     pub(super) span: KeySpan,
     checkpoint_key: Bytes,
     checkpoint: Checkpoint,
@@ -41,8 +50,13 @@ pub(super) struct Destination {
     found: Option<Bytes>,
     /// Revision of the stored checkpoint; 0 if there is none.
     stored_at: Revision,
-    /// The last operation for each key, because a transaction can write a key only once.
-    batch: BTreeMap<Bytes, Operation>,
+    /// A later run can continue with the changes of etcd, without comparing all keys.
+    is_resumable: bool,
+    /// Lowest revision of the next write.
+    floor: Revision,
+    batch: Vec<Operation>,
+    /// The place of each key in `batch`, because a transaction can write a key only once.
+    places: BTreeMap<Bytes, usize>,
     batch_bytes: usize,
 }
 
@@ -64,7 +78,10 @@ impl Destination {
             },
             stored_at: found.as_ref().map_or(Revision(0), |record| record.mod_revision),
             found: found.map(|record| record.value),
-            batch: BTreeMap::new(),
+            is_resumable: true,
+            floor: Revision(0),
+            batch: Vec::new(),
+            places: BTreeMap::new(),
             batch_bytes: 0,
         })
     }
@@ -75,10 +92,27 @@ impl Destination {
             let found = serde_json::from_slice::<Checkpoint>(found).ok();
             let own = found.filter(|found| found.etcd_cluster == self.checkpoint.etcd_cluster);
             self.checkpoint = own.ok_or(MigrationError::OtherSource)?;
-        } else if let Some(kv) = self.records().next().await {
-            return Err(MigrationError::NotEmpty(kv?.key).into());
+            // Version 0.2 copied keys without raising their revisions.
+            self.checkpoint
+                .etcd_revision
+                .take_if(|revision| self.stored_at < floor_for(*revision));
+        } else {
+            let mut records = self.records();
+            while let Some(kv) = records.next().await.transpose()? {
+                if !is_checkpoint(&kv.key) {
+                    return Err(MigrationError::NotEmpty(kv.key).into());
+                }
+            }
         }
-        Ok(self.checkpoint.etcd_revision)
+        Ok(self
+            .checkpoint
+            .etcd_revision
+            .inspect(|revision| self.stay_above(*revision)))
+    }
+
+    /// Keeps the revisions of all further writes above this revision of etcd.
+    pub(super) fn stay_above(&mut self, etcd_revision: i64) {
+        self.floor = self.floor.max(floor_for(etcd_revision));
     }
 
     pub(super) fn records(&self) -> RangeStream {
@@ -102,53 +136,43 @@ impl Destination {
 
     /// Writes the queued changes, which complete a revision of etcd.
     pub(super) async fn commit(&mut self, revision: i64) -> Result<(), Trouble> {
-        self.checkpoint.etcd_revision = Some(revision);
+        self.checkpoint.etcd_revision = self.is_resumable.then_some(revision);
         self.flush().await
     }
 
-    /// Creates a lease of etcd and attaches its keys. The id loses its two highest bits, which are reserved.
-    pub(super) async fn attach(
-        &mut self,
-        id: i64,
-        ttl: Duration,
-        kvs: Vec<KeyValue>,
-    ) -> Result<LeaseId, Trouble> {
-        let id = LeaseId((id.cast_unsigned() % LeaseId::FIRST_OF_SERVER.0).max(1));
-        match self.client.grant_lease_with_id(id, ttl).await {
-            // It comes from an interrupted run, or from the migration of another prefix.
-            Err(error) if error.code() == Some(ErrorCode::LeaseExists) => {
-                _ = self.client.renew_lease(id).await?
-            }
-            granted => _ = granted?,
-        }
-        // From now on keys can expire here without a change in etcd.
-        self.checkpoint.etcd_revision = None;
-        for KeyValue { key, value, .. } in kvs {
-            let bytes = value.len();
-            let put = Transaction::new()
-                .when([Check::exists(key.clone())])
-                .then([Operation::put(key.clone(), value).lease(id)]);
-            self.queue(key, bytes, Operation::nested(&put)).await?;
-        }
-        self.flush().await?;
-        Ok(id)
+    /// Queues a put with a lease.
+    pub(super) async fn add_leased(&mut self, kv: &KeyValue, lease: LeaseId) -> Result<(), Trouble> {
+        let put = Operation::put(kv.key.clone(), kv.value.clone()).lease(lease);
+        self.queue(kv.key.clone(), kv.value.len(), put).await
     }
 
-    /// Removes the checkpoint.
-    pub(super) async fn close(&mut self) -> Result<(), Trouble> {
-        self.write(Operation::delete(self.checkpoint_key.clone())).await
+    /// Makes a later run compare all keys.
+    pub(super) async fn require_new_copy(&mut self) -> Result<(), Trouble> {
+        (self.is_resumable, self.checkpoint.etcd_revision) = (false, None);
+        self.flush().await
+    }
+
+    /// Removes the checkpoint. Returns the revision of the cluster.
+    pub(super) async fn close(&mut self) -> Result<Revision, Trouble> {
+        self.write(Operation::delete(self.checkpoint_key.clone())).await?;
+        Ok(self.stored_at)
     }
 
     async fn queue(&mut self, key: Bytes, value_bytes: usize, operation: Operation) -> Result<(), Trouble> {
         self.batch_bytes += key.len() + value_bytes;
-        self.batch.insert(key, operation);
+        let place = *self.places.entry(key).or_insert(self.batch.len());
+        match self.batch.get_mut(place) {
+            Some(earlier) => *earlier = operation,
+            None => self.batch.push(operation),
+        }
         if self.batch.len() >= BATCH_KEYS || self.batch_bytes >= BATCH_BYTES {
             self.flush().await?;
         }
         Ok(())
     }
 
-    async fn flush(&mut self) -> Result<(), Trouble> {
+    /// Writes the queued changes. Their revisions follow the order of the queue.
+    pub(super) async fn flush(&mut self) -> Result<(), Trouble> {
         let checkpoint = serde_json::to_vec(&self.checkpoint).expect("plain data always encodes");
         self.write(Operation::put(self.checkpoint_key.clone(), checkpoint))
             .await
@@ -156,18 +180,39 @@ impl Destination {
 
     async fn write(&mut self, checkpoint: Operation) -> Result<(), Trouble> {
         self.batch_bytes = 0;
+        self.places.clear();
         let transaction = Transaction::new()
             .when([Check::mod_revision(
                 self.checkpoint_key.clone(),
                 Relation::Equal,
                 self.stored_at,
             )])
-            .then(std::mem::take(&mut self.batch).into_values().chain([checkpoint]));
-        let result = self.client.transact(transaction).await?;
+            .then(self.batch.drain(..).chain([checkpoint]));
+        let result = self
+            .client
+            .import(self.floor, transaction)
+            .await
+            .map_err(explained)?;
         if !result.succeeded() {
             return Err(MigrationError::OtherRun.into());
         }
         self.stored_at = result.revision;
         Ok(())
     }
+}
+
+/// Adds the remedy to the refusal of a write.
+fn explained(mut error: Error) -> Trouble {
+    if let Error::Rejected(failure) = &mut error {
+        match failure.code {
+            ErrorCode::LeaseNotFound => return MigrationError::LeaseEnded.into(),
+            ErrorCode::PermissionDenied => failure.message += "; a migration needs the right `admin`",
+            // Older nodes cannot decode the command.
+            ErrorCode::BadRequest if !failure.message.contains("cluster version") => {
+                failure.message += "; a migration needs version 0.3 or later on all nodes"
+            }
+            _ => {}
+        }
+    }
+    error.into()
 }

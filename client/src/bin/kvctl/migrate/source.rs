@@ -15,12 +15,15 @@ use raftkv_etcd::messages::{
 use raftkv_etcd::{COMPACTED, Channel, Code, Message, Status, Streaming};
 use raftkv_tls::{Addresses, ClientTls, TlsFiles};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::MigrationError;
+use super::leases::CONCURRENT_LEASES;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
+const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
 
 /// The lowest key, and as the end of a range: no end.
 const ZERO: Bytes = Bytes::from_static(&[0]);
@@ -55,6 +58,12 @@ pub(super) struct SourceFlags {
         hide_env_values = true
     )]
     etcd_user: Option<String>,
+}
+
+impl SourceFlags {
+    pub(super) fn has_credentials(&self) -> bool {
+        self.etcd_cert.is_some() || self.etcd_user.as_ref().is_some_and(|user| !user.is_empty())
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -305,13 +314,28 @@ impl Source {
             .leases)
     }
 
-    /// The full time to live of a lease. One that has just ended gets etcd's minimum of two seconds.
-    pub(super) async fn granted_ttl(&mut self, id: i64) -> Result<Duration, Status> {
-        let request = LeaseTimeToLiveRequest { id, keys: false };
-        let lease: LeaseTimeToLiveResponse =
-            self.call("/etcdserverpb.Lease/LeaseTimeToLive", &request).await?;
+    /// The full time to live of each lease. One that has just ended gets etcd's minimum of two seconds.
+    pub(super) async fn granted_ttls(&mut self, ids: &[i64]) -> Result<Vec<(i64, Duration)>, Status> {
         let longest = Duration::from_millis(raftkv_protocol::MAX_TTL_MS);
-        Ok(Duration::from_secs(lease.granted_ttl.max(2).cast_unsigned()).min(longest))
+        let mut ttls = Vec::with_capacity(ids.len());
+        for ids in ids.chunks(CONCURRENT_LEASES) {
+            let calls = ids.iter().map(|&id| {
+                let (channel, request) = (self.channel.clone(), LeaseTimeToLiveRequest { id, keys: false });
+                async move {
+                    let outcome = timeout(CALL_TIMEOUT, channel.call(TIME_TO_LIVE, &request)).await;
+                    (request, outcome)
+                }
+            });
+            for (request, outcome) in JoinSet::from_iter(calls).join_all().await {
+                let lease: LeaseTimeToLiveResponse = match outcome {
+                    Ok(Ok(lease)) => lease,
+                    Ok(Err(_)) | Err(_) => self.call(TIME_TO_LIVE, &request).await?,
+                };
+                let ttl = Duration::from_secs(lease.granted_ttl.max(2).cast_unsigned());
+                ttls.push((request.id, ttl.min(longest)));
+            }
+        }
+        Ok(ttls)
     }
 }
 
