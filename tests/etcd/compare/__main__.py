@@ -11,7 +11,7 @@ from google.protobuf.text_format import MessageToString
 
 import exclusions
 from generator import Generator
-from transport import Gateway, Grpc
+from transport import EtcdGateway, Gateway, Grpc
 from watches import Difference, Stream
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
@@ -50,7 +50,8 @@ class Run(ExitStack):
     def __init__(self, seed, addresses, counts, verbose):
         super().__init__()
         self.generator, self.counts, self.verbose = Generator(seed), counts, verbose
-        stores = [Gateway(address, seed % 4 == 3) if seed % 2 else Grpc(address) for address in addresses]
+        gateways = zip([EtcdGateway, Gateway], addresses)
+        stores = [gateway(address, seed % 4 == 3) if seed % 2 else Grpc(address) for gateway, address in gateways]
         self.stores = [self.enter_context(closing(store)) for store in stores]
         self.shared_streams = None if seed % 2 else self.open_streams()
         self.watches = []

@@ -110,6 +110,14 @@ class Gateway:
         self.connection.close()
 
 
+class EtcdGateway(Gateway):
+    """Some builds of etcd repeat `message` as `error`, and raftkv must do so. That of Debian does not."""
+
+    def call(self, request):
+        answer = super().call(request)
+        return {"error": answer["message"], **answer} if "message" in answer else answer
+
+
 class GatewayStream(Gateway):
     """A stream with one watch."""
 
