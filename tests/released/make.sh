@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Makes an archive of this folder with the programs of a released version: a data directory that a `kill -9` left, a backup,
-# and the answers of that version. The test `released` opens them with the current programs and compares the answers.
+# an export, and the answers of that version. The test `released` opens them with the current programs and compares the
+# answers. The script needs version 0.2 or later; the archive of 0.1 has neither an export nor authors.
 #
 #   make.sh BIN_DIR ARCHIVE     BIN_DIR holds `server` and `kvctl` of the released version; ARCHIVE is COMMIT.tar.gz
 set -euo pipefail
@@ -10,12 +11,18 @@ work="$(mktemp -d)"
 trap 'kill -9 "${node:-}" 2>/dev/null || true; rm -rf "$work"' EXIT
 cd "$work"
 
+# The changes of kvctl have the author `operator`, and those over HTTP the author `app`.
+for name in operator app; do
+    "$bin/kvctl" token create "$name" >"$name.token" 2>/dev/null
+    { echo "$name admin" && tail -n 1 "$name.token"; } >>access
+done
+
 native=17001 http=18080
 "$bin/server" --id n1 --listen "127.0.0.1:$native" --http "127.0.0.1:$http" --data-dir node \
-    --overlay-mib 1 --log-segment-mib 1 2>server.log &
+    --access access --overlay-mib 1 --log-segment-mib 1 2>server.log &
 node=$!
-ctl() { "$bin/kvctl" --endpoints "127.0.0.1:$native" "$@"; }
-ask() { curl --silent --show-error --fail-with-body "http://127.0.0.1:$http$1" "${@:2}"; }
+ctl() { "$bin/kvctl" --endpoints "127.0.0.1:$native" --token "$(head -n 1 operator.token)" "$@"; }
+ask() { curl --silent --show-error --fail-with-body --oauth2-bearer "$(head -n 1 app.token)" "http://127.0.0.1:$http$1" "${@:2}"; }
 revision() { ask /status | sed 's/.*"revision":\([0-9]*\).*/\1/'; }
 until ask /readyz >/dev/null 2>&1; do sleep 0.1; done
 
@@ -41,22 +48,31 @@ ctl set leased/a 1 --lease "$lease" >/dev/null
 ctl set leased/b 2 --lease "$lease" >/dev/null
 ctl set expires "in a day" --ttl 1d >/dev/null
 ask /v1/increment -H 'Idempotency-Key: order-17' -d '{"key":"sold","by":5}' >once.json
+# Over the etcd API: the lease 7, and the key `etcd` with it.
+ask /v3/lease/grant -d '{"ID":7,"TTL":86400}' >/dev/null
+ask /v3/kv/put -d '{"key":"ZXRjZA==","value":"MQ==","lease":7}' >/dev/null
 ctl backup backup 2>/dev/null
 saved="$(revision)"
 
-# Changes that only the log holds when the node is killed.
+# Changes that only the log holds when the node is killed. A replay can give changes within 0.1 s the same time.
 ctl set fruit/001 "only in the log" >/dev/null
+sleep 0.2
 ctl delete fruit/002 >/dev/null
+sleep 0.2
 ask /v1/txn -d '{"then":[{"put":{"key":"txn/a","value":"1"}},{"put":{"key":"txn/b","value":"2"}}]}' >/dev/null
 last="$(revision)"
 
 for at in "$first" "$saved" "$last"; do
     ask "/v1/kv?prefix=&revision=$at" -H 'Accept: application/x-ndjson' >"$at.ndjson"
 done
+for key in fruit/001 fruit/002 fruit/050 sold etcd txn/a; do
+    ask "/v1/history?key=$key"
+done >history.ndjson
+ctl export export.jsonl 2>/dev/null
 printf '{"first":%s,"saved":%s,"last":%s,"lease":"%s","once":%s}\n' \
     "$first" "$saved" "$last" "$lease" "$(cat once.json)" >facts.json
 
 kill -9 "$node"
 wait "$node" 2>/dev/null || true
-tar --create --gzip --sparse --file "$archive" --owner=0 --group=0 node backup facts.json {"$first","$saved","$last"}.ndjson
+tar --create --gzip --sparse --file "$archive" --owner=0 --group=0 node backup facts.json export.jsonl ./*.ndjson
 ls -l "$archive"

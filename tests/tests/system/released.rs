@@ -1,18 +1,22 @@
-//! Data written by released versions opens whole: a data directory that `kill -9` left, and a backup.
+//! Data written by released versions opens whole: a data directory that `kill -9` left, a backup, and an export.
 //!
-//! `released/COMMIT.tar.gz` holds both, made by that commit's programs, and its answers to the same questions
+//! `released/COMMIT.tar.gz` holds them, made by that commit's programs, and its answers to the same questions
 //! (`released/make.sh`). The current programs may answer with more fields, never with other values.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use raftkv_tests::harness::{Binaries, Deadline, Node, NodeFlags, PortBlock};
+use raftkv_client::ClusterVersion;
+use raftkv_tests::harness::{Binaries, Deadline, Exit, Kvctl, Node, NodeFlags, PortBlock, ok};
 use serde_json::Value;
 use tempfile::TempDir;
 
 /// The commits whose formats are released.
-const RELEASED: [&str; 1] = ["57e2480"];
+const RELEASED: [&str; 2] = ["57e2480", WITH_AUTHORS];
+
+/// The first release whose archive has an export, and histories with authors and times.
+const WITH_AUTHORS: &str = "5f48e0e";
 
 const READY_SECONDS: u64 = 60;
 
@@ -20,6 +24,7 @@ const READY_SECONDS: u64 = 60;
 struct Released {
     directory: TempDir,
     facts: Value,
+    ports: PortBlock,
 }
 
 impl Released {
@@ -36,6 +41,7 @@ impl Released {
         Released {
             directory,
             facts: serde_json::from_slice(&facts).expect("facts.json is JSON"),
+            ports: PortBlock::take().expect("free ports"),
         }
     }
 
@@ -47,14 +53,16 @@ impl Released {
 
     /// The records at `revision`, as the released version listed them.
     fn records(&self, revision: u64) -> Vec<Value> {
-        let file = self.directory.path().join(format!("{revision}.ndjson"));
-        lines(&fs::read_to_string(file).expect("the listing is there"))
+        lines(&self.read(&format!("{revision}.ndjson")))
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.directory.path().join(file)).expect("the file is in the archive")
     }
 
     /// Starts the current server on the data in `data`.
     fn serve(&self, data: &str) -> Node {
-        let ports = PortBlock::take().expect("free ports");
-        let (native, http) = (ports.port(0), ports.port(1));
+        let (native, http) = (self.ports.port(0), self.ports.port(1));
         let flags = format!("--id n1 --listen 127.0.0.1:{native} --http 127.0.0.1:{http} --data-dir {data}");
         let flags = NodeFlags {
             name: "n1".to_owned(),
@@ -99,30 +107,90 @@ fn assert_same_records(now: &[Value], released: &[Value]) {
     }
 }
 
+fn kvctl(node: &Node) -> Kvctl {
+    Kvctl::new(&[node.native_port()])
+}
+
+fn cluster_version(node: &Node) -> Value {
+    lines(&ok(kvctl(node).run(&["cluster-version", "-o", "json"])))[0]["cluster_version"].take()
+}
+
+/// Runs `check` at cluster version 1, after the raise, after a replay of the log, and after a flush.
+fn before_and_after_the_raise(mut node: Node, mut check: impl FnMut(&Node)) {
+    assert_eq!(cluster_version(&node), ClusterVersion::V1.0);
+    check(&node);
+    ok(kvctl(&node).run(&["cluster-version", "raise"]));
+    check(&node);
+    let mut restart = |node: &mut Node| {
+        node.start();
+        node.wait_until_ready(Deadline::seconds(READY_SECONDS));
+        assert_eq!(cluster_version(node), ClusterVersion::HIGHEST.0);
+        check(node);
+    };
+    node.kill9();
+    restart(&mut node);
+    // A backup flushes the memtable, which has changes of both versions.
+    assert!(kvctl(&node).output(&["backup", "-"], b"").status.success());
+    assert_eq!(node.stop(), Exit::Code(0));
+    restart(&mut node);
+}
+
+/// Writes and deletes a key, and returns the revision of the write.
+fn write(node: &Node) -> Option<u64> {
+    let set = node.http().set("new", "written today").expect("an answer");
+    assert_eq!(
+        node.http().delete("new").expect("an answer").body["deleted"],
+        true
+    );
+    set.revision()
+}
+
+fn assert_same_state(node: &Node, released: &Released) {
+    assert_same_records(&listing(node, ""), &released.records(released.fact("last")));
+    for revision in ["first", "saved", "last"].map(|name| released.fact(name)) {
+        let past = listing(node, &format!("&revision={revision}"));
+        assert_same_records(&past, &released.records(revision));
+    }
+    let lease = released.facts["lease"].as_str().expect("the id of a lease");
+    let lease = node.http().get_path(&format!("/v1/leases/{lease}"));
+    assert_eq!(lease.expect("an answer").status, 200, "the lease is alive");
+
+    // The write that this key names was applied by the released version: it is answered, not applied again.
+    let repeated = ureq::post(url(node, "/v1/increment"))
+        .header("Idempotency-Key", "order-17")
+        .send(r#"{"key":"sold","by":5}"#);
+    let text = repeated.expect("an answer").body_mut().read_to_string();
+    let repeated = lines(&text.expect("a whole answer"));
+    assert_same_records(&repeated, &[released.facts["once"].clone()]);
+}
+
+fn assert_same_histories(node: &Node, released: &Released) {
+    let changes = |history: &Value| history["changes"].as_array().expect("a list of changes").clone();
+    for history in lines(&released.read("history.ndjson")) {
+        let expected = changes(&history);
+        assert!(
+            expected
+                .iter()
+                .all(|change| change["author"].is_string() && change["time"].is_string())
+        );
+        let key = history["key"].as_str().expect("a key");
+        let now = node.http().get_path(&format!("/v1/history?key={key}"));
+        assert_same_records(&changes(&now.expect("an answer").body), &expected);
+    }
+}
+
 #[test]
 fn data_directories_of_released_versions_open_whole() {
     for commit in RELEASED {
         let released = Released::unpack(commit);
-        let node = released.serve("node");
-        assert_same_records(&listing(&node, ""), &released.records(released.fact("last")));
-        for revision in ["first", "saved", "last"].map(|name| released.fact(name)) {
-            let past = listing(&node, &format!("&revision={revision}"));
-            assert_same_records(&past, &released.records(revision));
-        }
-        let lease = released.facts["lease"].as_str().expect("the id of a lease");
-        let lease = node.http().get_path(&format!("/v1/leases/{lease}"));
-        assert_eq!(lease.expect("an answer").status, 200, "the lease is alive");
-
-        // The write that this key names was applied by the released version: it is answered, not applied again.
-        let repeated = ureq::post(url(&node, "/v1/increment"))
-            .header("Idempotency-Key", "order-17")
-            .send(r#"{"key":"sold","by":5}"#);
-        let text = repeated.expect("an answer").body_mut().read_to_string();
-        let repeated = lines(&text.expect("a whole answer"));
-        assert_same_records(&repeated, &[released.facts["once"].clone()]);
-
-        let set = node.http().set("new", "written today").expect("an answer");
-        assert_eq!(set.revision(), Some(released.fact("last") + 1));
+        let mut revisions = (released.fact("last") + 1..).step_by(2);
+        before_and_after_the_raise(released.serve("node"), |node| {
+            assert_same_state(node, &released);
+            if commit == WITH_AUTHORS {
+                assert_same_histories(node, &released);
+            }
+            assert_eq!(write(node), revisions.next());
+        });
     }
 }
 
@@ -130,14 +198,42 @@ fn data_directories_of_released_versions_open_whole() {
 fn backups_of_released_versions_are_restored_whole() {
     for commit in RELEASED {
         let released = Released::unpack(commit);
-        let data = PathBuf::from("restored");
         let restored = Command::new(&Binaries::get().server)
-            .args(["restore", "backup", "--id", "n1", "--data-dir"])
-            .arg(&data)
+            .args(["restore", "backup", "--id", "n1", "--data-dir", "restored"])
             .current_dir(released.directory.path())
             .status();
         assert!(restored.expect("the server runs").success());
-        let node = released.serve("restored");
-        assert_same_records(&listing(&node, ""), &released.records(released.fact("saved")));
+        before_and_after_the_raise(released.serve("restored"), |node| {
+            assert_same_records(&listing(node, ""), &released.records(released.fact("saved")));
+            assert!(write(node) > Some(released.fact("saved")));
+        });
     }
+}
+
+#[test]
+fn export_of_a_released_version_is_imported_whole() {
+    let released = Released::unpack(WITH_AUTHORS);
+    let node = released.serve("empty");
+    assert_eq!(cluster_version(&node), ClusterVersion::HIGHEST.0);
+    let export = released.read("export.jsonl");
+    let imported = kvctl(&node).run_with_input(&["import", "-"], export.as_bytes());
+    assert_eq!(
+        (imported.code, &*imported.stderr),
+        (Some(0), ""),
+        "the end mark is recognized"
+    );
+
+    let records = |export: &str| {
+        let mut records = lines(export);
+        assert_eq!(records.pop().expect("an end mark")["end"]["keys"], records.len());
+        for ttl in records
+            .iter_mut()
+            .filter_map(|record| record.get_mut("ttl_seconds"))
+        {
+            let hours = ttl.as_f64().expect("a number") / 3600.0;
+            *ttl = hours.round().into();
+        }
+        records
+    };
+    assert_same_records(&records(&ok(kvctl(&node).run(&["export"]))), &records(&export));
 }
