@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
-# Builds the programs of commit 57e2480 unless they exist, and prints their directory. Needs the git history.
+# Builds the programs of a release unless they exist, and prints their directory. Needs the git history.
+#
+#   build.sh [COMMIT]   default: 57e2480, the first release
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-commit=57e2480
+commit="${1:-57e2480}"
 directory="$(realpath -m "${CARGO_TARGET_DIR:-target}/released/$commit")"
 
 if [[ ! -e "$directory/complete" ]]; then

@@ -1,17 +1,19 @@
 #!/usr/bin/env bash
-# Upgrades a cluster of commit 57e2480 to this source tree, one node at a time and under load, and goes back again.
-# The checks are in server/tests/server/upgrade.rs.
+# Upgrades a cluster of a release to this source tree, one node at a time and under load. Then goes back, upgrades again,
+# and raises the cluster version. The checks are in server/tests/server/upgrade.rs.
 #
-#   RELEASED_BINARIES   directory with the programs of 57e2480 (default: built once by build.sh)
+#   upgrade.sh [COMMIT]   5f48e0e for version 0.2 (default), or 57e2480 for 0.1
+#   RELEASED_BINARIES     directory with the programs of that commit (default: built once by build.sh)
 set -euo pipefail
-released="${RELEASED_BINARIES:-$("$(dirname "$0")/build.sh")}"
+commit="${1:-5f48e0e}"
+released="${RELEASED_BINARIES:-$("$(dirname "$0")/build.sh" "$commit")}"
 RELEASED_BINARIES="$(realpath "$released")"
 export RELEASED_BINARIES
 cd "$(dirname "$0")/../.."
 
 # The tests of the protocol compare all messages with this file, so it must contain the released bytes.
 golden=protocol/tests/wire/golden_v1.txt
-if git show "57e2480:$golden" | grep -vxFf "$golden"; then
+if git show "$commit:$golden" | grep -vxFf "$golden"; then
     echo "$golden has lost the lines above" >&2
     exit 1
 fi

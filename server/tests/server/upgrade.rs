@@ -1,4 +1,7 @@
-//! Rolling upgrade from the released programs and back, under load. `tests/released/upgrade.sh` runs it.
+//! Rolling upgrade from the released programs, back and forth, and the raise of the cluster version, all under
+//! load. `tests/released/upgrade.sh` runs it.
+
+mod cluster_version;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -29,6 +32,12 @@ fn released(program: &str) -> Command {
 
 fn current() -> Command {
     Command::new(&Binaries::get().server)
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Build {
+    Released,
+    Current,
 }
 
 fn deadline() -> Deadline {
@@ -155,7 +164,7 @@ impl Load {
 }
 
 /// Replaces each node while it is the leader. The first one catches up by a snapshot of the other version.
-fn replace_all(cluster: &mut Cluster, load: &Load, version: &str, program: fn() -> Command) {
+fn replace_all(cluster: &mut Cluster, load: &Load, build: Build) {
     let snapshots = |cluster: &Cluster| INSTALLED.map(|line| cluster.node(0).output().matches(line).count());
     let snapshots_before = snapshots(cluster);
     for node in 0..NODES {
@@ -166,7 +175,10 @@ fn replace_all(cluster: &mut Cluster, load: &Load, version: &str, program: fn() 
         if node == 0 {
             run(load.outrun_log());
         }
-        cluster.node_mut(node).start_with(program());
+        cluster.node_mut(node).start_with(match build {
+            Build::Released => released("server"),
+            Build::Current => current(),
+        });
         load.wait_until_ready(node);
         load.lead_and_verify(cluster, node);
         load.wait_for_progress();
@@ -175,14 +187,22 @@ fn replace_all(cluster: &mut Cluster, load: &Load, version: &str, program: fn() 
             "the first node needed no snapshot"
         );
         println!(
-            "{} runs the {version} version; rounds: {:?}",
+            "{} runs the {build:?} build; rounds: {:?}",
             cluster.node(node).name(),
             load.rounds()
         );
+        // On the way back, the released nodes have reported a higher version before.
+        let (leader, old): (usize, Vec<usize>) = match build {
+            Build::Current => (node, (node + 1..NODES).collect()),
+            Build::Released => (node + 1, (0..=node).collect()),
+        };
+        if node + 1 < NODES {
+            cluster_version::assert_raise_is_refused(cluster, load, leader, &old, "upgrade it");
+        }
     }
 }
 
-fn upgrade_and_return(mut cluster: Cluster, certificates: Option<Certificates>) {
+fn upgrade_return_and_raise(mut cluster: Cluster, certificates: Option<Certificates>) {
     let load = &Load {
         endpoints: cluster.endpoints(),
         certificates,
@@ -192,8 +212,11 @@ fn upgrade_and_return(mut cluster: Cluster, certificates: Option<Certificates>) 
     (0..NODES).for_each(|node| load.wait_until_ready(node));
     thread::scope(|scope| {
         let operator = scope.spawn(|| {
-            replace_all(&mut cluster, load, "current", current);
-            replace_all(&mut cluster, load, "released", || released("server"));
+            for build in [Build::Current, Build::Released, Build::Current] {
+                replace_all(&mut cluster, load, build);
+                verify_all(&cluster, load);
+            }
+            cluster_version::complete_upgrade(&mut cluster, load);
         });
         let is_over = || operator.is_finished();
         thread::scope(|scope| {
@@ -203,8 +226,13 @@ fn upgrade_and_return(mut cluster: Cluster, certificates: Option<Certificates>) 
             load.write_with_released_kvctl(is_over);
         });
     });
+    verify_all(&cluster, load);
+}
+
+/// Checks the records and the history of each node.
+fn verify_all(cluster: &Cluster, load: &Load) {
     for node in 0..NODES {
-        load.lead_and_verify(&cluster, node);
+        load.lead_and_verify(cluster, node);
         let state = run(load.client_of(node).scrub_state()).expect("an answer");
         assert!(
             state.differing.is_empty() && state.quarantine.is_none(),
@@ -236,15 +264,15 @@ fn prepare(flags: &[&str]) -> Cluster {
 
 #[test]
 #[ignore = "needs the released programs: run tests/released/upgrade.sh"]
-fn a_plain_cluster_is_upgraded_and_downgraded() {
-    upgrade_and_return(prepare(&[]), None);
+fn a_plain_cluster_is_upgraded_downgraded_and_raised() {
+    upgrade_return_and_raise(prepare(&[]), None);
 }
 
 #[test]
 #[ignore = "needs the released programs: run tests/released/upgrade.sh"]
-fn a_cluster_with_named_clients_is_upgraded_and_downgraded() {
+fn a_cluster_with_named_clients_is_upgraded_downgraded_and_raised() {
     let cluster = prepare(&[&TLS_FLAGS[..], &["--access=access"]].concat());
     let certificates = Certificates::make(&cluster.directory().join("certificates"));
     std::fs::write(cluster.directory().join("access"), "client admin\n").expect("a file");
-    upgrade_and_return(cluster, Some(certificates));
+    upgrade_return_and_raise(cluster, Some(certificates));
 }

@@ -32,6 +32,8 @@ pub struct Cluster {
     network: Option<Network>,
     ports: PortBlock,
     directory: TempDir,
+    /// Additional flags of every node.
+    more_flags: Vec<String>,
 }
 
 impl Cluster {
@@ -109,6 +111,7 @@ impl Cluster {
             network,
             ports,
             directory,
+            more_flags: more.iter().map(|&flag| flag.to_owned()).collect(),
         }
     }
 
@@ -220,13 +223,20 @@ impl Cluster {
 
     /// Starts another node, which asks node `at` to join. Returns its number.
     pub fn start_joining(&mut self, at: usize) -> usize {
+        let number = self.prepare_joining(at);
+        self.start_node(number);
+        number
+    }
+
+    /// Like [`Cluster::start_joining`], without starting the node.
+    pub fn prepare_joining(&mut self, at: usize) -> usize {
         let number = self.nodes.len();
         let mut flags = flags(number, &self.ports, &[]);
         flags
             .arguments
             .extend(["--join".to_owned(), self.endpoints()[at].clone()]);
+        flags.arguments.extend(self.more_flags.iter().cloned());
         self.nodes.push(Node::new(flags, self.directory.path()));
-        self.start_node(number);
         number
     }
 
