@@ -4,12 +4,13 @@
 # Usage: bench/etcd-load.sh        (settings below and RAFTKV_BIN_DIR can be set in the environment)
 source "$(dirname "$0")/../tests/etcd/lib/common.sh"
 source bench/figures.sh
+profile=dist
 
 rounds=${ROUNDS:-3}
 duration=${DURATION:-5s}
 clients=${CLIENTS:-256}
 
-[ -n "${RAFTKV_BIN_DIR:-}" ] || cargo build --release --quiet --package raftkv-client --bin kvbench --features etcd
+[ -n "${RAFTKV_BIN_DIR:-}" ] || cargo build --profile "$profile" --quiet --package raftkv-client --bin kvbench --features etcd
 need_raftkv
 for round in $(seq "$rounds"); do
     for program in etcd raftkv; do

@@ -4,6 +4,7 @@
 # Usage: bench/etcd-watch-list.sh        (settings below and RAFTKV_BIN_DIR can be set in the environment)
 source "$(dirname "$0")/../tests/etcd/lib/common.sh"
 source bench/figures.sh
+profile=dist
 
 rounds=${ROUNDS:-3}
 watches=${WATCHES:-1000}           # each has an equal range of the keys

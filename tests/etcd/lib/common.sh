@@ -102,10 +102,12 @@ check() {
     done
 }
 
+# Benchmarks set the profile `dist`.
+profile=release
 need_raftkv() {
     if [ -z "${RAFTKV_BIN_DIR:-}" ]; then
-        cargo build --release --quiet --package raftkv-server --bin server --package raftkv-client --bin kvctl
-        export RAFTKV_BIN_DIR=$target/release
+        cargo build --profile "$profile" --quiet --package raftkv-server --bin server --package raftkv-client --bin kvctl
+        export RAFTKV_BIN_DIR=$target/$profile
     fi
     [ -x "$RAFTKV_BIN_DIR/server" ] || fail "RAFTKV_BIN_DIR has no program 'server': $RAFTKV_BIN_DIR"
 }
