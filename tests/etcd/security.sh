@@ -9,7 +9,7 @@ alice() { anonymous --user "alice:$token" "$@"; }
 a_certificate_names_the_client() {
     prints OK admin put secret 1
     eventually prints 'https://*is healthy*is healthy*is healthy*' admin endpoint health --cluster
-    refuses 'permission denied' anonymous get secret
+    refuses 'user name is empty' anonymous get secret
 }
 
 a_token_is_the_password() {

@@ -147,8 +147,6 @@ class Run(ExitStack):
                 if watch.request.NODELETE not in filters:
                     last = deleted
             events = [stream.take_events(watch.id, last if len(filters) < 2 else 0) for stream in watch.streams]
-            if watch.request.start_revision == self.generator.compacted:
-                events = [list(exclusions.without_losses_of_compaction(own, self.generator.compacted)) for own in events]
             self.counts["events"] += len(same(f"the events of {describe(watch.request)}", events))
 
     def run(self, steps):

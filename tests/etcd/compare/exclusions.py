@@ -103,7 +103,7 @@ def limit_and_sort_target_without_order(request):
 
 
 def watch_from_a_negative_revision(request):
-    """Later versions of etcd refuse it at creation, as raftkv does."""
+    """etcd 3.5.30 refuses it at creation, as raftkv does. Older references differ."""
     return isinstance(request, pb.WatchCreateRequest) and request.start_revision < 0
 
 
@@ -111,15 +111,6 @@ def defect_of_etcd(request):
     """Names the reason for which a request is not sent."""
     rules = [negative_revision_in_a_transaction, limit_and_sort_target_without_order, watch_from_a_negative_revision]
     return next((rule.__name__ for rule in rules if rule(request)), None)
-
-
-def without_losses_of_compaction(events, compacted):
-    """At the compacted revision itself, etcd 3.5.1 has lost deletes and previous values."""
-    for event in events:
-        if int(event["kv"]["mod_revision"]) != compacted:
-            yield event
-        elif event.get("type") != "DELETE":
-            yield {"kv": event["kv"]}
 
 
 def free_id_of_compacted_watch(etcd_stream, watch):
