@@ -12,6 +12,7 @@
 //! [`Subject`] has the facts of a certificate from which the server decides who acts as a node.
 
 mod addresses;
+mod curve_p521;
 mod error;
 mod files;
 mod holder;

@@ -61,3 +61,13 @@ fn an_unusable_key_is_reported_with_its_cause() {
         assert!(error.contains(cause), "{key}: {error}");
     }
 }
+
+#[tokio::test]
+async fn authorities_servers_and_clients_can_have_p521_keys() {
+    let outcome = accepted(
+        files("p521-ca", "p521", "p521-ca"),
+        files("p521", "p521-pkcs8", "p521-ca"),
+    )
+    .await;
+    assert_eq!(outcome.as_deref(), Ok("p521"));
+}
