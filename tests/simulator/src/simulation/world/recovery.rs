@@ -8,12 +8,13 @@
 //! nothing, because the answers they received, and their leases and sessions, may be lost.
 
 use raftkv_core::recovery::{self, BegunAnew, RecoveryError, StateFiles, Successor, configuration_at};
-use raftkv_protocol::ClusterId;
+use raftkv_protocol::{ClusterId, ClusterVersion};
 use raftkv_raft::simulation::mark;
-use raftkv_raft::{EntryId, Index, Term};
+use raftkv_raft::{Entry, EntryId, Index, Term};
 
 use super::machine::identity;
 use super::storage::{Opened, Refusal, open_files};
+use super::upgrades::stored_version;
 use super::{Happening, Micros, World};
 use crate::simulation::observer::Recovery;
 use crate::simulation::random::{Stream, seed_of};
@@ -120,6 +121,7 @@ impl World {
             history: &store.1,
             store: plan.store.config(),
         };
+        let version = stored_version(&restored);
         recovery::fold_log_into_base(&log.reader(), restored, &files)?;
         drop(log);
         let state = (&machine.base, &store.1);
@@ -128,11 +130,11 @@ impl World {
         machine.joins = None;
         machine.is_recovered = true;
         machine.known_members = None;
-        self.tell_recovered(node, &begun);
+        self.tell_recovered(node, &begun, version);
         Ok(())
     }
 
-    fn tell_recovered(&mut self, node: usize, begun: &BegunAnew) {
+    fn tell_recovered(&mut self, node: usize, begun: &BegunAnew, version: ClusterVersion) {
         let bootstrap = EntryId {
             term: Term(1),
             index: Index::FIRST,
@@ -145,13 +147,17 @@ impl World {
         self.trace.note(self.now, Some(node), Traced::Recover, words, || {
             format!("{begun:?}")
         });
+        let entry_at = |id| Entry {
+            payload: begun.membership.encode_at(version),
+            ..configuration_at(id, &begun.membership)
+        };
         let recovery = Recovery {
             identity: self.machines[node].identity.0,
             base: begun.base,
             revision: begun.revision.0,
             names_from: begun.names_from,
-            bootstrap: &configuration_at(bootstrap, &begun.membership),
-            configuration: &configuration_at(first, &begun.membership),
+            bootstrap: &entry_at(bootstrap),
+            configuration: &entry_at(first),
         };
         self.observer.recovered(node, &recovery);
         // Watches continue from slightly below the revision gap.

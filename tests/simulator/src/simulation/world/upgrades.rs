@@ -152,15 +152,7 @@ impl World {
             return Ok(());
         }
         let machine = &self.machines[slot];
-        let version = restored.and_then(|Restored { log, state, .. }| {
-            let in_log = log
-                .configurations
-                .iter()
-                .map(|entry| cluster_version_in(&entry.payload));
-            in_log
-                .chain(state.as_ref().map(|state| state.flush_metadata.cluster_version()))
-                .max()
-        });
+        let version = restored.map(stored_version);
         identity::load_or_create(&machine.disk, &machine.name, machine.identity).map_err(
             |error| match error {
                 IdentityError::File(error) => error.into(),
@@ -178,4 +170,13 @@ impl World {
         }
         Ok(())
     }
+}
+
+/// Highest cluster version in the log and the state of a directory.
+pub(super) fn stored_version(Restored { log, state, .. }: &Restored) -> ClusterVersion {
+    log.configurations
+        .iter()
+        .map(|entry| cluster_version_in(&entry.payload))
+        .chain(state.as_ref().map(|state| state.flush_metadata.cluster_version()))
+        .fold(ClusterVersion::V1, Ord::max)
 }
