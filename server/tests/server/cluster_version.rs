@@ -1,1 +1,36 @@
-//! Tests of cluster version.
+//! The cluster version of a new cluster, in each interface. `upgrade/` tests it beside released programs.
+
+use raftkv_harness::{Kvctl, agent, get, ok};
+
+use crate::start_nodes;
+
+#[test]
+fn a_new_cluster_shows_the_highest_version_also_after_a_crash() {
+    let mut cluster = start_nodes(3);
+    cluster.kill9_all();
+    cluster.start_all();
+    cluster.wait_until_ready();
+    for node in 0..3 {
+        let status = get(&cluster.url(node, "/status")).body;
+        let mut response = agent()
+            .get(cluster.url(node, "/metrics"))
+            .call()
+            .expect("an answer");
+        let metrics = response.body_mut().read_to_string().expect("text");
+        for name in ["cluster_version", "highest_cluster_version"] {
+            assert_eq!(status[name], 2, "{status}");
+            assert!(metrics.contains(&format!("\nraftkv_{name} 2\n")), "{metrics}");
+        }
+    }
+    let kvctl = Kvctl::new(&cluster.native_ports());
+    assert_eq!(
+        ok(kvctl.run(&["cluster-version"])),
+        "cluster version 2 of 2\nn1  can apply up to 2\nn2  can apply up to 2\nn3  can apply up to 2\n"
+    );
+    let status = kvctl.run(&["status"]);
+    assert!(status.stderr.contains("cluster version 2 of 2"), "{status:?}");
+    assert_eq!(
+        ok(kvctl.run(&["cluster-version", "raise"])),
+        "cluster version 2\n"
+    );
+}

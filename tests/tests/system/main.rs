@@ -26,5 +26,4 @@ mod scrub;
 mod simulation;
 mod storage;
 mod tls;
-mod undo;
 mod watch;

@@ -1,1 +1,0 @@
-//! Undo with `kvctl`.
