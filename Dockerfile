@@ -1,4 +1,4 @@
-# docker build -t raftkv:0.1.0 .
+# docker build -t raftkv:0.3.0 .
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .

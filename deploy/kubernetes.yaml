@@ -53,7 +53,7 @@ spec:
           labelSelector: {matchLabels: {app: raftkv}}
       containers:
         - name: raftkv
-          image: raftkv:0.1.0
+          image: raftkv:0.3.0
           env:
             - name: RAFTKV_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

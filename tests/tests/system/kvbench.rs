@@ -100,7 +100,7 @@ fn reports_contain_settings_versions_machine_and_a_time_series() {
         "Latency by percentile",
         "mixed, 50 % reads, linearizable",
         "8 clients over 8 connections",
-        "native 0.1.0",
+        concat!("native ", env!("CARGO_PKG_VERSION")),
         "cores",
         "prefers-color-scheme:dark",
     ] {
