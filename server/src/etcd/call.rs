@@ -53,8 +53,7 @@ impl Call {
         };
         let client: Transfer = request.extensions().get().cloned().unwrap_or_default();
         Ok(Call {
-            ending: Ending::new(encoding, method.method, fields)
-                .inspect_err(|status| count.code = status.code)?,
+            ending: Ending::new(encoding, method.method, fields),
             body: Unread::new(&session, &client, encoding, request),
             reply: Reply {
                 encoding,

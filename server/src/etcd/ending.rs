@@ -1,15 +1,16 @@
 //! Reasons to end a call before its handler does: its deadline, lost permissions, a lost leader, and
 //! the stop of the node.
 
+use std::sync::Once;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
 use raftkv_etcd::{Code, Status};
 use tokio::time::Instant;
 
+use super::errors;
 use super::reply::Encoding;
 use super::session::Session;
-use super::{Result, errors};
 
 /// Returns whether a path belongs to a call of the gateway that waits for other clients.
 pub(crate) fn is_waiting_call(path: &str) -> bool {
@@ -25,7 +26,7 @@ pub(super) struct Ending {
 }
 
 impl Ending {
-    pub(super) fn new(encoding: Encoding, method: &str, fields: &HeaderMap) -> Result<Ending> {
+    pub(super) fn new(encoding: Encoding, method: &str, fields: &HeaderMap) -> Ending {
         let is_endless = match method {
             "Lock" | "Campaign" | "Observe" | "Watch" => true,
             "LeaseKeepAlive" => encoding == Encoding::Grpc,
@@ -33,16 +34,19 @@ impl Ending {
         };
         // A gRPC client cancels its call at the deadline, so short calls need no timer.
         let is_timed = is_endless || encoding == Encoding::Json;
-        let timeout = fields.get("grpc-timeout").filter(|_| is_timed).map(|text| {
-            let message = "invalid Grpc-Timeout: expected digits and one of the units H, M, S, m, u, n";
-            timeout(text.as_bytes()).ok_or_else(|| errors::own(Code::InvalidArgument, message))
+        let timeout = fields.get("grpc-timeout").filter(|_| is_timed).and_then(|text| {
+            let timeout = timeout(text.as_bytes());
+            if timeout.is_none() {
+                warn_of_invalid_timeout();
+            }
+            timeout
         });
         // etcd's gateway reads zero as no time-out.
-        let timeout = timeout.transpose()?.filter(|timeout| !timeout.is_zero());
-        Ok(Ending {
+        let timeout = timeout.filter(|timeout| !timeout.is_zero());
+        Ending {
             deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
             is_endless,
-        })
+        }
     }
 
     /// Returns whether a call with one response has to watch for [`Ending::reached`].
@@ -71,6 +75,16 @@ impl Ending {
         })
         .await
     }
+}
+
+/// Version 0.2 ignored the field, so an invalid one is no reason for a refusal.
+fn warn_of_invalid_timeout() {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        tracing::warn!(
+            "an invalid Grpc-Timeout is ignored; send digits and one of the units H, M, S, m, u, n"
+        );
+    });
 }
 
 fn timeout(text: &[u8]) -> Option<Duration> {

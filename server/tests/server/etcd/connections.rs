@@ -105,8 +105,8 @@ fn a_waiting_call_of_the_gateway_ends_with_its_client() {
 #[test]
 fn a_waiting_call_ends_at_its_deadline() {
     let cluster = with_held_lock();
-    for (timeout, status) in [("200m", 504), ("soon", 400)] {
-        let request = agent().post(cluster.url(0, "/v3/lock/lock"));
+    for (path, timeout, status) in [("/v3/lock/lock", "200m", 504), ("/v3/lease/leases", "soon", 200)] {
+        let request = agent().post(cluster.url(0, path));
         assert_eq!(
             request
                 .header("Grpc-Timeout", timeout)
@@ -116,6 +116,9 @@ fn a_waiting_call_ends_at_its_deadline() {
             status
         );
     }
+    eventually("a warning", || {
+        cluster.node(0).output().contains("invalid Grpc-Timeout")
+    });
     block_on(async {
         let mut etcd = Etcd::of(&cluster, 0).await;
         etcd.0.metadata.insert("grpc-timeout", "200000u".parse().unwrap());
