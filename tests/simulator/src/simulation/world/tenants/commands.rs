@@ -116,8 +116,8 @@ impl Material<'_> {
     }
 
     /// Returns a transaction with comparisons and operations over several keys, some of them with a nested
-    /// transaction.
-    pub(super) fn transact(&self, draw: u32) -> CheckedCommand {
+    /// transaction. With `may_import`, a few are imports, about half of which skip revisions.
+    pub(super) fn transact(&self, draw: u32, may_import: bool) -> CheckedCommand {
         let rng = &mut Rng::with_seed(u64::from(draw));
         // A separate random stream for ranges keeps the other draws independent of them.
         let ranges = RefCell::new(Rng::with_seed(RANGES + u64::from(draw)));
@@ -133,7 +133,12 @@ impl Material<'_> {
         };
         let inner = from.txn(rng, None).encode();
         let inner = (rng.u32(..5) == 0).then_some(&inner[..]);
-        checked(&Command::Txn(from.txn(rng, inner)))
+        let txn = from.txn(rng, inner);
+        if may_import && rng.u32(..8) == 0 {
+            let floor = Revision((self.revision + rng.u64(..200)).saturating_sub(100));
+            return checked(&Command::Import { floor, txn });
+        }
+        checked(&Command::Txn(txn))
     }
 }
 

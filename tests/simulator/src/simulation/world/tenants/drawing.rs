@@ -24,8 +24,11 @@ impl World {
             leases: &this.leases,
         };
         let session = this.session.as_ref().map(|session| session.id);
+        // An import needs cluster version 2. Most runs have none, because it ends the history that they check.
+        let plan = &self.scenario.plan;
+        let may_import = plan.upgrade_pause_us == 0 && plan.seed % 4 == 3;
         let command = match call {
-            Call::Transact { draw } => material.transact(draw),
+            Call::Transact { draw } => material.transact(draw, may_import),
             Call::Increment { key } => material.increment(key),
             Call::Put { key } => material.put(key),
             Call::Delete { key } => material.delete(key),
