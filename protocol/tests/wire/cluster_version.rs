@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, CLUSTER_VERSIONS, CheckedCommand, ClusterVersion, ErrorCode, Limits, MembershipMessage, NodeId,
-    NodeInfo, PeerMessage, Request, VersionMessage, decode_peer, decode_response, encode_peer,
+    Answer, CLUSTER_VERSIONS, CheckedCommand, ClusterVersion, Command, ErrorCode, Limits, MembershipMessage,
+    NodeId, NodeInfo, PeerMessage, Request, Revision, Txn, VersionMessage, decode_peer, decode_response,
+    encode_peer,
 };
 
 use crate::body;
@@ -56,6 +57,17 @@ fn commands_of_the_leader_keep_their_bytes_and_are_refused_from_clients() {
         assert_eq!(command.cluster_version(), ClusterVersion::V2);
         assert!(CheckedCommand::from_client(command.encoded().clone(), &Limits::default()).is_err());
     }
+}
+
+#[test]
+fn an_import_keeps_its_bytes() {
+    let import = Command::Import {
+        floor: Revision(300),
+        txn: Txn::default(),
+    };
+    let import = CheckedCommand::new(&import, &Limits::default()).unwrap();
+    assert_eq!(import.encoded(), &[16, 0xac, 2, 0, 0, 0][..]);
+    assert_eq!(import.cluster_version(), ClusterVersion::V2);
 }
 
 /// A released client ends its connection at any other code. A new one needs a feature bit, and a known code in
