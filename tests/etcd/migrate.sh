@@ -101,6 +101,8 @@ finishes_with_the_last_changes_and_the_leases() {
 reads_with_tls_and_a_password() {
     local command=("${kvctl[@]}" --from-etcd "https://${address[secured1]}" --prefix secured/ --finish --quiet-for 0s
         --etcd-ca "$certificates/ca.pem" --etcd-cert "$certificates/admin.pem" --etcd-key "$certificates/admin.key")
+    refuses 'not signed by the authority' "${kvctl[@]}" --from-etcd "https://${address[secured1]}" \
+        --etcd-ca "$certificates/admin.pem"
     prints OK secured put secured/key 1
     prints OK secured put unrelated 1
     prints '*created' secured user add root:password

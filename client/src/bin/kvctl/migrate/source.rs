@@ -13,7 +13,7 @@ use raftkv_etcd::messages::{
     WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use raftkv_etcd::{COMPACTED, Channel, Code, Message, Status, Streaming};
-use raftkv_tls::{Addresses, ClientTls, TlsFiles};
+use raftkv_tls::{Addresses, ClientTls, HandshakeError, TlsFiles};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -153,11 +153,13 @@ impl Dialler {
             None => Channel::new(tcp, format!("http://{address}")).await?,
             Some(tls) => {
                 let (config, host) = tls.connector(address)?;
-                Channel::new(
-                    TlsConnector::from(config).connect(host, tcp).await?,
-                    format!("https://{address}"),
-                )
-                .await?
+                let stream = TlsConnector::from(config).connect(host, tcp).await;
+                let explained = |error: std::io::Error| {
+                    error
+                        .downcast()
+                        .map_or_else(HandshakeError::Io, HandshakeError::Tls)
+                };
+                Channel::new(stream.map_err(explained)?, format!("https://{address}")).await?
             }
         };
         channel.metadata.insert("hasleader", "true".parse()?);
