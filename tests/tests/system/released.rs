@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use raftkv_client::ClusterVersion;
-use raftkv_tests::harness::{Binaries, Deadline, Exit, Kvctl, Node, NodeFlags, PortBlock, ok};
+use raftkv_tests::harness::{Binaries, Cluster, Deadline, Exit, Kvctl, Node, NodeFlags, PortBlock, ok};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -236,4 +236,33 @@ fn export_of_a_released_version_is_imported_whole() {
         records
     };
     assert_same_records(&records(&ok(kvctl(&node).run(&["export"]))), &records(&export));
+}
+
+#[test]
+fn a_migration_into_an_upgraded_cluster_needs_the_raise() {
+    let source = Cluster::start(1);
+    assert_eq!(source.set(0, "moved/a", "1").status, 200);
+    let released = Released::unpack(WITH_AUTHORS);
+    let node = released.serve("node");
+    let from = source.url(0, "");
+    let migrate = || {
+        kvctl(&node).run(&[
+            "migrate",
+            "--from-etcd",
+            &from,
+            "--prefix=moved/",
+            "--finish",
+            "--quiet-for=0s",
+        ])
+    };
+
+    let refused = migrate();
+    assert!(
+        refused.code != Some(0) && refused.stderr.contains("kvctl cluster-version raise"),
+        "{refused:?}"
+    );
+    assert_same_state(&node, &released);
+    ok(kvctl(&node).run(&["cluster-version", "raise"]));
+    ok(migrate());
+    assert_eq!(ok(kvctl(&node).run(&["get", "moved/a"])), "1\n");
 }
