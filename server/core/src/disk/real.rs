@@ -14,7 +14,7 @@ use super::aligned::is_aligned;
 use super::{Disk, DiskFile, crash, hang};
 
 /// File that a server locks while it uses the directory. It contains the process id, for the error message of
-/// a second server, and [`RUNNING`]; after a graceful shutdown it is empty. Version 0.1.0 writes only the
+/// a second server, and `RUNNING`; after a graceful shutdown it is empty. Version 0.1.0 writes only the
 /// process id.
 pub const LOCK_FILE: &str = "LOCK";
 
