@@ -319,7 +319,11 @@ impl World {
     }
 
     fn check_call(&mut self, by: usize, sent: &Sent, response: &Response) {
+        // A lost report of a founder leaves a new cluster at version 1, where an import must have no effect.
+        let needs_raise =
+            matches!(&response.outcome, Err(failure) if failure.message.ends_with("cluster-version raise"));
         match (&sent.request, sent.proposal()) {
+            (_, Some(proposal)) if needs_raise => self.observer.proposal_failed(proposal),
             (_, Some(proposal)) => self
                 .observer
                 .proposal_answered(by, proposal, sent.floor, response),
