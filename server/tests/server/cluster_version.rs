@@ -1,8 +1,8 @@
 //! The cluster version of a new cluster, in each interface. `upgrade/` tests it beside released programs.
 
-use raftkv_harness::{Kvctl, agent, get, ok};
+use raftkv_harness::{Kvctl, PortBlock, agent, get, ok};
 
-use crate::start_nodes;
+use crate::{start_nodes, start_nodes_with};
 
 #[test]
 fn a_new_cluster_shows_the_highest_version_also_after_a_crash() {
@@ -32,5 +32,22 @@ fn a_new_cluster_shows_the_highest_version_also_after_a_crash() {
     assert_eq!(
         ok(kvctl.run(&["cluster-version", "raise"])),
         "cluster version 2\n"
+    );
+}
+
+/// As with a forwarded port, or just after a node has changed its address.
+#[test]
+fn a_member_is_asked_at_the_endpoint_if_its_listed_address_is_unreachable() {
+    let unused = PortBlock::take().expect("free ports");
+    let cluster = start_nodes_with(1, &["--advertise", &format!("127.0.0.1:{}", unused.port(0))]);
+    let kvctl = Kvctl::new(&cluster.native_ports());
+    assert_eq!(
+        ok(kvctl.run(&["cluster-version"])),
+        "cluster version 2 of 2\nn1  can apply up to 2\n"
+    );
+    let scrub = ok(kvctl.run(&["scrub", "status"]));
+    assert!(
+        scrub.starts_with("n1") && !scrub.contains("unreachable"),
+        "{scrub}"
     );
 }

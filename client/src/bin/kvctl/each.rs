@@ -41,7 +41,8 @@ pub(crate) struct MemberAnswer<T> {
     pub(crate) outcome: Result<T, Error>,
 }
 
-/// Like [`ask_each`], for members. The answers are sorted by name.
+/// Like [`ask_each`], for members. The answers are sorted by name. A member that does not answer at its listed
+/// address is asked at the endpoints: a forwarded port or a new address is not in the list.
 pub(crate) async fn ask_members<T: Send + 'static, F>(
     options: &Options,
     members: &[Member],
@@ -59,8 +60,25 @@ where
         address,
         outcome,
     };
-    let answers = ask_each(options, names.keys().cloned(), ask).await?;
+    let answers = ask_each(options, names.keys().cloned(), &ask).await?;
     let mut answers: Vec<_> = answers.into_iter().map(named).collect();
+    if answers.iter().any(|answer| answer.outcome.is_err()) {
+        let mut unlisted = options.endpoints();
+        unlisted.retain(|endpoint| !names.contains_key(endpoint));
+        let with_name = |client: Client| {
+            let answer = ask(client.clone());
+            // The status comes last: it teaches the client other members, which could then answer for this node.
+            async move { Ok((answer.await?, client.status().await?.name.to_string())) }
+        };
+        for (address, outcome) in ask_each(options, unlisted, with_name).await? {
+            if let Ok((answer, name)) = outcome
+                && let Some(member) = answers.iter_mut().find(|member| member.name == name)
+                && member.outcome.is_err()
+            {
+                (member.address, member.outcome) = (address, Ok(answer));
+            }
+        }
+    }
     answers.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(answers)
 }
