@@ -1,13 +1,10 @@
-//! `Put`, `DeleteRange` and `Compact`.
+//! `Put` and `DeleteRange`.
 
 use bytes::Bytes;
-use raftkv_etcd::Code;
-use raftkv_etcd::messages::{
-    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, Done, PutRequest, PutResponse, RangeRequest,
-};
+use raftkv_etcd::messages::{DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest};
 use raftkv_protocol::{
-    self as native, Answer, CheckedCommand, Command, Compare, Condition, KeySpan, Keys, MAX_TXN_KEYS, Op,
-    OpResult, Relation, Request, Revision, Test, Txn,
+    self as native, Answer, Command, Compare, Condition, KeySpan, Keys, MAX_TXN_KEYS, Op, OpResult, Relation,
+    Revision, Test, Txn,
 };
 use tokio::time::Instant;
 
@@ -191,28 +188,4 @@ async fn delete(
     sum.deleted += count.cast_signed();
     sum.prev_kvs.extend(previous.into_iter().map(records::key_value));
     Ok(())
-}
-
-pub(super) async fn compact(session: &Session, request: CompactionRequest) -> Result<Done> {
-    let service = &session.service;
-    let oldest = Revision(u64::try_from(request.revision).map_err(|_| errors::COMPACTED)?);
-    let trim = session.admit(Request::Write(CheckedCommand::keep_history_from(oldest)))?;
-    if oldest > service.catch_up().await?.revision {
-        return Err(errors::FUTURE_REVISION);
-    }
-    if Some(oldest) <= service.compacted_at() {
-        return Err(errors::COMPACTED);
-    }
-    service.ask(trim).await.map_err(|status| match status.code {
-        // Commit 57e2480 accepts this command only from the leader itself.
-        Code::InvalidArgument => errors::own(
-            Code::FailedPrecondition,
-            "the leader is too old for Compact; upgrade all nodes",
-        ),
-        _ => status,
-    })?;
-    // Reads of the past are local, so a follower must apply the entry before the client continues.
-    Ok(Done {
-        header: records::header(&service.catch_up().await?),
-    })
 }
