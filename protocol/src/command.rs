@@ -82,7 +82,8 @@ pub enum Command<'a> {
     },
     /// Creates a lease.
     GrantLease {
-        /// Id chosen by the client, below [`LeaseId::FIRST_OF_SERVER`]; `None`: the store chooses one.
+        /// Id chosen by the client; `None`: the store chooses an unused one. Ids from
+        /// [`LeaseId::FIRST_OF_SERVER`] on need cluster version 2.
         id: Option<LeaseId>,
         /// Time to live without renewal, in milliseconds of log time; 1 to [`MAX_TTL_MS`].
         ttl_ms: u64,
@@ -160,6 +161,7 @@ impl Command<'_> {
     #[must_use]
     pub fn cluster_version(&self) -> ClusterVersion {
         match self {
+            Command::GrantLease { id: Some(id), .. } if *id >= LeaseId::FIRST_OF_SERVER => ClusterVersion::V2,
             Command::Put { .. }
             | Command::Delete { .. }
             | Command::Tick
@@ -410,9 +412,9 @@ fn check(command: &Command<'_>, limits: &Limits) -> Result<(), Failure> {
             idempotency_key,
             command,
         } => check_once(idempotency_key, command, limits),
-        Command::GrantLease { id: Some(id), .. } if id.0 == 0 || *id >= LeaseId::FIRST_OF_SERVER => {
-            refused("a lease id must be between 1 and 2^62 - 1; omit it to let the server choose one")
-        }
+        Command::GrantLease {
+            id: Some(LeaseId(0)), ..
+        } => refused("a lease id cannot be 0; omit it to let the server choose one"),
         Command::OpenSessionAs { session, .. } if !SessionId::CHOSEN.contains(&session.0) => {
             refused("a session id must be between 2^61 and 2^62 - 1; omit it to let the server choose one")
         }
@@ -642,15 +644,19 @@ mod tests {
     }
 
     #[test]
-    fn clients_choose_ids_of_leases_below_those_of_the_server() {
+    fn clients_choose_any_lease_id_but_0_and_high_ones_need_version_2() {
         let grant = |id| Command::GrantLease {
             id: Some(LeaseId(id)),
             ttl_ms: 1,
         };
-        for id in [0, LeaseId::FIRST_OF_SERVER.0] {
-            assert_eq!(refusal(&grant(id)).0, ErrorCode::BadRequest);
-        }
-        assert!(CheckedCommand::new(&grant(LeaseId::FIRST_OF_SERVER.0 - 1), &LIMITS).is_ok());
+        assert_eq!(refusal(&grant(0)).0, ErrorCode::BadRequest);
+        let version = |id| {
+            CheckedCommand::new(&grant(id), &LIMITS)
+                .unwrap()
+                .cluster_version()
+                .0
+        };
+        assert_eq!([1, (1 << 62) - 1, 1 << 62, u64::MAX].map(version), [1, 1, 2, 2]);
         for command in [
             Command::GrantLease { id: None, ttl_ms: 0 },
             Command::OpenSession { ttl_ms: 0 },

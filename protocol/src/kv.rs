@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ErrorCode, Failure, Limits, Record};
 
-/// Lease id. Keys attached to a lease are deleted when it ends. Never 0.
+/// Lease id. Keys attached to a lease are deleted when it ends. Never 0. The etcd API shows the same 64 bits
+/// as a signed number, and from cluster version 2 on, conditions of transactions compare them in that way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LeaseId(pub u64);
 
 impl LeaseId {
-    /// First id that the server assigns; clients can choose lower ones.
+    /// First id that the server assigns. At cluster version 1, clients can choose only lower ones.
     pub const FIRST_OF_SERVER: LeaseId = LeaseId(1 << 62);
 }
 

@@ -293,12 +293,11 @@ pub(super) fn is_entry(prefix: &[u8], kv: &KeyValue) -> bool {
 }
 
 /// Reports whether an etcd client can write the lease in this way: as a signed hexadecimal or decimal number.
-/// A negative number matches any lease, because a migration gives its lease another id.
 fn is_etcd_spelling(id: &str, lease: LeaseId) -> bool {
     let mut numbers = [16, 10]
         .into_iter()
         .flat_map(|radix| i64::from_str_radix(id, radix));
-    numbers.any(|number| number < 0 || number.cast_unsigned() == lease.0)
+    numbers.any(|number| number.cast_unsigned() == lease.0)
 }
 
 /// Returns the fencing token of the client that owns this key.
@@ -356,7 +355,9 @@ mod tests {
             ("q/00000000000000af", None, true),
             ("q/af", Some(0xaf), true),
             ("q/175", Some(0xaf), true),
-            ("q/-af", Some(7), true),
+            ("q/-af", Some(0xaf_u64.wrapping_neg()), true),
+            ("q/-175", Some(0xaf_u64.wrapping_neg()), true),
+            ("q/-af", Some(7), false),
             ("q/af", None, false),
             ("q/af", Some(7), false),
             ("q/", Some(7), false),

@@ -18,8 +18,8 @@ function lockOf(key, lease) {
   const [, name, id] = key.match(/^(.*)\/(-?[0-9a-f]+)$/s) ?? [];
   if (/^[0-9a-f]{16}$/.test(id)) return name;
   if (!lease || !id) return null;
-  const isOwn = [16, 10].some(base => id === BigInt(`0x${lease}`).toString(base));
-  return isOwn || id.startsWith('-') ? name : null;
+  const isOwn = [16, 10].some(base => id === BigInt.asIntN(64, BigInt(`0x${lease}`)).toString(base));
+  return isOwn ? name : null;
 }
 
 /** Finds locks through their leases, without a scan of the keys. `known` keeps the results for the next poll. */

@@ -1,13 +1,15 @@
 //! Facts about the node that other threads read or wait for without a request.
 
 use std::future::pending;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
-use raftkv_protocol::Revision;
+use raftkv_protocol::{ClusterVersion, Revision};
 use raftkv_raft::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+use crate::store::Store;
 
 /// What the node knows of a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,12 +50,18 @@ impl Leader {
 pub(crate) struct NodeState {
     leader: watch::Sender<Leader>,
     oldest_revision: AtomicU64,
+    cluster_version: AtomicU8,
 }
 
 impl NodeState {
-    /// Publishes the term of the known leader, and the oldest readable revision.
-    pub(super) fn publish(&self, leader_term: Option<Term>, leader_wait: Duration, oldest: Revision) {
-        self.oldest_revision.store(oldest.0, Ordering::Release);
+    /// Publishes the term of the known leader, and the numbers of the store.
+    pub(super) fn publish(&self, leader_term: Option<Term>, leader_wait: Duration, store: Option<&Store>) {
+        if let Some(store) = store {
+            self.oldest_revision
+                .store(store.oldest_kept().0, Ordering::Release);
+            self.cluster_version
+                .store(store.cluster_version().0, Ordering::Release);
+        }
         self.leader.send_if_modified(|leader| {
             let new = match (leader_term, *leader) {
                 (Some(term), _) => Leader::Known(term),
@@ -70,6 +78,11 @@ impl NodeState {
     /// The oldest readable revision, as agreed by the members.
     pub(crate) fn oldest_revision(&self) -> Revision {
         Revision(self.oldest_revision.load(Ordering::Acquire))
+    }
+
+    /// The cluster version as of the last applied entry; 1 before the node belongs to a cluster.
+    pub(crate) fn cluster_version(&self) -> ClusterVersion {
+        ClusterVersion(self.cluster_version.load(Ordering::Acquire)).max(ClusterVersion::V1)
     }
 
     /// The term of the leader; `None`: no leader is known.

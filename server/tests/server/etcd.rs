@@ -6,6 +6,7 @@ mod compaction;
 mod connections;
 mod gateway;
 mod kv;
+mod leases;
 mod memory;
 mod migrate;
 mod node;

@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
-use raftkv_client::KeySpan;
 use raftkv_client::command_line::parse_duration;
+use raftkv_client::{KeySpan, LeaseId};
 use raftkv_etcd::messages::{EventType, KeyValue};
 use raftkv_etcd::{COMPACTED, Status};
 use thiserror::Error;
@@ -95,6 +95,8 @@ pub(crate) enum MigrationError {
     StillWritten(Bytes),
     #[error("a lease has ended here before the migration was complete: run again")]
     LeaseEnded,
+    #[error("this cluster has another lease with the id {0}: revoke it here or in etcd, and run again")]
+    OtherLease(LeaseId),
 }
 
 impl From<Status> for Trouble {

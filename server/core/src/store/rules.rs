@@ -27,6 +27,9 @@ pub(super) struct Rules {
     /// True if a stored refusal counts with a fixed size. Otherwise the length of its message, which differs
     /// between builds, decides which stored results are dropped.
     pub(super) has_fixed_size_refusals: bool,
+    /// True if clients can choose every lease id. The store then skips used ids, and conditions compare ids as
+    /// signed numbers.
+    pub(super) has_all_lease_ids: bool,
 }
 
 impl Rules {
@@ -41,11 +44,13 @@ impl Rules {
         max_answer_bytes: MAX_TXN_ANSWER_BYTES,
         expiries_per_entry: EXPIRIES_PER_ENTRY,
         has_fixed_size_refusals: false,
+        has_all_lease_ids: false,
     };
 
     pub(super) const V2: Rules = Rules {
         version: ClusterVersion::V2,
         has_fixed_size_refusals: true,
+        has_all_lease_ids: true,
         ..Rules::V1
     };
 

@@ -16,6 +16,10 @@ use super::sessions::{MembershipStatus, expired};
 use super::shares::share_of;
 use super::txn::lease_not_found;
 
+/// Distance between the lease ids that the store tries. It is odd, so the search reaches every id. It is large,
+/// so the search leaves a block of used ids at once, and does not take the id of a later entry.
+const LEASE_ID_STEP: u64 = 0x278d_de6e_5fd2_9f05;
+
 impl Store {
     /// Executes an entry's command, within the session named by its stamp, if any.
     pub(super) fn execute_entry(&mut self, entry: &Entry, command: &Command<'_>) -> Option<Outcome> {
@@ -66,7 +70,7 @@ impl Store {
 
     /// Grants a lease. Without an `id`, derives a unique one from `index`, the index of the entry.
     pub(super) fn grant_lease(&mut self, index: Index, id: Option<LeaseId>, ttl_ms: u64) -> Outcome {
-        let id = id.unwrap_or(LeaseId(LeaseId::FIRST_OF_SERVER.0 + self.fresh_name(index)));
+        let id = id.unwrap_or_else(|| self.unused_lease_id(index));
         if self.tables.leases.get(id).is_some() {
             let message = format!("lease {id} already exists; nothing was changed");
             return Err(Failure::new(ErrorCode::LeaseExists, message));
@@ -82,6 +86,16 @@ impl Store {
         )?;
         self.set_lease(id, ttl_ms);
         Ok(Answer::LeaseGranted { id, ttl_ms })
+    }
+
+    /// An id for the lease that the entry at `index` creates: from 2^62 on, and positive for etcd clients.
+    fn unused_lease_id(&self, index: Index) -> LeaseId {
+        let first = LeaseId::FIRST_OF_SERVER.0;
+        let mut id = LeaseId(first + self.fresh_name(index));
+        while self.rules.has_all_lease_ids && self.tables.leases.get(id).is_some() {
+            id = LeaseId(first + (id.0 + LEASE_ID_STEP) % first);
+        }
+        id
     }
 
     pub(super) fn renew_leases(&mut self, ids: &[LeaseId]) -> Outcome {

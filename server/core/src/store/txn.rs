@@ -145,7 +145,11 @@ impl<'a> Planner<'_, 'a> {
             Test::Lease(relation, lease) => {
                 let number = |lease: Option<LeaseId>| lease.map_or(0, |lease| lease.0);
                 let current = current().and_then(|current| current.lease);
-                relation.holds(&number(current), &number(lease))
+                let (current, lease) = (number(current), number(lease));
+                match self.store.rules.has_all_lease_ids {
+                    true => relation.holds(&current.cast_signed(), &lease.cast_signed()),
+                    false => relation.holds(&current, &lease),
+                }
             }
         }
     }

@@ -52,10 +52,13 @@ pub(super) async fn acquire(session: &Session, request: CampaignRequest) -> Resu
     }
     let mut random = [0; 16];
     getrandom::fill(&mut random).map_err(|error| errors::own(Code::Internal, &error.to_string()))?;
+    let sign = if lease < 0 { "-" } else { "" };
     let participant = Participant {
         session: session.clone(),
         put: PutRequest {
-            key: [&name, format!("/{lease:x}").as_bytes()].concat().into(),
+            key: [&name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()]
+                .concat()
+                .into(),
             value,
             lease,
             ..PutRequest::default()

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use raftkv_etcd::Code;
 use raftkv_etcd::messages::{self as etcd, CompareResult, CompareTarget, PutRequest, RequestOp, TxnRequest};
-use raftkv_protocol::{Compare, Keys, Lifetime, Op, Order, Relation, Revision, Test, Txn};
+use raftkv_protocol::{ClusterVersion, Compare, Keys, Lifetime, Op, Order, Relation, Revision, Test, Txn};
 
 use super::Operation;
 use crate::etcd::select::Selection;
@@ -13,16 +13,20 @@ use crate::etcd::{Result, errors, records};
 
 /// Encodes a transaction without its reads of past revisions. `deleted` collects the keys that are deleted by
 /// name.
-pub(super) fn encode(txn: &TxnRequest, deleted: &mut BTreeSet<Bytes>) -> Result<Bytes> {
+pub(super) fn encode(
+    txn: &TxnRequest,
+    deleted: &mut BTreeSet<Bytes>,
+    version: ClusterVersion,
+) -> Result<Bytes> {
     let (then, otherwise) = (
-        owned_parts(&txn.success, deleted)?,
-        owned_parts(&txn.failure, deleted)?,
+        owned_parts(&txn.success, deleted, version)?,
+        owned_parts(&txn.failure, deleted, version)?,
     );
     let txn = Txn {
         compare: txn
             .compare
             .iter()
-            .filter_map(|condition| compare(condition).transpose())
+            .filter_map(|condition| compare(condition, version).transpose())
             .collect::<Result<_>>()?,
         then: ops(&txn.success, &then)?,
         otherwise: ops(&txn.failure, &otherwise)?,
@@ -31,9 +35,13 @@ pub(super) fn encode(txn: &TxnRequest, deleted: &mut BTreeSet<Bytes>) -> Result<
 }
 
 /// Creates the bytes that each operation borrows: a nested transaction, or the end of a deleted range.
-fn owned_parts(ops: &[RequestOp], deleted: &mut BTreeSet<Bytes>) -> Result<Vec<Bytes>> {
+fn owned_parts(
+    ops: &[RequestOp],
+    deleted: &mut BTreeSet<Bytes>,
+    version: ClusterVersion,
+) -> Result<Vec<Bytes>> {
     let part = |op| match Operation::of(op)? {
-        Operation::Txn(nested) => encode(nested, deleted),
+        Operation::Txn(nested) => encode(nested, deleted, version),
         // The store refuses a second delete of a key by name, but deleted ranges may overlap anything.
         Operation::Delete(delete) if delete.range_end.is_empty() && !deleted.insert(delete.key.clone()) => {
             Ok(records::successor(&delete.key))
@@ -84,7 +92,7 @@ pub(in crate::etcd) fn put_op(put: &PutRequest) -> Op<'_> {
 }
 
 /// Translates a condition; `None`: it always holds.
-fn compare(compare: &etcd::Compare) -> Result<Option<Compare<'_>>> {
+fn compare(compare: &etcd::Compare, version: ClusterVersion) -> Result<Option<Compare<'_>>> {
     let unknown = || {
         errors::own(
             Code::InvalidArgument,
@@ -117,7 +125,8 @@ fn compare(compare: &etcd::Compare) -> Result<Option<Compare<'_>>> {
         ),
         CompareTarget::Value => (0, Test::Value(relation, &compare.value)),
     };
-    if operand >= 0 {
+    let is_signed = matches!(test, Test::Lease(..)) && version >= ClusterVersion::V2;
+    if operand >= 0 || is_signed {
         return Ok(Some(Compare {
             keys: records::keys(&compare.key, &compare.range_end),
             test,

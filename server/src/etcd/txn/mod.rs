@@ -41,7 +41,8 @@ pub(super) async fn txn(session: &Session, request: TxnRequest) -> Result<TxnRes
     if request.compare.is_empty() && request.success.iter().all(|op| op.request_range.is_some()) {
         return Box::pin(read_together(session, request.success)).await;
     }
-    let encoded = encode::encode(&request, &mut BTreeSet::new())?;
+    let version = session.service.node.state().cluster_version();
+    let encoded = encode::encode(&request, &mut BTreeSet::new(), version)?;
     let txn = Txn::decode(&encoded).expect("it was just encoded");
     // The past does not change, so it is read beside the transaction. It is read first, because a failed call
     // must not have written anything.

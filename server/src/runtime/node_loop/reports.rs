@@ -9,7 +9,6 @@ use tracing::info;
 use super::NodeLoop;
 use crate::metrics::Statistics;
 use crate::replica::LogEvent;
-use crate::store::Store;
 
 /// Interval between log lines about the progress of a received snapshot.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -49,9 +48,8 @@ impl NodeLoop {
             .raft()
             .filter(|raft| raft.leader().is_some())
             .map(Raft::term);
-        let oldest = self.node.store().map(Store::oldest_kept).unwrap_or_default();
         self.state
-            .publish(leader_term, self.context.bounds.leader_wait, oldest);
+            .publish(leader_term, self.context.bounds.leader_wait, self.node.store());
     }
 
     pub(super) fn log_event(&mut self, log_event: &LogEvent) {

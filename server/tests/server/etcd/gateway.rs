@@ -41,7 +41,6 @@ fn errors_name_the_cause_or_the_command_to_use() {
             "key: expected bytes in base64",
         ),
         ("/v3/kv/put", "", 400, "etcdserver: key is not provided"),
-        ("/v3/lease/grant", r#"{"ID":-5}"#, 400, "between 1 and 2^62 - 1"),
         ("/v3/maintenance/snapshot", "{}", 501, "kvctl backup"),
         ("/v3/cluster/member/add", "{}", 501, "kvctl member add"),
         ("/v3/auth/user/add", "{}", 501, "kvctl token create"),

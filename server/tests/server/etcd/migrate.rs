@@ -152,11 +152,10 @@ fn revisions_never_fall_and_those_of_the_source_are_compacted() {
 }
 
 #[test]
-fn leased_keys_keep_their_order_and_separate_leases() {
+fn leased_keys_keep_their_order_and_their_leases() {
     let (from, to) = (start_nodes(1), start_nodes(1));
     block_on(async {
         let source = Etcd::of(&from, 0).await;
-        // The source chooses the first id. It is a little above 2^62, so its low bits equal another one.
         let enqueue = async |id: i64| {
             let grant = source.call::<LeaseResponse>("Lease/LeaseGrant", LeaseGrantRequest { ttl: 900, id });
             let lease = grant.await.unwrap().id;
@@ -167,7 +166,18 @@ fn leased_keys_keep_their_order_and_separate_leases() {
             source.call::<Done>("KV/Put", put).await.unwrap();
         };
         enqueue(0).await;
-        join_all((1..300).rev().map(enqueue)).await;
+        join_all((1..297).rev().chain([-1, i64::MIN, i64::MAX]).map(enqueue)).await;
+        let destination = Etcd::of(&to, 0).await;
+        let other = LeaseGrantRequest { ttl: 800, id: -1 };
+        destination.call::<Done>("Lease/LeaseGrant", other).await.unwrap();
+        assert_refused(
+            &finish(&from, &to, &[]),
+            "another lease with the id ffffffffffffffff",
+        );
+        destination
+            .call::<Done>("Lease/LeaseRevoke", Lease { id: -1 })
+            .await
+            .unwrap();
         ok(finish(&from, &to, &[]));
         let queue = async |cluster| {
             let mut kvs = Etcd::of(cluster, 0).await.range(filled()).await.kvs;
@@ -176,7 +186,7 @@ fn leased_keys_keep_their_order_and_separate_leases() {
             assert_eq!(kvs.len(), 300, "each key has its own lease");
             kvs.sort_by_key(|kv| kv.create_revision);
             kvs.dedup_by_key(|kv| kv.create_revision);
-            Vec::from_iter(kvs.into_iter().map(|kv| kv.key))
+            Vec::from_iter(kvs.into_iter().map(|kv| (kv.key, kv.lease)))
         };
         assert_eq!(queue(&to).await, queue(&from).await);
     });

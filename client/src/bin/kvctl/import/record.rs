@@ -100,8 +100,9 @@ fn lease(value: &Value) -> Option<LeaseId> {
         Some(number) => LeaseId(number.cast_unsigned()),
         None => {
             let text = value.as_str()?;
-            // The JSON gateway of etcd writes up to 19 decimal digits.
-            text.parse().or_else(|_| text.parse().map(LeaseId)).ok()?
+            // The JSON gateway of etcd writes up to 19 decimal digits, possibly with a sign.
+            let decimal = |_| text.parse().map(|number: i64| LeaseId(number.cast_unsigned()));
+            text.parse().or_else(decimal).ok()?
         }
     };
     (id.0 != 0).then_some(id)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_client::KeySpan;
+use raftkv_client::{KeySpan, LeaseId};
 use raftkv_etcd::messages::KeyValue;
 use tokio::time::{Instant, sleep_until};
 
@@ -31,7 +31,7 @@ impl Migration {
         let work = async {
             let shown = progress::activity("creating leases");
             leases.grant(&ttls).await?;
-            self.attach(&leased, &leases).await?;
+            self.attach(&leased).await?;
             drop(shown);
             self.check_quiet(revision, &mut leased).await
         };
@@ -42,9 +42,6 @@ impl Migration {
             "kvctl: verified {keys} keys as of revision {verified} of etcd, and created {} leases",
             ttls.len()
         );
-        if let renamed @ 1.. = leases.renamed() {
-            eprintln!("kvctl: {renamed} leases have a new id, so their clients cannot renew them");
-        }
         eprintln!("kvctl: this cluster is at revision {own}, and the revisions of etcd count as compacted");
         eprintln!(
             "kvctl: writes to etcd after its revision {revision} are not copied: keep its clients away from it"
@@ -99,7 +96,7 @@ impl Migration {
 
     /// Creates the leased keys again, in the order in which etcd has created them. That order decides who
     /// holds a lock or leads an election.
-    async fn attach(&mut self, leased: &Leased, leases: &Leases) -> Result<(), Trouble> {
+    async fn attach(&mut self, leased: &Leased) -> Result<(), Trouble> {
         // From now on keys can vanish here without a change in etcd.
         self.destination.require_new_copy().await?;
         for key in leased.keys() {
@@ -109,7 +106,9 @@ impl Migration {
         let mut records = Vec::from_iter(leased.values());
         records.sort_by_key(|kv| kv.create_revision);
         for kv in records {
-            self.destination.add_leased(kv, leases.id_of(kv.lease)).await?;
+            self.destination
+                .add_leased(kv, LeaseId(kv.lease.cast_unsigned()))
+                .await?;
         }
         self.destination.flush().await
     }

@@ -1,11 +1,10 @@
 //! Creates the leases of etcd in this cluster, and renews them until the migration ends.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use raftkv_client::{Client, Error, ErrorCode, LeaseId};
+use raftkv_client::{Client, ErrorCode, LeaseId};
 use raftkv_protocol::MAX_TXN_KEYS;
 use tokio::task::JoinSet;
 
@@ -20,8 +19,8 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Leases {
     client: Client,
-    /// The leases created so far, by their id in etcd.
-    created: RefCell<BTreeMap<i64, LeaseId>>,
+    /// The leases created so far.
+    created: RefCell<Vec<LeaseId>>,
 }
 
 impl Leases {
@@ -32,31 +31,16 @@ impl Leases {
         }
     }
 
-    pub(super) async fn grant(&self, ttls: &[(i64, Duration)]) -> Result<(), Error> {
+    pub(super) async fn grant(&self, ttls: &[(i64, Duration)]) -> Result<(), Trouble> {
         for ttls in ttls.chunks(CONCURRENT_LEASES) {
-            let grants = ttls.iter().map(|&(original, ttl)| {
-                let client = self.client.clone();
-                async move { (original, grant(&client, original, ttl).await) }
-            });
-            for (original, id) in JoinSet::from_iter(grants).join_all().await {
-                self.created.borrow_mut().insert(original, id?);
+            let grants = ttls
+                .iter()
+                .map(|&(id, ttl)| grant(self.client.clone(), LeaseId(id.cast_unsigned()), ttl));
+            for id in JoinSet::from_iter(grants).join_all().await {
+                self.created.borrow_mut().push(id?);
             }
         }
         Ok(())
-    }
-
-    /// The lease that was created for this lease of etcd.
-    pub(super) fn id_of(&self, original: i64) -> LeaseId {
-        self.created.borrow()[&original]
-    }
-
-    /// Number of leases whose id has changed.
-    pub(super) fn renamed(&self) -> usize {
-        let created = self.created.borrow();
-        created
-            .iter()
-            .filter(|(original, id)| original.cast_unsigned() != id.0)
-            .count()
     }
 
     /// Renews the leases while `work` runs, and once more at its end.
@@ -81,7 +65,7 @@ impl Leases {
     }
 
     async fn renew(&self) -> Result<(), Trouble> {
-        let ids = Vec::from_iter(self.created.borrow().values().copied());
+        let ids = self.created.borrow().clone();
         for ids in ids.chunks(MAX_TXN_KEYS) {
             if self.client.renew_leases(ids).await?.contains(&None) {
                 return Err(MigrationError::LeaseEnded.into());
@@ -91,17 +75,15 @@ impl Leases {
     }
 }
 
-/// Creates one lease. If clients cannot choose its id, the cluster chooses an unused one.
-async fn grant(client: &Client, original: i64, ttl: Duration) -> Result<LeaseId, Error> {
-    let id = LeaseId(original.cast_unsigned());
-    if id >= LeaseId::FIRST_OF_SERVER {
-        return Ok(client.grant_lease(ttl).await?.id);
-    }
+/// Creates one lease. It can exist already, after an interrupted run or the migration of another prefix.
+async fn grant(client: Client, id: LeaseId, ttl: Duration) -> Result<LeaseId, Trouble> {
     match client.grant_lease_with_id(id, ttl).await {
-        // It comes from an interrupted run, or from the migration of another prefix.
-        Err(error) if error.code() == Some(ErrorCode::LeaseExists) => {
-            client.renew_lease(id).await.map(|_| id)
-        }
-        granted => granted.map(|_| id),
+        Ok(_) => Ok(id),
+        Err(error) if error.code() == Some(ErrorCode::LeaseExists) => match client.renew_lease(id).await? {
+            Some(found) if found == ttl => Ok(id),
+            Some(_) => Err(MigrationError::OtherLease(id).into()),
+            None => Err(MigrationError::LeaseEnded.into()),
+        },
+        Err(error) => Err(error.into()),
     }
 }
