@@ -8,7 +8,7 @@ use thiserror::Error;
 use crate::owner::OWNED_KEY_BYTES;
 use crate::wire::append;
 use crate::{
-    Author, ClusterVersion, ErrorCode, Failure, LeaseId, Limits, MAX_TXN_KEYS, Once, Owner, Revision,
+    Author, ClusterVersion, ErrorCode, Failure, LeaseId, Limits, MAX_TXN_KEYS, Once, Op, Owner, Revision,
     SessionId, Txn,
 };
 
@@ -225,7 +225,7 @@ impl CheckedCommand {
             )
         })?;
         check(&command, limits)?;
-        let (only_reads, cluster_version) = (only_reads(&command), command.cluster_version());
+        let (only_reads, cluster_version) = (only_reads(&command), version_with_size(&command, &encoded));
         Ok(CheckedCommand {
             encoded,
             once: None,
@@ -248,12 +248,13 @@ impl CheckedCommand {
 
     /// Encodes a command that needs no further check.
     fn trusted(command: &Command<'_>) -> CheckedCommand {
+        let encoded = encode(command);
         CheckedCommand {
-            encoded: encode(command),
+            cluster_version: version_with_size(command, &encoded),
+            encoded,
             once: None,
             author: None,
             only_reads: only_reads(command),
-            cluster_version: command.cluster_version(),
         }
     }
 
@@ -357,6 +358,36 @@ fn encode(command: &Command<'_>) -> Bytes {
     let mut out = BytesMut::with_capacity(raw_bytes + COMMAND_OVERHEAD_BYTES);
     append(&mut out, command);
     out.freeze()
+}
+
+/// The lowest cluster version for a command of this size. Members of version 1 take only the default limits.
+fn version_with_size(command: &Command<'_>, encoded: &[u8]) -> ClusterVersion {
+    let (version, limits) = (command.cluster_version(), Limits::default());
+    // The length rules out most commands without a second pass.
+    let is_large = encoded.len() > limits.request_bytes
+        || (encoded.len() > limits.value_bytes && check(command, &limits).is_err())
+        || (encoded.len() > MAX_TXN_KEYS && txn_elements(command) > MAX_TXN_KEYS);
+    if is_large {
+        version.max(ClusterVersion::V2)
+    } else {
+        version
+    }
+}
+
+/// Number of all conditions and operations in a command of cluster version 1.
+fn txn_elements(command: &Command<'_>) -> usize {
+    fn count(txn: &Txn<'_>) -> usize {
+        let ops = txn.then.iter().chain(&txn.otherwise).map(|op| match op {
+            Op::Txn(encoded) => 1 + Txn::decode(encoded).map_or(0, |nested| count(&nested)),
+            _ => 1,
+        });
+        txn.compare.len() + ops.sum::<usize>()
+    }
+    match command {
+        Command::Txn(txn) => count(txn),
+        Command::Once { command, .. } => decode_command(command).map_or(0, |inner| txn_elements(&inner)),
+        _ => 0,
+    }
 }
 
 fn only_reads(command: &Command<'_>) -> bool {
@@ -530,6 +561,43 @@ mod tests {
         ] {
             let checked = CheckedCommand::new(&command, &LIMITS).unwrap();
             assert_eq!(decode_command(checked.encoded()).unwrap(), command);
+        }
+    }
+
+    #[test]
+    fn sizes_that_released_members_refuse_need_version_2() {
+        let value = vec![0; (2 << 20) + 1];
+        let txn = |count, bytes| {
+            let put = Op::Put {
+                key: b"k",
+                value: &value[..bytes],
+                lifetime: crate::Lifetime::Unlimited,
+                previous: crate::Previous::Unwanted,
+            };
+            Command::Txn(Txn {
+                then: vec![put; count],
+                ..Txn::default()
+            })
+        };
+        let limits = Limits::default().for_values_of(crate::MAX_VALUE_BYTES);
+        for (command, version) in [
+            (put(b"k", &value[1..], None), 1),
+            (put(b"k", &value, None), 2),
+            (txn(3, 2 << 20), 1),
+            (txn(4, 2 << 20), 2),
+            (txn(MAX_TXN_KEYS, 0), 1),
+            (txn(MAX_TXN_KEYS + 1, 0), 2),
+        ] {
+            let made = CheckedCommand::new(&command, &limits).unwrap();
+            let once = Command::Once {
+                idempotency_key: b"i",
+                command: made.encoded(),
+            };
+            let received = CheckedCommand::from_client(encode(&once), &limits).unwrap();
+            assert_eq!(
+                [made.cluster_version().0, received.cluster_version().0],
+                [version; 2]
+            );
         }
     }
 

@@ -85,7 +85,7 @@ pub use history::{
     MAX_PAGE_CHANGES,
 };
 pub use kv::{KeySpan, KeyValue, LeaseId, Once, SESSION_WINDOW, SessionId, prefix_end};
-pub use limits::Limits;
+pub use limits::{Limits, MAX_ANSWER_BYTES, MAX_VALUE_BYTES};
 pub use membership::{
     Admission, Force, JoinRequest, JoinRequestPath, MemberCommand, MembershipMessage, MembershipStatus,
     MembershipStatusReply, Presence, Promotion, RoomReport,
@@ -105,7 +105,7 @@ pub use scrub::{CheckedFiles, DifferingMember, ScrubCommand, ScrubPass, ScrubSta
 pub use time_text::{DurationError, format_utc, parse_duration};
 pub use txn::{
     Branch, Compare, Keys, Lifetime, MAX_TXN_ANSWER_BYTES, MAX_TXN_DEPTH, MAX_TXN_KEYS, MAX_TXN_KEYS_PASSED,
-    MAX_TXN_RANGE_BYTES, Op, OpResult, Previous, Relation, Shape, Test, Txn, TxnResult,
+    MAX_TXN_OPS, MAX_TXN_RANGE_BYTES, Op, OpResult, Previous, Relation, Shape, Test, Txn, TxnResult,
 };
 pub use types::{Address, ClusterId, GroupId, HistoryEpoch, NodeId, NodeName, RequestId, Revision};
 pub use undo::{UndoAction, UndoOptions, UndoPlan, UndoStep, undo_actions, undo_permission_check};

@@ -2,6 +2,12 @@
 
 use crate::{ErrorCode, Failure};
 
+/// Size of the largest value that any node admits, in bytes. Every node stores and serves it.
+pub const MAX_VALUE_BYTES: usize = 16 << 20;
+
+/// Upper bound of one answer of the native protocol, in bytes. A change has two values of any size.
+pub const MAX_ANSWER_BYTES: usize = 2 * MAX_VALUE_BYTES + (8 << 20);
+
 /// Size limits for requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -13,6 +19,7 @@ pub struct Limits {
     pub request_bytes: usize,
 }
 
+/// The defaults are also the largest sizes of cluster version 1.
 impl Default for Limits {
     fn default() -> Self {
         Limits {
@@ -27,6 +34,28 @@ impl Default for Limits {
 const REQUEST_HEADER_BYTES: usize = 64;
 
 impl Limits {
+    /// Raises the limits as far as values of this size need, also in base64 or in a batch.
+    #[must_use]
+    pub fn for_values_of(self, value_bytes: usize) -> Limits {
+        Limits {
+            value_bytes: self.value_bytes.max(value_bytes),
+            request_bytes: self
+                .request_bytes
+                .max(value_bytes.saturating_add(value_bytes / 2)),
+            ..self
+        }
+    }
+
+    /// The limits that a listener announces. Clients take `request_bytes` as the bound of frames in both
+    /// directions, and have to read the values that other nodes admit.
+    #[must_use]
+    pub fn announced(self) -> Limits {
+        Limits {
+            request_bytes: self.request_bytes.max(MAX_ANSWER_BYTES),
+            ..self
+        }
+    }
+
     /// Maximum body of a frame with a valid request, in bytes; the limit for decoding a client's frames.
     #[must_use]
     pub fn max_frame_bytes(&self) -> usize {

@@ -17,8 +17,11 @@ use crate::kv::check_end;
 use crate::{ErrorCode, Failure, KeyValue, LeaseId, Limits, Revision};
 
 /// Maximum number of conditions and operations in a transaction, including both branches and nested
-/// transactions. Also the maximum number of distinct keys in all its ranges. Must be equal on every node,
-/// because it decides whether a log entry is applied.
+/// transactions. More than [`MAX_TXN_KEYS`] need cluster version 2.
+pub const MAX_TXN_OPS: usize = 50_000;
+
+/// Maximum number of distinct keys in all ranges of a transaction. Must be equal on every node, because it
+/// decides whether a log entry is applied.
 pub const MAX_TXN_KEYS: usize = 10_000;
 
 /// Maximum size of the keys and values in all ranges of a transaction, in bytes; each key counts once. Must
@@ -30,7 +33,8 @@ pub const MAX_TXN_RANGE_BYTES: usize = 32 << 20;
 /// node.
 pub const MAX_TXN_KEYS_PASSED: usize = 5 * MAX_TXN_KEYS;
 
-/// Maximum size of the keys and values that a transaction can return, in bytes. Must be equal on every node.
+/// Maximum size of the keys and values that a transaction can return, in bytes. Cluster version 2 adds
+/// [`MAX_VALUE_BYTES`](crate::MAX_VALUE_BYTES).
 pub const MAX_TXN_ANSWER_BYTES: usize = 4 << 20;
 
 /// Maximum nesting depth of transactions, including the outermost one.
@@ -64,9 +68,9 @@ fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(decoder: D) -> Result
 
         fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<Vec<T>, A::Error> {
             self.0
-                .reserve_exact(list.size_hint().unwrap_or(0).min(MAX_TXN_KEYS + 1));
+                .reserve_exact(list.size_hint().unwrap_or(0).min(MAX_TXN_OPS + 1));
             while let Some(element) = list.next_element()? {
-                if self.0.len() <= MAX_TXN_KEYS {
+                if self.0.len() <= MAX_TXN_OPS {
                     self.0.push(element);
                 }
             }
@@ -364,10 +368,10 @@ impl<'a> Txn<'a> {
             )));
         }
         *count += self.compare.len() + self.then.len() + self.otherwise.len();
-        if *count > MAX_TXN_KEYS {
+        if *count > MAX_TXN_OPS {
             return Err(Failure::new(
                 ErrorCode::TooLarge,
-                format!("the transaction has more than {MAX_TXN_KEYS} conditions and operations"),
+                format!("the transaction has more than {MAX_TXN_OPS} conditions and operations"),
             ));
         }
         for compare in &self.compare {
@@ -472,7 +476,7 @@ mod tests {
     #[test]
     fn operations_are_counted_wherever_they_are_nested() {
         let half = Txn {
-            then: vec![get(b"k"); MAX_TXN_KEYS / 2],
+            then: vec![get(b"k"); MAX_TXN_OPS / 2],
             ..Txn::default()
         };
         assert_eq!(half.check(&Limits::default()), Ok(()));

@@ -10,6 +10,7 @@ mod etcd_variables;
 mod file;
 mod flags;
 mod invocation;
+mod limit_flags;
 mod node_trust;
 mod peers;
 mod settings;
@@ -30,6 +31,7 @@ pub use flags::{
 };
 pub(crate) use invocation::grammar;
 pub use invocation::{Describe, Invocation};
+pub use limit_flags::LimitFlags;
 pub use node_trust::NodeTrustFlags;
 pub(crate) use settings::{Setting, Source, VARIABLE_PREFIX};
 pub use settings::{Settings, Variables};
@@ -159,7 +161,7 @@ impl Default for Bounds {
             max_connection_unsent_bytes: 4 << 20,
             max_watches: 100_000,
             max_connection_watches: 20_000,
-            max_peer_unsent_bytes: 32 << 20,
+            max_peer_unsent_bytes: 48 << 20,
             max_peer_frame_bytes: 64 << 20,
             max_pending_requests: 65_536,
             max_pending_bytes: 256 << 20,

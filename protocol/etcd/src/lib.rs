@@ -18,7 +18,7 @@ pub use channel::{Channel, Streaming};
 pub use frames::{CONTENT_TYPE, Frames, write_frame};
 pub use json::Json;
 pub use layout::{Field, Layout};
-pub use request::Decoded;
+pub use request::{Decoded, MAX_LIST_ELEMENTS};
 pub use status::{COMPACTED, Code, Status};
 
 /// A message with both encodings.

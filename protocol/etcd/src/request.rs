@@ -1,6 +1,7 @@
 //! Decoders for the requests of clients. Two bytes can encode a list element of hundreds, so the limits are
 //! checked before the elements are created.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
@@ -11,8 +12,11 @@ use crate::json::is_spelling;
 use crate::messages::RequestOp;
 use crate::{Code, Layout, Message, Status};
 
+/// Maximum number of elements in one list of a request.
+pub const MAX_LIST_ELEMENTS: usize = 10_000;
+
 /// Maximum number of elements in all lists of a request.
-const MAX_ELEMENTS: usize = 10_000;
+const MAX_ELEMENTS: usize = 50_000;
 
 /// Maximum depth of messages: a transaction and its operation for each of 8 levels, and the innermost request.
 const MAX_DEPTH: usize = 2 * 8 + 1;
@@ -20,6 +24,10 @@ const MAX_DEPTH: usize = 2 * 8 + 1;
 const TOO_MANY: Status = Status::fixed(
     Code::InvalidArgument,
     "etcdserver: too many operations in txn request",
+);
+const TOO_MANY_IN_ALL: Status = Status::fixed(
+    Code::InvalidArgument,
+    "etcdserver: too many operations in txn request: all lists of a request together have up to 50000 elements",
 );
 const TOO_DEEP: Status = Status::fixed(
     Code::InvalidArgument,
@@ -91,10 +99,14 @@ impl Check {
         }
     }
 
-    fn count(&mut self, elements: usize) -> Result<(), Status> {
+    /// Counts further elements of a list that had `length` so far.
+    fn count(&mut self, length: &mut usize, elements: usize) -> Result<(), Status> {
+        *length += elements;
         self.elements += elements;
-        if self.elements > MAX_ELEMENTS {
+        if *length > MAX_LIST_ELEMENTS {
             Err(TOO_MANY)
+        } else if self.elements > MAX_ELEMENTS {
+            Err(TOO_MANY_IN_ALL)
         } else {
             Ok(())
         }
@@ -107,23 +119,25 @@ impl Check {
     fn protobuf(&mut self, mut bytes: &[u8], layout: Layout, depth: usize) -> Result<(), Status> {
         let fields = match layout {
             Layout::Scalar => return Ok(()),
-            // Packed numbers take at least one byte each.
-            Layout::List(element) if matches!(element(), Layout::Scalar) => {
-                return self.count(bytes.len().max(1));
-            }
-            Layout::List(element) => {
-                self.count(1)?;
-                return self.protobuf(bytes, element(), depth);
-            }
+            Layout::List(element) => return self.protobuf(bytes, element(), depth),
             _ if depth > MAX_DEPTH => return Err(TOO_DEEP),
             Layout::Message(fields) | Layout::OneOf(fields) => fields,
         };
-        let mut chosen = None;
+        let (mut chosen, mut lengths) = (None, BTreeMap::new());
         while !bytes.is_empty() {
             let (tag, content) = take_field(&mut bytes).ok_or(MALFORMED)?;
             if let Some(field) = fields.iter().find(|field| field.tag == tag) {
                 choose(layout, &mut chosen, field.name)?;
-                self.protobuf(content, (field.layout)(), depth + 1)?;
+                let inner = (field.layout)();
+                if let Layout::List(element) = inner {
+                    let elements = match element() {
+                        // Packed numbers take at least one byte each.
+                        Layout::Scalar => content.len().max(1),
+                        _ => 1,
+                    };
+                    self.count(lengths.entry(tag).or_default(), elements)?;
+                }
+                self.protobuf(content, inner, depth + 1)?;
             }
         }
         Ok(())
@@ -209,7 +223,9 @@ impl<'de> Visitor<'de> for KnownFields<'_> {
             return IgnoredAny.visit_seq(list).map(|_| Value::Array(values));
         };
         while let Some(value) = list.next_element_seed(self.inner(element(), self.depth))? {
-            self.check.count(1).map_err(|status| self.check.refuse(status))?;
+            self.check
+                .count(&mut values.len(), 1)
+                .map_err(|status| self.check.refuse(status))?;
             values.push(value);
         }
         Ok(Value::Array(values))

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
-use super::{ConfigError, NodeTrustFlags, peers, time_unit};
+use super::{ConfigError, LimitFlags, NodeTrustFlags, peers, time_unit};
 
 /// A strongly consistent, fault-tolerant key-value store.
 ///
@@ -385,7 +385,10 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Flags, cla
 /// Grammar of [`Flags`] and of the groups of flags beside it.
 pub(super) fn all_flags() -> clap::Command {
     let trust = NodeTrustFlags::augment_args(clap::Command::new("trust").next_display_order(None));
-    Flags::command().args(trust.get_arguments())
+    let limits = LimitFlags::augment_args(clap::Command::new("limits").next_display_order(None));
+    Flags::command()
+        .args(trust.get_arguments())
+        .args(limits.get_arguments())
 }
 
 /// Turns `-id` and `-id=x` into `--id` and `--id=x`, except for values of flags and for arguments after `--`.

@@ -8,9 +8,9 @@ use clap::error::ErrorKind;
 use clap::{Arg, FromArgMatches, Subcommand, value_parser};
 use clap_complete::Shell;
 
-use super::NodeTrustFlags;
 use super::flags::{Flags, all_flags, double_dashes};
 use super::settings::{self, Settings, Variables};
+use super::{LimitFlags, NodeTrustFlags};
 
 /// Name of the program in packages and images.
 const INSTALLED_NAME: &str = "raftkv";
@@ -58,6 +58,8 @@ pub struct Invocation {
     pub flags: Flags,
     /// Values in force for the certificates of nodes.
     pub node_trust: NodeTrustFlags,
+    /// Values in force for the limits of requests.
+    pub limits: LimitFlags,
     /// Source of each value. Empty for subcommands that read only their own flags.
     pub settings: Settings,
 }
@@ -96,6 +98,7 @@ impl Invocation {
             describe: describe.transpose()?,
             flags,
             node_trust: settings.flags()?,
+            limits: settings.flags()?,
             settings,
         })
     }

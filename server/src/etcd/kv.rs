@@ -22,7 +22,7 @@ const PORTION_RETRIES: u32 = 3;
 
 pub(super) async fn put(session: &Session, request: PutRequest) -> Result<PutResponse> {
     check::put(&request)?;
-    check::size(&request)?;
+    check::size(&request, &session.service.settings.flags)?;
     if request.lease != 0 || request.prev_kv || request.ignore_value || request.ignore_lease {
         return Box::pin(put_with_options(session, request)).await;
     }

@@ -17,18 +17,19 @@ use super::session::Session;
 use super::{Result, errors};
 use crate::runtime::{Reservation, Transfer};
 
-/// Maximum size of a received message, as in etcd.
-const MAX_MESSAGE_BYTES: usize = 2 << 20;
-
-/// Maximum size of the body of a gateway call: a message of that size in base64.
-const MAX_JSON_BYTES: usize = 3 << 20;
+/// Size by which a received message can exceed `--max-request-bytes`, as in etcd.
+const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
 
 /// Size from which a request is refused unread if its client has no permission at all. The methods that need
 /// none have small requests.
 const MAX_UNPERMITTED_BYTES: usize = 64 << 10;
 
 /// Size up to which the requests of a stream are read ahead of its handler.
-const READ_AHEAD_BYTES: usize = 2 * MAX_MESSAGE_BYTES;
+const READ_AHEAD_BYTES: usize = 4 << 20;
+
+fn max_message_bytes(session: &Session) -> usize {
+    session.service.settings.flags.max_request_bytes + MESSAGE_OVERHEAD_BYTES
+}
 
 /// The body of a call.
 pub(super) struct Unread {
@@ -78,7 +79,7 @@ impl Unread {
         // A refused body is read to its end, because a client that still sends would miss the answer.
         while let Some(data) = self.data().await? {
             length += data.len();
-            if length > MAX_JSON_BYTES {
+            if length > max_message_bytes(session) * 3 / 2 {
                 return Err(errors::TOO_LARGE);
             }
             let Ok(kept) = &mut text else { continue };
@@ -98,7 +99,7 @@ impl Unread {
 
     /// Reads the first message of a gRPC call.
     async fn message(&mut self, session: &Session, is_only: bool) -> Result<Bytes> {
-        let mut frames = Frames::new(MAX_MESSAGE_BYTES);
+        let mut frames = Frames::new(max_message_bytes(session));
         let message = loop {
             match self.data().await? {
                 Some(data) => frames.push(&data),
@@ -165,7 +166,7 @@ impl Unread {
         }
         let ahead = Arc::new(ReadAhead {
             buffer: Mutex::new(Buffer {
-                frames: Frames::new(MAX_MESSAGE_BYTES),
+                frames: Frames::new(max_message_bytes(session)),
                 end: None,
             }),
             arrived: Notify::new(),
@@ -186,7 +187,7 @@ impl Unread {
                 let buffer = ahead.buffer();
                 (buffer.frames.len(), buffer.end.is_some())
             };
-            if has_ended || bytes >= READ_AHEAD_BYTES {
+            if has_ended || bytes >= READ_AHEAD_BYTES.max(2 * max_message_bytes(&session)) {
                 self.held.set(bytes);
                 ahead.taken.notified().await;
                 continue;

@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use super::key_counts::KeyCounts;
 use super::{Result, errors, lease};
 use crate::access::{Admitted, Credentials, Login};
+use crate::config::LimitFlags;
 use crate::metrics::{CallCounts, Statistics};
 use crate::runtime::{Absence, MemoryBudget, NodeHandle, Stop};
 
@@ -30,6 +31,7 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) limits: Limits,
+    pub(crate) flags: LimitFlags,
     pub(crate) request_timeout: Duration,
     pub(crate) body_timeout: Duration,
     pub(crate) has_tls: bool,

@@ -21,6 +21,7 @@ use super::idempotency::IdempotencyKey;
 use super::json::{self, Node};
 use super::query::Query;
 use crate::access::{AccessFile, Admitted, Grants};
+use crate::config::LimitFlags;
 use crate::metrics;
 use crate::runtime::NodeHandle;
 use crate::transport::Tls;
@@ -30,6 +31,7 @@ use crate::transport::Tls;
 pub(super) struct Api {
     pub(super) node_handle: NodeHandle,
     pub(super) limits: Limits,
+    pub(super) flags: LimitFlags,
     pub(super) request_timeout: Duration,
     pub(super) body_timeout: Duration,
     pub(super) counts: Counts,

@@ -23,6 +23,7 @@ use super::connection_limit::{ConnectionLimit, Slot};
 use super::counts::Counts;
 use super::services::Services;
 use crate::access::AccessFile;
+use crate::config::LimitFlags;
 use crate::runtime::{MAX_WAITING_STREAMS, MemoryBudget, NodeHandle, ReplyBatches, Stop};
 use crate::transport::{FileBudget, Tls, Trust, credentials, socket};
 
@@ -64,6 +65,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) struct HttpSettings {
     pub(crate) memory: MemoryBudget,
     pub(crate) limits: Limits,
+    pub(crate) flags: LimitFlags,
     pub(crate) request_timeout: Duration,
     /// Time-out of a request's body: the request is refused if it is not complete by then.
     pub(crate) body_timeout: Duration,
@@ -129,6 +131,7 @@ impl HttpServer {
         let api = Arc::new(Api {
             node_handle,
             limits: settings.limits,
+            flags: settings.flags,
             request_timeout: settings.request_timeout,
             body_timeout: settings.body_timeout,
             counts: Counts::default(),

@@ -43,6 +43,7 @@ impl Services {
     pub(super) fn new(api: &Arc<Api>, served: Served, stop: &Stop, memory: &MemoryBudget) -> Services {
         let settings = etcd::Settings {
             limits: api.limits,
+            flags: api.flags,
             request_timeout: api.request_timeout,
             body_timeout: api.body_timeout,
             has_tls: api.tls.is_some(),

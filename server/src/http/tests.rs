@@ -86,6 +86,7 @@ impl Rote {
         let listener = StdListener::bind("127.0.0.1:0").expect("loopback");
         let address = listener.local_addr().expect("bound");
         let settings = HttpSettings {
+            flags: crate::config::LimitFlags::default(),
             memory: crate::runtime::MemoryBudget::default(),
             limits: Limits {
                 key_bytes: 64,
@@ -432,6 +433,7 @@ fn a_write_whose_answer_is_lost_is_unknown() {
     let listener = StdListener::bind("127.0.0.1:0").expect("loopback");
     let address = listener.local_addr().expect("bound");
     let settings = HttpSettings {
+        flags: crate::config::LimitFlags::default(),
         memory: crate::runtime::MemoryBudget::default(),
         limits: Limits::default(),
         request_timeout: Duration::from_secs(5),

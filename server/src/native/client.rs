@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_protocol::{ClientRequest, Failure, Request, decode_request};
+use raftkv_protocol::{ClientRequest, Failure, MAX_VALUE_BYTES, Request, decode_request};
 use raftkv_tls::Stream;
 
 use super::ListenerContext;
@@ -80,12 +80,16 @@ impl Reader<'_> {
     async fn read_requests(mut self) -> io::Result<()> {
         let transfer = self.outbox.transfer().clone();
         let mut arriving = self.shared.memory.request(&transfer);
+        let limits = match self.hop {
+            Hop::First => self.shared.context.limits,
+            // The forwarding node has admitted the request by its own limits.
+            Hop::Last => self.shared.context.limits.for_values_of(MAX_VALUE_BYTES),
+        };
         loop {
             // Requests may have arrived together with the handshake; they are decoded before the first read.
             while let Some(frame) = self.incoming.next_frame()? {
                 let bytes = frame.len();
-                let request =
-                    decode_request(frame, &self.shared.context.limits).map_err(handshake::invalid)?;
+                let request = decode_request(frame, &limits).map_err(handshake::invalid)?;
                 if bytes > UNCOUNTED_BYTES && self.hop == Hop::First {
                     let mut held = std::mem::replace(&mut arriving, self.shared.memory.request(&transfer));
                     held.depend_on(None);

@@ -12,7 +12,7 @@ use super::node_thread::{self, NodeSetup};
 use super::signals::{self, StopSignals};
 use super::{storage, systemd};
 use crate::access::AccessFile;
-use crate::config::{Bounds, Config, Flags, HostPort, Invocation, NodeTrustFlags};
+use crate::config::{Bounds, Config, Flags, HostPort, Invocation, LimitFlags, NodeTrustFlags};
 use crate::error::ServerError;
 use crate::http::{self, HttpPort, HttpServer, HttpSettings, Served};
 use crate::logging::flush_logging;
@@ -60,12 +60,12 @@ impl Server {
     /// # Errors
     /// When the data directory is locked, damaged or belongs to another node.
     pub fn start_on(config: &Config, listeners: Listeners) -> Result<ServerHandle, ServerError> {
-        Server::start_trusting(config, &NodeTrustFlags::default(), listeners)
+        Server::start_with(config, &MoreFlags::default(), listeners)
     }
 
-    fn start_trusting(
+    fn start_with(
         config: &Config,
-        trust: &NodeTrustFlags,
+        more: &MoreFlags,
         listeners: Listeners,
     ) -> Result<ServerHandle, ServerError> {
         config.raft.validate()?;
@@ -76,7 +76,7 @@ impl Server {
             .map(AccessFile::open)
             .transpose()?
             .map(Arc::new);
-        let tls = Tls::new(config, trust, access.clone())?.map(Arc::new);
+        let tls = Tls::new(config, &more.trust, access.clone())?.map(Arc::new);
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
         listeners::announce(config, native, http, probes);
         let storage = storage::open(config)?;
@@ -103,9 +103,11 @@ impl Server {
         };
         let ports = http_ports(&bounds, &files, listeners.http, listeners.probes);
         let memory = MemoryBudget::default();
+        let limits = config.limits.for_values_of(more.limits.max_request_bytes);
         let settings = HttpSettings {
             memory: memory.clone(),
-            limits: config.limits,
+            limits,
+            flags: more.limits,
             request_timeout: config.bounds.request_timeout,
             body_timeout: config.bounds.http_body_timeout,
             undo_plans: crate::http::UndoPlans::new(config.data_dir.clone(), config.retention.reserve_bytes),
@@ -119,7 +121,7 @@ impl Server {
         let setup = NodeSetup {
             node: node_config(config, &identity),
             identity,
-            limits: config.limits,
+            limits,
             bounds,
             files,
             memory,
@@ -217,7 +219,7 @@ pub(crate) fn check_files(config: &Config, trust: &NodeTrustFlags) -> Result<(),
 /// # Errors
 /// When it can not start, and when it fails.
 pub fn run(config: &Config) -> Result<(), ServerError> {
-    supervise(config, &NodeTrustFlags::default(), std::future::pending())
+    supervise(config, &MoreFlags::default(), std::future::pending())
 }
 
 /// Runs a server with the flags of the command line; see [`run`].
@@ -225,7 +227,7 @@ pub fn run(config: &Config) -> Result<(), ServerError> {
 /// # Errors
 /// When it can not start, and when it fails.
 pub fn run_flags(flags: &Flags, config: &Config) -> Result<(), ServerError> {
-    run_trusting(flags, config, &NodeTrustFlags::default())
+    run_with(flags, config, &MoreFlags::default())
 }
 
 /// Like [`run_flags`], with all settings of the program.
@@ -233,26 +235,33 @@ pub fn run_flags(flags: &Flags, config: &Config) -> Result<(), ServerError> {
 /// # Errors
 /// When it can not start, and when it fails.
 pub fn run_invocation(invocation: &Invocation, config: &Config) -> Result<(), ServerError> {
-    run_trusting(&invocation.flags, config, &invocation.node_trust)
+    let more = MoreFlags {
+        trust: invocation.node_trust.clone(),
+        limits: invocation.limits,
+    };
+    run_with(&invocation.flags, config, &more)
 }
 
-fn run_trusting(flags: &Flags, config: &Config, trust: &NodeTrustFlags) -> Result<(), ServerError> {
+/// The settings that are no part of [`Config`].
+#[derive(Debug, Default)]
+struct MoreFlags {
+    trust: NodeTrustFlags,
+    limits: LimitFlags,
+}
+
+fn run_with(flags: &Flags, config: &Config, more: &MoreFlags) -> Result<(), ServerError> {
     if flags.stop_with_input {
-        supervise(config, trust, signals::input_ended())
+        supervise(config, more, signals::input_ended())
     } else {
-        supervise(config, trust, std::future::pending())
+        supervise(config, more, std::future::pending())
     }
 }
 
-fn supervise(
-    config: &Config,
-    trust: &NodeTrustFlags,
-    stop: impl Future<Output = ()>,
-) -> Result<(), ServerError> {
+fn supervise(config: &Config, more: &MoreFlags, stop: impl Future<Output = ()>) -> Result<(), ServerError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(ServerError::Threads)?;
     open_files::raise_limit();
-    let mut server = Server::start_trusting(config, trust, Listeners::bind(config)?)?;
+    let mut server = Server::start_with(config, more, Listeners::bind(config)?)?;
     // Installed after the start: a signal during a long start ends the process at once, which loses nothing.
     let mut signals = runtime.block_on(async { StopSignals::handle() });
     let ended = server.ended.take();

@@ -97,7 +97,7 @@ pub(crate) async fn receive(
     open: Open,
     credentials: &Credentials,
 ) -> Result<(Speaks, Incoming), HandshakeError> {
-    let mut incoming = Incoming::new(context.limits.request_bytes + FRAME_SLACK_BYTES);
+    let mut incoming = Incoming::new(context.limits.announced().request_bytes + FRAME_SLACK_BYTES);
     let mut hello = decode_hello(&incoming.first_frame(stream).await?)?;
     // `negotiate` refuses a token that is not checked here.
     let is_checked = hello.speaker == Speaker::Client && credentials.has_rules();
@@ -151,7 +151,7 @@ fn listener(context: &NodeContext, availability: Availability, proof: Proof) -> 
         cluster: context.cluster(),
         node: context.identity,
         epoch: context.epoch(),
-        limits: context.limits,
+        limits: context.limits.announced(),
         availability,
         proof,
     }

@@ -184,10 +184,10 @@ impl Forwards {
     ) -> Option<Forwarded> {
         let request = self.sent.remove(&token)?;
         if let (Forwarded::Write(write), ForwardOutcome::Answered(response)) = (&request, &outcome)
-            && matches!(&response.outcome, Err(failure) if failure.code == ErrorCode::BadRequest)
+            && matches!(&response.outcome, Err(failure) if matches!(failure.code, ErrorCode::BadRequest | ErrorCode::TooLarge))
             && write.command.cluster_version() > core.members.version()
         {
-            // A leader with an older build only says that it cannot decode the command.
+            // A leader with an older build only says that it cannot decode the command, or names a fixed limit.
             out.finish(token, core.version_too_low(&write.command));
             return None;
         }

@@ -5,7 +5,9 @@ mod surveys;
 
 use std::collections::VecDeque;
 
-use raftkv_protocol::{Address, Answer, Branch, CheckedCommand, ErrorCode, Response, Revision, TxnResult};
+use raftkv_protocol::{
+    Address, Answer, Branch, CheckedCommand, ErrorCode, Limits, Response, Revision, TxnResult,
+};
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{EntryId, Index, Proposal, ProposeError, RoleName, Term, Time};
 
@@ -328,6 +330,13 @@ impl Writes {
         };
         for write in batch {
             match (core.leader_address(), write.hop) {
+                // A leader with an older build would close the connection, with all other requests on it.
+                (Some(_), Hop::First)
+                    if write.command.encoded().len() > Limits::default().request_bytes
+                        && write.command.cluster_version() > core.members.version() =>
+                {
+                    out.finish(write.token, core.version_too_low(&write.command));
+                }
                 (Some(to), Hop::First) => forwarded.push((to.clone(), Forwarded::Write(write))),
                 (_, Hop::First | Hop::Last) => {
                     if core.raft.leader().is_some() {

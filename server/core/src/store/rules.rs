@@ -3,6 +3,7 @@
 
 use raftkv_protocol::{
     ClusterVersion, MAX_TXN_ANSWER_BYTES, MAX_TXN_KEYS, MAX_TXN_KEYS_PASSED, MAX_TXN_RANGE_BYTES,
+    MAX_VALUE_BYTES,
 };
 
 use super::expiry::EXPIRIES_PER_ENTRY;
@@ -49,6 +50,7 @@ impl Rules {
 
     pub(super) const V2: Rules = Rules {
         version: ClusterVersion::V2,
+        max_answer_bytes: MAX_TXN_ANSWER_BYTES + MAX_VALUE_BYTES,
         has_fixed_size_refusals: true,
         has_all_lease_ids: true,
         ..Rules::V1

@@ -38,8 +38,8 @@ impl Default for HubSettings {
     fn default() -> HubSettings {
         HubSettings {
             part_bytes: 256 << 10,
-            // A request may have 8 MiB, and clients accept slightly larger answers.
-            max_message_bytes: 8 << 20,
+            // The rest is for the header of the answer.
+            max_message_bytes: raftkv_protocol::MAX_ANSWER_BYTES as u64 - (64 << 10),
             max_queued_bytes: 1 << 20,
             window_revisions: 4096,
             conflate_after: 1024,

@@ -1,21 +1,16 @@
 //! The checks that etcd applies to a write before it runs, and the limits of the translation.
 
 use raftkv_etcd::Code;
-use raftkv_etcd::messages::{PutRequest, RequestOp, TxnRequest};
+use raftkv_etcd::messages::{PutRequest, TxnRequest};
 use raftkv_protocol::KeySpan;
 
-use super::Operation;
+use super::{Operation, duplicates};
+use crate::config::LimitFlags;
 use crate::etcd::select::Selection;
 use crate::etcd::{Result, errors, records};
 
-/// Maximum length of each list of a transaction. Nested transactions share the rest.
-const MAX_OPS: usize = 128;
-
-/// Maximum size of a write, as in etcd.
-const MAX_REQUEST_BYTES: usize = 1536 << 10;
-
-pub(in crate::etcd) fn size(request: &impl prost::Message) -> Result<()> {
-    if request.encoded_len() > MAX_REQUEST_BYTES {
+pub(in crate::etcd) fn size(request: &impl prost::Message, limits: &LimitFlags) -> Result<()> {
+    if request.encoded_len() > limits.max_request_bytes {
         Err(errors::TOO_LARGE)
     } else {
         Ok(())
@@ -42,80 +37,27 @@ pub(in crate::etcd) fn put(put: &PutRequest) -> Result<()> {
 }
 
 /// Checks both branches of a transaction, whichever will run.
-pub(super) fn txn(txn: &TxnRequest) -> Result<()> {
-    // The later checks are quadratic in this number.
-    if well_formed(txn, MAX_OPS)? > raftkv_protocol::MAX_TXN_KEYS {
-        return Err(errors::TOO_MANY_OPS);
-    }
-    Writes::of_txn(txn)?;
-    size(txn)?;
+pub(super) fn txn(txn: &TxnRequest, limits: &LimitFlags) -> Result<()> {
+    well_formed(txn, limits.max_txn_ops)?;
+    duplicates::check(txn)?;
+    size(txn, limits)?;
     translatable(txn, &mut Vec::new())
 }
 
-/// Returns the number of all conditions and operations.
-fn well_formed(txn: &TxnRequest, max_ops: usize) -> Result<usize> {
+/// `max_ops` limits each list. Nested transactions get what the longest list leaves.
+fn well_formed(txn: &TxnRequest, max_ops: usize) -> Result<()> {
     let longest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let left = max_ops.checked_sub(longest).ok_or(errors::TOO_MANY_OPS)?;
     txn.compare.iter().try_for_each(|compare| key(&compare.key))?;
-    let mut count = txn.compare.len() + txn.success.len() + txn.failure.len();
     for op in txn.success.iter().chain(&txn.failure) {
         match Operation::of(op)? {
             Operation::Range(range) => drop(Selection::new(range)?),
             Operation::Put(request) => put(request)?,
             Operation::Delete(delete) => key(&delete.key)?,
-            Operation::Txn(nested) => count += well_formed(nested, left)?,
+            Operation::Txn(nested) => well_formed(nested, left)?,
         }
     }
-    Ok(count)
-}
-
-/// The keys that operations can write.
-#[derive(Default)]
-struct Writes<'r> {
-    puts: Vec<&'r [u8]>,
-    deletes: Vec<KeySpan>,
-}
-
-impl<'r> Writes<'r> {
-    /// Only one branch runs, so both may write the same key.
-    fn of_txn(txn: &'r TxnRequest) -> Result<Writes<'r>> {
-        let mut writes = Writes::of_branch(&txn.success)?;
-        writes.add(Writes::of_branch(&txn.failure)?);
-        Ok(writes)
-    }
-
-    /// Refuses a key that one operation puts and another one puts or deletes.
-    fn of_branch(ops: &'r [RequestOp]) -> Result<Writes<'r>> {
-        let mut all = Writes::default();
-        for op in ops {
-            let mut own = Writes::default();
-            match Operation::of(op)? {
-                Operation::Range(_) => {}
-                Operation::Put(put) => own.puts.push(&put.key),
-                Operation::Delete(delete) => own.deletes.push(records::span(&delete.key, &delete.range_end)),
-                Operation::Txn(nested) => own = Writes::of_txn(nested)?,
-            }
-            if own
-                .puts
-                .iter()
-                .any(|key| all.puts.contains(key) || all.deletes(key))
-                || all.puts.iter().any(|key| own.deletes(key))
-            {
-                return Err(errors::DUPLICATE_KEY);
-            }
-            all.add(own);
-        }
-        Ok(all)
-    }
-
-    fn deletes(&self, key: &[u8]) -> bool {
-        self.deletes.iter().any(|span| span.contains(key))
-    }
-
-    fn add(&mut self, other: Writes<'r>) {
-        self.puts.extend(other.puts);
-        self.deletes.extend(other.deletes);
-    }
+    Ok(())
 }
 
 /// Refuses what the store would execute differently. etcd evaluates nested conditions before the first

@@ -1,6 +1,7 @@
 //! `Txn`: [`check`] validates it, [`mod@encode`] translates it, and this file runs it and translates the results.
 
 pub(super) mod check;
+mod duplicates;
 mod encode;
 
 use std::collections::BTreeSet;
@@ -37,7 +38,7 @@ impl Operation<'_> {
 }
 
 pub(super) async fn txn(session: &Session, request: TxnRequest) -> Result<TxnResponse> {
-    check::txn(&request)?;
+    check::txn(&request, &session.service.settings.flags)?;
     if request.compare.is_empty() && request.success.iter().all(|op| op.request_range.is_some()) {
         return Box::pin(read_together(session, request.success)).await;
     }

@@ -103,7 +103,7 @@ impl Watches {
             ..WatchResponse::default()
         };
         if let Some(create) = request.create_request {
-            let watch = translate::request(&create);
+            let watch = translate::request(&create, &self.session.service.settings.flags);
             let Some(reason) = self.refusal(&create, &watch) else {
                 return self.begin(&create, watch);
             };

@@ -3,10 +3,8 @@
 use raftkv_etcd::messages::{Event, EventType, FilterType, KeyValue, WatchCreateRequest, WatchResponse};
 use raftkv_protocol::{self as native, EventFilter, Revision, WatchEvent, WatchRequest, WatchStart};
 
+use crate::config::LimitFlags;
 use crate::etcd::records;
-
-/// Interval of `progress_notify`. It is the one that kubeadm configures; etcd's default is ten minutes.
-const PROGRESS_MS: u32 = 5000;
 
 /// Size of the events in a fragment, so that the response stays within 2 MiB.
 const FRAGMENT_BYTES: usize = (2 << 20) - 1024;
@@ -16,12 +14,13 @@ pub(super) fn omits(create: &WatchCreateRequest, filter: FilterType) -> bool {
 }
 
 /// Translates a request. If it omits both kinds of events, the caller must drop the deletes.
-pub(super) fn request(create: &WatchCreateRequest) -> WatchRequest {
+pub(super) fn request(create: &WatchCreateRequest, flags: &LimitFlags) -> WatchRequest {
     let key = if create.key.is_empty() {
         &[0][..]
     } else {
         &create.key
     };
+    let progress_ms = u32::try_from(flags.watch_progress_notify_interval).unwrap_or(u32::MAX);
     WatchRequest {
         start: records::past(create.start_revision).map_or(WatchStart::Now, WatchStart::Revision),
         previous: records::previous(create.prev_kv),
@@ -33,7 +32,7 @@ pub(super) fn request(create: &WatchCreateRequest) -> WatchRequest {
             (false, true) => EventFilter::Puts,
             (false, false) => EventFilter::All,
         },
-        progress_ms: create.progress_notify.then_some(PROGRESS_MS),
+        progress_ms: create.progress_notify.then_some(progress_ms),
         ..WatchRequest::new(records::span(key, &create.range_end))
     }
 }

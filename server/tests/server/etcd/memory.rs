@@ -116,7 +116,7 @@ fn a_million_elements_are_refused_before_they_take_memory() {
             &native_write(&native::Command::Txn(txn)),
         )
         .await;
-        expect_text(&mut stream, "more than 10000 conditions and operations").await;
+        expect_text(&mut stream, "more than 50000 conditions and operations").await;
         assert_peak_below(&cluster, before + 40);
         // This has the encoding of a transaction with empty operations, and is smaller in this process.
         let txn = message!(LeaseLeasesResponse {

@@ -1,0 +1,38 @@
+//! Flags for what a node admits from its own clients. They have no part in replication, so nodes can differ.
+
+use clap::builder::RangedU64ValueParser;
+use clap::{Args, FromArgMatches};
+use raftkv_protocol::MAX_VALUE_BYTES;
+
+use super::time_unit;
+
+/// Limits of requests, with the names and meanings that they have in etcd.
+#[derive(Clone, Copy, Debug, Args)]
+#[command(next_help_heading = "Requests")]
+#[non_exhaustive]
+pub struct LimitFlags {
+    /// Maximum size of a write of an etcd client, up to 16777216 (16 MiB). Above 2 MiB it also raises the size
+    /// limit of values in all other interfaces, and needs cluster version 2.
+    #[arg(long, value_name = "BYTES", default_value_t = 1536 << 10, value_parser = up_to(MAX_VALUE_BYTES))]
+    pub max_request_bytes: usize,
+
+    /// Maximum length of each list in a transaction of an etcd client, up to 10000. The lists of a nested
+    /// transaction are limited to what the longest outer list leaves.
+    #[arg(long, value_name = "COUNT", default_value_t = 128, value_parser = up_to(raftkv_etcd::MAX_LIST_ELEMENTS))]
+    pub max_txn_ops: usize,
+
+    /// Interval at which an idle etcd watch with progress_notify reports its revision, from 100ms to 24h.
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = time_unit::milliseconds(100..=86_400_000))]
+    pub watch_progress_notify_interval: u64,
+}
+
+fn up_to(most: usize) -> RangedU64ValueParser<usize> {
+    (1..=most as u64).into()
+}
+
+impl Default for LimitFlags {
+    fn default() -> LimitFlags {
+        let none = LimitFlags::augment_args(clap::Command::new("limits")).get_matches_from(["limits"]);
+        LimitFlags::from_arg_matches(&none).expect("each flag has a default")
+    }
+}
