@@ -6,11 +6,13 @@
 //! - [`Stream`]: a plain or TLS connection with non-blocking reads and writes.
 //! - [`Addresses`]: the addresses of a host, with concurrent connection attempts.
 //! - [`token`]: secrets that identify clients without a certificate.
+//! - [`access_file`]: the syntax of the file that lists permissions and tokens.
 //! - `session`: the part of TLS that needs no socket; received bytes go in, bytes to send come out.
 //! - `mint` (a feature): creates certificates for clusters without their own certificate authority.
 //!
 //! [`Subject`] has the facts of a certificate from which the server decides who acts as a node.
 
+pub mod access_file;
 mod addresses;
 mod curve_p521;
 mod error;

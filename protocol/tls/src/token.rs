@@ -102,6 +102,12 @@ impl TokenHash {
         hash.copy_from_slice(digest(&SHA256, token).as_ref());
         TokenHash(hash)
     }
+
+    /// Returns the bytes of the hash.
+    #[must_use]
+    pub fn to_bytes(self) -> [u8; SHA256_OUTPUT_LEN] {
+        self.0
+    }
 }
 
 impl fmt::Display for TokenHash {

@@ -1,17 +1,6 @@
-//! The file of `--access`, which lists the permissions of clients.
+//! The file of `--access`: the permissions that it grants, and its reloading.
 //!
-//! ```text
-//! # name          permissions    key prefixes
-//! alice           read,write     app/ shared/
-//! dashboard       read           *
-//! ops             admin
-//! *               read           public/
-//! alice           token          sha256:9f86d0...  expires=2030-01-31T12:00:00Z
-//! ```
-//! `*` as a name stands for every client, with or without a certificate; it can grant `read` only. `*` as a
-//! prefix stands for all keys. Names and prefixes are percent-encoded if they contain spaces, `%` or `*`, or
-//! begin with `#`. Lines with the same name add up. A name is the common name of a certificate, or has any
-//! number of `token` lines, or both.
+//! [`raftkv_tls::access_file`] describes its syntax.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,14 +10,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use percent_encoding::percent_decode_str;
 use raftkv_protocol::{KeySpan, Owner};
 use raftkv_tls::FileStamp;
-use raftkv_tls::token::{TOKEN_PREFIX, TokenError, TokenHash};
+use raftkv_tls::access_file::AccessList;
 use thiserror::Error;
 use tokio::sync::watch;
 
-use super::{Access, Grants, Problems, Rank, TokenHolder};
+use super::{Access, Grants, Problems, Rank};
 
 /// A file whose last line has no newline may be in the middle of being written, and a truncated line could grant
 /// more than the whole one. Such a file is used if it is the same after this pause.
@@ -155,7 +143,7 @@ impl Access {
     /// # Errors
     /// The number of the first invalid line, and the reason.
     pub fn parse(bytes: &[u8]) -> Result<Access, (usize, String)> {
-        text(bytes).and_then(parse)
+        AccessList::parse(bytes).and_then(compile)
     }
 }
 
@@ -197,77 +185,29 @@ fn settled(read: impl Fn() -> io::Result<Vec<u8>>, pause: impl FnOnce()) -> io::
     }
 }
 
-fn text(bytes: &[u8]) -> Result<&str, (usize, String)> {
-    str::from_utf8(bytes).map_err(|error| {
-        let line = 1 + bytes[..error.valid_up_to()]
+/// Builds the permissions of the clients in a file.
+fn compile(list: AccessList) -> Result<Access, (usize, String)> {
+    let spans = |prefixes: &[Vec<u8>]| {
+        prefixes
             .iter()
-            .filter(|byte| **byte == b'\n')
-            .count();
-        let is_utf_16 = bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff");
-        let coding = if is_utf_16 {
-            "UTF-16 text"
-        } else {
-            "not UTF-8 text"
-        };
-        (line, format!("it is {coding}: save the file as UTF-8"))
-    })
-}
-
-/// Words of a line without its comment.
-pub(super) fn words(line: &str) -> impl Iterator<Item = &str> {
-    line.split_whitespace().take_while(|word| !word.starts_with('#'))
-}
-
-/// Parses the text of the file. An error contains the number of the line and a description.
-fn parse(text: &str) -> Result<Access, (usize, String)> {
-    let mut named: BTreeMap<String, Grants> = BTreeMap::new();
-    let mut everybody = Vec::new();
-    let mut tokens = BTreeMap::new();
-    // Some editors write a byte order mark.
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let last = text.lines().count();
-    for (number, line) in (1..).zip(text.lines()) {
-        let wrong = |what: String| (number, what);
-        let mut words = words(line);
-        let Some(name) = words.next() else { continue };
-        let rights = words.next();
-        // The messages below would copy the secret into the log.
-        if rights.unwrap_or(name).starts_with(TOKEN_PREFIX) {
-            return Err(wrong(TokenError::Hash.to_string()));
-        }
-        let rights = rights.ok_or_else(|| wrong(format!("missing permissions for {name}: {RIGHTS}")))?;
-        if rights == "token" {
-            let (hash, holder) = token(name, words).map_err(wrong)?;
-            if tokens.insert(hash, holder).is_some() {
-                return Err(wrong(
-                    "an earlier line has the same token: remove one of them".to_owned(),
-                ));
-            }
-            continue;
-        }
-        let spans = words.map(span).collect::<Result<Vec<_>, _>>().map_err(wrong)?;
-        if name == "*" {
-            if rights != "read" || spans.is_empty() {
-                return Err(wrong(
-                    "all clients (*) can only be granted read, for some keys: clients that write need a name"
-                        .to_owned(),
-                ));
-            }
-            everybody.extend(spans);
-            continue;
-        }
-        let name = text_of(name).map_err(wrong)?;
-        let grants = named.entry(name.clone()).or_insert_with(|| Grants {
+            .map(|prefix| KeySpan::prefix(prefix))
+            .collect::<Vec<_>>()
+    };
+    let (everybody, last) = (spans(&list.everybody), list.lines);
+    let mut named = BTreeMap::new();
+    for (name, rights) in list.clients {
+        let grants = Grants {
+            name: name.clone(),
+            rank: if rights.is_administrator {
+                Rank::Administrator
+            } else {
+                Rank::Client
+            },
+            reads: spans(&rights.reads),
+            writes: spans(&rights.writes),
             owner: Some(Owner::of(&name)),
-            name,
-            ..Grants::nothing()
-        });
-        add(grants, rights, &spans).map_err(wrong)?;
-    }
-    if named.is_empty() && everybody.is_empty() {
-        let what =
-            "the file grants nothing, so no client could do anything: add at least a line `NAME admin`";
-        return Err((last, what.to_owned()));
+        };
+        named.insert(name, grants);
     }
     let mut owners = BTreeMap::new();
     for (name, grants) in &mut named {
@@ -284,32 +224,8 @@ fn parse(text: &str) -> Result<Access, (usize, String)> {
     Ok(Access {
         by_name: shared.collect(),
         everybody: joined(everybody),
-        tokens,
+        tokens: list.tokens,
     })
-}
-
-/// Parses the words after `NAME token`.
-fn token<'a>(
-    name: &str,
-    mut words: impl Iterator<Item = &'a str>,
-) -> Result<(TokenHash, TokenHolder), String> {
-    if name == "*" {
-        return Err("a token identifies one client: write its name instead of *".to_owned());
-    }
-    let described = |error: TokenError| error.to_string();
-    let hash = words.next().unwrap_or_default().parse().map_err(described)?;
-    if hash == TokenHash::of(b"") {
-        return Err("this is the hash of an empty token: create one with `kvctl token create`".to_owned());
-    }
-    let expires = match words.next().map(|word| word.strip_prefix("expires=")) {
-        None => None,
-        Some(Some(time)) if words.next().is_none() => Some(time.parse().map_err(described)?),
-        Some(_) => {
-            return Err("only expires=TIME can follow the hash: permissions have their own line".to_owned());
-        }
-    };
-    let name = text_of(name)?;
-    Ok((hash, TokenHolder { name, expires }))
 }
 
 /// Merges overlapping and adjacent spans and sorts them, so that a range across two adjacent ones lies within
@@ -332,53 +248,17 @@ fn joined(mut spans: Vec<KeySpan>) -> Vec<KeySpan> {
     joined
 }
 
-const RIGHTS: &str = "expected read, write, read,write or admin";
-
-fn add(grants: &mut Grants, rights: &str, spans: &[KeySpan]) -> Result<(), String> {
-    if rights == "admin" {
-        grants.rank = Rank::Administrator;
-        return match spans {
-            [] => Ok(()),
-            _ => Err("an administrator may do everything: omit the keys".to_owned()),
-        };
-    }
-    if spans.is_empty() {
-        return Err("missing keys: write their prefixes, or * for all keys".to_owned());
-    }
-    for right in rights.split(',') {
-        match right {
-            "read" => grants.reads.extend_from_slice(spans),
-            "write" => grants.writes.extend_from_slice(spans),
-            _ => return Err(format!("unknown permission {right:?}: {RIGHTS}")),
-        }
-    }
-    Ok(())
-}
-
-fn span(word: &str) -> Result<KeySpan, String> {
-    if word == "*" {
-        return Ok(KeySpan::all());
-    }
-    if word.contains('*') {
-        return Err(format!(
-            "{word:?}: write the prefix of the keys without *; a * in a key is written %2A"
-        ));
-    }
-    Ok(KeySpan::prefix(&percent_decode_str(word).collect::<Vec<u8>>()))
-}
-
-fn text_of(word: &str) -> Result<String, String> {
-    let decoded = percent_decode_str(word).decode_utf8();
-    decoded
-        .map(String::from)
-        .map_err(|_| format!("{word:?} is not valid UTF-8"))
-}
-
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
 
+    use raftkv_tls::token::TokenHash;
+
     use super::*;
+
+    fn parse(text: &str) -> Result<Access, (usize, String)> {
+        Access::parse(text.as_bytes())
+    }
 
     fn refusal(text: &str) -> (usize, String) {
         parse(text).expect_err("it makes no sense")
@@ -457,7 +337,7 @@ mod tests {
             (&b"\xff\xfeo\0p\0s\0"[..], 1, "UTF-16"),
             (b"ops admin\nm\xfcller read *\n", 2, "not UTF-8"),
         ] {
-            let (at, said) = text(bytes).expect_err("another coding");
+            let (at, said) = Access::parse(bytes).expect_err("another coding");
             assert_eq!(at, line);
             assert!(said.contains(coding), "{said}");
         }

@@ -22,7 +22,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_protocol::{KeySpan, Keys, Owner};
-use raftkv_tls::token::{Expiry, TokenHash};
+use raftkv_tls::access_file::TokenHolder;
+use raftkv_tls::token::TokenHash;
 
 pub(crate) use admission::{Admitted, LeaseCheck};
 pub use file::{AccessError, AccessFile};
@@ -37,13 +38,6 @@ pub struct Access {
     /// Keys that all clients may read, including those without a name in the file or without a certificate.
     everybody: Vec<KeySpan>,
     tokens: BTreeMap<TokenHash, TokenHolder>,
-}
-
-/// The client that a token identifies.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct TokenHolder {
-    name: String,
-    expires: Option<Expiry>,
 }
 
 /// Permissions of a client.

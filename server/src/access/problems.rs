@@ -2,10 +2,9 @@
 //!
 //! Every client can read the status, so the descriptions contain line numbers, but no content of the file.
 
-use std::collections::BTreeSet;
+use raftkv_tls::access_file::doubtful_lines;
 
 use super::AccessError;
-use super::file::words;
 
 /// Maximum number of doubtful lines that are described.
 const DESCRIBED_LINES: usize = 10;
@@ -23,16 +22,11 @@ pub(crate) struct Problems {
 impl Problems {
     /// Finds the doubtful lines of a valid file.
     pub(super) fn of(text: &str) -> Problems {
-        let lines = text.trim_start_matches('\u{feff}').lines();
-        let with_permissions = lines.clone().filter(|line| words(line).nth(1) != Some("token"));
-        let names = with_permissions.filter_map(|line| words(line).next()).collect();
-        let doubts = (1..)
-            .zip(lines)
-            .filter_map(|(number, line)| Some((number, doubt(line, &names)?)));
+        let doubts = doubtful_lines(text).into_iter();
         let describe = |(number, doubt): (usize, &str)| format!("line {number} of the access file {doubt}");
         Problems {
             reload_failure: None,
-            doubtful_lines: doubts.clone().count(),
+            doubtful_lines: doubts.len(),
             descriptions: doubts.take(DESCRIBED_LINES).map(describe).collect(),
         }
     }
@@ -54,49 +48,6 @@ impl Problems {
             .chain(&self.descriptions)
             .cloned()
             .collect()
-    }
-}
-
-/// Describes the probable mistake in a line. `names` are those that have permissions.
-fn doubt(line: &str, names: &BTreeSet<&str>) -> Option<&'static str> {
-    if line.trim().contains('\r') {
-        return Some("contains a CR, which does not end a line: save the file with LF or CRLF");
-    }
-    let mut words = words(line);
-    let (name, rights) = (words.next()?, words.next()?);
-    if rights == "token" {
-        let is_useless = !names.contains(name) && !names.contains("*");
-        return is_useless
-            .then_some("has a token for a name without permissions: add them, or delete the line");
-    }
-    if name != "*" && name.contains('*') {
-        return Some("has a * in a name, which is no pattern: write a line for each name, or %2A for a *");
-    }
-    punctuation(name).or_else(|| words.find_map(|prefix| permission(prefix).or_else(|| punctuation(prefix))))
-}
-
-fn permission(prefix: &str) -> Option<&'static str> {
-    matches!(
-        prefix.trim_matches(','),
-        "read" | "write" | "read,write" | "admin"
-    )
-    .then_some(
-        "has a permission in the place of a prefix: write read,write without a space, or percent-encode a \
-         letter of the prefix",
-    )
-}
-
-fn punctuation(word: &str) -> Option<&'static str> {
-    const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
-    if word.starts_with(QUOTES) || word.ends_with(QUOTES) {
-        Some("has quotes that count as a part of a name or prefix: remove them, or percent-encode them")
-    } else if word.contains(',') {
-        Some(
-            "has a comma that counts as a part of a name or prefix: write one name per line and spaces between \
-             prefixes, or %2C for a comma",
-        )
-    } else {
-        None
     }
 }
 
