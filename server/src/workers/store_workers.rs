@@ -33,7 +33,7 @@ use crate::replica::{Event, LookupNumber};
 use crate::store::base::{Base, LsmBase};
 use crate::store::history::{EventBlock, History};
 use crate::store::{
-    BaseRecords, ImmutableMemtable, MemtableNumber, Pressure, RangesWanted, StoreError, StoreNumber,
+    BaseRecords, ImmutableMemtable, MemtableNumber, Pressure, ScanWanted, StoreError, StoreNumber,
     flush_memtable,
 };
 
@@ -71,7 +71,7 @@ struct FlushJob {
 struct LookupJob {
     lookup: LookupNumber,
     keys: Vec<Bytes>,
-    ranges: Option<Box<RangesWanted>>,
+    ranges: Option<Box<ScanWanted>>,
 }
 
 /// Files of one store.
@@ -204,7 +204,7 @@ impl StoreWorkers {
         let _ = self.released.send(released);
     }
 
-    pub(crate) fn look_up(&self, lookup: LookupNumber, keys: Vec<Bytes>, ranges: Option<Box<RangesWanted>>) {
+    pub(crate) fn look_up(&self, lookup: LookupNumber, keys: Vec<Bytes>, ranges: Option<Box<ScanWanted>>) {
         let _ = self.lookup_jobs.send(LookupJob { lookup, keys, ranges });
     }
 

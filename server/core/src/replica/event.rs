@@ -12,7 +12,7 @@ use crate::membership::Membership;
 use crate::store::history::{EventBlock, HistoryStatistics};
 use crate::store::{
     BaseRecords, FlushMetadata, ImmutableMemtable, MemtableNumber, Overtaken, PageJob, PageNumber,
-    PageOutcome, RangesWanted, ScrubJob, ScrubNumber, Scrubbed, StoreNumber, Tables,
+    PageOutcome, ScanWanted, ScrubJob, ScrubNumber, Scrubbed, StoreNumber, Tables,
 };
 
 /// Identifies a request until it is answered; never reused while the process runs.
@@ -186,7 +186,7 @@ pub enum Effect {
     Lookup {
         lookup: LookupNumber,
         keys: Vec<Bytes>,
-        ranges: Option<Box<RangesWanted>>,
+        ranges: Option<Box<ScanWanted>>,
     },
     /// Read a page from this store; answered by [`Event::PageRead`]. If the job asks for it and more pages
     /// follow, the snapshot view is kept for them.

@@ -190,8 +190,12 @@ impl FlushCycle {
 impl FlushCycle {
     /// Returns whether `entry` must wait for the current flush, because the memtables are full or the
     /// before-images of deleted records would take too much disk space. An entry that trims history never
-    /// waits for disk space, since it frees some.
+    /// waits for disk space, since it frees some. An entry that has begun never waits, since no flush can
+    /// start before its end.
     pub(super) fn must_wait(&self, core: &Core, entry: &Entry) -> bool {
+        if core.store.is_within_entry() {
+            return false;
+        }
         let (_, active) = core.store.memtables_bytes();
         let is_full = !self.is_idle() && active >= core.config.store.memtable_bytes();
         is_full || (self.takes_too_much_away(core) && !gives_history_up(entry))
@@ -218,7 +222,7 @@ impl FlushCycle {
         wanted: Option<Index>,
         out: &mut Outbox,
     ) {
-        if !self.is_idle() || core.applied() <= self.frozen_through {
+        if !self.is_idle() || core.applied() <= self.frozen_through || core.store.is_within_entry() {
             return;
         }
         let (_, active) = core.store.memtables_bytes();
@@ -266,7 +270,7 @@ impl FlushCycle {
     /// Time at which the active memtable is frozen because of its age.
     pub(super) fn next_freeze(&self, core: &Core) -> Time {
         let is_changed = core.applied() > self.frozen_through;
-        if !self.is_idle() || !is_changed {
+        if !self.is_idle() || !is_changed || core.store.is_within_entry() {
             return Time::NEVER;
         }
         self.frozen_at.after(core.config.retention.freeze_age)

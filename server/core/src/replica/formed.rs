@@ -327,7 +327,7 @@ impl Formed {
         self.flushes
             .freeze_if_due(&mut self.core, now, self.backups.wanted_flush(), out);
         self.flushes.flush_sealed(&self.core, now, out);
-        self.lookups.submit(out);
+        self.lookups.submit(&self.core, out);
         self.ranges.submit(&mut self.core, now, out);
         self.integrity.submit(&self.core, out);
         has_moved || self.core.applied() > applied

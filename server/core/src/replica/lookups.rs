@@ -161,9 +161,9 @@ impl Lookups {
         out.finish(read.token, Response { header, outcome });
     }
 
-    /// Starts a lookup for the reads that have gathered.
-    pub(super) fn submit(&mut self, out: &mut Outbox) {
-        if self.gathering.is_empty() {
+    /// Starts a lookup for the reads that have gathered, unless an entry is applied in part.
+    pub(super) fn submit(&mut self, core: &Core, out: &mut Outbox) {
+        if self.gathering.is_empty() || core.store.is_within_entry() {
             return;
         }
         let batch = std::mem::take(&mut self.gathering);
@@ -261,7 +261,10 @@ impl Lookups {
     /// Ends the reads that have timed out.
     pub(super) fn poll(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
         for token in self.take_expired(now) {
-            let message = "this node's disk did not respond in time; the read changed nothing, retry";
+            let message = match core.store.is_within_entry() {
+                true => "this node is still applying a large delete; the read changed nothing, retry",
+                false => "this node's disk did not respond in time; the read changed nothing, retry",
+            };
             out.finish(token, core.refusal(ErrorCode::Overloaded, message));
         }
     }

@@ -171,7 +171,9 @@ impl Ranges {
             self.release_kept_states(out);
         }
         self.kept.poll(now, out);
-        while let Some(read) = self.next_for_disk() {
+        while !core.store.is_within_entry()
+            && let Some(read) = self.next_for_disk()
+        {
             self.submit_page(core, now, read, out);
         }
     }

@@ -8,12 +8,14 @@ use raftkv_raft::Index;
 use raftkv_raft::simulation::{mark, mutant};
 
 use super::effects::kind;
+use super::history::KeyRange;
 use super::lookup::Truth;
 use super::machine::Store;
 use super::memtable::{Beneath, Put};
 use super::outcome::Outcome;
 use super::record::{Slot, SlotRef};
 use super::scrub::ScrubWanted;
+use super::sweep::Later;
 use super::txn::{Change, Plan};
 
 impl Store {
@@ -110,7 +112,10 @@ impl Store {
             }
         }
         for range in plan.cleared {
-            self.empty.learn(range);
+            match self.sweep.is_running() {
+                true => self.sweep.postpone(Later::Cleared(range)),
+                false => self.empty.learn(range),
+            }
         }
         Ok(Answer::Txn(TxnResult {
             revision: self.revision,
@@ -151,6 +156,14 @@ impl Store {
                     Cow::Borrowed(value) => value,
                     Cow::Owned(value) => value,
                 };
+                if self.sweep.is_running() {
+                    return self.sweep.postpone(Later::Put {
+                        key: key.into(),
+                        value: Bytes::copy_from_slice(value),
+                        deadline_us: *deadline_us,
+                        lease: *lease,
+                    });
+                }
                 let put = Put {
                     value,
                     revision,
@@ -159,7 +172,12 @@ impl Store {
                 };
                 self.write(key, put);
             }
+            Change::Delete if self.sweep.is_running() => self.sweep.postpone(Later::Delete(key.into())),
             Change::Delete => self.remove(kind::DELETED, key, revision),
+            Change::DeleteRange { to, count } => {
+                let from = Bytes::copy_from_slice(key);
+                self.sweep.delete_range(KeyRange { from, to: to.clone() }, *count);
+            }
         }
     }
 
@@ -170,7 +188,7 @@ impl Store {
     }
 
     /// Writes a new record for a key.
-    fn write(&mut self, key: &[u8], put: Put<'_>) {
+    pub(super) fn write(&mut self, key: &[u8], put: Put<'_>) {
         self.forget_deadline(key);
         self.tables.leases.detach(key);
         self.empty.put(key, put.revision);
@@ -204,11 +222,16 @@ impl Store {
     /// Deletes an existing key.
     pub(super) fn remove(&mut self, kind: u64, key: &[u8], revision: Revision) {
         self.forget_deadline(key);
-        self.tables.leases.detach(key);
         if let Truth::Live(stored) = self.truth(key) {
             let bytes = stored.value.len() as u64;
             self.deleted.add(revision, bytes);
         }
+        self.write_tombstone(kind, key, revision);
+    }
+
+    /// Deletes an existing key whose deadline and size the caller has handled.
+    pub(super) fn write_tombstone(&mut self, kind: u64, key: &[u8], revision: Revision) {
+        self.tables.leases.detach(key);
         self.memtables.active_mut().delete(key, revision);
         self.cache.take(key);
         self.events.push(key, SlotRef::Deleted(revision));

@@ -1,10 +1,12 @@
 //! Expiry of keys, leases, sessions and idempotency keys. Runs before an entry's command, in a fixed order.
 
 use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::{Entry, EntryKind};
 
 use super::effects::kind;
 use super::lookup::{KEYS_PER_LOOKUP, Missing, Truth};
 use super::machine::Store;
+use super::ranges::ranges_of;
 use super::record::Stored;
 
 /// Maximum number of keys that expire before one entry's command. Limits the time to apply an entry. The
@@ -12,15 +14,29 @@ use super::record::Stored;
 pub const EXPIRIES_PER_ENTRY: usize = 1000;
 
 impl Store {
-    /// Expires everything that is due at the current log time.
-    pub(super) fn expire_due(&mut self) {
+    /// Expires what is due at the current log time, up to `left` items. Stops at a lease that ends in steps;
+    /// the next call continues after them.
+    pub(super) fn expire_due(&mut self, left: &mut usize) {
         // Runs before the command of every entry. If no entry is due to be written, the leader writes a
         // `Tick` entry for it (`replica/log_clock.rs`).
-        let mut left = self.rules.expiries_per_entry;
-        self.expire_keys(&mut left);
-        self.expire_leases(&mut left);
-        self.expire_sessions(&mut left);
-        self.forget_names(&mut left);
+        self.expire_keys(left);
+        self.expire_leases(left);
+        if !self.sweep.is_running() {
+            self.expire_sessions(left);
+            self.forget_names(left);
+        }
+    }
+
+    /// Returns whether the ranges of the next entry must not be read yet, because keys can expire before its
+    /// command. At cluster version 1 the ranges are read first.
+    pub(super) fn expires_before_ranges(&self, entry: &Entry) -> bool {
+        let of_leases = self.tables.leases.first_due().map(|(deadline_us, _)| deadline_us);
+        let mut deadlines = self.tables.deadlines.next_us().into_iter().chain(of_leases);
+        self.rules.has_sweeps
+            && !self.is_within_entry()
+            && deadlines.any(|deadline_us| deadline_us <= self.log_time_of(entry))
+            && entry.kind == EntryKind::Command
+            && !ranges_of(&entry.payload).is_empty()
     }
 
     /// Expires keys, each in its own transaction.
@@ -46,7 +62,7 @@ impl Store {
     /// Expires leases, each with all attached keys.
     fn expire_leases(&mut self, left: &mut usize) {
         while let Some((deadline_us, id)) = self.tables.leases.first_due() {
-            if deadline_us > self.log_time_us || *left == 0 {
+            if deadline_us > self.log_time_us || *left == 0 || self.sweep.is_running() {
                 return;
             }
             if mutant("expired_lease_leaves_its_keys") {

@@ -65,16 +65,25 @@ type LeaseMap = imbl::OrdMap<LeaseId, StoredLease>;
 ///
 /// # Invariants
 /// * `due` has each lease of `table` once, by its deadline; `owned` counts the leases of each owner.
-/// * `attached` and `keys` contain the same pairs, only with leases in `table`; no set in `keys` is empty.
+/// * `attached` and `keys` contain the same pairs, only with leases in `table`; no set in `keys` is empty. The
+///   keys of an ended lease stay in `attached` until the same entry deletes them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leases {
     table: LeaseMap,
     owned: Shares,
     due: BTreeSet<(u64, LeaseId)>,
-    keys: BTreeMap<LeaseId, BTreeSet<Key>>,
+    keys: BTreeMap<LeaseId, KeySet>,
     attached: BTreeMap<Key, LeaseId>,
     /// Leases granted, renewed or ended since the last freeze.
     changed: BTreeSet<LeaseId>,
+}
+
+/// The keys of a lease.
+#[derive(Clone, Debug, Default)]
+struct KeySet {
+    keys: BTreeSet<Key>,
+    /// Total length of the keys.
+    bytes: u64,
 }
 
 /// Leases changed while a memtable was active, with their state when it was frozen.
@@ -99,7 +108,7 @@ impl Leases {
     pub(super) fn attachments(&self) -> impl Iterator<Item = (LeaseId, &Key)> {
         self.keys
             .iter()
-            .flat_map(|(id, keys)| keys.iter().map(|key| (*id, key)))
+            .flat_map(|(id, set)| set.keys.iter().map(|key| (*id, key)))
     }
 
     pub(super) fn count(&self) -> usize {
@@ -126,11 +135,21 @@ impl Leases {
 
     /// Keys attached to a lease, ascending.
     pub(super) fn keys_of(&self, id: LeaseId) -> impl Iterator<Item = &Key> {
-        self.keys.get(&id).into_iter().flatten()
+        self.keys.get(&id).into_iter().flat_map(|set| &set.keys)
     }
 
     pub(super) fn key_count(&self, id: LeaseId) -> usize {
-        self.keys.get(&id).map_or(0, BTreeSet::len)
+        self.keys.get(&id).map_or(0, |set| set.keys.len())
+    }
+
+    /// Total length of the keys of a lease.
+    pub(super) fn key_bytes(&self, id: LeaseId) -> u64 {
+        self.keys.get(&id).map_or(0, |set| set.bytes)
+    }
+
+    /// The lease that a key is attached to.
+    pub(super) fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
+        self.attached.get(key).copied()
     }
 
     /// Grants a lease, or changes the deadline of an existing one.
@@ -150,7 +169,7 @@ impl Leases {
         self.changed.insert(id);
     }
 
-    /// Ends a lease and returns the keys that were attached to it, ascending.
+    /// Ends a lease and returns the keys that were attached to it, ascending. The caller deletes them.
     pub(super) fn end(&mut self, id: LeaseId) -> BTreeSet<Key> {
         looks::at_one();
         if let Some(lease) = self.table.remove(&id) {
@@ -158,17 +177,16 @@ impl Leases {
             self.owned.remove(Owner::of_lease(id));
         }
         self.changed.insert(id);
-        let keys = self.keys.remove(&id).unwrap_or_default();
-        for key in &keys {
-            self.attached.remove(key);
-        }
-        keys
+        self.keys.remove(&id).unwrap_or_default().keys
     }
 
     /// Attaches a key to a lease, as part of a write of the key.
     pub(super) fn attach(&mut self, key: &Key, id: LeaseId) {
         self.attached.insert(key.clone(), id);
-        self.keys.entry(id).or_default().insert(key.clone());
+        let set = self.keys.entry(id).or_default();
+        if set.keys.insert(key.clone()) {
+            set.bytes += key.as_bytes().len() as u64;
+        }
     }
 
     /// Detaches a key from its lease, before a write or delete of the key. Takes constant time while no key
@@ -180,9 +198,11 @@ impl Leases {
         let Some(id) = self.attached.remove(key) else {
             return;
         };
-        if let Some(keys) = self.keys.get_mut(&id) {
-            keys.remove(key);
-            if keys.is_empty() {
+        if let Some(set) = self.keys.get_mut(&id)
+            && set.keys.remove(key)
+        {
+            set.bytes -= key.len() as u64;
+            if set.keys.is_empty() {
                 self.keys.remove(&id);
             }
         }
@@ -285,6 +305,7 @@ mod tests {
             (0, 1)
         );
         assert_eq!(leases.end(LeaseId(2)).len(), 1);
+        leases.detach(b"k");
         assert!(leases.attached.is_empty() && leases.keys.is_empty());
         assert_eq!(leases.first_due(), Some((1, LeaseId(1))));
     }

@@ -15,6 +15,7 @@ use super::needs::{Need, tell_needs};
 use super::ranges::{GatheredRanges, RangesFound, RangesWanted};
 use super::record::{Lineage, MemtableNumber, Slot, Stored};
 use super::state::{flush_metadata_in, records_of};
+use super::sweep::{Portion, PortionWanted};
 
 /// Maximum number of keys in one lookup for waiting entries. Further keys follow in the next lookup.
 pub(super) const KEYS_PER_LOOKUP: usize = 4096;
@@ -48,7 +49,42 @@ pub struct BaseRecords {
     /// Each key with its record.
     pub records: Vec<(Bytes, Option<Stored>)>,
     /// Content of the requested ranges, if any.
-    pub ranges: Option<RangesFound>,
+    pub ranges: Option<ScanFound>,
+}
+
+/// Part of a lookup that only the first waiting entry can request.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum ScanWanted {
+    /// The ranges that its command depends on.
+    Ranges(Box<RangesWanted>),
+    /// The keys that the next step of its sweep deletes.
+    Portion(PortionWanted),
+    /// Nothing: the lookup only separates two steps of its sweep.
+    Pause,
+}
+
+/// Result of a [`ScanWanted`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ScanFound {
+    /// Content of the ranges.
+    Ranges(Box<RangesFound>),
+    /// The keys for the next step.
+    Portion(Portion),
+    /// The next step may follow.
+    Pause,
+}
+
+impl ScanWanted {
+    /// Runs the scan. Returns `None` if it must be repeated.
+    fn read(self, view: &impl BaseView) -> Result<Option<ScanFound>, StoreError> {
+        Ok(match self {
+            ScanWanted::Ranges(ranges) => Some(ScanFound::Ranges(Box::new(ranges.read(view.clone())?))),
+            ScanWanted::Portion(portion) => portion.read(view.clone())?.map(ScanFound::Portion),
+            ScanWanted::Pause => Some(ScanFound::Pause),
+        })
+    }
 }
 
 impl BaseRecords {
@@ -59,12 +95,12 @@ impl BaseRecords {
     pub fn read(
         view: &impl BaseView,
         keys: &[Bytes],
-        ranges: Option<Box<RangesWanted>>,
+        ranges: Option<Box<ScanWanted>>,
     ) -> Result<BaseRecords, StoreError> {
         let through = flush_metadata_in(view)?.map(|flush_metadata| flush_metadata.memtable);
         let mut records = Vec::with_capacity(keys.len());
         records_of(view, keys, &mut |key, record| records.push((key, record)))?;
-        let ranges = ranges.map(|ranges| ranges.read(view.clone())).transpose()?;
+        let ranges = ranges.map(|ranges| ranges.read(view)).transpose()?.flatten();
         Ok(BaseRecords {
             through,
             records,
@@ -146,9 +182,12 @@ impl Store {
             .map_or(Truth::Unknown, Truth::Live)
     }
 
-    /// Reads the latest record of `key` from memory.
+    /// Reads the latest record of `key` from memory. No record is known while an entry is applied in part.
     #[must_use]
     pub fn look(&self, key: &[u8]) -> Looked {
+        if self.is_within_entry() {
+            return Looked::Unknown;
+        }
         match self.whole(key) {
             Truth::Live(stored) => stored.record().map_or(Looked::Unknown, Looked::Found),
             Truth::Absent => Looked::Absent,
@@ -157,9 +196,12 @@ impl Store {
     }
 
     /// Combines the result of a reader's lookup with newer states in memory, and caches it. Returns the keys'
-    /// current records in the same order, or `None` if memory has dropped a newer memtable in the meantime;
-    /// the lookup must then be repeated.
+    /// current records in the same order, or `None` if memory has dropped a newer memtable in the meantime
+    /// or an entry is applied in part; the lookup must then be repeated.
     pub fn looked_up(&mut self, found: BaseRecords) -> Option<Vec<(Bytes, Option<Record>)>> {
+        if self.is_within_entry() {
+            return None;
+        }
         if found.through < self.memtables.dropped() && !mutant("old_lookup_believed") {
             mark("lookup overtaken by a flush");
             return None;
@@ -205,11 +247,15 @@ impl Store {
             }
             let is_first = missing.through.is_none();
             missing.through = Some(entry.id.index);
-            self.miss_due(self.log_time_us().max(entry.stamp.log_time_us), &mut missing);
+            if self.sweep.is_running() {
+                missing.ranges = self.step_wanted().map(Box::new);
+                break;
+            }
+            self.miss_due(self.log_time_of(entry), &mut missing);
             if entry.kind == EntryKind::Command {
                 self.miss(entry, &mut missing);
-                if is_first {
-                    missing.ranges = self.ranges_wanted(entry);
+                if is_first && !self.expires_before_ranges(entry) {
+                    missing.ranges = self.ranges_wanted(entry).map(ScanWanted::Ranges).map(Box::new);
                 }
             }
             if missing.ranges.is_some() {
@@ -245,8 +291,10 @@ impl Store {
             self.gather(&key, record);
         }
         self.gathered.through = Some(through);
-        if let Some(ranges) = found.ranges {
-            self.gather_ranges(ranges);
+        match found.ranges {
+            Some(ScanFound::Ranges(ranges)) => self.gather_ranges(*ranges),
+            Some(found) => self.step(found),
+            None => {}
         }
     }
 
@@ -311,7 +359,7 @@ pub struct Missing {
     /// Keys to look up, ascending.
     pub keys: BTreeSet<Bytes>,
     /// Ranges of the first waiting entry.
-    pub ranges: Option<Box<RangesWanted>>,
+    pub ranges: Option<Box<ScanWanted>>,
     /// The last entry covered by the lookup.
     pub through: Option<Index>,
 }

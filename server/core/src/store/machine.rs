@@ -19,6 +19,7 @@ use super::outcome::Outcome;
 use super::record::MemtableNumber;
 use super::rules::Rules;
 use super::scrub::ScrubWanted;
+use super::sweep::Sweep;
 use super::tables::Tables;
 use super::wall_clock::{WallClock, WallTime};
 use crate::membership::cluster_version_in;
@@ -28,9 +29,24 @@ use crate::membership::cluster_version_in;
 pub enum Applied {
     /// The entry was applied. The outcome is `None` for entries without an answer.
     Done(Option<Outcome>),
-    /// Nothing changed, because the entry needs records that are not in memory; [`Store::missing`] returns
-    /// them.
+    /// The entry needs the lookup that [`Store::missing`] returns. Nothing changed, unless
+    /// [`Store::is_within_entry`].
     Waits,
+}
+
+/// An entry that is applied in part.
+#[derive(Debug)]
+struct Begun {
+    revision_before: Revision,
+    progress: Progress,
+}
+
+#[derive(Debug)]
+enum Progress {
+    /// The command has not run yet. `left` more keys, leases or sessions may expire before it.
+    Expiring { left: usize },
+    /// The command has run, and its sweep remains.
+    Executed(Option<Outcome>),
 }
 
 /// Size of the values deleted in the active memtable; their before-images will need as much disk space.
@@ -74,6 +90,8 @@ pub struct Store {
     /// Index of the next entry.
     next: Index,
     applied: Option<EntryId>,
+    begun: Option<Begun>,
+    pub(super) sweep: Sweep,
     pub(super) revision: Revision,
     pub(super) oldest_kept: Revision,
     /// Highest log time applied, in microseconds.
@@ -116,6 +134,8 @@ impl Store {
             tables: Tables::default(),
             next: first,
             applied: None,
+            begun: None,
+            sweep: Sweep::default(),
             revision: Revision(1),
             oldest_kept: Revision(1),
             log_time_us: 0,
@@ -170,31 +190,19 @@ impl Store {
             id.index, self.next,
             "entries are applied in order, each exactly once"
         );
-        // A new leader's clock starts from its last applied log time, so a stamp can be older than the log
-        // time here, which never decreases (R74).
-        let log_time_us = self.log_time_us.max(entry.stamp.log_time_us);
+        if self.sweep.is_running() {
+            return Applied::Waits;
+        }
         let command = match entry.kind {
             EntryKind::Noop | EntryKind::Configuration => None,
             EntryKind::Command => Some(decoded(entry)),
         };
-        if !self.is_expiry_ready(log_time_us)
-            || command
-                .as_ref()
-                .is_some_and(|command| !self.is_ready(id.index, command))
-        {
+        let Some(outcome) = self.advance(entry, command.as_ref()) else {
             mark("entry waits for a lookup");
             return Applied::Waits;
-        }
+        };
         self.next = id.index.next();
         self.applied = Some(id);
-        self.log_time_us = log_time_us;
-        self.wall_clock.applied(entry, log_time_us);
-        self.effects
-            .add(kind::ENTRY ^ (id.index.get() << 8), self.log_time_us);
-        self.expire_due();
-        let outcome = command
-            .as_ref()
-            .and_then(|command| self.execute_with_author(entry, command));
         match (entry.kind, command) {
             (EntryKind::Noop, _) => self.authors = BatchAuthors::announced_by(entry),
             (EntryKind::Configuration, _) => self.follow_version(cluster_version_in(&entry.payload)),
@@ -205,9 +213,70 @@ impl Store {
         }
         self.gathered.passed(id.index);
         if self.events_since_us.is_none() && !self.events.is_empty() {
-            self.events_since_us = Some(log_time_us);
+            self.events_since_us = Some(self.log_time_us);
         }
         Applied::Done(outcome)
+    }
+
+    /// Runs the expiry and the command of an entry as far as possible. Returns the outcome once both are
+    /// complete.
+    fn advance(&mut self, entry: &Entry, command: Option<&Command<'_>>) -> Option<Option<Outcome>> {
+        if let Some(Progress::Executed(outcome)) = self.begun.as_mut().map(|begun| &mut begun.progress) {
+            let outcome = outcome.take();
+            self.begun = None;
+            self.events.set_author("", self.rules.version);
+            return Some(outcome);
+        }
+        let is_ready = command.is_none_or(|command| self.is_ready(entry.id.index, command));
+        let (revision_before, mut left) = match self.begun.take() {
+            Some(Begun {
+                revision_before,
+                progress: Progress::Expiring { left },
+            }) => (revision_before, left),
+            _ => {
+                let may_begin = is_ready || self.expires_before_ranges(entry);
+                if !may_begin || !self.is_expiry_ready(self.log_time_of(entry)) {
+                    return None;
+                }
+                self.begin(entry);
+                (self.revision, self.rules.expiries_per_entry)
+            }
+        };
+        self.expire_due(&mut left);
+        let progress = if self.sweep.is_running() || !is_ready {
+            Progress::Expiring { left }
+        } else {
+            let outcome = command.and_then(|command| self.execute_with_author(entry, command));
+            if !self.sweep.is_running() {
+                return Some(outcome);
+            }
+            Progress::Executed(outcome)
+        };
+        self.begun = Some(Begun {
+            revision_before,
+            progress,
+        });
+        None
+    }
+
+    /// Log time at which an entry is applied. A new leader's clock starts from its last applied log time, so a
+    /// stamp can be older than the log time here, which never decreases (R74).
+    pub(super) fn log_time_of(&self, entry: &Entry) -> u64 {
+        self.log_time_us.max(entry.stamp.log_time_us)
+    }
+
+    fn begin(&mut self, entry: &Entry) {
+        self.log_time_us = self.log_time_of(entry);
+        self.wall_clock.applied(entry, self.log_time_us);
+        self.effects
+            .add(kind::ENTRY ^ (entry.id.index.get() << 8), self.log_time_us);
+    }
+
+    /// Returns whether an entry is applied in part. Until it is complete, records and leases must not be read,
+    /// and the memtable must not be frozen.
+    #[must_use]
+    pub fn is_within_entry(&self) -> bool {
+        self.begun.is_some()
     }
 
     /// Applies all later entries by the rules of this version.
@@ -242,7 +311,9 @@ impl Store {
         };
         self.events.set_author(author, self.rules.version);
         let outcome = self.execute_entry(entry, command);
-        self.events.set_author("", self.rules.version);
+        if !self.sweep.is_running() {
+            self.events.set_author("", self.rules.version);
+        }
         outcome
     }
 
@@ -257,10 +328,13 @@ impl Store {
         })
     }
 
-    /// The revision: 1 for an empty store, plus 1 for each transaction that changed something.
+    /// The revision: 1 for an empty store, plus 1 for each transaction that changed something. An entry
+    /// counts once it is complete.
     #[must_use]
     pub fn revision(&self) -> Revision {
-        self.revision
+        self.begun
+            .as_ref()
+            .map_or(self.revision, |begun| begun.revision_before)
     }
 
     /// The oldest readable revision, agreed through the log.
@@ -322,11 +396,16 @@ impl Store {
     }
 
     /// Events recorded since the last call, for history; `None` if there are none. Must be called after each
-    /// batch.
+    /// batch. The events of an entry stay here until it is complete.
     pub fn take_events(&mut self) -> Option<EventBlock> {
         self.events_since_us = None;
-        self.events
-            .take(self.memtables.active().number(), self.log_time_us)
+        let memtable = self.memtables.active().number();
+        match &self.begun {
+            None => self.events.take(memtable, self.log_time_us),
+            Some(begun) => self
+                .events
+                .take_through(begun.revision_before, memtable, self.log_time_us),
+        }
     }
 
     /// Memory use of all memtables, and of the active one, in bytes. Includes the changes to leases, sessions
@@ -385,7 +464,7 @@ impl Store {
     /// configuration entries.
     ///
     /// # Panics
-    /// If no entry was applied yet, or if events were not taken.
+    /// If no entry was applied yet, if one is applied in part, or if events were not taken.
     pub fn freeze(
         &mut self,
         configurations: Vec<StoredConfiguration>,
@@ -395,6 +474,7 @@ impl Store {
             self.events.is_empty(),
             "events are taken before a memtable is frozen"
         );
+        assert!(!self.is_within_entry(), "a flush contains only whole entries");
         let applied = self.applied.expect("a memtable is frozen after an entry");
         let flush_metadata = FlushMetadata {
             memtable: self.memtables.active().number(),

@@ -34,6 +34,7 @@
 //!   proposes `Tick` entries to advance log time (`replica/log_clock.rs`).
 //! - At most [`EXPIRIES_PER_ENTRY`] keys expire with one entry (more only if one lease has more keys), which
 //!   limits the time to apply it. The rest expires with the following entries.
+//! - An entry that deletes many keys is applied in steps (`sweep.rs`). No reader and no flush sees a part of it.
 //! - Memory holds all leases, sessions and idempotency keys. Each flush writes the ones that changed.
 //! - A memtable is freed only after its flush. A flush commits only after its history (events and
 //!   before-images) is durable.
@@ -47,6 +48,7 @@
 //! txn.rs           transactions, planned before anything changes
 //! written.rs       keys and ranges written so far by a transaction
 //! expiry.rs        expiry of keys, leases, sessions and idempotency keys
+//! sweep.rs         deletes of many keys, applied in steps
 //! outcome.rs       results of commands, stored for retries
 //! needs.rs         keys and ranges that a command depends on
 //! ranges.rs        content of the ranges that a transaction depends on
@@ -129,6 +131,7 @@ mod sessions;
 mod shares;
 pub mod snapshot;
 mod state;
+mod sweep;
 mod tables;
 mod tenure;
 #[cfg(test)]
@@ -146,7 +149,7 @@ pub use flush::{FlushReport, flush_memtable, rewrite_flush_metadata};
 pub use flush_metadata::{FlushMetadata, StoredConfiguration};
 pub use history_page::{Changed, HistoryFound, HistoryQuery, HistoryWanted, Since};
 pub use key::Key;
-pub use lookup::{BaseRecords, Looked, Missing};
+pub use lookup::{BaseRecords, Looked, Missing, ScanFound, ScanWanted};
 pub use machine::{Applied, Store};
 pub use memtables::ImmutableMemtable;
 pub use merged::Records;
@@ -162,5 +165,6 @@ pub use ranges::{RangesFound, RangesWanted, ranges_of};
 pub use record::{Lineage, MemtableNumber, Slot, SlotRef, StoreNumber, Stored};
 pub use scrub::{OpenedScrub, ScrubJob, ScrubNumber, ScrubWanted, Scrubbed};
 pub use state::{MemoryView, Overtaken, State, flush_metadata_in, record_in, records_of};
+pub use sweep::{Portion, PortionWanted};
 pub use tables::{Tables, tables_in};
 pub use wall_clock::{BeforeFirstRecord, WallClock, WallTime};

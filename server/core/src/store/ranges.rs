@@ -147,7 +147,7 @@ impl Store {
         Some(Box::new(RangesWanted {
             entry: entry.id.index,
             ranges: merged(ranges),
-            memory: self.pin(),
+            memory: self.pin_within_entry(),
             rules: self.rules,
         }))
     }

@@ -2,8 +2,8 @@
 //! settings have no part in them: replicas would diverge.
 
 use raftkv_protocol::{
-    ClusterVersion, MAX_TXN_ANSWER_BYTES, MAX_TXN_KEYS, MAX_TXN_KEYS_PASSED, MAX_TXN_RANGE_BYTES,
-    MAX_VALUE_BYTES,
+    ClusterVersion, ErrorCode, Failure, MAX_TXN_ANSWER_BYTES, MAX_TXN_KEYS, MAX_TXN_KEYS_PASSED,
+    MAX_TXN_RANGE_BYTES, MAX_VALUE_BYTES,
 };
 
 use super::expiry::EXPIRIES_PER_ENTRY;
@@ -17,6 +17,13 @@ pub(super) struct Rules {
     /// Approximate maximum number of keys attached to one lease. One log entry deletes all of them.
     pub(super) max_keys_per_lease: usize,
     pub(super) max_sessions: usize,
+    /// True if large deletes are applied in steps (`sweep.rs`), and keys expire before the ranges of a command
+    /// are read.
+    pub(super) has_sweeps: bool,
+    /// Maximum number of keys that the ranges of a transaction delete.
+    pub(super) max_swept_keys: u64,
+    /// Maximum total length of these keys, and approximately of the keys of a lease. Values do not count.
+    pub(super) max_swept_bytes: u64,
     /// Maximum number of keys in the ranges of a transaction, and their maximum size with values.
     pub(super) max_range_keys: usize,
     pub(super) max_range_bytes: usize,
@@ -39,6 +46,9 @@ impl Rules {
         max_leases: 4 << 20,
         max_keys_per_lease: 100_000,
         max_sessions: 100_000,
+        has_sweeps: false,
+        max_swept_keys: MAX_TXN_KEYS as u64,
+        max_swept_bytes: u64::MAX,
         max_range_keys: MAX_TXN_KEYS,
         max_range_bytes: MAX_TXN_RANGE_BYTES,
         max_keys_passed: MAX_TXN_KEYS_PASSED,
@@ -50,11 +60,31 @@ impl Rules {
 
     pub(super) const V2: Rules = Rules {
         version: ClusterVersion::V2,
+        max_keys_per_lease: 4_000_000,
+        has_sweeps: true,
+        max_swept_keys: 4_000_000,
+        max_swept_bytes: 256 << 20,
         max_answer_bytes: MAX_TXN_ANSWER_BYTES + MAX_VALUE_BYTES,
         has_fixed_size_refusals: true,
         has_all_lease_ids: true,
         ..Rules::V1
     };
+
+    /// Checks the number and the total length of the keys that the ranges of a transaction delete.
+    ///
+    /// # Errors
+    /// If one of them exceeds its limit.
+    pub(super) fn check_deleted(&self, keys: u64, key_bytes: u64) -> Result<(), Failure> {
+        let (most_keys, most_bytes) = (self.max_swept_keys, self.max_swept_bytes);
+        let limit = match (keys > most_keys, key_bytes > most_bytes) {
+            (true, _) => format!("{most_keys} keys"),
+            (false, true) => format!("{most_bytes} bytes of keys"),
+            (false, false) => return Ok(()),
+        };
+        let message =
+            format!("one revision can delete at most {limit}; nothing was changed. Use narrower ranges");
+        Err(Failure::new(ErrorCode::TooLarge, message))
+    }
 
     /// The rules of a version that this build knows.
     pub(super) fn of(version: ClusterVersion) -> &'static Rules {

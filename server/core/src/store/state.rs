@@ -48,13 +48,22 @@ pub struct State<V> {
 
 impl Store {
     /// Takes a snapshot of the memtables.
+    ///
+    /// # Panics
+    /// If an entry is applied in part.
     #[must_use]
     pub fn pin(&self) -> MemoryView {
+        assert!(!self.is_within_entry(), "readers see only whole entries");
+        self.pin_within_entry()
+    }
+
+    /// Like [`Store::pin`], for the lookups of the current entry, which see its changes so far.
+    pub(super) fn pin_within_entry(&self) -> MemoryView {
         MemoryView {
             layers: self.memtables.layers(),
             active: self.memtables.active().number(),
             dropped: self.memtables.dropped(),
-            revision: self.revision(),
+            revision: self.revision,
             empty: self.empty.ranges.clone(),
         }
     }

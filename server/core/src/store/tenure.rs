@@ -132,13 +132,30 @@ impl Store {
     pub(super) fn end_lease(&mut self, id: LeaseId) -> usize {
         self.effects.add(kind::LEASE_ENDED, id.0);
         let keys = self.tables.leases.end(id);
-        if !keys.is_empty() {
-            let revision = self.next_revision();
-            for key in &keys {
-                self.remove(kind::DELETED, key.as_bytes(), revision);
-            }
+        let count = keys.len();
+        if count > 0 {
+            self.next_revision();
+            self.delete_keys(keys);
         }
-        keys.len()
+        count
+    }
+
+    /// Checks that `key` can be put with an existing lease. From cluster version 2 on, a key that the lease
+    /// already has always can.
+    pub(super) fn check_lease_room(&self, id: LeaseId, key: &[u8]) -> Result<(), Failure> {
+        let (leases, rules) = (&self.tables.leases, self.rules);
+        let limit = if leases.key_count(id) >= rules.max_keys_per_lease {
+            format!("{} keys", rules.max_keys_per_lease)
+        } else if leases.key_bytes(id) + key.len() as u64 > rules.max_swept_bytes {
+            format!("{} bytes of keys", rules.max_swept_bytes)
+        } else {
+            return Ok(());
+        };
+        if rules.has_sweeps && leases.lease_of(key) == Some(id) {
+            return Ok(());
+        }
+        let message = format!("lease {id} has reached the limit of {limit}; nothing was changed");
+        Err(Failure::new(ErrorCode::TooLarge, message))
     }
 
     pub(super) fn open_session(&mut self, session: SessionId, ttl_ms: u64) -> Outcome {

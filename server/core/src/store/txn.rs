@@ -32,6 +32,8 @@ pub(super) enum Change<'a> {
     },
     /// The key existed and is deleted.
     Delete,
+    /// The `count` keys that are live from this key up to `to` after the earlier changes are deleted.
+    DeleteRange { to: Option<Bytes>, count: u64 },
 }
 
 /// A transaction that can be applied.
@@ -187,7 +189,7 @@ impl<'a> Planner<'_, 'a> {
         let (deadline_us, lease) = match lifetime {
             Lifetime::Unlimited => (None, None),
             Lifetime::Ttl { ttl_ms } => (Some(self.store.deadline_after(ttl_ms)), None),
-            Lifetime::Lease(id) => (None, Some(self.live_lease(id)?)),
+            Lifetime::Lease(id) => (None, Some(self.live_lease(id, key)?)),
             Lifetime::Kept => self.lifetime_of(key),
         };
         let change = Change::Put {
@@ -359,15 +361,11 @@ impl<'a> Planner<'_, 'a> {
         current.map_or((None, None), |current| (current.deadline_us, current.lease))
     }
 
-    fn live_lease(&self, id: LeaseId) -> Result<LeaseId, Failure> {
+    fn live_lease(&self, id: LeaseId, key: &[u8]) -> Result<LeaseId, Failure> {
         if self.store.tables.leases.get(id).is_none() {
             return Err(lease_not_found(id));
         }
-        let most = self.store.rules.max_keys_per_lease;
-        if self.store.tables.leases.key_count(id) >= most {
-            let message = format!("lease {id} has reached the limit of {most} keys; nothing was changed");
-            return Err(Failure::new(ErrorCode::TooLarge, message));
-        }
+        self.store.check_lease_room(id, key)?;
         Ok(id)
     }
 
@@ -385,7 +383,7 @@ impl<'a> Planner<'_, 'a> {
 
     fn current(&self, key: &[u8]) -> Option<Current<'_>> {
         match self.planned(key) {
-            Some(Change::Delete) => None,
+            Some(Change::Delete | Change::DeleteRange { .. }) => None,
             Some(Change::Put {
                 value,
                 deadline_us,
@@ -418,7 +416,7 @@ impl<'a> Planner<'_, 'a> {
         };
         match self.planned(key) {
             None => stored,
-            Some(Change::Delete) => None,
+            Some(Change::Delete | Change::DeleteRange { .. }) => None,
             Some(Change::Put { value, lease, .. }) => Some(Record {
                 value: Bytes::copy_from_slice(value),
                 create_revision: stored.as_ref().map_or(self.revision, |old| old.create_revision),

@@ -163,6 +163,9 @@ impl Formed {
 
     /// Answers the confirmed reads whose index is applied (R69).
     pub(super) fn serve_reads(&mut self, now: Time, out: &mut Outbox) {
+        if self.core.store.is_within_entry() {
+            return;
+        }
         while let Some(mut batch) = self.reads.take_servable(&mut self.core) {
             let mut reads = batch.drain(..);
             while !reads.as_slice().is_empty() {

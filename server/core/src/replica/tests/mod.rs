@@ -21,6 +21,7 @@ mod relief;
 mod scrub;
 mod snapshots;
 mod sources;
+mod sweeps;
 mod tenure;
 mod translate;
 mod ttl;

@@ -81,7 +81,7 @@ impl Writes {
 
     /// Removes the writes from `batch` that depend on possibly long ranges, and scans these ranges.
     pub(super) fn survey_ranges(&mut self, core: &mut Core, batch: &mut Vec<WaitingWrite>, out: &mut Outbox) {
-        if batch.is_empty() || !self.surveys.may_be_long() {
+        if batch.is_empty() || core.store.is_within_entry() || !self.surveys.may_be_long() {
             return;
         }
         let is_wanted = |write: &mut WaitingWrite| !write.is_surveyed && depends_on_ranges(write);
@@ -109,6 +109,10 @@ impl Writes {
     }
 
     fn scan(&mut self, core: &mut Core, survey: Survey, out: &mut Outbox) {
+        if core.store.is_within_entry() {
+            // The store cannot be read now, so the entry will read its ranges itself.
+            return self.survey_next(core, survey.write, Vec::new(), out);
+        }
         mark("ranges of a write surveyed");
         let page = core.next_page();
         let job = PageJob {

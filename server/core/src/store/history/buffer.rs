@@ -134,10 +134,10 @@ impl EventBuffer {
     pub fn take(&mut self, memtable: MemtableNumber, log_time_us: u64) -> Option<EventBlock> {
         let (first, last) = self.revisions?;
         self.revisions = None;
-        let mut next = self.memory_for(self.bytes.len());
+        let mut next = self.memory_for(self.bytes.len().min(RECENT_BYTES));
         next.resize(BLOCK_HEADER_BYTES, 0);
         let mut bytes = mem::replace(&mut self.bytes, next);
-        let pointers = Vec::with_capacity(self.pointers.len());
+        let pointers = Vec::with_capacity(self.pointers.len().min(RECENT_BYTES / size_of::<Pointer>()));
         let pointers = mem::replace(&mut self.pointers, pointers);
         let header = BlockHeader {
             memtable,
@@ -156,6 +156,32 @@ impl EventBuffer {
             bytes,
             pointers,
         })
+    }
+
+    /// Like [`EventBuffer::take`], but the events after revision `last` stay in the buffer.
+    pub(in crate::store) fn take_through(
+        &mut self,
+        last: Revision,
+        memtable: MemtableNumber,
+        log_time_us: u64,
+    ) -> Option<EventBlock> {
+        let (first, newest) = self.revisions.filter(|(first, _)| *first <= last)?;
+        let is_taken =
+            |pointer: &Pointer| Entry::revision_of(&self.bytes[pointer.offset() as usize..]) <= last;
+        let later = self.pointers.split_off(self.pointers.partition_point(is_taken));
+        let start = later
+            .first()
+            .map_or(self.bytes.len(), |pointer| pointer.offset() as usize);
+        let later_bytes = self.bytes.split_off(start);
+        self.revisions = Some((first, last));
+        let block = self.take(memtable, log_time_us);
+        self.revisions = (newest > last).then_some((Revision(last.0 + 1), newest));
+        self.bytes.extend_from_slice(&later_bytes);
+        self.pointers.extend(later.iter().map(|pointer| {
+            let offset = pointer.offset() as usize - start + BLOCK_HEADER_BYTES;
+            Pointer::new(pointer.hash(), short(offset))
+        }));
+        block
     }
 
     /// Returns an empty buffer. Reuses the memory of the oldest recent block, if no one else holds it.

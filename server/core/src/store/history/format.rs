@@ -320,6 +320,11 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    /// Revision of the entry that `bytes` begins with. The entry is not verified.
+    pub(super) fn revision_of(bytes: &[u8]) -> Revision {
+        Revision((&bytes[12..]).get_u64_le())
+    }
+
     /// Appends an entry. `record` writes its record, which must be `record_bytes` long.
     pub(super) fn put(
         out: &mut Vec<u8>,

@@ -12,4 +12,5 @@ mod pages;
 mod ranges;
 pub(super) mod rig;
 mod rules;
+mod sweeps;
 mod world;

@@ -120,7 +120,7 @@ impl<B: Base> Applier<B> {
     pub(in crate::store) fn apply_first(&mut self, waiting: &[Entry]) -> Option<Outcome> {
         let entry = &waiting[0];
         self.store.prefetch(waiting.iter());
-        for _ in 0..10 {
+        for _ in 0..100 {
             let hash = self.store.state_hash();
             match self.store.apply(entry) {
                 Applied::Done(outcome) => {
@@ -130,9 +130,8 @@ impl<B: Base> Applier<B> {
                     return outcome;
                 }
                 Applied::Waits => {
-                    assert_eq!(
-                        self.store.state_hash(),
-                        hash,
+                    assert!(
+                        self.store.state_hash() == hash || self.store.is_within_entry(),
                         "an entry that waits changes nothing"
                     );
                     let missing = self.store.missing(waiting.iter());

@@ -12,7 +12,7 @@ use raftkv_core::store::base::Base;
 use raftkv_core::store::history::History;
 use raftkv_core::store::snapshot::remove_history_of;
 use raftkv_core::store::{
-    BaseRecords, ImmutableMemtable, MemtableNumber, RangesWanted, StoreError, StoreNumber, current_store,
+    BaseRecords, ImmutableMemtable, MemtableNumber, ScanWanted, StoreError, StoreNumber, current_store,
     flush_memtable, flush_metadata_in, tables_in,
 };
 use raftkv_protocol::Revision;
@@ -48,7 +48,7 @@ pub(super) enum StoreStep {
     Trim(Revision),
     Cut(Index),
     LogCut(EntryId),
-    LookUp(LookupNumber, Vec<Bytes>, Option<Box<RangesWanted>>),
+    LookUp(LookupNumber, Vec<Bytes>, Option<Box<ScanWanted>>),
     LookedUp(LookupNumber, BaseRecords),
     Measure,
     Scan(Scan),

@@ -16,7 +16,7 @@ use crate::store::base::{Base, TwinBase, TwinView};
 use crate::store::history::History;
 use crate::store::snapshot::{Received, Receiver, Source, Taken};
 use crate::store::{
-    BaseRecords, FlushMetadata, ImmutableMemtable, PageJob, PageReader, RangesWanted, StoreNumber,
+    BaseRecords, FlushMetadata, ImmutableMemtable, PageJob, PageReader, ScanWanted, StoreNumber,
     flush_memtable, flush_metadata_in, tables_in,
 };
 
@@ -91,7 +91,7 @@ impl Disk {
         (base != before).then_some(base)
     }
 
-    pub(super) fn look_up(&self, keys: &[Bytes], ranges: Option<Box<RangesWanted>>) -> BaseRecords {
+    pub(super) fn look_up(&self, keys: &[Bytes], ranges: Option<Box<ScanWanted>>) -> BaseRecords {
         BaseRecords::read(&self.base.view().unwrap(), keys, ranges).unwrap()
     }
 

@@ -1,0 +1,176 @@
+//! Deletes that are applied in steps.
+
+use bytes::Bytes;
+use raftkv_protocol::{
+    Answer, CheckedCommand, Command, ErrorCode, LeaseId, Lifetime, Limits, Op, Previous, Revision, Txn,
+};
+use raftkv_raft::EntryKind;
+
+use super::rig::Applier;
+use crate::store::base::Base;
+use crate::store::history::KeyRange;
+use crate::store::rules::Rules;
+use crate::store::sweep::KEYS_PER_STEP;
+use crate::store::{Applied, BaseRecords, Looked};
+
+const LEASE: LeaseId = LeaseId(7);
+const MANY: usize = KEYS_PER_STEP + 1;
+
+fn keys(prefix: &str, count: usize) -> Vec<String> {
+    (0..count).map(|number| format!("{prefix}{number:06}")).collect()
+}
+
+fn put(key: &str, lifetime: Lifetime) -> Op<'_> {
+    Op::Put {
+        key: key.as_bytes(),
+        value: b"value",
+        lifetime,
+        previous: Previous::Unwanted,
+    }
+}
+
+fn then(then: Vec<Op<'_>>) -> Command<'_> {
+    Command::Txn(Txn {
+        then,
+        ..Txn::default()
+    })
+}
+
+fn put_all(a: &mut Applier, keys: &[String], lifetime: Lifetime) {
+    for keys in keys.chunks(1000) {
+        a.apply(0, &then(keys.iter().map(|key| put(key, lifetime)).collect()));
+    }
+}
+
+fn grant(a: &mut Applier, id: LeaseId, ttl_ms: u64) {
+    a.apply(0, &Command::GrantLease { id: Some(id), ttl_ms });
+}
+
+/// A store at the highest version whose flushed records are not in memory, with `MANY` keys on `LEASE`.
+fn with_large_lease() -> Applier {
+    let mut a = Applier::with_memtables(0);
+    a.raise_version();
+    grant(&mut a, LEASE, 1000);
+    put_all(&mut a, &keys("leased", MANY), Lifetime::Lease(LEASE));
+    a.freeze();
+    a.flush_memtable();
+    a
+}
+
+/// Revisions and keys of the events after `revision`.
+fn events_after(a: &Applier, revision: Revision) -> Vec<(u64, String)> {
+    let view = a.history().view();
+    let events = view.events(Revision(revision.0 + 1), Revision(u64::MAX), KeyRange::all());
+    let events = events.unwrap().map(Result::unwrap);
+    events
+        .map(|event| {
+            (
+                event.revision.0 - revision.0,
+                String::from_utf8_lossy(&event.key).into(),
+            )
+        })
+        .collect()
+}
+
+fn at(revision: u64, keys: Vec<String>) -> Vec<(u64, String)> {
+    keys.into_iter().map(|key| (revision, key)).collect()
+}
+
+#[test]
+fn no_part_of_a_revocation_is_visible_between_its_steps() {
+    let mut a = with_large_lease();
+    let [write, revoke] = [
+        then(vec![put("other", Lifetime::Unlimited)]),
+        Command::RevokeLease { id: LEASE },
+    ]
+    .map(|command| {
+        let command = CheckedCommand::new(&command, &Limits::default()).unwrap();
+        a.entry(EntryKind::Command, 0, command.encoded().clone())
+    });
+    assert_ne!(a.store.apply(&write), Applied::Waits);
+    let before = a.store.revision();
+    let (mut steps, mut blocks) = (0, Vec::new());
+    let outcome = loop {
+        if let Applied::Done(outcome) = a.store.apply(&revoke) {
+            break outcome;
+        }
+        steps += 1;
+        blocks.extend(a.store.take_events());
+        assert_eq!(a.store.revision(), before);
+        assert_eq!(a.store.applied(), Some(write.id.index));
+        assert_eq!(a.store.look(b"leased000000"), Looked::Unknown);
+        let view = a.base().view().unwrap();
+        let of_reader = BaseRecords::read(&view, &[Bytes::from("leased000000")], None).unwrap();
+        assert_eq!(a.store.looked_up(of_reader), None);
+        let missing = a.store.missing([&revoke].into_iter());
+        let found = BaseRecords::read(&view, &[], missing.ranges).unwrap();
+        a.store.gathered(revoke.id.index, found);
+    };
+    assert!(steps > 1, "{steps} steps");
+    let (deleted, revision) = (MANY as u64, Revision(before.0 + 1));
+    assert_eq!(outcome, Some(Ok(Answer::LeaseRevoked { deleted, revision })));
+    blocks.extend(a.store.take_events());
+    let blocks = blocks
+        .iter()
+        .map(|block| (block.revisions(), block.events().len()));
+    assert_eq!(
+        blocks.collect::<Vec<_>>(),
+        [((before, before), 1), ((revision, revision), MANY)],
+        "the earlier write does not wait for the revocation"
+    );
+    assert_eq!(a.keys(), [b"other"]);
+}
+
+#[test]
+fn a_large_lease_expires_at_one_revision_before_the_command_also_after_a_restart() {
+    let mut a = with_large_lease();
+    a.put(0, "due", Some(10));
+    let before = a.store.revision();
+    a.put(1000, "leased000001", None);
+    let expected = [
+        at(1, vec!["due".into()]),
+        at(2, keys("leased", MANY)),
+        at(3, vec!["leased000001".into()]),
+    ];
+    let hash = a.store.state_hash();
+    for _ in 0..2 {
+        assert_eq!(events_after(&a, before), expected.concat());
+        assert_eq!(a.keys(), [b"leased000001"]);
+        assert_eq!(a.get(b"leased000001").map(|record| record.version), Some(1));
+        assert_eq!(a.store.state_hash(), hash);
+        a.restart();
+    }
+}
+
+#[test]
+fn a_full_lease_takes_updates_of_its_keys_and_names_the_limit_for_others() {
+    const SMALL: Rules = Rules {
+        max_keys_per_lease: 3,
+        max_swept_bytes: 20,
+        ..Rules::V2
+    };
+    let mut a = Applier::new();
+    a.store.rules = &SMALL;
+    grant(&mut a, LEASE, 1000);
+    let mut attach = |key: &str, lifetime| {
+        let outcome = a.execute(0, &then(vec![put(key, lifetime)])).unwrap();
+        outcome.err().map(|failure| {
+            assert_eq!(failure.code, ErrorCode::TooLarge);
+            failure.message
+        })
+    };
+    let leased = Lifetime::Lease(LEASE);
+    for key in ["a", "b", "c", "a"] {
+        assert_eq!(attach(key, leased), None);
+    }
+    assert!(attach("d", leased).unwrap().contains("limit of 3 keys"));
+    assert_eq!(attach("c", Lifetime::Unlimited), None);
+    assert!(
+        attach(&"e".repeat(19), leased)
+            .unwrap()
+            .contains("limit of 20 bytes")
+    );
+    for _ in 0..2 {
+        assert_eq!(attach(&"e".repeat(18), leased), None);
+    }
+}
