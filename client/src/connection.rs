@@ -13,7 +13,7 @@ use bytes::BytesMut;
 use raftkv_protocol::{
     Address, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FRAME_HEADER_BYTES, Failure, FrameDecoder,
     FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, LIFETIMES, Limits, MAX_PAGE_BYTES,
-    ProtocolError, RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker,
+    ProtocolError, RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker, USERS,
     decode_handshake_reply, decode_response, encode_hello, encode_request,
 };
 use raftkv_tls::token::{Token, is_loopback};
@@ -247,6 +247,13 @@ impl Connection {
             Request::History(_) if self.features & HISTORY == 0 => {
                 let message = format!(
                     "the server at {} is too old to list changes; upgrade all nodes",
+                    self.address
+                );
+                return Err(Failure::new(ErrorCode::BadRequest, message));
+            }
+            Request::Auth(_) if self.features & USERS == 0 => {
+                let message = format!(
+                    "the server at {} is too old to have users; upgrade all nodes",
                     self.address
                 );
                 return Err(Failure::new(ErrorCode::BadRequest, message));

@@ -37,6 +37,8 @@ impl Kind {
             | Request::Member(_)
             | Request::RaiseClusterVersion
             | Request::Scrub(ScrubCommand::Start) => Kind::Write,
+            Request::Auth(auth) if auth.is_change() => Kind::Write,
+            Request::Auth(_) => Kind::Read,
             Request::Get { consistency, .. } if consistency.is_local() => Kind::Local,
             Request::Get { .. } => Kind::Read,
             Request::Range(range) if range.consistency.is_local() => Kind::Local,
@@ -242,6 +244,7 @@ pub(crate) fn name(answer: &Answer) -> &'static str {
         Answer::SessionDone => "the end of a session's command",
         Answer::Watch(_) => "an event of a watch",
         Answer::NodeInfo(_) => "the versions of a node",
+        Answer::Auth(_) => "an answer about users",
         Answer::Scrub(_) => "the state of the scrub",
         Answer::Backup(_) => "a piece of a backup",
     }

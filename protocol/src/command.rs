@@ -5,11 +5,12 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::auth::is_guarded;
 use crate::owner::OWNED_KEY_BYTES;
 use crate::wire::append;
 use crate::{
-    Author, ClusterVersion, ErrorCode, Failure, LeaseId, Limits, MAX_TXN_KEYS, Once, Op, Owner, Revision,
-    SessionId, Txn,
+    AuthCommand, Author, ClusterVersion, ErrorCode, Failure, Guard, LeaseId, Limits, MAX_TXN_KEYS, Once, Op,
+    Owner, Revision, SessionId, Txn, split_guard,
 };
 
 /// Maximum length of an `Idempotency-Key`, in bytes.
@@ -154,6 +155,8 @@ pub enum Command<'a> {
         #[serde(borrow)]
         txn: Txn<'a>,
     },
+    /// Changes users, roles or tokens. Reserved for administrators, and not part of a session.
+    Auth(Box<AuthCommand>),
 }
 
 impl Command<'_> {
@@ -175,6 +178,7 @@ impl Command<'_> {
             | Command::CloseSession { .. }
             | Command::Scrub { .. }
             | Command::OpenSessionAs { .. } => ClusterVersion::V1,
+            Command::Auth(_) => ClusterVersion::V2,
             Command::Once { command, .. } => {
                 decode_command(command).map_or(ClusterVersion::V1, |inner| inner.cluster_version())
             }
@@ -203,11 +207,12 @@ impl CheckedCommand {
         CheckedCommand::received(encoded, limits, check)
     }
 
-    /// Like [`CheckedCommand::from_client`], but also accepts a trim of history. That has no result which a
-    /// session or an idempotency key could store.
+    /// Like [`CheckedCommand::from_client`], but also accepts a trim of history and a change of users. They have
+    /// no result which a session or an idempotency key could store.
     pub(crate) fn outside_session(encoded: Bytes, limits: &Limits) -> Result<CheckedCommand, Failure> {
         CheckedCommand::received(encoded, limits, |command, limits| match command {
             Command::KeepHistoryFrom { .. } => Ok(()),
+            Command::Auth(_) => Ok(()),
             _ => check(command, limits),
         })
     }
@@ -217,15 +222,21 @@ impl CheckedCommand {
         limits: &Limits,
         check: impl Fn(&Command<'_>, &Limits) -> Result<(), Failure>,
     ) -> Result<CheckedCommand, Failure> {
-        limits.check_request(&encoded)?;
-        let command = decode_command(&encoded).map_err(|error| {
+        let invalid = |error: CommandError| {
             Failure::new(
                 ErrorCode::BadRequest,
                 format!("the command is not valid: {error}"),
             )
-        })?;
+        };
+        let (guard, unguarded) = split_guard(&encoded).map_err(invalid)?;
+        limits.check_request(unguarded)?;
+        let command = decode_command(unguarded).map_err(invalid)?;
         check(&command, limits)?;
-        let (only_reads, cluster_version) = (only_reads(&command), version_with_size(&command, &encoded));
+        let (only_reads, mut cluster_version) =
+            (only_reads(&command), version_with_size(&command, unguarded));
+        if guard.is_some() {
+            cluster_version = cluster_version.max(ClusterVersion::V2);
+        }
         Ok(CheckedCommand {
             encoded,
             once: None,
@@ -286,6 +297,36 @@ impl CheckedCommand {
     #[must_use]
     pub fn keep_history_from(oldest: Revision) -> CheckedCommand {
         CheckedCommand::trusted(&Command::KeepHistoryFrom { oldest })
+    }
+
+    /// Creates a [`Command::Auth`]. The state machine checks its arguments.
+    #[must_use]
+    pub fn auth(command: AuthCommand) -> CheckedCommand {
+        CheckedCommand::trusted(&Command::Auth(Box::new(command)))
+    }
+
+    /// Puts a guard before the command, instead of the one that it has.
+    pub fn set_guard(&mut self, guard: &Guard) {
+        let command = split_guard(&self.encoded).map_or(&self.encoded[..], |(_, command)| command);
+        let mut out = BytesMut::with_capacity(command.len() + COMMAND_OVERHEAD_BYTES);
+        guard.write(&mut out);
+        out.extend_from_slice(command);
+        self.encoded = out.freeze();
+        self.cluster_version = self.cluster_version.max(ClusterVersion::V2);
+    }
+
+    /// Returns whether a guard precedes the command.
+    #[must_use]
+    pub fn has_guard(&self) -> bool {
+        is_guarded(&self.encoded)
+    }
+
+    /// Returns whether this is a [`Command::Auth`].
+    #[must_use]
+    pub fn changes_users(&self) -> bool {
+        // The version rules out most commands without decoding them.
+        self.cluster_version > ClusterVersion::V1
+            && matches!(decode_command(&self.encoded), Ok(Command::Auth(_)))
     }
 
     /// Creates the leader's [`Command::Scrub`].
@@ -401,6 +442,7 @@ fn grows(command: &Command<'_>) -> bool {
         | Command::OpenSession { .. }
         | Command::OpenSessionAs { .. } => true,
         Command::Txn(txn) | Command::Import { txn, .. } => txn.has_puts(),
+        Command::Auth(change) => change.grows(),
         Command::Once { command, .. } => decode_command(command).is_ok_and(|command| grows(&command)),
         Command::Delete { .. }
         | Command::Tick
@@ -430,6 +472,7 @@ fn check(command: &Command<'_>, limits: &Limits) -> Result<(), Failure> {
         Command::WallTime { .. } | Command::Authors { .. } => {
             refused("only the leader can record times and authors")
         }
+        Command::Auth(_) => refused("users cannot be changed in a session or under an idempotency key"),
         Command::Tick => refused("only the leader can advance log time"),
         Command::KeepHistoryFrom { .. } => {
             refused("history cannot be trimmed in a session or under an idempotency key")
@@ -489,6 +532,7 @@ fn check_once(idempotency_key: &[u8], command: &[u8], limits: &Limits) -> Result
         ));
     }
     match decode_command(command) {
+        Ok(_) if is_guarded(command) => refused("a guard must precede the idempotency key".to_owned()),
         Ok(Command::Once { .. }) => {
             refused("a command can be sent under only one idempotency key".to_owned())
         }
@@ -512,12 +556,12 @@ pub enum CommandError {
 }
 
 /// Decodes a command from the log, where it was checked before it was proposed. The result borrows from
-/// `encoded`.
+/// `encoded`. A [`Guard`] is skipped.
 ///
 /// # Errors
 /// If the bytes are not exactly one command of this version.
 pub fn decode_command(encoded: &[u8]) -> Result<Command<'_>, CommandError> {
-    let (command, rest) = postcard::take_from_bytes(encoded)?;
+    let (command, rest) = postcard::take_from_bytes(split_guard(encoded)?.1)?;
     match rest.len() {
         0 => Ok(command),
         count => Err(CommandError::TrailingBytes { count }),

@@ -38,8 +38,11 @@ pub const AUTHORS: u64 = 16;
 /// cluster version.
 pub const CLUSTER_VERSIONS: u64 = 32;
 
+/// Feature bit: the listener understands [`Request::Auth`](crate::Request::Auth).
+pub const USERS: u64 = 64;
+
 /// All features that this program supports.
-pub const KNOWN_FEATURES: u64 = ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS;
+pub const KNOWN_FEATURES: u64 = ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS | USERS;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.

@@ -82,6 +82,27 @@ pub struct KeySpan {
 }
 
 impl KeySpan {
+    /// Merges overlapping and adjacent spans and sorts them, so that a range across two adjacent ones lies within
+    /// one.
+    #[must_use]
+    pub fn joined(mut spans: Vec<KeySpan>) -> Vec<KeySpan> {
+        spans.sort_by(|one, other| one.from.cmp(&other.from));
+        let mut joined: Vec<KeySpan> = Vec::new();
+        for span in spans {
+            match joined.last_mut() {
+                Some(last) if last.to.as_ref().is_none_or(|to| *to >= span.from) => {
+                    // `None` is the end of all keys.
+                    last.to = match (last.to.take(), span.to) {
+                        (Some(one), Some(other)) => Some(one.max(other)),
+                        _ => None,
+                    };
+                }
+                _ => joined.push(span),
+            }
+        }
+        joined
+    }
+
     /// The range of all keys.
     #[must_use]
     pub fn all() -> KeySpan {

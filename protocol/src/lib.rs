@@ -36,6 +36,7 @@
 //! `raftkv-tls`.
 #![forbid(unsafe_code)]
 
+mod auth;
 mod author;
 mod backup;
 mod cluster_version;
@@ -60,9 +61,16 @@ mod time_text;
 mod txn;
 mod types;
 mod undo;
+mod used_leases;
 mod watch;
 mod wire;
 
+pub use auth::{
+    AuthAnswer, AuthCommand, AuthError, AuthImport, AuthRequest, AuthStatus, Guard, Identity, ImportedUser,
+    LOGIN_TOKEN_PREFIX, LoginMethod, MAX_AUTH_NAME_BYTES, MAX_PASSWORD_BYTES, Password, PasswordHash,
+    Permission, PermissionKind, ROOT, Role, RuleSource, Secret, SigningKey, StoredToken, TokenInfo, UserInfo,
+    split_guard,
+};
 pub use author::Author;
 pub use backup::{BackupPiece, BackupRequest};
 pub use cluster_version::{ClusterVersion, NodeInfo, VersionMessage};
@@ -78,7 +86,7 @@ pub use frame::{
 };
 pub use handshake::{
     AUTHORS, CLUSTER_VERSIONS, HISTORY, HandshakeReply, Hello, KNOWN_FEATURES, LIFETIMES, MAGIC,
-    PROTOCOL_VERSIONS, REQUIRED_FEATURES, ROOM_REPORTS, Rejection, RejectionCode, Speaker, Welcome,
+    PROTOCOL_VERSIONS, REQUIRED_FEATURES, ROOM_REPORTS, Rejection, RejectionCode, Speaker, USERS, Welcome,
 };
 pub use history::{
     Change, DiffPage, Difference, HistoryCursor, HistoryPage, HistoryRequest, HistorySubject,

@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    Address, BackupPiece, BackupRequest, CheckedCommand, ClusterId, DiffPage, ErrorCode, HistoryEpoch,
-    HistoryPage, HistoryRequest, LeaseId, MemberCommand, NodeId, NodeInfo, NodeName, RangePage, RangeRequest,
-    Revision, ScrubCommand, ScrubState, SessionId, TxnResult, WatchPart, WatchRequest,
+    Address, AuthAnswer, AuthRequest, BackupPiece, BackupRequest, CheckedCommand, ClusterId, DiffPage,
+    ErrorCode, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, MemberCommand, NodeId, NodeInfo, NodeName,
+    RangePage, RangeRequest, Revision, ScrubCommand, ScrubState, SessionId, TxnResult, WatchPart,
+    WatchRequest,
 };
 
 /// Consistency of a read.
@@ -95,6 +96,8 @@ pub enum Request {
     NodeInfo,
     /// Raises the cluster version to the highest one of the leader's build, if all members can apply it.
     RaiseClusterVersion,
+    /// Reads or changes users, roles and tokens, or logs in. The receiving node serves it.
+    Auth(Box<AuthRequest>),
 }
 
 /// Maximum number of leases in one answer. An answer with fewer is the last one.
@@ -227,6 +230,8 @@ pub enum Answer {
     Diff(DiffPage),
     /// Answer to [`Request::NodeInfo`] and [`Request::RaiseClusterVersion`].
     NodeInfo(NodeInfo),
+    /// Answer to [`Request::Auth`].
+    Auth(Box<AuthAnswer>),
 }
 
 /// State of a lease.

@@ -5,7 +5,7 @@
 //!                                             Write, WriteOnce               the encoded command
 //!                                             WriteBy                        the author, the encoded command
 //!                                             Member, Range, Watch, Backup   the encoded arguments
-//!                                             History                        the encoded arguments
+//!                                             History, Auth                  the encoded arguments
 //! response   ResponseHeader, then raw bytes   Found, Read                    the value
 //!                                             Members                        the list
 //!                                             Range                          remaining times to live, if requested
@@ -19,11 +19,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{append, expect_end, take};
 use crate::{
-    Answer, Author, BackupPiece, BackupRequest, CheckedCommand, ClusterId, Consistency, DiffPage, ErrorCode,
-    Failure, GroupId, Header, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, LeaseQuery, LeaseState,
-    Limits, Member, NodeId, NodeInfo, Once, ProtocolError, RangePage, RangeRequest, ReadBasis, Record,
-    Request, RequestId, Response, Revision, SESSION_WINDOW, ScrubCommand, ScrubState, SessionId, Status,
-    TxnResult, WatchControl, WatchPart, WatchRequest, Welcome, write_frame,
+    Answer, AuthAnswer, Author, BackupPiece, BackupRequest, CheckedCommand, ClusterId, Consistency, DiffPage,
+    ErrorCode, Failure, GroupId, Header, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, LeaseQuery,
+    LeaseState, Limits, Member, NodeId, NodeInfo, Once, ProtocolError, RangePage, RangeRequest, ReadBasis,
+    Record, Request, RequestId, Response, Revision, SESSION_WINDOW, ScrubCommand, ScrubState, SessionId,
+    Status, TxnResult, WatchControl, WatchPart, WatchRequest, Welcome, write_frame,
 };
 
 /// Group of every client frame today.
@@ -62,6 +62,7 @@ enum RequestKind {
     WriteBy(Option<Once>),
     NodeInfo,
     RaiseClusterVersion,
+    Auth,
 }
 
 /// Header of a response. `O` borrows for encoding and owns for decoding.
@@ -123,6 +124,7 @@ enum Outcome<S, F, T, R, W> {
     History(Box<HistoryPage>),
     Diff(Box<DiffPage>),
     NodeInfo(NodeInfo),
+    Auth(Box<AuthAnswer>),
 }
 
 /// A record without its value.
@@ -212,6 +214,10 @@ pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, reques
         Request::Status => (RequestKind::Status, &[]),
         Request::NodeInfo => (RequestKind::NodeInfo, &[]),
         Request::RaiseClusterVersion => (RequestKind::RaiseClusterVersion, &[]),
+        Request::Auth(auth) => {
+            encoded = postcard::to_allocvec(auth).expect("plain data always encodes");
+            (RequestKind::Auth, &encoded)
+        }
         Request::Member(command) => {
             encoded = postcard::to_allocvec(command).expect("plain data always encodes");
             (RequestKind::Member, &encoded)
@@ -306,6 +312,10 @@ fn request(kind: RequestKind, raw: Bytes, limits: &Limits) -> Result<Request, Fa
         RequestKind::Status => Ok(Request::Status),
         RequestKind::NodeInfo => Ok(Request::NodeInfo),
         RequestKind::RaiseClusterVersion => Ok(Request::RaiseClusterVersion),
+        RequestKind::Auth => {
+            limits.check_request(&raw)?;
+            plain(&raw, "request about users").map(Request::Auth)
+        }
         RequestKind::Member => plain(&raw, "membership change").map(Request::Member),
         RequestKind::WriteOnce(once) => command(Some(once), raw, limits).map(Request::Write),
         RequestKind::WriteBy(once) => {
@@ -466,6 +476,7 @@ fn outcome(response: &Response) -> BorrowedOutcome<'_> {
         Ok(Answer::ConditionFailed { current }) => Outcome::ConditionFailed { current: *current },
         Ok(Answer::Status(status)) => Outcome::Status(status),
         Ok(Answer::NodeInfo(info)) => Outcome::NodeInfo(info.clone()),
+        Ok(Answer::Auth(answer)) => Outcome::Auth(answer.clone()),
         Ok(Answer::Members(_)) => Outcome::Members,
         Ok(Answer::Read { record, basis }) => Outcome::Read {
             basis: *basis,
@@ -577,6 +588,7 @@ fn answer(
         Outcome::SessionOpened { session, ttl_ms } => Ok(Answer::SessionOpened { session, ttl_ms }),
         Outcome::History(page) => Ok(Answer::History(*page)),
         Outcome::Diff(page) => Ok(Answer::Diff(*page)),
+        Outcome::Auth(answer) => Ok(Answer::Auth(answer)),
         Outcome::SessionDone => Ok(Answer::SessionDone),
         Outcome::Watch(part) => Ok(Answer::Watch(part)),
         Outcome::Scrub(state) => Ok(Answer::Scrub(state)),

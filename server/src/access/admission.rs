@@ -53,7 +53,11 @@ impl Grants {
             Request::Lease(LeaseQuery::One(id)) if self.owns(Owner::of_lease(*id)) => {}
             Request::Lease(_) => self.check(Right::Read, &keys(&KeySpan::all()))?,
             // The status of a scrub reveals the number of keys, and names some of them.
-            Request::Member(_) | Request::RaiseClusterVersion | Request::Scrub(_) | Request::Backup(_) => {
+            Request::Auth(_)
+            | Request::Member(_)
+            | Request::RaiseClusterVersion
+            | Request::Scrub(_)
+            | Request::Backup(_) => {
                 return Err(self.refusal("do what is reserved for administrators"));
             }
             Request::Write(command) => {
@@ -140,6 +144,7 @@ impl Grants {
             // of history and an import are reserved for administrators.
             Command::Once { .. }
             | Command::Tick
+            | Command::Auth(_)
             | Command::WallTime { .. }
             | Command::Authors { .. }
             | Command::KeepHistoryFrom { .. }

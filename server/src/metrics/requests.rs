@@ -56,7 +56,7 @@ impl RequestKind {
             Request::Lease(_) => RequestKind::Lease,
             Request::Member(_) | Request::RaiseClusterVersion => RequestKind::Member,
             Request::Backup(_) => RequestKind::Backup,
-            Request::Status | Request::NodeInfo | Request::Scrub(_) => RequestKind::Status,
+            Request::Auth(_) | Request::Status | Request::NodeInfo | Request::Scrub(_) => RequestKind::Status,
         }
     }
 

@@ -157,6 +157,7 @@ fn size_bytes(request: &Request) -> usize {
         Request::Watch(watch) => watch.span.from.len(),
         Request::Backup(_)
         | Request::Status
+        | Request::Auth(_)
         | Request::NodeInfo
         | Request::RaiseClusterVersion
         | Request::Member(_)

@@ -1,4 +1,4 @@
-//! Messages of the services `Cluster`, `Maintenance`, `Auth` and `Health`.
+//! Messages of the services `Cluster`, `Maintenance` and `Health`.
 
 use super::{Empty, ResponseHeader};
 
@@ -74,22 +74,6 @@ messages! {
     /// Transfers leadership.
     MoveLeaderRequest {
         uint64 target_id = 1 as "targetID";
-    }
-    /// Exchanges a password for a token.
-    AuthenticateRequest {
-        string name = 1;
-        string password = 2;
-    }
-    /// The token for later calls.
-    AuthenticateResponse {
-        ResponseHeader header = 1;
-        string token = 2;
-    }
-    /// Reports whether clients can authenticate.
-    AuthStatusResponse {
-        ResponseHeader header = 1;
-        bool enabled = 2;
-        uint64 auth_revision = 3 as "authRevision";
     }
     /// Readiness of the node.
     HealthCheckResponse {

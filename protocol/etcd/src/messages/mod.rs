@@ -3,12 +3,14 @@
 
 #[macro_use]
 mod define;
+mod auth;
 mod cluster;
 mod concurrency;
 mod kv;
 mod lease;
 mod watch;
 
+pub use auth::*;
 pub use cluster::*;
 pub use concurrency::*;
 pub use kv::*;

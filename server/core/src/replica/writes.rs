@@ -407,7 +407,11 @@ impl Writes {
         proposals.splice(..0, authors);
         match core.raft.propose(now, proposals) {
             Ok(mut first) => {
-                if batch.iter().any(|write| write.hop == Hop::Last) {
+                // All nodes admit requests by their applied users.
+                if batch
+                    .iter()
+                    .any(|write| write.hop == Hop::Last || write.command.changes_users())
+                {
                     core.raft.expedite_commit_notice();
                 }
                 first.index = first.index.plus(before_first);

@@ -35,6 +35,7 @@ impl Store {
                 idempotency_key,
                 command,
             } => self.execute_once(index, idempotency_key, command),
+            Command::Auth(ref change) => Some(Ok(self.change_auth(change))),
             Command::GrantLease { id, ttl_ms } => Some(self.grant_lease(index, id, ttl_ms)),
             Command::RenewLeases { ref ids } => Some(self.renew_leases(ids)),
             Command::RevokeLease { id } => Some(self.revoke_lease(id)),

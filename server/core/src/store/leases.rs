@@ -138,6 +138,17 @@ impl Leases {
         self.keys.get(&id).into_iter().flat_map(|set| &set.keys)
     }
 
+    /// The first key of a lease that is not below `from`.
+    pub(super) fn first_key_from(&self, id: LeaseId, from: &[u8]) -> Option<&[u8]> {
+        use std::ops::Bound::{Included, Unbounded};
+        let mut later = self
+            .keys
+            .get(&id)?
+            .keys
+            .range::<[u8], _>((Included(from), Unbounded));
+        later.next().map(Key::as_bytes)
+    }
+
     pub(super) fn key_count(&self, id: LeaseId) -> usize {
         self.keys.get(&id).map_or(0, |set| set.keys.len())
     }

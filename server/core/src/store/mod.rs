@@ -58,6 +58,7 @@
 //! leases.rs        table of leases
 //! sessions.rs      table of sessions
 //! once.rs          table of idempotency keys
+//! auth.rs          table of users, roles and tokens
 //! shares.rs        quotas: the part of these tables that one client can use
 //! tables.rs        the interface and the list of these tables
 //! rules.rs         rules and limits of each cluster version
@@ -91,6 +92,7 @@
 //! snapshot/        copies of LSM store and history for other nodes and for backups
 //! ```
 
+mod auth;
 mod authors;
 pub mod base;
 mod cache;
@@ -140,6 +142,7 @@ mod txn;
 mod wall_clock;
 mod written;
 
+pub use auth::{AuthState, User};
 pub use authors::BatchAuthors;
 pub use config::StoreConfig;
 pub use empty_ranges::EmptyRange;

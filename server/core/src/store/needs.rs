@@ -23,6 +23,7 @@ pub(super) fn tell_needs<'a>(command: &Command<'a>, tell: &mut dyn FnMut(Keys<'a
             ..
         }
         | Command::Tick
+        | Command::Auth(_)
         | Command::WallTime { .. }
         | Command::Authors { .. }
         | Command::KeepHistoryFrom { .. }

@@ -159,6 +159,7 @@ fn version_1(outcome: &Outcome) -> Version1 {
             | Answer::NotFound
             | Answer::Status(_)
             | Answer::NodeInfo(_)
+            | Answer::Auth(_)
             | Answer::Members(_)
             | Answer::Read { .. }
             | Answer::Range(_)

@@ -12,6 +12,7 @@ pub(super) const LEASES: u8 = 4;
 pub(super) const ATTACHED: u8 = 5;
 pub(super) const SESSIONS: u8 = 6;
 pub(super) const REMEMBERED: u8 = 7;
+pub(super) const AUTH: u8 = 9;
 
 /// LSM key of a key's record.
 pub(super) fn record_row(key: &[u8]) -> Bytes {

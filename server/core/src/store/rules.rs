@@ -17,6 +17,10 @@ pub(super) struct Rules {
     /// Approximate maximum number of keys attached to one lease. One log entry deletes all of them.
     pub(super) max_keys_per_lease: usize,
     pub(super) max_sessions: usize,
+    /// Maximum size of all users, roles and tokens. Memory holds them, and one answer can list them.
+    pub(super) max_auth_bytes: usize,
+    pub(super) max_role_permissions: usize,
+    pub(super) max_user_roles: usize,
     /// True if large deletes are applied in steps (`sweep.rs`), and keys expire before the ranges of a command
     /// are read.
     pub(super) has_sweeps: bool,
@@ -46,6 +50,9 @@ impl Rules {
         max_leases: 4 << 20,
         max_keys_per_lease: 100_000,
         max_sessions: 100_000,
+        max_auth_bytes: 0,
+        max_role_permissions: 0,
+        max_user_roles: 0,
         has_sweeps: false,
         max_swept_keys: MAX_TXN_KEYS as u64,
         max_swept_bytes: u64::MAX,
@@ -67,6 +74,9 @@ impl Rules {
         max_answer_bytes: MAX_TXN_ANSWER_BYTES + MAX_VALUE_BYTES,
         has_fixed_size_refusals: true,
         has_all_lease_ids: true,
+        max_auth_bytes: 4 << 20,
+        max_role_permissions: 1000,
+        max_user_roles: 100,
         ..Rules::V1
     };
 

@@ -8,6 +8,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use raftkv_protocol::{LeaseId, SessionId};
 use raftkv_raft::Index;
 
+use super::auth::AuthTable;
 use super::base::{BaseView, Row};
 use super::deadlines::Deadlines;
 use super::error::StoreError;
@@ -79,6 +80,7 @@ tables! {
     leases: Leases,
     sessions: Sessions,
     once: OnceTable,
+    auth: AuthTable,
 }
 
 impl Tables {

@@ -23,6 +23,10 @@ const LEASE_ID_STEP: u64 = 0x278d_de6e_5fd2_9f05;
 impl Store {
     /// Executes an entry's command, within the session named by its stamp, if any.
     pub(super) fn execute_entry(&mut self, entry: &Entry, command: &Command<'_>) -> Option<Outcome> {
+        // A session must not store this refusal: the retry is admitted anew.
+        if let Err(refusal) = self.check_guard(entry, command) {
+            return Some(Err(refusal));
+        }
         let Some(once) = once_of(&entry.stamp) else {
             return self.execute(entry.id.index, command);
         };

@@ -102,6 +102,10 @@ impl Formed {
                     .take_request(&self.core, (now, token), &backup, deadlines, out);
                 read.into_iter().for_each(|read| self.reads.push(read));
             }
+            Request::Auth(_) => {
+                let message = "requests about users are served by the node that the client is connected to";
+                out.refuse(token, self.core.refusal(ErrorCode::BadRequest, message));
+            }
             Request::WatchControl(_) => {
                 let message = "no watch with this id exists on this connection";
                 out.refuse(token, self.core.refusal(ErrorCode::BadRequest, message));

@@ -224,7 +224,11 @@ impl Model {
                 self.oldest_kept = self.oldest_kept.max(oldest.0.min(self.revision));
                 return None;
             }
-            Command::Tick | Command::WallTime { .. } | Command::Authors { .. } | Command::Scrub { .. } => {
+            Command::Auth(_)
+            | Command::Tick
+            | Command::WallTime { .. }
+            | Command::Authors { .. }
+            | Command::Scrub { .. } => {
                 return None;
             }
         })

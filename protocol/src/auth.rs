@@ -1,0 +1,242 @@
+//! Users, roles and tokens of a cluster: what clients ask, and what they are told.
+//!
+//! The node that receives an [`AuthRequest`] hashes its password, if any. Only an [`AuthCommand`] enters the log.
+
+mod command;
+mod error;
+mod guard;
+mod permission;
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+pub use command::{AuthCommand, AuthImport, ImportedUser, Password, PasswordHash, SigningKey, StoredToken};
+pub use error::AuthError;
+pub(crate) use guard::is_guarded;
+pub use guard::{Guard, split_guard};
+pub use permission::{Permission, PermissionKind};
+
+use crate::KeySpan;
+
+/// Name of the user that must exist while authentication is enabled, and of the role that may do everything.
+pub const ROOT: &str = "root";
+
+/// Maximum length of the name of a user, role or token, in bytes.
+pub const MAX_AUTH_NAME_BYTES: usize = 255;
+
+/// Maximum length of a password, in bytes. bcrypt would ignore the rest.
+pub const MAX_PASSWORD_BYTES: usize = 72;
+
+/// Beginning of the tokens that a login by password returns.
+pub const LOGIN_TOKEN_PREFIX: &str = "rkl_";
+
+/// A password or a token. `Debug` does not show it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Secret(pub String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(..)")
+    }
+}
+
+/// A request about users, roles and tokens. It is reserved for administrators unless its description says
+/// otherwise. Every change is answered with [`AuthAnswer::Changed`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum AuthRequest {
+    /// Returns [`AuthAnswer::Status`] to any client.
+    Status,
+    /// Returns [`AuthAnswer::Identity`] to any client. It needs no leader.
+    WhoAmI,
+    /// Exchanges a password for [`AuthAnswer::LoginToken`], for any client. The token is used like any other.
+    /// The rights of the present connection stay the same.
+    Login {
+        /// Name of the user.
+        name: String,
+        /// The password.
+        password: Secret,
+    },
+    /// Returns [`AuthAnswer::Users`] with all users.
+    Users,
+    /// Returns [`AuthAnswer::Users`] with this user. Users can read their own entry.
+    User(String),
+    /// Returns [`AuthAnswer::Roles`] with all roles.
+    Roles,
+    /// Returns [`AuthAnswer::Roles`] with this role. Users can read their own roles.
+    Role(String),
+    /// Returns [`AuthAnswer::Tokens`].
+    Tokens,
+    /// Enables authentication; see [`AuthCommand::Enable`].
+    Enable,
+    /// Creates a user.
+    AddUser {
+        /// Name of the user.
+        name: String,
+        /// `None`: the user logs in only by certificate or token.
+        password: Option<Secret>,
+    },
+    /// Replaces the password of a user, and ends the user's login tokens.
+    SetPassword {
+        /// Name of the user.
+        name: String,
+        /// `None`: the user logs in only by certificate or token.
+        password: Option<Secret>,
+    },
+    /// Executes a change that needs no preparation by the node.
+    Change(AuthCommand),
+}
+
+impl AuthRequest {
+    /// Returns whether the request can change something.
+    #[must_use]
+    pub fn is_change(&self) -> bool {
+        match self {
+            AuthRequest::Status
+            | AuthRequest::WhoAmI
+            | AuthRequest::Login { .. }
+            | AuthRequest::Users
+            | AuthRequest::User(_)
+            | AuthRequest::Roles
+            | AuthRequest::Role(_)
+            | AuthRequest::Tokens => false,
+            AuthRequest::Enable
+            | AuthRequest::AddUser { .. }
+            | AuthRequest::SetPassword { .. }
+            | AuthRequest::Change(_) => true,
+        }
+    }
+}
+
+/// Answer to an [`AuthRequest`] or an [`AuthCommand`]. Lists are ordered by name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum AuthAnswer {
+    /// The request contradicts the present users and roles; nothing was changed.
+    Refused(AuthError),
+    /// The change was applied, or was in effect already.
+    Changed {
+        /// The auth revision afterwards.
+        revision: u64,
+    },
+    /// State of authentication.
+    Status(AuthStatus),
+    /// The client of this connection.
+    Identity(Identity),
+    /// A token that all nodes accept until the user gets a new password or is deleted, or authentication is
+    /// disabled.
+    LoginToken(Secret),
+    /// Users.
+    Users(Vec<UserInfo>),
+    /// Roles.
+    Roles(Vec<Role>),
+    /// All named tokens.
+    Tokens(Vec<TokenInfo>),
+}
+
+/// The rules that decide about the clients of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum RuleSource {
+    /// There are none: every client may do everything.
+    #[default]
+    None,
+    /// The node's file of `--access`.
+    File,
+    /// The users of the cluster: authentication is enabled.
+    Users,
+}
+
+/// State of authentication.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AuthStatus {
+    /// The rules at the answering node.
+    pub rules: RuleSource,
+    /// The auth revision: 1 at first, plus 1 for each change except [`AuthCommand::Enable`].
+    pub revision: u64,
+    /// Keys that all clients may read while authentication is enabled.
+    pub public: Vec<Permission>,
+}
+
+/// The way in which a client has identified itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum LoginMethod {
+    /// The client is anonymous.
+    #[default]
+    None,
+    /// A certificate.
+    Certificate,
+    /// A long-lived token.
+    Token,
+    /// A password, or the token of a login by password.
+    Password,
+}
+
+/// A client and its rights.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Identity {
+    /// Name of the client; `None`: it is anonymous.
+    pub name: Option<String>,
+    /// Origin of the name.
+    pub method: LoginMethod,
+    /// The rules at the answering node.
+    pub rules: RuleSource,
+    /// True if the client may do everything.
+    pub is_administrator: bool,
+    /// Roles of the user.
+    pub roles: Vec<String>,
+    /// Keys that the client may read, ascending.
+    pub reads: Vec<KeySpan>,
+    /// Keys that the client may write, ascending.
+    pub writes: Vec<KeySpan>,
+    /// Expiry of the client's token, in seconds since 1970.
+    pub expires: Option<u64>,
+}
+
+/// A user, without the hash of the password.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct UserInfo {
+    /// Name of the user.
+    pub name: String,
+    /// Names of the roles, ascending.
+    pub roles: Vec<String>,
+    /// True if the user can log in by password.
+    pub has_password: bool,
+}
+
+/// A named set of permissions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Role {
+    /// Name of the role.
+    pub name: String,
+    /// The permissions, ascending by first key.
+    pub permissions: Vec<Permission>,
+}
+
+impl Role {
+    /// Creates a role.
+    #[must_use]
+    pub fn new(name: String, permissions: Vec<Permission>) -> Role {
+        Role { name, permissions }
+    }
+}
+
+/// A named token, without its hash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TokenInfo {
+    /// Name of the token.
+    pub name: String,
+    /// The user that it identifies.
+    pub user: String,
+    /// Time of its creation or import, in seconds since 1970.
+    pub created: u64,
+    /// Time from which it is invalid, in seconds since 1970.
+    pub expires: Option<u64>,
+}
