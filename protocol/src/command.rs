@@ -157,6 +157,12 @@ pub enum Command<'a> {
     },
     /// Changes users, roles or tokens. Reserved for administrators, and not part of a session.
     Auth(Box<AuthCommand>),
+    /// A client's compaction: trims the history before `oldest`, and refuses all watches from there. Fails for a
+    /// future revision, and for one that a client has compacted. Reserved for administrators.
+    Compact {
+        /// The oldest revision that stays readable.
+        oldest: Revision,
+    },
 }
 
 impl Command<'_> {
@@ -178,7 +184,7 @@ impl Command<'_> {
             | Command::CloseSession { .. }
             | Command::Scrub { .. }
             | Command::OpenSessionAs { .. } => ClusterVersion::V1,
-            Command::Auth(_) => ClusterVersion::V2,
+            Command::Auth(_) | Command::Compact { .. } => ClusterVersion::V2,
             Command::Once { command, .. } => {
                 decode_command(command).map_or(ClusterVersion::V1, |inner| inner.cluster_version())
             }
@@ -449,6 +455,7 @@ fn grows(command: &Command<'_>) -> bool {
         | Command::WallTime { .. }
         | Command::Authors { .. }
         | Command::KeepHistoryFrom { .. }
+        | Command::Compact { .. }
         | Command::RenewLeases { .. }
         | Command::RevokeLease { .. }
         | Command::RenewSession { .. }
@@ -502,7 +509,8 @@ fn check(command: &Command<'_>, limits: &Limits) -> Result<(), Failure> {
                 ids.len()
             ),
         )),
-        Command::RenewLeases { .. }
+        Command::Compact { .. }
+        | Command::RenewLeases { .. }
         | Command::RevokeLease { .. }
         | Command::RenewSession { .. }
         | Command::CloseSession { .. } => Ok(()),

@@ -148,6 +148,7 @@ impl Grants {
             | Command::WallTime { .. }
             | Command::Authors { .. }
             | Command::KeepHistoryFrom { .. }
+            | Command::Compact { .. }
             | Command::Import { .. }
             | Command::Scrub { .. } => Err(self.refusal("send this command")),
         }

@@ -172,6 +172,11 @@ impl Settings {
         others.map(|setting| format!("--{} {} ({})", setting.name, setting.text(), setting.source))
     }
 
+    /// Returns whether a flag, a variable or the file gives this setting a value, even the default one.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.explicit().any(|setting| setting.name == name)
+    }
+
     fn explicit(&self) -> impl Iterator<Item = &Setting> {
         self.all
             .iter()

@@ -2,7 +2,7 @@
 
 use raftkv_etcd::Code;
 use raftkv_etcd::messages::{CompactionRequest, Done};
-use raftkv_protocol::{CheckedCommand, Request, Revision};
+use raftkv_protocol::{CheckedCommand, ClusterVersion, Command, Request, Revision};
 
 use super::session::Session;
 use super::{Result, errors, records};
@@ -14,6 +14,20 @@ pub(super) async fn compact(session: &Session, request: CompactionRequest) -> Re
     if oldest > service.catch_up().await?.revision {
         return Err(errors::FUTURE_REVISION);
     }
+    if service.node.state().cluster_version() >= ClusterVersion::V2 {
+        session.write(&Command::Compact { oldest }).await?;
+    } else {
+        trim_at_version_1(session, oldest, trim).await?;
+    }
+    // Reads of the past are local, so a follower must apply the entry before the client continues.
+    Ok(Done {
+        header: records::header(&service.catch_up().await?),
+    })
+}
+
+/// At cluster version 1 the store cannot tell a client's compaction from a trim of the leader.
+async fn trim_at_version_1(session: &Session, oldest: Revision, trim: Request) -> Result<()> {
+    let service = &session.service;
     if Some(oldest) <= service.compacted_at() {
         return Err(errors::COMPACTED);
     }
@@ -25,8 +39,5 @@ pub(super) async fn compact(session: &Session, request: CompactionRequest) -> Re
         ),
         _ => status,
     })?;
-    // Reads of the past are local, so a follower must apply the entry before the client continues.
-    Ok(Done {
-        header: records::header(&service.catch_up().await?),
-    })
+    Ok(())
 }

@@ -50,6 +50,7 @@ impl Leader {
 pub(crate) struct NodeState {
     leader: watch::Sender<Leader>,
     oldest_revision: AtomicU64,
+    compacted: AtomicU64,
     cluster_version: AtomicU8,
 }
 
@@ -57,6 +58,7 @@ impl NodeState {
     /// Publishes the term of the known leader, and the numbers of the store.
     pub(super) fn publish(&self, leader_term: Option<Term>, leader_wait: Duration, store: Option<&Store>) {
         if let Some(store) = store {
+            self.compacted.store(store.compacted().0, Ordering::Release);
             self.oldest_revision
                 .store(store.oldest_kept().0, Ordering::Release);
             self.cluster_version
@@ -78,6 +80,11 @@ impl NodeState {
     /// The oldest readable revision, as agreed by the members.
     pub(crate) fn oldest_revision(&self) -> Revision {
         Revision(self.oldest_revision.load(Ordering::Acquire))
+    }
+
+    /// See [`Store::compacted`].
+    pub(crate) fn compacted(&self) -> Revision {
+        Revision(self.compacted.load(Ordering::Acquire))
     }
 
     /// The cluster version as of the last applied entry; 1 before the node belongs to a cluster.

@@ -19,7 +19,7 @@ use crate::error::ServerError;
 use crate::log::LogConfig;
 use crate::native::{self, ListenerContext};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent};
-use crate::replica::{Event, Node, NodeConfig};
+use crate::replica::{Event, HistoryDefaults, Node, NodeConfig};
 use crate::runtime::{
     Calls, Clients, Inbox, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, WatchRegistry,
 };
@@ -34,6 +34,7 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 /// Settings and resources of the thread.
 pub(super) struct NodeSetup {
     pub(super) node: NodeConfig,
+    pub(super) history_defaults: HistoryDefaults,
     pub(super) identity: Identity,
     pub(super) limits: Limits,
     pub(super) bounds: Bounds,
@@ -116,7 +117,8 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         log_events.know(membership);
         context.know_members(membership);
     }
-    let node = Node::new(setup.node, storage.restored, seed()?, clock.now())?;
+    let mut node = Node::new(setup.node, storage.restored, seed()?, clock.now())?;
+    node.set_history_defaults(setup.history_defaults);
     let disk = storage.disk.clone();
     if disk.note_start() {
         tracing::warn!(

@@ -12,13 +12,13 @@ use super::node_thread::{self, NodeSetup};
 use super::signals::{self, StopSignals};
 use super::{storage, systemd};
 use crate::access::AccessFile;
-use crate::config::{Bounds, Config, Flags, HostPort, Invocation, LimitFlags, NodeTrustFlags};
+use crate::config::{Bounds, Config, Flags, HostPort, Invocation, LimitFlags, NodeTrustFlags, Settings};
 use crate::error::ServerError;
 use crate::http::{self, HttpPort, HttpServer, HttpSettings, Served};
 use crate::logging::flush_logging;
 use crate::native;
 use crate::queues::{EventQueue, LoopEvent};
-use crate::replica::NodeConfig;
+use crate::replica::{HistoryDefaults, NodeConfig};
 use crate::runtime::{MemoryBudget, NodeHandle, reply_batch};
 use crate::transport::{FileBudget, Identity, Tls, open_files};
 
@@ -120,6 +120,7 @@ impl Server {
         let (end, ended) = oneshot::channel();
         let setup = NodeSetup {
             node: node_config(config, &identity),
+            history_defaults: more.history_defaults,
             identity,
             limits,
             bounds,
@@ -238,6 +239,7 @@ pub fn run_invocation(invocation: &Invocation, config: &Config) -> Result<(), Se
     let more = MoreFlags {
         trust: invocation.node_trust.clone(),
         limits: invocation.limits,
+        history_defaults: history_defaults(&invocation.settings),
     };
     run_with(&invocation.flags, config, &more)
 }
@@ -247,6 +249,16 @@ pub fn run_invocation(invocation: &Invocation, config: &Config) -> Result<(), Se
 struct MoreFlags {
     trust: NodeTrustFlags,
     limits: LimitFlags,
+    history_defaults: HistoryDefaults,
+}
+
+fn history_defaults(settings: &Settings) -> HistoryDefaults {
+    let mut defaults = HistoryDefaults::default();
+    defaults.age = !settings.is_set("history-seconds");
+    defaults.events = !settings.is_set("history-events");
+    defaults.bytes = !settings.is_set("history-mib");
+    defaults.max_files = open_files::for_history();
+    defaults
 }
 
 fn run_with(flags: &Flags, config: &Config, more: &MoreFlags) -> Result<(), ServerError> {

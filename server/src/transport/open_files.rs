@@ -27,6 +27,11 @@ pub(crate) fn raise_limit() {
     }
 }
 
+/// Number of files up to which history can exceed its default limits, after [`raise_limit`]; `None`: any.
+pub(crate) fn for_history() -> Option<u64> {
+    getrlimit(Resource::Nofile).maximum.map(|limit| limit / 4)
+}
+
 /// Budget of open files for clients' connections on all ports. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct FileBudget(Arc<Shared>);

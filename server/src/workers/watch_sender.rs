@@ -69,6 +69,8 @@ pub(crate) enum Delivery {
 pub(crate) struct Beginning {
     pub(crate) key: WatchKey,
     pub(crate) begin: Begin,
+    /// See [`Store::trimmed_before`](crate::store::Store::trimmed_before).
+    pub(crate) trimmed_before: Option<Revision>,
     pub(crate) header: Header,
     /// The state for its snapshot: the memtables' part, and a view of the LSM store.
     pub(crate) snapshot: Option<(MemoryView, LsmView)>,

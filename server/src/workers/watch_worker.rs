@@ -202,13 +202,19 @@ impl Worker {
         let Beginning {
             key,
             begin,
+            trimmed_before,
             header,
             snapshot,
             sink,
         } = beginning;
         self.header = header;
         let state = snapshot.map(|(memory, base)| memory.over(base)).transpose()?;
-        let id = self.hub.begin(self.clock.now(), &begin, &mut self.output);
+        let id = self.hub.begin_or_resume(
+            self.clock.now(),
+            (&begin, trimmed_before),
+            &self.reader,
+            &mut self.output,
+        )?;
         if let Sink::Set(_) = sink {
             self.hub.limit_by_queue_only(id);
         }

@@ -20,7 +20,9 @@ use super::outbox::Outbox;
 use super::peers::Presences;
 use super::peers::may_grow;
 use super::space::Space;
-use super::{Effect, NodeConfig, Quarantine, ReceivedState, Restored, RestoredState, SnapshotNumber};
+use super::{
+    Effect, HistoryDefaults, NodeConfig, Quarantine, ReceivedState, Restored, RestoredState, SnapshotNumber,
+};
 use crate::store::{PageNumber, Store, StoreNumber};
 
 /// Shared state of a node that belongs to a cluster.
@@ -35,6 +37,7 @@ pub(super) struct Core {
     pub(super) presences: Presences,
     pub(super) clock: LogClock,
     pub(super) space: Space,
+    pub(super) history_defaults: HistoryDefaults,
     /// Finding that made this replica stop serving, if it has diverged.
     pub(super) quarantine: Option<Quarantine>,
     /// Latest time for which it is proven that the store contains everything acknowledged before.
@@ -99,6 +102,7 @@ impl Core {
             members,
             clock: LogClock::restored(log.log_times),
             space: Space::new(config.retention.reserve_bytes),
+            history_defaults: HistoryDefaults::default(),
             quarantine: quarantine.filter(|_| !mutant("quarantine_forgotten_at_restart")),
             fresh_as_of: None,
             next_page: PageNumber(1),

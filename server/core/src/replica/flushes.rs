@@ -24,10 +24,11 @@ use raftkv_raft::{Entry, EntryId, EntryKind, Index, RoleName, Term, Time};
 use super::config::RetentionConfig;
 use super::core::Core;
 use super::history_age::HistoryAge;
+use super::history_limits::oldest_within_limits;
 use super::outbox::Outbox;
 use super::throttle::FlushRate;
 use super::{Effect, LogEvent};
-use crate::store::history::{HistoryLimits, HistoryStatistics};
+use crate::store::history::HistoryStatistics;
 use crate::store::{ImmutableMemtable, MemtableNumber, StoreNumber};
 
 /// Approximate number of points at which the retained part of the log can be cut.
@@ -431,7 +432,7 @@ impl FlushCycle {
     /// Proposes that all members trim history beyond its limits. Proposed once: further flushes may follow
     /// before it is decided, and superfluous entries would cause further flushes.
     fn propose_trim(&mut self, core: &mut Core, now: Time, history: &HistoryStatistics) {
-        if let Some(oldest) = self.oldest_to_keep(core, history) {
+        if let Some(oldest) = self.oldest_to_keep(core, now, history) {
             self.propose_keeping_from(core, now, oldest);
         }
     }
@@ -454,15 +455,11 @@ impl FlushCycle {
         }
     }
 
-    fn oldest_to_keep(&self, core: &Core, history: &HistoryStatistics) -> Option<Revision> {
-        let mut limits = core.config.retention.history;
-        if core.space.is_low() {
-            limits.max_bytes = 0;
-        }
+    fn oldest_to_keep(&self, core: &Core, now: Time, history: &HistoryStatistics) -> Option<Revision> {
         // A node without disk space for before-images has less history than agreed. The agreed limit is used,
         // so that all nodes answer alike.
         let kept = history.oldest_kept;
-        let within = oldest_within(history, limits, core.store.log_time_us());
+        let within = oldest_within_limits(core, now, history);
         let oldest = within.map_or(kept, |within| within.max(kept));
         // The current state always remains: a higher revision would be proposed again after each flush,
         // forever.
@@ -504,28 +501,6 @@ fn gives_history_up(entry: &Entry) -> bool {
     entry.kind == EntryKind::Command
         && matches!(
             decode_command(&entry.payload),
-            Ok(Command::KeepHistoryFrom { .. })
+            Ok(Command::KeepHistoryFrom { .. } | Command::Compact { .. })
         )
-}
-
-/// Returns the oldest revision that remains when history files are deleted, oldest first, until the limits
-/// hold; `None` if the limits hold already.
-fn oldest_within(history: &HistoryStatistics, limits: HistoryLimits, now_us: u64) -> Option<Revision> {
-    let (mut bytes, mut events) = (history.bytes, history.events);
-    let flushed = history.memtables.iter().filter(|memtable| memtable.is_flushed);
-    let newest = flushed.clone().next_back()?.number;
-    let mut oldest = None;
-    for memtable in flushed.take_while(|memtable| memtable.number < newest) {
-        let is_young = now_us.saturating_sub(memtable.log_times_us.1) <= limits.max_age_us;
-        if is_young && events <= limits.max_events && bytes <= limits.max_bytes {
-            break;
-        }
-        events -= memtable.events;
-        bytes -= memtable.event_bytes + memtable.image_bytes;
-        oldest = memtable
-            .revisions
-            .map(|(_, last)| Revision(last.0 + 1))
-            .or(oldest);
-    }
-    oldest
 }

@@ -12,6 +12,7 @@ use raftkv_raft::simulation::mark;
 use raftkv_raft::{RoleName, Time};
 
 use super::core::Core;
+use super::history_limits::age_applies_from_us;
 use crate::store::Store;
 
 /// Number of marks within the retention time. They are never closer than [`LEAST_INTERVAL`].
@@ -108,7 +109,7 @@ impl HistoryAge {
         if core.raft.role() != RoleName::Leader {
             return Time::NEVER;
         }
-        let due = core.clock.when(self.next_us());
+        let due = core.clock.when(self.next_us().max(age_applies_from_us(core)));
         due.max(self.proposed_at.after(LEAST_INTERVAL))
     }
 }

@@ -125,6 +125,7 @@ mod flushes;
 mod formed;
 mod forwarding;
 mod history_age;
+mod history_limits;
 mod history_read;
 mod integrity;
 mod kept_states;
@@ -157,6 +158,7 @@ pub use config::{NodeConfig, Restored, RestoredLog, RestoredState, RetentionConf
 pub use event::{
     Effect, Event, ForwardOutcome, Hop, LookupNumber, PartTaken, ReceivedState, SnapshotNumber, Token,
 };
+pub use history_limits::HistoryDefaults;
 pub use integrity::{CompletePass, Finding, Hashes, Quarantine, ScrubConfig, ScrubStatus};
 pub use log_event::{LogEvent, Trouble};
 pub use node::Node;

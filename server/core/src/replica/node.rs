@@ -10,6 +10,7 @@ use raftkv_raft::{self as raft, RestoreError, Time};
 use super::bootstrap::Bootstrapped;
 use super::bootstrapping::Bootstrapping;
 use super::formed::Formed;
+use super::history_limits::HistoryDefaults;
 use super::outbox::Outbox;
 use super::peers::{ignored_flags, may_grow, not_named};
 use super::{Effect, Event, Hop, LogEvent, NodeConfig, Quarantine, Restored, ScrubStatus, Token};
@@ -28,6 +29,7 @@ pub struct Node {
     admission: Admission,
     /// See [`Event::WallClock`].
     wall_origin_us: Option<u64>,
+    history_defaults: HistoryDefaults,
     out: Outbox,
 }
 
@@ -122,8 +124,17 @@ impl Node {
             phase,
             admission: Admission::Open,
             wall_origin_us: None,
+            history_defaults: HistoryDefaults::default(),
             out,
         })
+    }
+
+    /// Tells the node which limits of history are defaults, and can give way to clients that compact it.
+    pub fn set_history_defaults(&mut self, defaults: HistoryDefaults) {
+        self.history_defaults = defaults;
+        if let Phase::Formed(formed) = &mut self.phase {
+            formed.core.history_defaults = defaults;
+        }
     }
 
     /// Handles an event. The resulting effects are returned by the next [`Node::poll`].
@@ -475,6 +486,7 @@ impl Node {
         if let Some(origin_us) = self.wall_origin_us {
             formed.core.clock.set_wall_origin(origin_us);
         }
+        formed.core.history_defaults = self.history_defaults;
         if *author == Author::Itself {
             formed.announce(&mut self.out);
             self.out

@@ -1,6 +1,8 @@
 //! Disk space for writes. Puts are refused before the disk is full, so that deletes, flushes and compactions
 //! always have enough.
 
+use raftkv_raft::Time;
+
 use super::DiskStatistics;
 
 /// Free space before the first measurement.
@@ -15,6 +17,9 @@ const WRITTEN_FOR_EACH: u64 = 4;
 const IMAGES_OF_FREE: u64 = 4;
 const LEAST_IMAGES_OF_RESERVE: u64 = 32;
 const MOST_IMAGES_OF_RESERVE: u64 = 4;
+
+/// History beyond its default limits leaves this fraction of its possible space to data and to merges of tables.
+const LEFT_BY_HISTORY: u64 = 4;
 
 /// Free space, as far as the acceptance of writes is concerned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +39,8 @@ pub(super) struct Space {
     /// Maximum space that the writes accepted since the last measurement may have used.
     spent_bytes: u64,
     reserve_bytes: u64,
+    /// Time until which the disk of another member counts as nearly full.
+    member_low_until: Time,
 }
 
 impl Space {
@@ -44,6 +51,7 @@ impl Space {
             free_bytes: UNKNOWN,
             spent_bytes: 0,
             reserve_bytes,
+            member_low_until: Time(0),
         }
     }
 
@@ -65,6 +73,23 @@ impl Space {
 
     pub(super) fn is_low(self) -> bool {
         self.room == Room::Low
+    }
+
+    /// Records that another member has reported a nearly full disk.
+    pub(super) fn note_low_member(&mut self, until: Time) {
+        self.member_low_until = until;
+    }
+
+    pub(super) fn is_low_anywhere(self, now: Time) -> bool {
+        self.is_low() || now < self.member_low_until
+    }
+
+    /// Size up to which history can exceed its default limits, if it has `history_bytes` now. Puts are far from
+    /// being refused at that size.
+    pub(super) fn most_history_bytes(self, history_bytes: u64) -> u64 {
+        let possible = self.free_bytes.saturating_add(history_bytes);
+        let possible = possible.saturating_sub(self.reserve_bytes.saturating_mul(2));
+        possible - possible / LEFT_BY_HISTORY
     }
 
     pub(super) fn statistics(self) -> DiskStatistics {
@@ -139,6 +164,15 @@ mod tests {
             space.measured(free_bytes);
             assert_eq!(space.is_low(), is_low, "{free_bytes} bytes are free");
         }
+    }
+
+    #[test]
+    fn history_leaves_twice_the_reserve_and_a_quarter_of_the_rest() {
+        let mut space = Space::new(100);
+        space.measured(700);
+        assert_eq!(space.most_history_bytes(300), 600);
+        space.note_low_member(Time(5));
+        assert_eq!([4, 5].map(|now| space.is_low_anywhere(Time(now))), [true, false]);
     }
 
     #[test]

@@ -112,10 +112,11 @@ impl Watches {
         }
     }
 
-    /// Starts a watch, now that the local state is recent enough.
+    /// Starts a watch, now that the local state is recent enough. The watch thread decides about a start that
+    /// only the leader has trimmed (`watch/resuming.rs`).
     pub(super) fn begin(&self, core: &Core, token: Token, request: WatchRequest, out: &mut Outbox) {
         if let WatchStart::Revision(from) = request.start
-            && from < core.store.oldest_kept()
+            && from < core.store.compacted()
         {
             mark("watch refused, its begin is not kept");
             let failure = compacted(from, core.store.oldest_kept());

@@ -49,6 +49,7 @@ impl Store {
             Command::CloseSession { session } => Some(self.close_session(session)),
             // `Store::apply` records times and authors.
             Command::Tick | Command::WallTime { .. } | Command::Authors { .. } => None,
+            Command::Compact { oldest } => Some(self.compact(oldest)),
             Command::KeepHistoryFrom { oldest } => {
                 self.keep_history_from(oldest);
                 None
@@ -138,6 +139,7 @@ impl Store {
             self.effects.add(kind::TXN, self.revision.0);
             self.carry_out(key, change, self.revision);
             self.keep_history_from(floor);
+            self.tables.compactions.note_import(floor);
         }
         Ok(Answer::Txn(TxnResult {
             revision: self.revision,
@@ -240,7 +242,7 @@ impl Store {
         self.effects.add_bytes(key);
     }
 
-    fn keep_history_from(&mut self, oldest: Revision) {
+    pub(super) fn keep_history_from(&mut self, oldest: Revision) {
         // Revisions above the current one do not exist yet and cannot be trimmed.
         let oldest = oldest.min(self.revision);
         if oldest == self.revision {

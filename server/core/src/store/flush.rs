@@ -26,6 +26,7 @@ use super::memtables::ImmutableMemtable;
 use super::record::{SlotRef, Stored};
 use super::rows;
 use super::state::record_of_row;
+use super::trimmed::summary_row;
 use crate::disk::Disk;
 
 /// Number of keys in the first lookup. Large enough to start a walk through the tables of the LSM store
@@ -63,12 +64,14 @@ pub fn flush_memtable<B: Base, D: Disk>(
         key: Bytes::from_static(flush_metadata::ROW_KEY),
         value: Some(immutable.flush_metadata().encode()),
     };
+    let view = base.view()?;
+    let summary = summary_row(immutable, &view)?;
     let last: Box<dyn Iterator<Item = Row> + '_> =
-        Box::new(std::iter::once(flush_metadata).chain(immutable.table_rows()));
+        Box::new(std::iter::once(flush_metadata).chain(inserted(summary, immutable.table_rows())));
     let held = immutable.layer().whole();
     let mut flushed = FlushRows {
         held,
-        view: base.view()?,
+        view,
         oldest_kept: immutable.flush_metadata().oldest_kept.min(images.oldest_kept()),
         images: Some(images),
         next_chunk: FIRST_KEYS,
@@ -83,6 +86,15 @@ pub fn flush_memtable<B: Base, D: Disk>(
     }
     base.ingest(&mut flushed)?;
     Ok(flushed.report)
+}
+
+/// Adds `row` to ascending rows at its place.
+fn inserted(mut row: Option<Row>, rows: impl Iterator<Item = Row>) -> impl Iterator<Item = Row> {
+    let mut rows = rows.peekable();
+    std::iter::from_fn(move || {
+        let is_next = |row: &mut Row| rows.peek().is_none_or(|next| row.key < next.key);
+        row.take_if(is_next).or_else(|| rows.next())
+    })
 }
 
 /// Replaces the flush metadata of an LSM store that contains the complete state, so that the state can

@@ -58,6 +58,7 @@
 //! leases.rs        table of leases
 //! sessions.rs      table of sessions
 //! once.rs          table of idempotency keys
+//! compactions.rs   table of the compactions and imports of clients
 //! auth.rs          table of users, roles and tokens
 //! shares.rs        quotas: the part of these tables that one client can use
 //! tables.rs        the interface and the list of these tables
@@ -74,6 +75,8 @@
 //! empty_ranges.rs  key ranges that are known to be empty
 //! page.rs          one page of a range, from a snapshot view or from history
 //! history_page.rs  one page of the changes of a key, or of a diff
+//! trimmed.rs       changes that a watch may have missed before history begins
+//! summary.rs       bounded summary of all changes
 //! scrub.rs         hash of stored records, for comparison with other replicas
 //! flush.rs         flush of a memtable to the LSM store
 //! pressure.rs      speed of a flush
@@ -96,6 +99,7 @@ mod auth;
 mod authors;
 pub mod base;
 mod cache;
+mod compactions;
 mod config;
 mod deadlines;
 mod effects;
@@ -133,11 +137,13 @@ mod sessions;
 mod shares;
 pub mod snapshot;
 mod state;
+mod summary;
 mod sweep;
 mod tables;
 mod tenure;
 #[cfg(test)]
 mod tests;
+mod trimmed;
 mod txn;
 mod wall_clock;
 mod written;
@@ -170,4 +176,5 @@ pub use scrub::{OpenedScrub, ScrubJob, ScrubNumber, ScrubWanted, Scrubbed};
 pub use state::{MemoryView, Overtaken, State, flush_metadata_in, record_in, records_of};
 pub use sweep::{Portion, PortionWanted};
 pub use tables::{Tables, tables_in};
+pub(crate) use trimmed::TrimmedChanges;
 pub use wall_clock::{BeforeFirstRecord, WallClock, WallTime};

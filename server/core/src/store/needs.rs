@@ -27,6 +27,7 @@ pub(super) fn tell_needs<'a>(command: &Command<'a>, tell: &mut dyn FnMut(Keys<'a
         | Command::WallTime { .. }
         | Command::Authors { .. }
         | Command::KeepHistoryFrom { .. }
+        | Command::Compact { .. }
         | Command::GrantLease { .. }
         | Command::RenewLeases { .. }
         | Command::RevokeLease { .. }

@@ -12,7 +12,14 @@ pub(super) const LEASES: u8 = 4;
 pub(super) const ATTACHED: u8 = 5;
 pub(super) const SESSIONS: u8 = 6;
 pub(super) const REMEMBERED: u8 = 7;
+pub(super) const TRIMMED: u8 = 8;
 pub(super) const AUTH: u8 = 9;
+
+/// LSM key of the last compaction and import.
+pub(super) const COMPACTIONS_ROW: &[u8] = &[TRIMMED, 0];
+
+/// LSM key of the summary of changes.
+pub(super) const SUMMARY_ROW: &[u8] = &[TRIMMED, 1];
 
 /// LSM key of a key's record.
 pub(super) fn record_row(key: &[u8]) -> Bytes {

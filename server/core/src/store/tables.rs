@@ -10,6 +10,7 @@ use raftkv_raft::Index;
 
 use super::auth::AuthTable;
 use super::base::{BaseView, Row};
+use super::compactions::Compactions;
 use super::deadlines::Deadlines;
 use super::error::StoreError;
 use super::key::Key;
@@ -80,6 +81,7 @@ tables! {
     leases: Leases,
     sessions: Sessions,
     once: OnceTable,
+    compactions: Compactions,
     auth: AuthTable,
 }
 

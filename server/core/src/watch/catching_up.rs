@@ -99,7 +99,7 @@ impl Hub {
         match read {
             WindowRead::Compacted { oldest_kept } => {
                 self.reading = None;
-                self.give_up_below(oldest_kept, out);
+                self.resume_or_end_below(oldest_kept, records, out)?;
             }
             WindowRead::Events { events, through } => {
                 assert!(through <= self.head, "events are applied before they are read");
@@ -149,13 +149,26 @@ impl Hub {
         positions.filter(|next| *next >= oldest_kept).min()
     }
 
-    fn give_up_below(&mut self, oldest_kept: Revision, out: &mut Output) {
+    /// Handles the watches whose next events have left history.
+    fn resume_or_end_below(
+        &mut self,
+        oldest_kept: Revision,
+        records: &impl Records,
+        out: &mut Output,
+    ) -> Result<(), StoreError> {
         let below = self.ready.range(..(oldest_kept, WatchId(0)));
         let below: Vec<_> = below.copied().collect();
-        for (next, id) in below {
-            mark("watch: what it lacks is not kept any more");
-            self.end(id, Some(compacted(next, oldest_kept)), out);
+        for (from, id) in below {
+            let group = self.watches.get(id.0).expect("a ready watch exists").group;
+            let next = records.next_change(&self.groups.wish(group).span, from, oldest_kept)?;
+            if next >= oldest_kept {
+                self.move_to(id, next.min(Revision(self.head.0 + 1)));
+            } else {
+                mark("watch: what it lacks is not kept any more");
+                self.end(id, Some(compacted(from, oldest_kept)), out);
+            }
         }
+        Ok(())
     }
 
     /// Next page of a snapshot to read; the result is passed to [`Hub::page_read`]. Watches take turns.

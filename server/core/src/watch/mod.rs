@@ -35,6 +35,7 @@
 //! catching_up.rs  windows of history, pages of snapshots         groups.rs  watches with the same request
 //! index.rs        finds the ranges that contain a key            slots.rs   a table with stable ids
 //! reader.rs       reads records, windows and pages from history and the LSM store
+//! resuming.rs     watches that begin before the retained history
 //! ```
 
 mod catching_up;
@@ -47,6 +48,7 @@ mod phases;
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
 mod reader;
+mod resuming;
 mod slots;
 #[cfg(test)]
 mod tests;

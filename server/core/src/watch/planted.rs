@@ -15,6 +15,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a watch without credit skips the event that it could not receive",
     ),
     (
+        "watch_resumed_past_a_change",
+        "a watch from a trimmed revision resumes although its keys have changed",
+    ),
+    (
         "watch_progress_ahead_of_events",
         "progress contains a revision that is not applied yet",
     ),

@@ -1,15 +1,17 @@
 //! Reads data for the hub: windows of history, pages of a snapshot, and the records of events.
 
 use std::cell::OnceCell;
+use std::sync::{Mutex, MutexGuard};
 
-use raftkv_protocol::{KeyValue, Record, Revision};
+use raftkv_protocol::{KeySpan, KeyValue, Record, Revision};
 
 use super::catching_up::{Page, PageWanted, Window, WindowRead};
 use crate::disk::Disk;
 use crate::store::base::{Base, BaseView};
 use crate::store::history::{History, HistoryError, HistoryView, KeyRange};
 use crate::store::{
-    FlushMetadata, MemtableNumber, Slot, State, StoreError, Stored, flush_metadata_in, record_in,
+    FlushMetadata, MemtableNumber, Slot, State, StoreError, Stored, TrimmedChanges, flush_metadata_in,
+    record_in,
 };
 
 /// Size at which a window ends, in bytes of keys and values. It always contains at least one whole revision.
@@ -29,12 +31,27 @@ pub trait Records {
     /// # Errors
     /// As for [`Records::resolved`].
     fn before(&self, key: &[u8], revision: Revision) -> Result<Option<Record>, HistoryError>;
+
+    /// Where a lagging watch of `span` can continue, now that history lacks the events from `from` to `oldest_kept`:
+    /// none of its keys has changed from `from` up to the result. By default nothing is known.
+    ///
+    /// # Errors
+    /// When reading fails.
+    fn next_change(
+        &self,
+        _span: &KeySpan,
+        from: Revision,
+        _oldest_kept: Revision,
+    ) -> Result<Revision, StoreError> {
+        Ok(from)
+    }
 }
 
 /// Reads history and the LSM store.
 pub struct Reader<D: Disk, B: Base> {
     history: History<D>,
     base: B,
+    trimmed: Mutex<TrimmedChanges>,
 }
 
 /// Views of history and the LSM store. The one of the LSM store is taken first, so that history contains the
@@ -55,7 +72,34 @@ pub struct Now<'a, D: Disk, B: Base> {
 impl<D: Disk, B: Base> Reader<D, B> {
     /// Creates a reader of a store's history and LSM store.
     pub fn new(history: History<D>, base: B) -> Reader<D, B> {
-        Reader { history, base }
+        Reader {
+            history,
+            base,
+            trimmed: Mutex::default(),
+        }
+    }
+
+    fn trimmed(&self) -> MutexGuard<'_, TrimmedChanges> {
+        self.trimmed.lock().expect("a panic ends the thread that reads")
+    }
+
+    /// The oldest revision whose events this node can read.
+    pub(super) fn oldest_event(&self) -> Revision {
+        let history = self.history.view();
+        history.first_event().max(history.oldest_kept())
+    }
+
+    /// A revision from `from` on, before which no key of `span` has changed.
+    pub(super) fn next_change(
+        &self,
+        span: &KeySpan,
+        from: Revision,
+        oldest_kept: Revision,
+    ) -> Result<Revision, StoreError> {
+        // In this order, the LSM store has everything that history has dropped.
+        let (history, base) = (self.history.view(), self.base.view()?);
+        self.trimmed()
+            .next_change((&base, &history), span, (from, oldest_kept))
     }
 
     /// Opens a view of the current records.
@@ -204,6 +248,18 @@ impl<D: Disk, B: Base> Now<'_, D, B> {
 }
 
 impl<D: Disk, B: Base> Records for Now<'_, D, B> {
+    /// Uses only flushed changes: the later ones can include an import, which ends all older watches.
+    fn next_change(
+        &self,
+        span: &KeySpan,
+        from: Revision,
+        oldest_kept: Revision,
+    ) -> Result<Revision, StoreError> {
+        self.reader
+            .trimmed()
+            .next_flushed_change(&self.views()?.base, span, (from, oldest_kept))
+    }
+
     fn resolved(&self, key: &[u8], stored: &Stored) -> Result<Record, HistoryError> {
         let views = self.views()?;
         views.check(stored.mod_revision)?;

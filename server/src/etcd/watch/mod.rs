@@ -51,7 +51,7 @@ struct Watch {
     /// First revision that was not sent; `None`: the watch has not begun, and starts with the next change.
     next: Option<Revision>,
     /// The compacted revision when the watch began. etcd has no previous records for its events.
-    compacted: Option<Revision>,
+    compacted: Revision,
     omits_all: bool,
     allows_fragments: bool,
 }
@@ -155,7 +155,7 @@ impl Watches {
         let watch = Watch {
             id,
             next: records::past(create.start_revision),
-            compacted: self.session.service.compacted_at(),
+            compacted: self.session.service.node.state().compacted(),
             omits_all: translate::omits(create, FilterType::NoPut)
                 && translate::omits(create, FilterType::NoDelete),
             allows_fragments: create.fragment,
@@ -225,7 +225,7 @@ impl Watches {
         let whole = WatchResponse {
             events: events
                 .into_iter()
-                .map(|event| translate::event(event, watch.compacted))
+                .map(|event| translate::event(event, Some(watch.compacted)))
                 .collect(),
             ..response(
                 &Header {

@@ -7,6 +7,7 @@ use super::super::watch_registry::SaidBefore;
 use super::NodeLoop;
 use crate::error::ServerError;
 use crate::replica::WatchBegin;
+use crate::store::Store;
 use crate::store::base::Base;
 use crate::store::history::EventBlock;
 use crate::watch::{Begin, Start};
@@ -79,6 +80,7 @@ impl NodeLoop {
                 head: header.revision,
                 connection: key.connection,
             },
+            trimmed_before: self.node.store().and_then(Store::trimmed_before),
             header,
             snapshot,
             sink,

@@ -69,6 +69,9 @@ impl Peers {
         if report.cluster == core.members.current().cluster && members.contains(&node) {
             self.relief.reports.retain(|node, _| members.contains(node));
             self.relief.reports.insert(node, (now, report.is_low));
+            if report.is_low {
+                core.space.note_low_member(now.after(REPORT_HOLDS));
+            }
         }
     }
 

@@ -58,6 +58,7 @@ pub(super) struct Cluster {
     pub(super) loss: f64,
     /// Machines with a released build, which exchanges no messages about versions.
     pub(super) old_builds: Vec<usize>,
+    pub(super) history_defaults: crate::replica::HistoryDefaults,
     /// Machines that neither send nor receive.
     isolated: BTreeSet<usize>,
     /// Whether forwarding connections break right after they have delivered a request.
@@ -104,6 +105,7 @@ impl Cluster {
             machines: configs.into_iter().enumerate().map(machine).collect(),
             in_flight: BTreeMap::new(),
             old_builds: Vec::new(),
+            history_defaults: Default::default(),
             sequence: 0,
             rng: fastrand::Rng::with_seed(seed),
             loss: 0.0,
@@ -139,7 +141,8 @@ impl Cluster {
         let now = self.now;
         let m = &mut self.machines[machine];
         m.seed += 1_000_000;
-        let node = Node::new(m.config.clone(), m.disk.restored(), m.seed, now).unwrap();
+        let mut node = Node::new(m.config.clone(), m.disk.restored(), m.seed, now).unwrap();
+        node.set_history_defaults(self.history_defaults);
         m.node = Some(node);
         self.settle(machine);
     }

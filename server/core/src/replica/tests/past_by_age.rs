@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Answer, At, Command, ErrorCode, KeySpan, RangePage, RangeRequest, Request, Response, Revision,
+    Answer, At, CheckedCommand, Command, ErrorCode, KeySpan, RangePage, RangeRequest, Request, Response,
+    Revision,
 };
 
 use super::cluster::{Cluster, code, config, delete, put};
@@ -130,4 +131,30 @@ fn a_deleted_value_can_not_be_read_for_longer_than_history_is_kept() {
     let last = cluster.node(leader).status(cluster.now).commit_index;
     cluster.run_for(60 * SECOND);
     assert_eq!(cluster.node(leader).status(cluster.now).commit_index, last);
+}
+
+#[test]
+fn default_limits_wait_for_a_client_that_compacts_also_at_the_next_leader() {
+    for are_defaults in [true, false] {
+        let configs = (1..=3).map(super::flushes::tiny).map(|mut config| {
+            config.retention.history.max_age_us = 2_000_000;
+            config.retention.history.max_events = 5;
+            config
+        });
+        let mut cluster = Cluster::new(configs.collect(), 5);
+        (cluster.history_defaults.age, cluster.history_defaults.events) = (are_defaults, are_defaults);
+        (0..3).for_each(|machine| cluster.start(machine));
+        cluster.run_until("all nodes are ready", Cluster::all_ready);
+        cluster.call(0, put("key", "value"));
+        let compact = CheckedCommand::new(&Command::Compact { oldest: Revision(2) }, &Default::default());
+        assert_eq!(code(&cluster.call(1, Request::Write(compact.unwrap()))), None);
+        super::flushes::write_many(&mut cluster, &[0], 50);
+        (0..3).for_each(|machine| cluster.kill(machine));
+        (0..3).for_each(|machine| cluster.start(machine));
+        cluster.run_until("all nodes are ready", Cluster::all_ready);
+        super::flushes::write_many(&mut cluster, &[0], 50);
+        cluster.run_for(4 * SECOND);
+        let oldest = cluster.node(2).store().unwrap().oldest_kept();
+        assert_eq!(oldest, Revision(if are_defaults { 2 } else { 102 }));
+    }
 }

@@ -17,6 +17,8 @@
 //! 5 lease (BE) key         the key is attached to this lease; empty value
 //! 6 session (BE)           a session (`sessions.rs`)
 //! 7 index (BE)             an idempotency key used by the entry at this index (`once.rs`)
+//! 8 0                      the last compaction and import (`compactions.rs`)
+//! 8 1                      the summary of changes, which differs between members (`trimmed.rs`)
 //! 9 kind name              a user, role or token, or the settings of authentication (`auth.rs`)
 //! ```
 //!

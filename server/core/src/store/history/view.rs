@@ -227,6 +227,17 @@ impl<F: DiskFile> HistoryView<F> {
         Ok(Events::new(readable[start..].into(), from, to, keys))
     }
 
+    /// The events after revision `after` up to `to` that are still in the files, also trimmed ones. They are
+    /// complete from [`HistoryView::first_event`] on.
+    pub(in crate::store) fn stored_events(&self, after: Revision, to: Revision) -> Events<F> {
+        Events::new(
+            self.changed_after(after).into(),
+            Revision(after.0 + 1),
+            to,
+            KeyRange::all(),
+        )
+    }
+
     /// Before-images of the flushed memtables that changed something after revision `at`, oldest first. Like
     /// [`HistoryView::first_image_after`], ends before a memtable whose before-images were dropped.
     pub(super) fn images_after(

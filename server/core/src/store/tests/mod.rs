@@ -13,4 +13,5 @@ mod ranges;
 pub(super) mod rig;
 mod rules;
 mod sweeps;
+mod trimmed;
 mod world;

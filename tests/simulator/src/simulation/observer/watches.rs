@@ -110,6 +110,18 @@ impl Observer {
             );
             self.violate("I23", Some(slot), what);
         }
+        // The summary of changes is exact for so few keys. A node without space for before-images can lack events.
+        let is_refusal = view.is_first && self.past_given_up == 0;
+        if let Some(next) = view
+            .next
+            .filter(|next| is_refusal && self.model.must_resume(&view.wish.span, *next))
+        {
+            let what = format!(
+                "{:?} has missed no change from {next} on, and received {failure}",
+                view.wish
+            );
+            self.violate("I23", Some(slot), what);
+        }
     }
 
     fn snapshot_received(&mut self, view: &mut WatchView, part: &WatchPart) -> Result<(), String> {

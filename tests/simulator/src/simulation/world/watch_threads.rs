@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use raftkv_core::replica::WatchBegin;
 use raftkv_core::store::base::{Base, TwinView};
 use raftkv_core::store::history::EventBlock;
-use raftkv_core::store::{MemoryView, State};
+use raftkv_core::store::{MemoryView, State, Store};
 use raftkv_core::watch::{
     Begin, ConnectionId, Effect, Hub, HubSettings, Output, PageWanted, Reader, Start, WatchId, Window,
 };
@@ -21,6 +21,7 @@ use crate::simulation::trace::Traced;
 pub(super) enum Order {
     Begin {
         begin: Box<Begin>,
+        trimmed_before: Option<Revision>,
         header: Header,
         snapshot: Option<(MemoryView, TwinView)>,
         name: WatchName,
@@ -145,6 +146,7 @@ impl World {
         });
         let order = Order::Begin {
             begin,
+            trimmed_before: process.node.store().and_then(Store::trimmed_before),
             header,
             snapshot: snapshot.zip(view),
             name,
@@ -331,12 +333,15 @@ impl WatchThread {
         match order {
             Order::Begin {
                 begin,
+                trimmed_before,
                 header,
                 snapshot,
                 name,
             } => {
                 self.header = Some(header);
-                let watch = self.hub.begin(now, &begin, out);
+                let watch = self
+                    .hub
+                    .begin_or_resume(now, (&begin, trimmed_before), reader, out)?;
                 self.names.insert(watch, name);
                 self.by_name.insert(name, watch);
                 if let Some((pinned, view)) = snapshot {

@@ -5,10 +5,12 @@
 //! answer can be checked, and the result of every proposal at each position where it was committed.
 //!
 //! ```text
-//! txn.rs     transactions
-//! tenure.rs  leases, sessions and idempotency keys
+//! txn.rs      transactions
+//! history.rs  compactions, and watches that must resume
+//! tenure.rs   leases, sessions and idempotency keys
 //! ```
 
+mod history;
 mod tenure;
 mod txn;
 
@@ -20,6 +22,7 @@ use raftkv_protocol::{
 };
 use raftkv_raft::{Entry, EntryKind, Stamp};
 
+use self::history::Trims;
 use self::tenure::Versions;
 pub(super) use self::tenure::{Lease, Named, Session};
 use super::Attempt;
@@ -107,6 +110,7 @@ pub(super) struct Model {
     revision: u64,
     log_time_us: u64,
     oldest_kept: u64,
+    trims: Trims,
     /// Offset between the index of an entry and the ids of the leases and sessions that it creates. A
     /// recovery raises it.
     names_from: u64,
@@ -131,6 +135,7 @@ impl Model {
             revision: 1,
             log_time_us: 0,
             oldest_kept: 1,
+            trims: Trims::default(),
             names_from: 0,
             keys: BTreeMap::new(),
             deadlines: BTreeSet::new(),
@@ -164,6 +169,7 @@ impl Model {
             (EntryKind::Command, Ok(command)) => self.apply_command(entry, &command),
             (EntryKind::Command | EntryKind::Noop | EntryKind::Configuration, _) => None,
         };
+        self.follow_version(entry);
         self.after.push(After {
             revision: self.revision,
             log_time_us: self.log_time_us,
@@ -205,7 +211,7 @@ impl Model {
             } => Ok(self.put(key, value, condition, ttl_ms)),
             Command::Delete { key, condition } => Ok(self.delete(key, condition)),
             Command::Txn(ref txn) => self.transact(txn, None),
-            Command::Import { floor, ref txn } => self.transact(txn, Some(floor)),
+            Command::Import { floor, ref txn } => self.import(floor, txn),
             Command::Once {
                 idempotency_key,
                 command,
@@ -220,6 +226,7 @@ impl Model {
             Command::OpenSessionAs { session, ttl_ms } => self.open_session(session, ttl_ms),
             Command::RenewSession { session } => self.keep_session(session),
             Command::CloseSession { session } => self.close_session(session),
+            Command::Compact { oldest } => self.compact(oldest),
             Command::KeepHistoryFrom { oldest } => {
                 self.oldest_kept = self.oldest_kept.max(oldest.0.min(self.revision));
                 return None;
@@ -280,6 +287,7 @@ impl Model {
     pub(super) fn leap(&mut self, revision: u64, names_from: u64) {
         self.revision = revision;
         self.names_from = names_from;
+        self.trims.forget_through(revision);
         if let Some(last) = self.after.last_mut() {
             last.revision = revision;
         }

@@ -1,0 +1,65 @@
+//! Compactions of clients, and the watches that must resume after history has ended by itself.
+
+use raftkv_core::membership::cluster_version_in;
+use raftkv_protocol::{Answer, Branch, ClusterVersion, ErrorCode, KeySpan, Revision, Txn, TxnResult};
+use raftkv_raft::{Entry, EntryKind};
+
+use super::{Model, Outcome};
+
+/// The reasons, apart from a missed change, for which a watch cannot resume.
+#[derive(Debug, Default)]
+pub(super) struct Trims {
+    /// Revision of the last compaction of a client.
+    compacted: Option<u64>,
+    /// The highest floor of an import.
+    imported: u64,
+    /// Nodes need not know the changes up to this revision; `None`: the cluster version is 1.
+    unknown_through: Option<u64>,
+}
+
+impl Trims {
+    pub(super) fn forget_through(&mut self, revision: u64) {
+        self.unknown_through = self.unknown_through.and(Some(revision));
+    }
+}
+
+impl Model {
+    pub(super) fn follow_version(&mut self, entry: &Entry) {
+        if entry.kind == EntryKind::Configuration && cluster_version_in(&entry.payload) > ClusterVersion::V1 {
+            self.trims.unknown_through.get_or_insert(self.revision);
+        }
+    }
+
+    pub(super) fn compact(&mut self, Revision(oldest): Revision) -> Outcome {
+        if Some(oldest) <= self.trims.compacted {
+            return Err(ErrorCode::Compacted);
+        }
+        if oldest > self.revision {
+            return Err(ErrorCode::FutureRevision);
+        }
+        self.trims.compacted = Some(oldest);
+        self.oldest_kept = self.oldest_kept.max(oldest);
+        Ok(Answer::Txn(TxnResult {
+            revision: Revision(self.revision),
+            branch: Branch::Then,
+            results: Vec::new(),
+        }))
+    }
+
+    pub(super) fn import(&mut self, floor: Revision, txn: &Txn<'_>) -> Outcome {
+        let before = self.revision;
+        let outcome = self.transact(txn, Some(floor));
+        if self.revision > before {
+            self.trims.imported = self.trims.imported.max(floor.0);
+        }
+        outcome
+    }
+
+    /// Returns whether every node must accept a watch of `span` from revision `from`, whatever it has trimmed.
+    pub(in crate::simulation::observer) fn must_resume(&self, span: &KeySpan, from: u64) -> bool {
+        self.trims.unknown_through.is_some_and(|unknown| unknown < from)
+            && self.trims.compacted <= Some(from)
+            && self.trims.imported <= from
+            && self.changes_of(span, from, self.revision).next().is_none()
+    }
+}
