@@ -11,6 +11,7 @@ use raftkv_tls::{ClientTls, TlsFiles};
 use crate::client::{Attempts, Client};
 use crate::endpoint::Dialling;
 use crate::error::Error;
+use crate::login::{Credentials, PasswordLogin};
 use crate::silence::Silence;
 use crate::token::{TokenSetting, TokenSource};
 
@@ -34,6 +35,8 @@ pub struct ClientBuilder {
     writes: Writes,
     tls: Option<TlsFiles>,
     token: Option<TokenSetting>,
+    /// Used only without a token.
+    password: Option<Arc<PasswordLogin>>,
 }
 
 /// Guarantee for writes whose answer was lost.
@@ -58,6 +61,7 @@ impl ClientBuilder {
             writes: Writes::default(),
             tls: None,
             token: None,
+            password: None,
         }
     }
 
@@ -114,7 +118,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Identifies the client by a token from `kvctl token create`. The token is sent only over TLS or to a
+    /// Identifies the client by a token from `kvctl token`. The token is sent only over TLS or to a
     /// loopback address. Requests and watches fail with [`Error::Rejected`] (`permission_denied`) if the
     /// connection is neither, or the server does not accept the token.
     pub fn token(mut self, token: impl AsRef<str>) -> ClientBuilder {
@@ -133,6 +137,16 @@ impl ClientBuilder {
     /// names. Changes nothing if both are unset or empty.
     pub fn token_from_environment(self) -> ClientBuilder {
         self.token_setting(TokenSetting::of_environment())
+    }
+
+    /// Identifies the client as a user of the cluster, instead of a token that was set before. The client logs in
+    /// when it first connects, and again if that login has ended. While authentication is disabled, it connects
+    /// without a name. Requests and watches fail with [`Error::Rejected`] (`permission_denied`) if the password
+    /// is wrong. Without [TLS](ClientBuilder::tls) the password is sent unencrypted.
+    pub fn password(mut self, user: impl Into<String>, password: impl Into<String>) -> ClientBuilder {
+        self.token = None;
+        self.password = Some(Arc::new(PasswordLogin::new(user.into(), password.into())));
+        self
     }
 
     pub(crate) fn token_setting(mut self, setting: Option<TokenSetting>) -> ClientBuilder {
@@ -156,12 +170,16 @@ impl ClientBuilder {
         }
         let tls = self.tls.map(ClientTls::new).transpose();
         let tls = tls.map_err(|error| Error::Tls(Arc::new(error)))?.map(Arc::new);
+        let credentials = match self.token {
+            Some(setting) => Some(Credentials::Token(Arc::new(TokenSource::open(setting)?))),
+            None => self.password.map(Credentials::Password),
+        };
         Ok(Client::new(
             &endpoints,
             Dialling {
                 connections: self.connections,
                 tls,
-                token: self.token.map(TokenSource::open).transpose()?.map(Arc::new),
+                credentials,
                 silence: Silence::default(),
             },
             self.attempts,

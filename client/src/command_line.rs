@@ -80,7 +80,7 @@ pub struct TlsOptions {
     #[arg(long, global = true, value_name = "FILE", env = TLS_KEY_VARIABLE, value_parser = file_parser())]
     tls_key: Option<PathBuf>,
     // clap does not read the two variables, because each flag overrides both of them.
-    /// Token from `kvctl token create`. Other users of this machine can see a command line, so prefer the
+    /// Token from `kvctl token`. Other users of this machine can see a command line, so prefer the
     /// variable or a file. Default: $KVCTL_TOKEN
     #[arg(long, global = true, value_name = "TOKEN", conflicts_with = "token_file")]
     token: Option<Token>,
@@ -169,7 +169,17 @@ impl TlsOptions {
 
     /// Applies the settings to a client's builder.
     pub fn apply(&self, builder: ClientBuilder) -> ClientBuilder {
-        let builder = builder.token_setting(self.token_setting());
+        self.apply_certificates(builder.token_setting(self.token_setting()))
+    }
+
+    /// Reports whether a flag or variable supplies a token.
+    #[must_use]
+    pub fn has_token(&self) -> bool {
+        self.token_setting().is_some()
+    }
+
+    /// Like [`TlsOptions::apply`], without the token.
+    pub fn apply_certificates(&self, builder: ClientBuilder) -> ClientBuilder {
         match self.files() {
             None => builder,
             Some(files) => builder.tls(files),

@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::BytesMut;
 use raftkv_protocol::{
     Address, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FRAME_HEADER_BYTES, Failure, FrameDecoder,
-    FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, LIFETIMES, Limits, MAX_PAGE_BYTES,
-    ProtocolError, RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker, USERS,
-    decode_handshake_reply, decode_response, encode_hello, encode_request,
+    FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, LIFETIMES, LOGIN_TOKEN_PREFIX, Limits,
+    MAX_PAGE_BYTES, ProtocolError, RangeRequest, Rejection, RejectionCode, Request, RequestId, Response,
+    Speaker, USERS, decode_handshake_reply, decode_response, encode_hello, encode_request,
 };
 use raftkv_tls::token::{Token, is_loopback};
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
@@ -224,6 +224,12 @@ impl Connection {
         &self.address
     }
 
+    /// Reports whether the connection is encrypted or stays within this machine.
+    pub(crate) fn is_private(&self) -> bool {
+        let peer = self.stream.tcp().peer_addr();
+        self.stream.peer_certificates().is_some() || peer.is_ok_and(|peer| is_loopback(peer.ip()))
+    }
+
     /// Encodes a request, which the next [`Connection::drive`] or [`Connection::send`]
     /// sends. Its answer has the same `id`.
     ///
@@ -370,7 +376,9 @@ impl Connection {
 
 /// Returns the first frame for the server at `socket`, unless it would expose the token to the network.
 fn hello(socket: SocketAddr, tls: Option<&ClientTls>, token: Option<&Token>) -> Result<Hello, Rejection> {
-    if token.is_some() && tls.is_none() && !is_loopback(socket.ip()) {
+    // The token of a login is no more secret than the password that was sent for it.
+    let is_long_lived = |token: &Token| !token.secret().starts_with(LOGIN_TOKEN_PREFIX);
+    if token.is_some_and(is_long_lived) && tls.is_none() && !is_loopback(socket.ip()) {
         return Err(Rejection {
             code: RejectionCode::Authentication,
             message:
@@ -473,6 +481,8 @@ mod tests {
         assert_eq!(sent("127.0.0.1:1", Some(&token)), Ok(Some(b"secret".to_vec())));
         assert_eq!(sent("192.0.2.1:1", None), Ok(None));
         assert!(sent("192.0.2.1:1", Some(&token)).is_err());
+        let of_login: Token = "rkl_secret".parse().unwrap();
+        assert!(sent("192.0.2.1:1", Some(&of_login)).is_ok());
     }
 
     #[tokio::test]

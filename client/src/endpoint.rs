@@ -16,9 +16,9 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::call::{Call, Delivery, Undelivered, Waiter};
 use crate::lane;
+use crate::login::Credentials;
 use crate::per_runtime::{PerRuntime, is_elsewhere};
 use crate::silence::Silence;
-use crate::token::TokenSource;
 
 /// Options of the connections to a server.
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct Dialling {
     pub(crate) connections: NonZeroUsize,
     /// TLS settings; `None` for connections without TLS.
     pub(crate) tls: Option<Arc<ClientTls>>,
-    pub(crate) token: Option<Arc<TokenSource>>,
+    pub(crate) credentials: Option<Credentials>,
     pub(crate) silence: Silence,
 }
 

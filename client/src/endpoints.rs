@@ -277,7 +277,7 @@ mod tests {
             Dialling {
                 connections: NonZeroUsize::MIN,
                 tls: None,
-                token: None,
+                credentials: None,
                 silence: Silence::default(),
             },
         )

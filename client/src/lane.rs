@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use raftkv_protocol::{Address, Request, Response, WatchControl};
 use raftkv_tls::Addresses;
+use raftkv_tls::token::Token;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
@@ -22,6 +23,7 @@ use crate::call::{Call, Delivery, Undelivered, Waiter, WatchNumber};
 use crate::connection::{Connection, ConnectionError};
 use crate::endpoint::Dialling;
 use crate::in_flight::InFlight;
+use crate::login::{Credentials, NotOpened};
 
 /// Maximum number of requests in flight on a connection. Further requests wait in the task's queue, and then
 /// with their callers.
@@ -127,7 +129,10 @@ impl Lane {
     async fn connect(&mut self) -> Result<Result<Connection, ConnectionError>, NobodyCalls> {
         let (address, not_before) = (self.address.clone(), self.not_before);
         let Dialling {
-            tls, token, silence, ..
+            tls,
+            credentials,
+            silence,
+            ..
         } = self.dialling.clone();
         let failed = |source| ConnectionError::Connect {
             address: address.clone(),
@@ -149,15 +154,27 @@ impl Lane {
             address: address.clone(),
             after: silence.connecting,
         };
-        let token = token.map(|source| source.current());
-        let connecting = Connection::open_one(
-            &address,
-            &addresses,
-            tls.as_deref(),
-            token.as_ref(),
-            silence.connecting,
-        );
-        self.meanwhile(connecting, unconnected).await
+        let open = |token: Option<Token>| {
+            let (address, addresses, tls) = (&address, &addresses, tls.as_deref());
+            async move { Connection::open_one(address, addresses, tls, token.as_ref(), silence.connecting).await }
+        };
+        let connecting = async {
+            match &credentials {
+                None => Ok(open(None).await?),
+                Some(Credentials::Token(source)) => Ok(open(Some(source.current())).await?),
+                Some(Credentials::Password(login)) => login.connect(open).await,
+            }
+        };
+        Ok(match self.meanwhile(connecting, unconnected).await? {
+            Ok(connection) => Ok(connection),
+            Err(NotOpened::Failed(error)) => Err(error),
+            Err(NotOpened::Busy(response)) => {
+                for call in self.waiting.drain(..) {
+                    call.waiter.deliver(Ok(Response::clone(&response)));
+                }
+                Err(ConnectionError::Closed { address })
+            }
+        })
     }
 
     /// Waits for a step of connecting, while new calls are accepted and deadlines enforced. Calls that have
@@ -377,7 +394,7 @@ mod tests {
         Dialling {
             connections: NonZeroUsize::MIN,
             tls: None,
-            token: None,
+            credentials: None,
             silence,
         }
     }

@@ -63,7 +63,8 @@
 //! # TLS and tokens
 //! [`ClientBuilder::tls`] sets the trusted authorities and the certificate to present. The
 //! servers' certificates must be valid for the hosts of their addresses. The client never falls
-//! back to a connection without TLS. [`ClientBuilder::token`] identifies a client that has no certificate.
+//! back to a connection without TLS. [`ClientBuilder::token`] or [`ClientBuilder::password`] identifies a
+//! client that has no certificate. [`Client::auth`] manages the users, roles and tokens of the cluster.
 //!
 //! # Watches
 //! [`Client::watch`] returns a stream of the changes of some keys. The server sends at most
@@ -73,6 +74,7 @@
 #[cfg(test)]
 extern crate self as raftkv_client;
 
+mod auth;
 mod backoff;
 mod backup;
 mod builder;
@@ -96,6 +98,7 @@ mod in_flight;
 mod into_bytes;
 mod lane;
 mod lease;
+mod login;
 mod members;
 mod mirror;
 #[doc(hidden)]
@@ -115,6 +118,7 @@ mod txn;
 mod typed;
 mod watch;
 
+pub use auth::{Auth, AuthFailure};
 pub use backup::Backup;
 pub use builder::{ClientBuilder, Writes};
 pub use client::Client;
@@ -128,12 +132,15 @@ pub use into_bytes::IntoBytes;
 pub use lease::{KeepAlive, Lease};
 pub use mirror::{Mirror, MirrorView};
 pub use raftkv_protocol::{
-    Address, At, Branch, Change, CheckedFiles, ClusterId, ClusterVersion, Consistency, DiffPage, Difference,
-    DifferingMember, ErrorCode, EventFilter, Failure, Force, HistoryEpoch, HistoryPage, KeySpan, KeyValue,
-    LeaderHint, LeaseId, LeaseState, MAX_TXN_KEYS, Member, MemberCommand, NodeInfo, NodeName, OpResult,
-    Order, Promotion, ReadBasis, Record, Relation, Revision, RoleName, ScrubPass, ScrubState, Shape, Status,
-    TxnResult, UndoAction, WatchEvent, WhenSlow,
+    Address, At, AuthError, AuthImport, AuthStatus, Branch, Change, CheckedFiles, ClusterId, ClusterVersion,
+    Consistency, DiffPage, Difference, DifferingMember, ErrorCode, EventFilter, Failure, Force, HistoryEpoch,
+    HistoryPage, Identity, ImportedUser, KeySpan, KeyValue, LeaderHint, LeaseId, LeaseState, LoginMethod,
+    MAX_TXN_KEYS, Member, MemberCommand, NodeInfo, NodeName, OpResult, Order, Password, PasswordHash,
+    Permission, PermissionKind, Promotion, ReadBasis, Record, Relation, Revision, Role, RoleName, RuleSource,
+    ScrubPass, ScrubState, Shape, Status, StoredToken, TokenInfo, TxnResult, UndoAction, UserInfo,
+    WatchEvent, WhenSlow,
 };
+pub use raftkv_tls::token::{Token, TokenError};
 pub use raftkv_tls::{TlsError, TlsFiles};
 pub use range::{Lifetime, Range, RangeStream};
 pub use range_page::RangePage;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_protocol::{Address, Answer, ErrorCode, Failure, Request, Response, ScrubCommand};
+use raftkv_protocol::{Address, Answer, AuthRequest, ErrorCode, Failure, Request, Response, ScrubCommand};
 use tokio::time::Instant;
 
 use crate::call::{Delivery, Undelivered};
@@ -38,6 +38,7 @@ impl Kind {
             | Request::RaiseClusterVersion
             | Request::Scrub(ScrubCommand::Start) => Kind::Write,
             Request::Auth(auth) if auth.is_change() => Kind::Write,
+            Request::Auth(auth) if **auth == AuthRequest::WhoAmI => Kind::Local,
             Request::Auth(_) => Kind::Read,
             Request::Get { consistency, .. } if consistency.is_local() => Kind::Local,
             Request::Get { .. } => Kind::Read,

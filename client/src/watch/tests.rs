@@ -138,7 +138,7 @@ impl Cluster {
         let dialling = Dialling {
             connections: NonZeroUsize::new(connections).unwrap(),
             tls: None,
-            token: None,
+            credentials: None,
             silence: SILENCE,
         };
         Client::new(

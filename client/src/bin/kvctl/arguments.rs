@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use raftkv_client::command_line::{TlsOptions, endpoints, parse_duration, parse_endpoint};
 use raftkv_client::{Client, ClientBuilder, Consistency, Error, Writes};
 
+use crate::auth::{AuthArguments, RoleArguments, UserArguments, WhoAmI};
 use crate::backup::Backup;
 use crate::certificate::CertificateArguments;
 use crate::cluster_version::ClusterVersionArguments;
@@ -25,6 +26,7 @@ use crate::ls::Ls;
 use crate::man::Man;
 use crate::member::MemberArguments;
 use crate::migrate::Migrate;
+use crate::password::LoginOptions;
 use crate::scrub::ScrubArguments;
 use crate::set::Set;
 use crate::status::Status;
@@ -37,14 +39,15 @@ use crate::watch::Watch;
 const AFTER_HELP: &str = "\
 Exit codes:
   0  success
-  1  the key or lease does not exist
+  1  the key, lease, user, role or token does not exist
   2  the command line or the request is invalid, or the client lacks permission
   3  the cluster can not be reached, has no leader or is overloaded; nothing
      was changed
   4  a condition does not hold (--if-revision, --if-absent, --guarded, or the
      conditions of a txn), the value is not a number, the lock was not acquired
-     in time, or a membership change was refused; nothing was changed, except
-     by the else branch of a txn; or undo skipped keys that have changed again
+     in time, or a change of members or users was refused; nothing was changed,
+     except by the else branch of a txn; or undo skipped keys that have changed
+     again
   5  the outcome of the write is unknown: read the key (or list the members)
      before trying again; or the lock was lost while the command ran; or
      an undo stopped halfway
@@ -79,6 +82,8 @@ pub(crate) struct Options {
     pub(crate) consistency: ReadConsistency,
     #[command(flatten)]
     pub(crate) tls: TlsOptions,
+    #[command(flatten)]
+    pub(crate) login: LoginOptions,
 }
 
 /// Output format.
@@ -143,10 +148,26 @@ pub(crate) enum Command {
     Scrub(ScrubArguments),
     Status(Status),
     Certificate(CertificateArguments),
+    User(UserArguments),
+    Role(RoleArguments),
     Token(TokenArguments),
+    Auth(AuthArguments),
+    Whoami(WhoAmI),
     Completions(Completions),
     #[command(hide = true)]
     Man(Man),
+}
+
+impl Command {
+    /// Reports whether the command uses the rights of a user. Every client can read the status, and a login would
+    /// need a leader.
+    pub(crate) fn needs_login(&self) -> bool {
+        match self {
+            Command::Status(_) | Command::Certificate(_) | Command::Completions(_) | Command::Man(_) => false,
+            Command::Token(token) => !token.is_local(),
+            _ => true,
+        }
+    }
 }
 
 impl Options {
@@ -181,10 +202,17 @@ impl Options {
     }
 
     fn builder(&self) -> ClientBuilder {
-        let builder = Client::builder()
+        self.secured_builder()
             .endpoints(self.endpoints())
-            .timeout(self.timeout);
-        self.tls.apply(builder)
+            .timeout(self.timeout)
+    }
+
+    /// Returns a builder with the certificates and the token or password, but without endpoints.
+    pub(crate) fn secured_builder(&self) -> ClientBuilder {
+        match self.login.builder() {
+            Some(builder) => self.tls.apply_certificates(builder),
+            None => self.tls.apply(Client::builder()),
+        }
     }
 }
 

@@ -23,11 +23,12 @@ where
 {
     let mut asking = JoinSet::new();
     for address in addresses {
-        let builder = Client::builder()
+        let builder = options
+            .secured_builder()
             .endpoints([address.as_str()])
             .timeout(options.timeout)
             .attempts(NonZeroUsize::MIN);
-        let client = options.tls.apply(builder).build()?;
+        let client = builder.build()?;
         let answer = ask(client);
         asking.spawn(async move { (address, answer.await) });
     }

@@ -1,6 +1,7 @@
 //! `kvctl`: the command line of raftkv.
 
 mod arguments;
+mod auth;
 mod backup;
 mod certificate;
 mod cluster_version;
@@ -28,6 +29,7 @@ mod member;
 mod migrate;
 mod outcome;
 mod output;
+mod password;
 mod progress;
 mod records;
 mod running;
@@ -64,6 +66,9 @@ fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
         .build()
         .map_err(Trouble::Runtime)?;
     let options = &arguments.options;
+    if arguments.command.needs_login() {
+        options.login.prepare(options.tls.has_token())?;
+    }
     match &arguments.command {
         Command::Get(get) => runtime.block_on(get.run(options)),
         Command::Ls(ls) => runtime.block_on(ls.run(options)),
@@ -88,7 +93,11 @@ fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
         Command::Import(import) => runtime.block_on(import.run(options)),
         Command::Migrate(migrate) => runtime.block_on(migrate.run(options)),
         Command::Certificate(certificate) => certificate.run(options),
-        Command::Token(token) => token.run(options),
+        Command::Token(token) => runtime.block_on(token.run(options)),
+        Command::User(user) => runtime.block_on(user.run(options)),
+        Command::Role(role) => runtime.block_on(role.run(options)),
+        Command::Auth(auth) => runtime.block_on(auth.run(options)),
+        Command::Whoami(whoami) => runtime.block_on(whoami.run(options)),
         Command::Completions(completions) => completions.run(),
         Command::Man(man) => man.run(),
     }

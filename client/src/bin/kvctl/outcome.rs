@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
-use raftkv_client::{Applied, Error, ErrorCode, LeaseId};
+use raftkv_client::{Applied, AuthError, AuthFailure, Error, ErrorCode, LeaseId};
 use raftkv_tls::mint::MintError;
 use raftkv_tls::token::TokenError;
 use thiserror::Error;
@@ -31,6 +31,10 @@ pub(crate) enum Outcome {
 pub(crate) enum Trouble {
     #[error(transparent)]
     Client(#[from] Error),
+    #[error(transparent)]
+    Auth(#[from] AuthFailure),
+    #[error("the user was added, but lacks a role: {0}; grant it with kvctl user grant")]
+    UserWithoutRoles(AuthFailure),
     #[error(transparent)]
     Migration(#[from] MigrationError),
     #[error("no value: give it as an argument, on standard input with -, or in a file with --file PATH")]
@@ -167,6 +171,10 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
         Ok(Outcome::NotFound) => Exit::NotFound,
         Ok(Outcome::ConditionFailed) => Exit::ConditionFailed,
         Err(Trouble::Client(error) | Trouble::Import { source: error, .. }) => exit_of(error),
+        Err(Trouble::Auth(AuthFailure::Request(error))) => exit_of(error),
+        Err(Trouble::Auth(AuthFailure::Refused(error))) => exit_of_refusal(error),
+        Err(Trouble::Auth(_)) => Exit::Usage,
+        Err(Trouble::UserWithoutRoles(_)) => Exit::OutcomeUnknown,
         Err(Trouble::Migration(MigrationError::Flags(_))) => Exit::Usage,
         Err(Trouble::Migration(MigrationError::Source(_))) => Exit::Unavailable,
         Err(Trouble::Migration(_)) => Exit::ConditionFailed,
@@ -240,6 +248,21 @@ fn exit_of(error: &Error) -> Exit {
             applied: Applied::No, ..
         }
         | Error::Closed => Exit::Unavailable,
+    }
+}
+
+fn exit_of_refusal(error: &AuthError) -> Exit {
+    match error {
+        AuthError::UserNotFound | AuthError::RoleNotFound | AuthError::TokenNotFound => Exit::NotFound,
+        AuthError::UserExists
+        | AuthError::RoleExists
+        | AuthError::TokenExists
+        | AuthError::RoleNotGranted
+        | AuthError::PermissionNotGranted
+        | AuthError::RootUserMissing
+        | AuthError::RootRoleMissing
+        | AuthError::RootNeeded => Exit::ConditionFailed,
+        _ => Exit::Usage,
     }
 }
 

@@ -33,7 +33,8 @@ pub(crate) fn command(line: &[OsString], options: &Options) -> Command {
     command
         .args(arguments)
         .env(ENDPOINTS_VARIABLE, options.endpoints().join(","))
-        .envs(options.tls.environment());
+        .envs(options.tls.environment())
+        .envs(options.login.environment());
     command
 }
 

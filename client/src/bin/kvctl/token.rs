@@ -4,20 +4,21 @@ use std::io::{self, IsTerminal};
 use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
+use raftkv_client::TokenInfo;
 use raftkv_client::command_line::parse_duration;
 use raftkv_tls::token::{Expiry, Token, TokenHash};
 use serde_json::json;
 
 use crate::arguments::{Format, Options};
 use crate::outcome::{Outcome, Trouble};
-use crate::output;
+use crate::{auth, output};
 
-/// Create tokens, with which clients log in
+/// Create, list and revoke tokens, with which clients log in
 ///
-/// A token is valid while its line is in the file of --access on the nodes. To revoke it, delete the line.
-/// Nodes notice changes of the file within a second.
+/// issue, list and revoke manage the tokens of the cluster's users. create makes a token for the file of
+/// --access instead: it is valid while its line is in that file on the nodes.
 ///
-/// Example: kvctl token create alice --expires 90d
+/// Example: kvctl token issue alice --expires 90d
 #[derive(Args, Debug)]
 pub(crate) struct TokenArguments {
     #[command(subcommand)]
@@ -35,32 +36,128 @@ enum Action {
         #[arg(long, value_name = "WHEN", value_parser = parse_expiry)]
         expires: Option<Expiry>,
     },
+    /// Print a random token for a user of the cluster, and store its hash. All nodes accept it
+    Issue {
+        /// Name of the user
+        #[arg(value_name = "USER")]
+        holder: String,
+        /// Name of the token, by which it is listed and revoked. Default: USER and a random suffix
+        #[arg(long)]
+        name: Option<String>,
+        /// Validity such as 12h or 90d, or its end such as 2030-01-31T12:00:00Z. Default: unlimited
+        #[arg(long, value_name = "WHEN", value_parser = parse_expiry)]
+        expires: Option<Expiry>,
+    },
+    /// Print the tokens of the cluster's users, without their secrets
+    List,
+    /// Delete a token of the cluster. Its connections end on all nodes
+    Revoke {
+        /// Name of the token, as shown by list
+        name: String,
+    },
 }
 
 impl TokenArguments {
-    pub(crate) fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
-        let Action::Create { name, expires } = &self.action;
-        let token = Token::generate()?;
-        let token = token.secret();
-        let expires = expires.map(|expiry| expiry.to_string());
-        let mut line = format!("{name} token {}", TokenHash::of(token.as_bytes()));
-        line.extend(expires.iter().map(|time| format!(" expires={time}")));
-        if options.output == Format::Json {
-            let created = json!({"name": name, "token": token, "line": line, "expires": expires});
-            output::write(&output::document(&created))?;
-            return Ok(Outcome::Done);
+    /// Reports whether the command contacts no server.
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self.action, Action::Create { .. })
+    }
+
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+        let auth = || options.client().map(|client| client.auth());
+        match &self.action {
+            Action::Create { name, expires } => create(options, name, *expires),
+            Action::Issue {
+                holder,
+                name,
+                expires,
+            } => {
+                let random = || default_name(holder, fastrand::u32(..).to_be_bytes());
+                let name = name.clone().unwrap_or_else(random);
+                let token = auth()?
+                    .issue_token(&name, holder, expires.map(Expiry::time))
+                    .await?;
+                print_issued(options.output, &name, holder, &token, *expires)
+            }
+            Action::List => list(options.output, &auth()?.tokens().await?),
+            Action::Revoke { name } => auth::changed(options.output, auth()?.revoke_token(name).await?),
         }
-        let text = match io::stdout().is_terminal() {
-            true => format!(
-                "Token of {name}, for KVCTL_TOKEN or --token-file. It is shown only once:\n{token}\n\n\
+    }
+}
+
+/// Returns a name for a token of this user.
+pub(crate) fn default_name(user: &str, suffix: [u8; 4]) -> String {
+    format!("{user}-{:08x}", u32::from_be_bytes(suffix))
+}
+
+fn print_issued(
+    format: Format,
+    name: &str,
+    user: &str,
+    token: &Token,
+    expires: Option<Expiry>,
+) -> Result<Outcome, Trouble> {
+    let (token, expires) = (token.secret(), expires.map(|expiry| expiry.to_string()));
+    output::write_change(&match format {
+        Format::Json => {
+            output::document(&json!({"name": name, "user": user, "token": token, "expires": expires}))
+        }
+        _ if io::stdout().is_terminal() => {
+            let (name, user) = (auth::name(name), auth::name(user));
+            format!(
+                "Token {name} of {user}, for KVCTL_TOKEN or --token-file. It is shown only once:\n{token}\n"
+            )
+            .into_bytes()
+        }
+        _ => format!("{token}\n").into_bytes(),
+    })?;
+    Ok(Outcome::Done)
+}
+
+fn list(format: Format, tokens: &[TokenInfo]) -> Result<Outcome, Trouble> {
+    let row = |token: &TokenInfo| {
+        let expires = token.expires.map_or("-".to_owned(), auth::time);
+        vec![
+            auth::name(&token.name),
+            auth::name(&token.user),
+            auth::time(token.created),
+            expires,
+        ]
+    };
+    let object = |token: &TokenInfo| {
+        let (created, expires) = (auth::time(token.created), token.expires.map(auth::time));
+        json!({"name": token.name, "user": token.user, "created": created, "expires": expires})
+    };
+    let document = json!({ "tokens": tokens.iter().map(object).collect::<Vec<_>>() });
+    auth::listing(
+        format,
+        &["NAME", "USER", "CREATED", "EXPIRES"],
+        tokens.iter().map(row).collect(),
+        &document,
+    )
+}
+
+fn create(options: &Options, name: &str, expires: Option<Expiry>) -> Result<Outcome, Trouble> {
+    let token = Token::generate()?;
+    let token = token.secret();
+    let expires = expires.map(|expiry| expiry.to_string());
+    let mut line = format!("{name} token {}", TokenHash::of(token.as_bytes()));
+    line.extend(expires.iter().map(|time| format!(" expires={time}")));
+    if options.output == Format::Json {
+        let created = json!({"name": name, "token": token, "line": line, "expires": expires});
+        output::write(&output::document(&created))?;
+        return Ok(Outcome::Done);
+    }
+    let text = match io::stdout().is_terminal() {
+        true => format!(
+            "Token of {name}, for KVCTL_TOKEN or --token-file. It is shown only once:\n{token}\n\n\
                  Line for the file of --access on every node:\n{line}\n\n\
                  The file also needs permissions, such as: {name} read,write app/\n"
-            ),
-            false => format!("{token}\n{line}\n"),
-        };
-        output::write(text.as_bytes())?;
-        Ok(Outcome::Done)
-    }
+        ),
+        false => format!("{token}\n{line}\n"),
+    };
+    output::write(text.as_bytes())?;
+    Ok(Outcome::Done)
 }
 
 /// Accepts names that need no encoding in the file.

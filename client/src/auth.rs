@@ -1,0 +1,281 @@
+//! Management of the cluster's users, roles and tokens.
+
+use std::time::SystemTime;
+
+use raftkv_protocol::{
+    Answer, AuthAnswer, AuthCommand, AuthError, AuthImport, AuthRequest, AuthStatus, Identity, KeySpan,
+    Permission, PermissionKind, Request, Role, Secret, StoredToken, TokenInfo, UserInfo,
+};
+use raftkv_tls::token::{Token, TokenError, TokenHash};
+use thiserror::Error;
+
+use crate::client::{Client, unexpected};
+use crate::error::{Applied, Error};
+
+/// Reason why a call of [`Auth`] failed.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum AuthFailure {
+    /// The call contradicts the present users and roles. Nothing was changed.
+    #[error(transparent)]
+    Refused(#[from] AuthError),
+    /// The request failed, or the client may not send it.
+    #[error(transparent)]
+    Request(#[from] Error),
+    /// No token could be generated.
+    #[error(transparent)]
+    Token(#[from] TokenError),
+}
+
+/// Users, roles and tokens of a cluster, from [`Client::auth`].
+///
+/// The calls need cluster version 2, and an administrator unless their description says otherwise. A change holds
+/// for all nodes and returns the auth revision after it. It is not sent again if its answer is lost.
+///
+/// ```no_run
+/// # use raftkv_client::{AuthFailure, Client, KeySpan, PermissionKind};
+/// # async fn example(client: Client) -> Result<(), AuthFailure> {
+/// let auth = client.auth();
+/// auth.add_role("app").await?;
+/// auth.grant_permission("app", PermissionKind::ReadWrite, &KeySpan::prefix(b"app/")).await?;
+/// auth.add_user("alice", Some("her password")).await?;
+/// auth.grant_role("alice", "app").await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+/// Every call fails with an [`AuthFailure`].
+#[derive(Clone, Debug)]
+pub struct Auth(Client);
+
+impl Client {
+    /// Returns the calls that manage users, roles and tokens.
+    #[must_use]
+    pub fn auth(&self) -> Auth {
+        Auth(self.clone())
+    }
+}
+
+#[expect(
+    clippy::missing_errors_doc,
+    reason = "the type describes the errors of all calls"
+)]
+impl Auth {
+    /// Returns the name and rights of this client. Any client can ask, also without a leader.
+    pub async fn whoami(&self) -> Result<Identity, AuthFailure> {
+        match self.ask(AuthRequest::WhoAmI).await? {
+            AuthAnswer::Identity(identity) => Ok(identity),
+            other => Err(wrong("an identity", other, Applied::No)),
+        }
+    }
+
+    /// Returns the state of authentication. Any client can ask.
+    pub async fn status(&self) -> Result<AuthStatus, AuthFailure> {
+        match self.ask(AuthRequest::Status).await? {
+            AuthAnswer::Status(status) => Ok(status),
+            other => Err(wrong("the state of authentication", other, Applied::No)),
+        }
+    }
+
+    /// Makes the users decide about all requests. The user `root` must exist and have the role `root`.
+    pub async fn enable(&self) -> Result<u64, AuthFailure> {
+        self.change(AuthRequest::Enable).await
+    }
+
+    /// Disables authentication. Users, roles and named tokens stay stored.
+    pub async fn disable(&self) -> Result<u64, AuthFailure> {
+        self.command(AuthCommand::Disable).await
+    }
+
+    /// Returns all users, ordered by name.
+    pub async fn users(&self) -> Result<Vec<UserInfo>, AuthFailure> {
+        self.some_users(AuthRequest::Users).await
+    }
+
+    /// Returns a user. Users can read their own entry.
+    pub async fn user(&self, name: &str) -> Result<UserInfo, AuthFailure> {
+        let mut users = self.some_users(AuthRequest::User(name.to_owned())).await?;
+        Ok(users.pop().ok_or(AuthError::UserNotFound)?)
+    }
+
+    /// Creates a user. Without a password the user logs in by certificate or token.
+    pub async fn add_user(&self, name: &str, password: Option<&str>) -> Result<u64, AuthFailure> {
+        let (name, password) = (name.to_owned(), password.map(secret));
+        self.change(AuthRequest::AddUser { name, password }).await
+    }
+
+    /// Replaces or removes the password of a user, and ends the logins with the old one.
+    pub async fn set_password(&self, name: &str, password: Option<&str>) -> Result<u64, AuthFailure> {
+        let (name, password) = (name.to_owned(), password.map(secret));
+        self.change(AuthRequest::SetPassword { name, password }).await
+    }
+
+    /// Deletes a user and the user's tokens.
+    pub async fn delete_user(&self, name: &str) -> Result<u64, AuthFailure> {
+        self.command(AuthCommand::DeleteUser(name.to_owned())).await
+    }
+
+    /// Gives a role to a user. The role `root` permits everything and need not be created.
+    pub async fn grant_role(&self, user: &str, role: &str) -> Result<u64, AuthFailure> {
+        let (user, role) = (user.to_owned(), role.to_owned());
+        self.command(AuthCommand::GrantRole { user, role }).await
+    }
+
+    /// Takes a role from a user.
+    pub async fn revoke_role(&self, user: &str, role: &str) -> Result<u64, AuthFailure> {
+        let (user, role) = (user.to_owned(), role.to_owned());
+        self.command(AuthCommand::RevokeRole { user, role }).await
+    }
+
+    /// Returns all roles, ordered by name.
+    pub async fn roles(&self) -> Result<Vec<Role>, AuthFailure> {
+        self.some_roles(AuthRequest::Roles).await
+    }
+
+    /// Returns a role. Users can read their own roles.
+    pub async fn role(&self, name: &str) -> Result<Role, AuthFailure> {
+        let mut roles = self.some_roles(AuthRequest::Role(name.to_owned())).await?;
+        Ok(roles.pop().ok_or(AuthError::RoleNotFound)?)
+    }
+
+    /// Creates a role without permissions.
+    pub async fn add_role(&self, name: &str) -> Result<u64, AuthFailure> {
+        self.command(AuthCommand::AddRole(name.to_owned())).await
+    }
+
+    /// Deletes a role, and takes it from all users.
+    pub async fn delete_role(&self, name: &str) -> Result<u64, AuthFailure> {
+        self.command(AuthCommand::DeleteRole(name.to_owned())).await
+    }
+
+    /// Adds a permission to a role. It replaces a permission for the same keys.
+    pub async fn grant_permission(
+        &self,
+        role: &str,
+        kind: PermissionKind,
+        keys: &KeySpan,
+    ) -> Result<u64, AuthFailure> {
+        let permission = self.as_stored(role, Permission::new(kind, keys)).await?;
+        let role = role.to_owned();
+        self.command(AuthCommand::GrantPermission { role, permission })
+            .await
+    }
+
+    /// Removes the permission for exactly these keys from a role.
+    pub async fn revoke_permission(&self, role: &str, keys: &KeySpan) -> Result<u64, AuthFailure> {
+        let wanted = Permission::new(PermissionKind::Read, keys);
+        let Permission { key, end, .. } = self.as_stored(role, wanted).await?;
+        let role = role.to_owned();
+        self.command(AuthCommand::RevokePermission { role, key, end })
+            .await
+    }
+
+    /// Replaces the keys that all clients may read, also anonymous ones.
+    pub async fn set_public(&self, keys: &[KeySpan]) -> Result<u64, AuthFailure> {
+        let reads = keys
+            .iter()
+            .map(|span| Permission::new(PermissionKind::Read, span));
+        self.command(AuthCommand::SetPublic(reads.collect())).await
+    }
+
+    /// Returns all named tokens without their secrets, ordered by name.
+    pub async fn tokens(&self) -> Result<Vec<TokenInfo>, AuthFailure> {
+        match self.ask(AuthRequest::Tokens).await? {
+            AuthAnswer::Tokens(tokens) => Ok(tokens),
+            other => Err(wrong("tokens", other, Applied::No)),
+        }
+    }
+
+    /// Generates a token for a user, and stores its hash under `name`. The secret cannot be read again.
+    pub async fn issue_token(
+        &self,
+        name: &str,
+        user: &str,
+        expires: Option<SystemTime>,
+    ) -> Result<Token, AuthFailure> {
+        let token = Token::generate()?;
+        let seconds = |time: SystemTime| {
+            time.duration_since(SystemTime::UNIX_EPOCH)
+                .unwrap_or_default()
+                .as_secs()
+        };
+        let stored = StoredToken {
+            name: name.to_owned(),
+            user: user.to_owned(),
+            hash: TokenHash::of(token.secret().as_bytes()).to_bytes(),
+            created: seconds(SystemTime::now()),
+            expires: expires.map(seconds),
+        };
+        self.command(AuthCommand::AddToken(stored)).await?;
+        Ok(token)
+    }
+
+    /// Deletes a named token. Its connections end on all nodes.
+    pub async fn revoke_token(&self, name: &str) -> Result<u64, AuthFailure> {
+        self.command(AuthCommand::RevokeToken(name.to_owned())).await
+    }
+
+    /// Adds users, roles and tokens in one atomic change. The call can be repeated.
+    pub async fn import(&self, import: AuthImport) -> Result<u64, AuthFailure> {
+        self.command(AuthCommand::Import(import)).await
+    }
+
+    /// Gives a permission the form in which the role has the same keys. etcd's clients can name one key in two ways.
+    async fn as_stored(&self, role: &str, wanted: Permission) -> Result<Permission, AuthFailure> {
+        let stored = self.role(role).await?.permissions.into_iter();
+        let mut same = stored.filter(|stored| stored.is_valid() && stored.span() == wanted.span());
+        let kind = wanted.kind;
+        Ok(same
+            .next()
+            .map_or_else(|| wanted.clone(), |stored| Permission { kind, ..stored }))
+    }
+
+    async fn some_users(&self, request: AuthRequest) -> Result<Vec<UserInfo>, AuthFailure> {
+        match self.ask(request).await? {
+            AuthAnswer::Users(users) => Ok(users),
+            other => Err(wrong("users", other, Applied::No)),
+        }
+    }
+
+    async fn some_roles(&self, request: AuthRequest) -> Result<Vec<Role>, AuthFailure> {
+        match self.ask(request).await? {
+            AuthAnswer::Roles(roles) => Ok(roles),
+            other => Err(wrong("roles", other, Applied::No)),
+        }
+    }
+
+    async fn command(&self, command: AuthCommand) -> Result<u64, AuthFailure> {
+        self.change(AuthRequest::Change(command)).await
+    }
+
+    async fn change(&self, request: AuthRequest) -> Result<u64, AuthFailure> {
+        match self.ask(request).await? {
+            AuthAnswer::Changed { revision } => Ok(revision),
+            other => Err(wrong("an auth revision", other, Applied::Unknown)),
+        }
+    }
+
+    async fn ask(&self, request: AuthRequest) -> Result<AuthAnswer, AuthFailure> {
+        let applied = if request.is_change() {
+            Applied::Unknown
+        } else {
+            Applied::No
+        };
+        match self.0.execute(Request::Auth(Box::new(request))).await? {
+            Answer::Auth(answer) => match *answer {
+                AuthAnswer::Refused(error) => Err(error.into()),
+                answer => Ok(answer),
+            },
+            other => Err(unexpected("an answer about users", &other, applied).into()),
+        }
+    }
+}
+
+fn secret(password: &str) -> Secret {
+    Secret(password.to_owned())
+}
+
+fn wrong(expected: &'static str, answer: AuthAnswer, applied: Applied) -> AuthFailure {
+    unexpected(expected, &Answer::Auth(Box::new(answer)), applied).into()
+}
