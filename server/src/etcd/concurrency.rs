@@ -22,7 +22,7 @@ use raftkv_protocol::{
 use super::range::range;
 use super::session::Session;
 use super::txn::{execute, put_op};
-use super::{Result, errors, kv, records};
+use super::{Result, delete, errors, records};
 use queue::acquire;
 
 const NOT_LEADER: Status = Status::fixed(Code::Unknown, "election: not leader");
@@ -46,7 +46,7 @@ pub(super) async fn lock(
 }
 
 pub(super) async fn unlock(session: &Session, UnlockRequest { key }: UnlockRequest) -> Result<Done> {
-    let deleted = kv::delete_range(
+    let deleted = delete::delete_range(
         session,
         DeleteRangeRequest {
             key,

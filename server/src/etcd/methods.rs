@@ -11,7 +11,7 @@ use raftkv_etcd::{CONTENT_TYPE, Code, Status};
 use super::call::Call;
 use super::pages::Page;
 use super::reply::Encoding;
-use super::{Service, cluster, compaction, concurrency, errors, kv, lease, range, txn, watch};
+use super::{Service, cluster, compaction, concurrency, delete, errors, kv, lease, range, txn, watch};
 use crate::access::Credentials;
 use crate::metrics::MethodName;
 
@@ -39,7 +39,7 @@ methods! {
         Range ["kv/range"] unary range::range;
         Put ["kv/put"] unary kv::put;
         Txn ["kv/txn"] unary txn::txn;
-        DeleteRange ["kv/deleterange"] unary kv::delete_range;
+        DeleteRange ["kv/deleterange"] unary delete::delete_range;
         Compact ["kv/compaction"] unary compaction::compact;
         RangeStream [] server_stream range::stream;
     }

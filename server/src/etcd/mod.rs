@@ -8,11 +8,11 @@
 //! session.rs      the client, and access to the node errors.rs   etcd's codes and texts
 //! range.rs        Range, over pages of the store     select.rs   filters, order and limit of a range
 //! key_counts.rs   sizes of ranges being listed       records.rs  keys, records and headers
-//! kv.rs           Put, DeleteRange                   txn/        Txn
+//! kv.rs           Put                                txn/        Txn
 //! watch/          streams of watches                 lease.rs    leases
 //! cluster.rs      members, status, authentication    pages.rs    /version, /health, /livez
 //! concurrency.rs  locks and elections                ending.rs   deadlines, and the stop of the node
-//! compaction.rs   Compact
+//! compaction.rs   Compact                            delete.rs   DeleteRange
 //! ```
 //! gRPC and the JSON gateway differ mainly in `requests.rs` and `reply.rs`. All of it runs on the HTTP thread.
 
@@ -20,6 +20,7 @@ mod call;
 mod cluster;
 mod compaction;
 mod concurrency;
+mod delete;
 mod ending;
 mod errors;
 mod key_counts;
