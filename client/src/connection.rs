@@ -13,8 +13,8 @@ use bytes::BytesMut;
 use raftkv_protocol::{
     Address, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FRAME_HEADER_BYTES, Failure, FrameDecoder,
     FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, LIFETIMES, LOGIN_TOKEN_PREFIX, Limits,
-    MAX_PAGE_BYTES, ProtocolError, RangeRequest, Rejection, RejectionCode, Request, RequestId, Response,
-    Speaker, USERS, decode_handshake_reply, decode_response, encode_hello, encode_request,
+    MAX_PAGE_BYTES, ProtocolError, ROSTER, RangeRequest, Rejection, RejectionCode, Request, RequestId,
+    Response, Speaker, USERS, decode_handshake_reply, decode_response, encode_hello, encode_request,
 };
 use raftkv_tls::token::{Token, is_loopback};
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
@@ -260,6 +260,13 @@ impl Connection {
             Request::Auth(_) if self.features & USERS == 0 => {
                 let message = format!(
                     "the server at {} is too old to have users; upgrade all nodes",
+                    self.address
+                );
+                return Err(Failure::new(ErrorCode::BadRequest, message));
+            }
+            Request::Roster(_) if self.features & ROSTER == 0 => {
+                let message = format!(
+                    "the server at {} is too old to have reservations; upgrade all nodes",
                     self.address
                 );
                 return Err(Failure::new(ErrorCode::BadRequest, message));

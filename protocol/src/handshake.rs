@@ -41,8 +41,13 @@ pub const CLUSTER_VERSIONS: u64 = 32;
 /// Feature bit: the listener understands [`Request::Auth`](crate::Request::Auth).
 pub const USERS: u64 = 64;
 
+/// Feature bit: the listener understands [`Request::Roster`](crate::Request::Roster) and
+/// [`MembershipMessage::Urls`](crate::MembershipMessage::Urls).
+pub const ROSTER: u64 = 256;
+
 /// All features that this program supports.
-pub const KNOWN_FEATURES: u64 = ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS | USERS;
+pub const KNOWN_FEATURES: u64 =
+    ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS | USERS | ROSTER;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.

@@ -56,6 +56,7 @@ mod owner;
 mod peer;
 mod range;
 mod request;
+mod roster;
 mod scrub;
 mod time_text;
 mod txn;
@@ -86,7 +87,8 @@ pub use frame::{
 };
 pub use handshake::{
     AUTHORS, CLUSTER_VERSIONS, HISTORY, HandshakeReply, Hello, KNOWN_FEATURES, LIFETIMES, MAGIC,
-    PROTOCOL_VERSIONS, REQUIRED_FEATURES, ROOM_REPORTS, Rejection, RejectionCode, Speaker, USERS, Welcome,
+    PROTOCOL_VERSIONS, REQUIRED_FEATURES, ROOM_REPORTS, ROSTER, Rejection, RejectionCode, Speaker, USERS,
+    Welcome,
 };
 pub use history::{
     Change, DiffPage, Difference, HistoryCursor, HistoryPage, HistoryRequest, HistorySubject,
@@ -108,6 +110,10 @@ pub use range::{At, Cursor, MAX_PAGE_BYTES, MAX_PAGE_KEYS, Order, RangePage, Ran
 pub use request::{
     Answer, Consistency, Failure, Header, LeaderHint, LeaseQuery, LeaseState, MAX_PAGE_LEASES, Member,
     ReadBasis, Record, Request, Response, RoleName, Status, WatchControl,
+};
+pub use roster::{
+    ListedMember, MAX_RESERVATIONS, MAX_URL_BYTES, MAX_URLS, MemberId, MemberList, Reservation, RosterAnswer,
+    RosterChange, RosterError, RosterRequest, UrlReport, Urls, address_in_url, are_peer_urls, urls_contain,
 };
 pub use scrub::{CheckedFiles, DifferingMember, ScrubCommand, ScrubPass, ScrubState};
 pub use time_text::{DurationError, format_utc, parse_duration};

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, ClusterId, Introduction, NodeId, NodeName, VersionMessage};
+use crate::{Address, ClusterId, Introduction, NodeId, NodeName, UrlReport, VersionMessage};
 
 /// A change of the members or the leader. Executed by the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +78,8 @@ pub enum MembershipMessage {
     Room(RoomReport),
     /// Sent only to nodes that support [`CLUSTER_VERSIONS`](crate::CLUSTER_VERSIONS).
     Version(VersionMessage),
+    /// Sent only to nodes that support [`ROSTER`](crate::ROSTER).
+    Urls(UrlReport),
 }
 
 /// Request of a new node to join the cluster.

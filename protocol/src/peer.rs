@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::fixed_length;
 use crate::{
     Address, CLUSTER_VERSIONS, ClusterId, GroupId, Member, MembershipMessage, NodeId, NodeName, ROOM_REPORTS,
+    ROSTER,
 };
 
 /// A message from one node to another.
@@ -32,6 +33,7 @@ impl PeerMessage {
         match self {
             PeerMessage::Membership(MembershipMessage::Room(_)) => ROOM_REPORTS,
             PeerMessage::Membership(MembershipMessage::Version(_)) => CLUSTER_VERSIONS,
+            PeerMessage::Membership(MembershipMessage::Urls(_)) => ROSTER,
             PeerMessage::Raft(_)
             | PeerMessage::Introduce(_)
             | PeerMessage::Bootstrap(_)

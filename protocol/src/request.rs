@@ -9,8 +9,8 @@ use thiserror::Error;
 use crate::{
     Address, AuthAnswer, AuthRequest, BackupPiece, BackupRequest, CheckedCommand, ClusterId, DiffPage,
     ErrorCode, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, MemberCommand, NodeId, NodeInfo, NodeName,
-    RangePage, RangeRequest, Revision, ScrubCommand, ScrubState, SessionId, TxnResult, WatchPart,
-    WatchRequest,
+    RangePage, RangeRequest, Revision, RosterAnswer, RosterRequest, ScrubCommand, ScrubState, SessionId,
+    TxnResult, WatchPart, WatchRequest,
 };
 
 /// Consistency of a read.
@@ -98,6 +98,8 @@ pub enum Request {
     RaiseClusterVersion,
     /// Reads or changes users, roles and tokens, or logs in. The receiving node serves it.
     Auth(Box<AuthRequest>),
+    /// Lists or changes members and reservations by their public ids.
+    Roster(Box<RosterRequest>),
 }
 
 /// Maximum number of leases in one answer. An answer with fewer is the last one.
@@ -232,6 +234,8 @@ pub enum Answer {
     NodeInfo(NodeInfo),
     /// Answer to [`Request::Auth`].
     Auth(Box<AuthAnswer>),
+    /// Answer to [`Request::Roster`].
+    Roster(Box<RosterAnswer>),
 }
 
 /// State of a lease.

@@ -5,7 +5,7 @@
 //!                                             Write, WriteOnce               the encoded command
 //!                                             WriteBy                        the author, the encoded command
 //!                                             Member, Range, Watch, Backup   the encoded arguments
-//!                                             History, Auth                  the encoded arguments
+//!                                             History, Auth, Roster          the encoded arguments
 //! response   ResponseHeader, then raw bytes   Found, Read                    the value
 //!                                             Members                        the list
 //!                                             Range                          remaining times to live, if requested
@@ -22,8 +22,8 @@ use crate::{
     Answer, AuthAnswer, Author, BackupPiece, BackupRequest, CheckedCommand, ClusterId, Consistency, DiffPage,
     ErrorCode, Failure, GroupId, Header, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, LeaseQuery,
     LeaseState, Limits, Member, NodeId, NodeInfo, Once, ProtocolError, RangePage, RangeRequest, ReadBasis,
-    Record, Request, RequestId, Response, Revision, SESSION_WINDOW, ScrubCommand, ScrubState, SessionId,
-    Status, TxnResult, WatchControl, WatchPart, WatchRequest, Welcome, write_frame,
+    Record, Request, RequestId, Response, Revision, RosterAnswer, SESSION_WINDOW, ScrubCommand, ScrubState,
+    SessionId, Status, TxnResult, WatchControl, WatchPart, WatchRequest, Welcome, write_frame,
 };
 
 /// Group of every client frame today.
@@ -63,6 +63,7 @@ enum RequestKind {
     NodeInfo,
     RaiseClusterVersion,
     Auth,
+    Roster,
 }
 
 /// Header of a response. `O` borrows for encoding and owns for decoding.
@@ -125,6 +126,7 @@ enum Outcome<S, F, T, R, W> {
     Diff(Box<DiffPage>),
     NodeInfo(NodeInfo),
     Auth(Box<AuthAnswer>),
+    Roster(Box<RosterAnswer>),
 }
 
 /// A record without its value.
@@ -217,6 +219,10 @@ pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, reques
         Request::Auth(auth) => {
             encoded = postcard::to_allocvec(auth).expect("plain data always encodes");
             (RequestKind::Auth, &encoded)
+        }
+        Request::Roster(roster) => {
+            encoded = postcard::to_allocvec(roster).expect("plain data always encodes");
+            (RequestKind::Roster, &encoded)
         }
         Request::Member(command) => {
             encoded = postcard::to_allocvec(command).expect("plain data always encodes");
@@ -315,6 +321,10 @@ fn request(kind: RequestKind, raw: Bytes, limits: &Limits) -> Result<Request, Fa
         RequestKind::Auth => {
             limits.check_request(&raw)?;
             plain(&raw, "request about users").map(Request::Auth)
+        }
+        RequestKind::Roster => {
+            limits.check_request(&raw)?;
+            plain(&raw, "request about members").map(Request::Roster)
         }
         RequestKind::Member => plain(&raw, "membership change").map(Request::Member),
         RequestKind::WriteOnce(once) => command(Some(once), raw, limits).map(Request::Write),
@@ -477,6 +487,7 @@ fn outcome(response: &Response) -> BorrowedOutcome<'_> {
         Ok(Answer::Status(status)) => Outcome::Status(status),
         Ok(Answer::NodeInfo(info)) => Outcome::NodeInfo(info.clone()),
         Ok(Answer::Auth(answer)) => Outcome::Auth(answer.clone()),
+        Ok(Answer::Roster(answer)) => Outcome::Roster(answer.clone()),
         Ok(Answer::Members(_)) => Outcome::Members,
         Ok(Answer::Read { record, basis }) => Outcome::Read {
             basis: *basis,
@@ -589,6 +600,7 @@ fn answer(
         Outcome::History(page) => Ok(Answer::History(*page)),
         Outcome::Diff(page) => Ok(Answer::Diff(*page)),
         Outcome::Auth(answer) => Ok(Answer::Auth(answer)),
+        Outcome::Roster(answer) => Ok(Answer::Roster(answer)),
         Outcome::SessionDone => Ok(Answer::SessionDone),
         Outcome::Watch(part) => Ok(Answer::Watch(part)),
         Outcome::Scrub(state) => Ok(Answer::Scrub(state)),

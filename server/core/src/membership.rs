@@ -7,7 +7,10 @@
 //!
 //! The second is written at cluster version 1. The third has the cluster version, 2 or higher, as one more byte
 //! before the same fields. A build that does not know this cluster version cannot decode the entry. It therefore
-//! accepts no bootstrap, admission or snapshot with it, and no later entry of the log.
+//! accepts no bootstrap, admission or snapshot with it, and no later entry of the log. In the third version a
+//! [`Roster`] follows the fields, unless it is empty.
+
+mod roster;
 
 use std::collections::BTreeSet;
 
@@ -16,6 +19,8 @@ use raftkv_protocol::{ClusterId, ClusterVersion, HistoryEpoch, Member, NodeId, N
 use raftkv_raft as raft;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+pub use self::roster::Roster;
 
 /// History epoch of a cluster bootstrapped by commit 57e2480, and of a node without a cluster.
 pub const FIRST_EPOCH: HistoryEpoch = HistoryEpoch(1);
@@ -134,18 +139,47 @@ impl Membership {
         encoded.expect("plain data always encodes").into()
     }
 
-    /// Decodes an entry's payload.
+    /// Encodes the membership, the roster and the cluster version as an entry's payload.
+    ///
+    /// # Panics
+    /// If this build does not know the version, or if it is 1 and the roster is not empty.
+    #[must_use]
+    pub fn encode_with(&self, roster: &Roster, version: ClusterVersion) -> Bytes {
+        let members = self.encode_at(version);
+        if roster.is_empty() {
+            return members;
+        }
+        assert!(version > ClusterVersion::V1, "cluster version 1 has no roster");
+        let encoded = postcard::to_extend(roster, members.to_vec());
+        encoded.expect("plain data always encodes").into()
+    }
+
+    /// Decodes an entry's payload, without its roster.
     ///
     /// # Errors
     /// When the payload is invalid.
     pub fn decode(payload: &[u8]) -> Result<Membership, UnreadableMembership> {
+        Membership::decode_with_roster(payload).map(|(membership, _)| membership)
+    }
+
+    /// Decodes an entry's payload.
+    ///
+    /// # Errors
+    /// When the payload is invalid.
+    pub fn decode_with_roster(payload: &[u8]) -> Result<(Membership, Roster), UnreadableMembership> {
+        let mut roster = Roster::default();
         let decoded = match payload {
             [VERSIONED, VERSION_2, rest @ ..] => postcard::from_bytes(rest),
             [VERSIONED, VERSION_3, version, rest @ ..] => {
                 if !ClusterVersion(*version).is_known() {
                     return Err(UnreadableMembership(format!("it has cluster version {version}")));
                 }
-                postcard::from_bytes(rest)
+                postcard::take_from_bytes(rest).and_then(|(membership, rest)| {
+                    if !rest.is_empty() {
+                        roster = postcard::from_bytes(rest)?;
+                    }
+                    Ok(membership)
+                })
             }
             [VERSIONED, version, ..] => {
                 return Err(UnreadableMembership(format!("it has version {version}")));
@@ -155,7 +189,8 @@ impl Membership {
                 ..Membership::of(read.cluster, read.members)
             }),
         };
-        decoded.map_err(|error| UnreadableMembership(error.to_string()))
+        let membership = decoded.map_err(|error| UnreadableMembership(error.to_string()))?;
+        Ok((membership, roster))
     }
 
     /// Configuration for the raft core.
@@ -237,6 +272,16 @@ impl Membership {
             ..member.clone()
         };
         self.towards(members.map(promote).collect())
+    }
+
+    /// Next step to remove a member; `None`: no voter would remain.
+    pub(crate) fn without(&self, identity: NodeId) -> Option<Membership> {
+        let members = self.members.iter().filter(|member| member.identity != identity);
+        let members: Vec<Member> = members.cloned().collect();
+        members
+            .iter()
+            .any(|member| member.voter)
+            .then(|| self.towards(members))
     }
 
     /// A joint configuration without its outgoing half.

@@ -43,6 +43,7 @@ impl Grants {
         }
         match &request {
             Request::Status | Request::NodeInfo | Request::WatchControl(_) => {}
+            Request::Roster(roster) if !roster.is_change() => {}
             Request::Get { key, .. } => self.check(Right::Read, &Keys::One(key))?,
             Request::Range(range) => self.check(Right::Read, &keys(&range.span))?,
             Request::History(history) => match &history.subject {
@@ -55,6 +56,7 @@ impl Grants {
             // The status of a scrub reveals the number of keys, and names some of them.
             Request::Auth(_)
             | Request::Member(_)
+            | Request::Roster(_)
             | Request::RaiseClusterVersion
             | Request::Scrub(_)
             | Request::Backup(_) => {

@@ -55,8 +55,13 @@ impl RequestKind {
             Request::Watch(_) | Request::WatchControl(_) => RequestKind::Watch,
             Request::Lease(_) => RequestKind::Lease,
             Request::Member(_) | Request::RaiseClusterVersion => RequestKind::Member,
+            Request::Roster(roster) if roster.is_change() => RequestKind::Member,
             Request::Backup(_) => RequestKind::Backup,
-            Request::Auth(_) | Request::Status | Request::NodeInfo | Request::Scrub(_) => RequestKind::Status,
+            Request::Auth(_)
+            | Request::Status
+            | Request::Roster(_)
+            | Request::NodeInfo
+            | Request::Scrub(_) => RequestKind::Status,
         }
     }
 

@@ -158,6 +158,7 @@ fn size_bytes(request: &Request) -> usize {
         Request::Backup(_)
         | Request::Status
         | Request::Auth(_)
+        | Request::Roster(_)
         | Request::NodeInfo
         | Request::RaiseClusterVersion
         | Request::Member(_)

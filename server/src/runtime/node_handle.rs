@@ -177,6 +177,7 @@ impl NodeHandle {
         let request = request.into();
         let is_write = match request.last_request() {
             Request::Write(command) => !command.only_reads(),
+            Request::Roster(roster) => roster.is_change(),
             Request::Member(_) | Request::RaiseClusterVersion | Request::Scrub(ScrubCommand::Start) => true,
             _ => false,
         };

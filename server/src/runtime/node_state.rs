@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
-use raftkv_protocol::{ClusterVersion, Revision};
+use raftkv_protocol::{ClusterVersion, MemberId, Revision};
 use raftkv_raft::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -52,6 +52,7 @@ pub(crate) struct NodeState {
     oldest_revision: AtomicU64,
     compacted: AtomicU64,
     cluster_version: AtomicU8,
+    member_id: AtomicU64,
 }
 
 impl NodeState {
@@ -75,6 +76,15 @@ impl NodeState {
             };
             std::mem::replace(leader, new) != new
         });
+    }
+
+    pub(super) fn publish_member_id(&self, id: MemberId) {
+        self.member_id.store(id.0, Ordering::Release);
+    }
+
+    /// The public id of this node; `None`: the event loop has not run yet.
+    pub(crate) fn member_id(&self) -> Option<MemberId> {
+        Some(MemberId(self.member_id.load(Ordering::Acquire))).filter(|id| id.0 != 0)
     }
 
     /// The oldest readable revision, as agreed by the members.

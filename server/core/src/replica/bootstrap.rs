@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Address, Admission, Bootstrap, ClusterId, ClusterVersion, Introduction, Member, NodeId, NodeName,
+    Address, Admission, Bootstrap, ClusterId, ClusterVersion, Introduction, Member, MemberId, NodeId,
+    NodeName,
 };
 use raftkv_raft::{self as raft, Entry, EntryId, EntryKind, HardState, Index, Stamp, Term};
 use thiserror::Error;
@@ -42,6 +43,8 @@ pub(super) struct Bootstrapped {
     /// Configuration in the entry, or, for a node that joined later, the one that admitted it.
     pub(super) membership: Membership,
     pub(super) entry: Entry,
+    /// Public id of a node that joined later.
+    pub(super) admitted_as: Option<MemberId>,
 }
 
 impl Bootstrapped {
@@ -93,7 +96,7 @@ impl Bootstrapped {
         if admission.to != ours.identity {
             return Err(BootstrapRefused::AnotherNode { meant: admission.to });
         }
-        let membership = Membership::decode(&admission.configuration)?;
+        let (membership, roster) = Membership::decode_with_roster(&admission.configuration)?;
         let bootstrap = Membership::decode(&admission.bootstrap)?;
         if membership.cluster != admission.cluster {
             return Err(BootstrapRefused::TwoClusters {
@@ -112,7 +115,11 @@ impl Bootstrapped {
         }
         let payload = Bytes::copy_from_slice(&admission.bootstrap);
         let Bootstrapped { entry, .. } = Bootstrapped::of(bootstrap, payload);
-        Ok(Bootstrapped { membership, entry })
+        Ok(Bootstrapped {
+            membership,
+            entry,
+            admitted_as: Some(roster.id_of(ours.identity)),
+        })
     }
 
     fn of(membership: Membership, payload: Bytes) -> Bootstrapped {
@@ -126,7 +133,11 @@ impl Bootstrapped {
             payload,
             configuration: Some(Arc::new(membership.configuration())),
         };
-        Bootstrapped { membership, entry }
+        Bootstrapped {
+            membership,
+            entry,
+            admitted_as: None,
+        }
     }
 
     /// Hard state of a new log. Nobody has voted in term 1, which has no leader.

@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Address, CheckedCommand, FormedIn, GroupId, Introduction, NodeId, PeerMessage, RaftBody, RaftMessage,
+    Address, CheckedCommand, FormedIn, GroupId, Introduction, MemberId, NodeId, PeerMessage, RaftBody,
+    RaftMessage, Urls,
 };
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{
@@ -34,6 +35,10 @@ pub(super) struct Core {
     /// Number of the store; a received snapshot brings a new one.
     pub(super) store_number: StoreNumber,
     pub(super) members: Members,
+    /// Public id from this node's admission, which its log shows only later.
+    pub(super) admitted_as: Option<MemberId>,
+    /// URLs with which this node was started.
+    pub(super) urls: Urls,
     pub(super) presences: Presences,
     pub(super) clock: LogClock,
     pub(super) space: Space,
@@ -100,6 +105,8 @@ impl Core {
             store,
             store_number,
             members,
+            admitted_as: None,
+            urls: Urls::default(),
             clock: LogClock::restored(log.log_times),
             space: Space::new(config.retention.reserve_bytes),
             history_defaults: HistoryDefaults::default(),

@@ -69,7 +69,7 @@ impl Forwarded {
     fn request(&self) -> Request {
         match self {
             Forwarded::Write(write) => Request::Write(write.command.clone()),
-            Forwarded::Change(change) => Request::Member(change.command.clone()),
+            Forwarded::Change(change) => change.command.request(),
             Forwarded::Raise { .. } => Request::RaiseClusterVersion,
             Forwarded::Scrub { .. } => Request::Scrub(ScrubCommand::Start),
         }

@@ -1,11 +1,11 @@
 //! The configurations in this node's log. Each lists the members with names and addresses.
 
 use bytes::Bytes;
-use raftkv_protocol::{Address, ClusterVersion, LeaderHint, Member};
+use raftkv_protocol::{Address, ClusterVersion, LeaderHint, Member, MemberId, NodeId};
 use raftkv_raft::{self as raft, Entry, EntryKind, Index};
 
 use super::Restored;
-use crate::membership::{Membership, UnreadableMembership, cluster_version_in};
+use crate::membership::{Membership, Roster, UnreadableMembership, cluster_version_in};
 use crate::store::{FlushMetadata, StoredConfiguration};
 
 /// All configurations of the log. The latest one is in effect as soon as it is appended, not when it is
@@ -22,12 +22,17 @@ pub(super) struct Members {
 struct Known {
     entry: StoredConfiguration,
     membership: Membership,
+    roster: Roster,
 }
 
 impl Known {
     fn of(entry: StoredConfiguration) -> Result<Known, UnreadableMembership> {
-        let membership = Membership::decode(&entry.payload)?;
-        Ok(Known { entry, membership })
+        let (membership, roster) = Membership::decode_with_roster(&entry.payload)?;
+        Ok(Known {
+            entry,
+            membership,
+            roster,
+        })
     }
 }
 
@@ -127,6 +132,34 @@ impl Members {
     pub(super) fn latest_as_of(&self, index: Index) -> (Index, &Membership) {
         let known = self.known_as_of(index);
         (known.entry.id.index, &known.membership)
+    }
+
+    /// The roster in effect.
+    pub(super) fn roster(&self) -> &Roster {
+        let known = self
+            .known
+            .last()
+            .expect("the configuration in effect is never cut");
+        &known.roster
+    }
+
+    /// The roster in effect as of `index`, or the oldest known one.
+    pub(super) fn roster_as_of(&self, index: Index) -> &Roster {
+        &self.known_as_of(index).roster
+    }
+
+    /// Returns whether no configuration follows `index`.
+    pub(super) fn is_unchanged_after(&self, index: Index) -> bool {
+        self.known
+            .last()
+            .is_some_and(|known| known.entry.id.index <= index)
+    }
+
+    /// Public id of a node, by the latest configuration that lists it.
+    pub(super) fn id_of(&self, identity: NodeId) -> Option<MemberId> {
+        let lists_it = |known: &&Known| known.membership.member(raft::NodeId(identity.0)).is_some();
+        let known = self.known.iter().rfind(lists_it)?;
+        Some(known.roster.id_of(identity))
     }
 
     fn known_as_of(&self, index: Index) -> &Known {

@@ -1,8 +1,8 @@
 //! The node: its phases, and acceptance of requests.
 
 use raftkv_protocol::{
-    Answer, ClusterVersion, ErrorCode, Failure, Header, MembershipMessage, NodeId, NodeInfo, PeerMessage,
-    RaftBody, Request, Response, Revision, RoleName, ScrubCommand, Status,
+    Answer, ClusterVersion, ErrorCode, Failure, Header, MemberId, MemberList, MembershipMessage, NodeId,
+    NodeInfo, PeerMessage, RaftBody, Request, Response, Revision, RoleName, ScrubCommand, Status, Urls,
 };
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, RestoreError, Time};
@@ -29,6 +29,8 @@ pub struct Node {
     admission: Admission,
     /// See [`Event::WallClock`].
     wall_origin_us: Option<u64>,
+    /// See [`Node::advertise`].
+    urls: Urls,
     history_defaults: HistoryDefaults,
     out: Outbox,
 }
@@ -124,6 +126,7 @@ impl Node {
             phase,
             admission: Admission::Open,
             wall_origin_us: None,
+            urls: Urls::default(),
             history_defaults: HistoryDefaults::default(),
             out,
         })
@@ -135,6 +138,15 @@ impl Node {
         if let Phase::Formed(formed) = &mut self.phase {
             formed.core.history_defaults = defaults;
         }
+    }
+
+    /// Sets the URLs that the member list shows for this node from cluster version 2 on. Peer URLs count only if
+    /// they contain the node's address, and none were set by a reservation or an update.
+    pub fn advertise(&mut self, urls: Urls) {
+        if let Phase::Formed(formed) = &mut self.phase {
+            formed.core.urls = urls.clone();
+        }
+        self.urls = urls;
     }
 
     /// Handles an event. The resulting effects are returned by the next [`Node::poll`].
@@ -217,6 +229,21 @@ impl Node {
     #[must_use]
     pub fn identity(&self) -> NodeId {
         self.config.introduction.identity
+    }
+
+    /// Public id of the node. Before its admission this is its identity.
+    #[must_use]
+    pub fn member_id(&self) -> MemberId {
+        let known = self.formed().and_then(|formed| formed.core.member_id());
+        known.unwrap_or_else(|| self.identity().into())
+    }
+
+    /// The committed members and reservations.
+    #[must_use]
+    pub fn member_list(&self) -> MemberList {
+        self.formed()
+            .map(|formed| formed.core.member_list())
+            .unwrap_or_default()
     }
 
     /// The consensus core, if the node belongs to a cluster; for status and the simulator's observer.
@@ -332,6 +359,9 @@ impl Node {
         if matches!(asked.request, Request::NodeInfo) {
             return self.refuse(asked.token, Ok(Answer::NodeInfo(self.info())));
         }
+        if matches!(&asked.request, Request::Roster(roster) if !roster.is_change()) {
+            return self.refuse(asked.token, Ok(Answer::Roster(Ok(self.member_list()).into())));
+        }
         // A diverged replica answers this request too.
         if let (Request::Scrub(ScrubCommand::Status), Some(formed)) = (&asked.request, self.formed()) {
             let reported = formed.scrub_status(now);
@@ -427,7 +457,8 @@ impl Node {
             Event::Peer(PeerMessage::Membership(
                 MembershipMessage::JoinRequest(_)
                 | MembershipMessage::Present(_)
-                | MembershipMessage::Room(_),
+                | MembershipMessage::Room(_)
+                | MembershipMessage::Urls(_),
             )) => mark("membership message to an unformed node dropped"),
             Event::Peer(PeerMessage::Raft(_)) => mark("consensus message to an unformed node dropped"),
             // Results of an earlier process of this node, or connections of peers: irrelevant before there is
@@ -487,6 +518,8 @@ impl Node {
             formed.core.clock.set_wall_origin(origin_us);
         }
         formed.core.history_defaults = self.history_defaults;
+        formed.core.admitted_as = bootstrapped.admitted_as;
+        formed.core.urls = self.urls.clone();
         if *author == Author::Itself {
             formed.announce(&mut self.out);
             self.out

@@ -1,8 +1,8 @@
 //! Status of a node that belongs to a cluster, headers of its responses, and refusals.
 
 use raftkv_protocol::{
-    Answer, CheckedCommand, ClusterVersion, ErrorCode, Failure, Header, LeaseQuery, NodeInfo, NodeName,
-    Response, RoleName, Status,
+    Answer, CheckedCommand, ClusterVersion, ErrorCode, Failure, Header, LeaseQuery, MemberId, MemberList,
+    NodeId, NodeInfo, NodeName, Response, RoleName, Status,
 };
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, Time};
@@ -69,13 +69,35 @@ impl Core {
 
     /// Refusal for a command above the cluster version.
     pub(super) fn version_too_low(&self, command: &CheckedCommand) -> Response {
-        let message = format!(
-            "this call needs cluster version {}, and the cluster has version {}; nothing was changed. Upgrade all \
-             nodes, then run: kvctl cluster-version raise",
-            command.cluster_version(),
+        self.refusal(
+            ErrorCode::BadRequest,
+            &self.needs_version(command.cluster_version()),
+        )
+    }
+
+    /// Explains that a call needs a higher cluster version.
+    pub(super) fn needs_version(&self, needed: ClusterVersion) -> String {
+        format!(
+            "this call needs cluster version {needed}, and the cluster has version {}; nothing was changed. Upgrade \
+             all nodes, then run: kvctl cluster-version raise",
             self.members.version()
-        );
-        self.refusal(ErrorCode::BadRequest, &message)
+        )
+    }
+
+    /// Public id of this node, if its log or its admission shows one.
+    pub(super) fn member_id(&self) -> Option<MemberId> {
+        self.members
+            .id_of(self.config.introduction.identity)
+            .or(self.admitted_as)
+    }
+
+    /// The committed members and reservations.
+    pub(super) fn member_list(&self) -> MemberList {
+        let commit = self.raft.commit();
+        let mut list = self.members.roster_as_of(commit).list(self.members.as_of(commit));
+        let leader = self.raft.leader().filter(|_| !self.presences.is_out());
+        list.leader = leader.and_then(|leader| self.members.id_of(NodeId(leader.0)));
+        list
     }
 
     pub(super) fn info(&self) -> NodeInfo {

@@ -160,6 +160,7 @@ fn version_1(outcome: &Outcome) -> Version1 {
             | Answer::Status(_)
             | Answer::NodeInfo(_)
             | Answer::Auth(_)
+            | Answer::Roster(_)
             | Answer::Members(_)
             | Answer::Read { .. }
             | Answer::Range(_)

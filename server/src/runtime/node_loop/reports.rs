@@ -48,6 +48,7 @@ impl NodeLoop {
             .raft()
             .filter(|raft| raft.leader().is_some())
             .map(Raft::term);
+        self.state.publish_member_id(self.node.member_id());
         self.state
             .publish(leader_term, self.context.bounds.leader_wait, self.node.store());
     }

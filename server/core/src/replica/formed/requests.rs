@@ -1,6 +1,6 @@
 //! Passes requests to the parts that serve them, and ends them if this node must not serve.
 
-use raftkv_protocol::{Answer, ErrorCode, Failure, Request, ScrubCommand};
+use raftkv_protocol::{Answer, ClusterVersion, ErrorCode, Failure, Request, RosterRequest, ScrubCommand};
 use raftkv_raft::Time;
 
 use super::Formed;
@@ -10,7 +10,7 @@ use crate::replica::forwarding::Forwarded;
 use crate::replica::integrity::AskedScrub;
 use crate::replica::node::Asked;
 use crate::replica::outbox::Outbox;
-use crate::replica::peers::MAX_PENDING;
+use crate::replica::peers::{MAX_PENDING, Requested};
 use crate::replica::ranges::AskedPage;
 use crate::replica::reads::{PendingRead, Wanted};
 use crate::replica::writes::WaitingWrite;
@@ -35,7 +35,7 @@ impl Formed {
         } = asked;
         let leader_deadline = deadline.min(now.after(self.core.config.leader_wait));
         match request {
-            Request::Member(_) | Request::RaiseClusterVersion
+            Request::Member(_) | Request::Roster(_) | Request::RaiseClusterVersion
                 if self.peers.pending_changes() + self.forwards.changes() >= MAX_PENDING =>
             {
                 let message = "too many membership changes are pending; nothing was changed, retry later";
@@ -43,9 +43,29 @@ impl Formed {
             }
             Request::Member(command) => {
                 out.take_request();
-                self.peers
-                    .take_request((token, hop), command, (deadline, leader_deadline));
+                self.peers.take_request(
+                    now,
+                    (token, hop),
+                    Requested::ByName(command),
+                    (deadline, leader_deadline),
+                );
             }
+            Request::Roster(roster) => match *roster {
+                // At version 1 the leader may be a build that cannot decode the request.
+                RosterRequest::Change(change) if self.core.members.version() > ClusterVersion::V1 => {
+                    out.take_request();
+                    self.peers.take_request(
+                        now,
+                        (token, hop),
+                        Requested::ById(change),
+                        (deadline, leader_deadline),
+                    );
+                }
+                _ => {
+                    let message = self.core.needs_version(ClusterVersion::V2);
+                    out.refuse(token, self.core.refusal(ErrorCode::BadRequest, &message));
+                }
+            },
             Request::RaiseClusterVersion => {
                 out.take_request();
                 self.peers

@@ -89,13 +89,11 @@ impl Peers {
     fn step_to_remove(&self, core: &Core, name: &NodeName, force: Force) -> Result<Step, Unfit> {
         let current = core.members.current();
         let subject = named(current, name)?.identity;
-        let members = current.members.iter().filter(|member| member.identity != subject);
-        let members: Vec<Member> = members.cloned().collect();
-        if !members.iter().any(|member| member.voter) {
+        let Some(membership) = current.without(subject) else {
             return Err("it is the only voter: removing it would leave no cluster".to_owned());
-        }
+        };
         Ok(Step {
-            membership: current.towards(members),
+            membership,
             subject,
             checks: checks(force),
         })
@@ -169,7 +167,7 @@ impl Peers {
     /// Returns whether `member` has acknowledged durable entries to this leader. Without that, the member may
     /// have no log at all. Only a leader can admit it, so if an election needed its vote, there could never
     /// be a leader again. An operator can not override this.
-    fn holds_the_log(&self, core: &Core, member: NodeId) -> bool {
+    pub(super) fn holds_the_log(&self, core: &Core, member: NodeId) -> bool {
         let progress = core.raft.progress(raft::NodeId(member.0));
         progress.is_some_and(|progress| progress.matched.is_some())
     }
@@ -193,7 +191,7 @@ impl Peers {
 
     /// Refuses a second member at one address, which would receive the first one's messages. Only the
     /// replacement of a member may use that member's address.
-    fn check_address(
+    pub(super) fn check_address(
         &self,
         core: &Core,
         theirs: &Introduction,

@@ -5,7 +5,8 @@
 //! request to it.
 //!
 //! Automatic changes: a learner that has caught up becomes a voter (R60), a joint configuration is left
-//! (R59), a changed address is stored, and the listed peers of a node that bootstrapped alone are admitted.
+//! (R59), changed addresses and URLs are stored, and nodes with a reservation are admitted, as are the listed
+//! peers of a node that bootstrapped alone.
 //!
 //! A refused request has changed nothing. If a request times out after its change was proposed, the outcome
 //! is unknown.
@@ -14,7 +15,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Address, Answer, ClusterVersion, ErrorCode, Introduction, MemberCommand, NodeId, NodeName, Response,
+    Address, Answer, ClusterVersion, ErrorCode, Introduction, MemberCommand, NodeId, NodeName, Request,
+    Response, RosterChange, RosterError, RosterRequest, Urls,
 };
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{
@@ -22,7 +24,7 @@ use raftkv_raft::{
 };
 
 use super::Peers;
-use crate::membership::Membership;
+use crate::membership::{Membership, Roster};
 use crate::replica::core::Core;
 use crate::replica::forwarding::Forwarded;
 use crate::replica::outbox::Outbox;
@@ -42,12 +44,45 @@ pub(in crate::replica) const MAX_PENDING: usize = 64;
 pub(super) const IN_PROGRESS: &str =
     "another membership change or leadership transfer is in progress; nothing was changed, retry later";
 
+/// A membership request.
+#[derive(Clone, Debug)]
+pub(in crate::replica) enum Requested {
+    ByName(MemberCommand),
+    ById(RosterChange),
+}
+
+impl Requested {
+    pub(in crate::replica) fn request(&self) -> Request {
+        match self.clone() {
+            Requested::ByName(command) => Request::Member(command),
+            Requested::ById(change) => Request::Roster(RosterRequest::Change(change).into()),
+        }
+    }
+
+    fn by_name(&self) -> Option<&MemberCommand> {
+        match self {
+            Requested::ByName(command) => Some(command),
+            Requested::ById(_) => None,
+        }
+    }
+
+    /// The answer after the change is committed.
+    fn answer(&self, core: &Core) -> Answer {
+        match self {
+            Requested::ByName(_) => Answer::Members(core.members.as_of(core.raft.commit()).members.clone()),
+            Requested::ById(_) => Answer::Roster(Ok(core.member_list()).into()),
+        }
+    }
+}
+
 /// A membership request that waits for its result.
 #[derive(Debug)]
 pub(in crate::replica) struct PendingChange {
     pub(in crate::replica) token: Token,
-    pub(in crate::replica) command: MemberCommand,
+    pub(in crate::replica) command: Requested,
     pub(super) hop: Hop,
+    /// Time of the arrival at this node.
+    pub(super) since: Time,
     pub(in crate::replica) deadline: Time,
     /// Time until which the request waits for a leader.
     pub(super) leader_deadline: Time,
@@ -70,6 +105,8 @@ pub(in crate::replica) enum Stage {
     Fresh,
     /// The change of this member was proposed.
     Proposed(NodeId),
+    /// The change of a request by public id was proposed.
+    ProposedById,
     /// This node is transferring its leadership.
     HandingOver,
 }
@@ -82,6 +119,8 @@ pub(super) enum Look {
     Waits,
     /// The request is impossible, for this reason.
     Refused(String),
+    /// The request by public id is impossible.
+    Declined(RosterError),
 }
 
 /// Pending membership changes.
@@ -91,7 +130,9 @@ pub(super) struct Changes {
     next_look: Time,
     /// Members that announced another address than the stored one.
     pub(super) moves: BTreeMap<NodeId, (Address, Option<Address>)>,
-    /// Listed peers to admit automatically.
+    /// Members that reported other URLs than the stored ones.
+    pub(super) urls: BTreeMap<NodeId, Urls>,
+    /// Listed peers and nodes with a reservation, to admit automatically.
     pub(super) growth: BTreeMap<NodeId, Introduction>,
     /// Index of the last complete change that was logged.
     pub(super) reported: Index,
@@ -103,6 +144,7 @@ impl Changes {
             pending: Vec::new(),
             next_look: Time(0),
             moves: BTreeMap::new(),
+            urls: BTreeMap::new(),
             growth: BTreeMap::new(),
             reported,
         }
@@ -134,7 +176,7 @@ impl Changes {
     /// Addresses of new nodes, as given by operators.
     pub(super) fn addresses_to_call(&self) -> Vec<Address> {
         let fresh = self.pending.iter().filter(|change| change.stage == Stage::Fresh);
-        let address = |change: &PendingChange| match &change.command {
+        let address = |change: &PendingChange| match change.command.by_name()? {
             MemberCommand::Add { address, .. } => address.clone(),
             MemberCommand::Promote { .. }
             | MemberCommand::Remove { .. }
@@ -145,7 +187,7 @@ impl Changes {
     }
 
     fn has_news(&self) -> bool {
-        !self.moves.is_empty() || !self.growth.is_empty()
+        !self.moves.is_empty() || !self.urls.is_empty() || !self.growth.is_empty()
     }
 }
 
@@ -181,9 +223,9 @@ impl Peers {
         self.changes.next_look = now.after(LOOK_INTERVAL);
         for mut change in std::mem::take(&mut self.changes.pending) {
             match self.look_at(core, now, &mut change) {
-                Look::Done => {
-                    let members = core.members.as_of(core.raft.commit()).members.clone();
-                    out.finish(change.token, core.respond(Ok(Answer::Members(members))));
+                Look::Done => out.finish(change.token, core.respond(Ok(change.command.answer(core)))),
+                Look::Declined(error) => {
+                    out.finish(change.token, core.respond(Ok(Answer::Roster(Err(error).into()))));
                 }
                 Look::Refused(message) => {
                     mark("change of members refused");
@@ -196,6 +238,7 @@ impl Peers {
             self.follow_moves(core, now);
             self.grow(core, now);
             self.promote_who_caught_up(core, now);
+            self.store_urls(core, now);
         }
         forwarded
     }
@@ -203,18 +246,22 @@ impl Peers {
     /// Returns whether a change can be proposed: the latest configuration is committed and not joint, and the
     /// leader has committed an entry of its term.
     pub(super) fn may_change(&self, core: &Core) -> bool {
-        let is_committed = core.members.current() == core.members.as_of(core.raft.commit());
+        let is_committed = core.members.is_unchanged_after(core.raft.commit());
         is_committed && core.raft.configuration().outgoing.is_none() && core.raft.has_committed_in_term()
     }
 
     fn look_at(&mut self, core: &mut Core, now: Time, change: &mut PendingChange) -> Look {
-        if self.has_happened(core, change) {
+        let command = match change.command.clone() {
+            Requested::ByName(command) => command,
+            Requested::ById(by_id) => return self.look_at_roster_change(core, now, change, &by_id),
+        };
+        if self.has_happened(core, &command, change.stage) {
             return Look::Done;
         }
         if core.raft.role() != RoleName::Leader || change.stage != Stage::Fresh {
             return Look::Waits;
         }
-        match change.command.clone() {
+        match command {
             MemberCommand::TransferLeader { to } => self.start_transfer(core, now, change, to.as_ref()),
             MemberCommand::Remove { name, .. } if self.is_own_name(core, &name) => {
                 self.leave_by_handing_over(core, now)
@@ -235,13 +282,14 @@ impl Peers {
     }
 
     /// Returns whether a committed configuration shows the requested result.
-    fn has_happened(&self, core: &Core, change: &PendingChange) -> bool {
+    fn has_happened(&self, core: &Core, command: &MemberCommand, stage: Stage) -> bool {
         let committed = core.members.as_of(core.raft.commit());
-        match (&change.command, change.stage) {
+        match (command, stage) {
             (MemberCommand::TransferLeader { .. }, Stage::HandingOver) => {
                 core.raft.leader().is_some_and(|leader| leader != core.raft.id())
             }
-            (MemberCommand::TransferLeader { .. }, _) | (_, Stage::Fresh | Stage::HandingOver) => false,
+            (MemberCommand::TransferLeader { .. }, _)
+            | (_, Stage::Fresh | Stage::ProposedById | Stage::HandingOver) => false,
             (MemberCommand::Add { .. } | MemberCommand::Replace { .. }, Stage::Proposed(subject)) => {
                 committed.member(raft::NodeId(subject.0)).is_some()
             }
@@ -325,20 +373,23 @@ impl Peers {
     }
 
     /// Returns whether the command needs a new node that has not asked to join.
-    fn lacks_join_request(&self, core: &Core, now: Time, command: &MemberCommand) -> bool {
-        match command {
-            MemberCommand::Add { name, .. } | MemberCommand::Replace { name, .. } => {
+    fn lacks_join_request(&self, core: &Core, now: Time, command: &Requested) -> bool {
+        match command.by_name() {
+            Some(MemberCommand::Add { name, .. } | MemberCommand::Replace { name, .. }) => {
                 self.candidate(core, now, name).is_none()
             }
-            MemberCommand::Promote { .. }
-            | MemberCommand::Remove { .. }
-            | MemberCommand::TransferLeader { .. } => false,
+            Some(
+                MemberCommand::Promote { .. }
+                | MemberCommand::Remove { .. }
+                | MemberCommand::TransferLeader { .. },
+            )
+            | None => false,
         }
     }
 
     fn change_too_late(&self, core: &Core, now: Time, change: &PendingChange) -> Response {
-        match (&change.command, change.stage) {
-            (_, Stage::Proposed(_)) => core.refusal(
+        match (change.command.by_name(), change.stage) {
+            (_, Stage::Proposed(_) | Stage::ProposedById) => core.refusal(
                 ErrorCode::OutcomeUnknown,
                 "the change was proposed but is not complete yet: check the member list before you retry",
             ),
@@ -347,7 +398,7 @@ impl Peers {
                 "the target did not take over leadership in time; the present leader continues",
             ),
             (_, Stage::Fresh) if core.raft.leader().is_none() => core.no_leader_for_change(),
-            (MemberCommand::Add { name, .. }, Stage::Fresh)
+            (Some(MemberCommand::Add { name, .. }), Stage::Fresh)
                 if self.lacks_join_request(core, now, &change.command) =>
             {
                 core.refusal(
@@ -355,7 +406,7 @@ impl Peers {
                     &self.nobody_asked_to_join(core, name),
                 )
             }
-            (MemberCommand::Replace { name, .. }, Stage::Fresh)
+            (Some(MemberCommand::Replace { name, .. }), Stage::Fresh)
                 if self.lacks_join_request(core, now, &change.command) =>
             {
                 core.refusal(
@@ -375,6 +426,18 @@ pub(super) fn propose(
     (membership, version): (&Membership, ClusterVersion),
     checks: ChangeChecks,
 ) -> Result<(), ChangeError> {
+    let roster = core.members.roster().clone();
+    propose_with_roster(core, now, (membership, &roster, version), checks)
+}
+
+/// Proposes a configuration with a roster, which is adapted to the change of the members.
+pub(super) fn propose_with_roster(
+    core: &mut Core,
+    now: Time,
+    (membership, roster, version): (&Membership, &Roster, ClusterVersion),
+    checks: ChangeChecks,
+) -> Result<(), ChangeError> {
+    let roster = roster.following(core.members.current(), membership);
     assert!(
         version >= core.members.version(),
         "the cluster version never decreases"
@@ -386,13 +449,13 @@ pub(super) fn propose(
     let change = ConfigurationChange {
         configuration: membership.configuration(),
         stamp,
-        payload: membership.encode_at(version),
+        payload: membership.encode_with(&roster, version),
         checks,
     };
     core.raft.propose_change(now, change).map(drop)
 }
 
-fn refused_or_later(error: &ChangeError) -> Look {
+pub(super) fn refused_or_later(error: &ChangeError) -> Look {
     match error {
         ChangeError::NotLeader { .. }
         | ChangeError::NotCommittedInTerm

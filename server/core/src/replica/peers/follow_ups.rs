@@ -1,7 +1,7 @@
 //! Membership changes that happen without a request: they follow from other changes, from flags, and from new
 //! addresses.
 
-use raftkv_protocol::{Introduction, Member};
+use raftkv_protocol::{Introduction, Member, Promotion};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, ChangeChecks, Configuration, RoleName, Time};
 
@@ -83,7 +83,7 @@ impl Peers {
         }
     }
 
-    /// Admits one of the listed peers of a node that bootstrapped alone.
+    /// Admits a node that has a reservation, or is a listed peer of a node that bootstrapped alone.
     pub(super) fn grow(&mut self, core: &mut Core, now: Time) {
         if !self.may_change(core) {
             return;
@@ -96,12 +96,26 @@ impl Peers {
             if is_taken || !is_there || self.check_version(core, now, &theirs).is_err() {
                 continue;
             }
+            // The reservation may have been used or removed since the join request.
+            let reserved = core.members.roster().reservation_at(&theirs.address);
+            let promotion = reserved.map(|reservation| reservation.promotion);
+            let is_wanted = match promotion {
+                Some(_) => self.check_address(core, &theirs, None).is_ok(),
+                None => self.is_wanted_peer(core, &theirs),
+            };
+            if !is_wanted {
+                continue;
+            }
             let mut members = current.members.clone();
             members.push(learner(&theirs));
-            let next = current.towards(members);
+            let mut next = current.towards(members);
+            if promotion == Some(Promotion::Asked) {
+                next.held.insert(identity);
+            }
             if self
                 .propose_membership(core, now, &next, ChangeChecks::All)
                 .is_ok()
+                && promotion.is_none()
             {
                 mark("peer of a node that was formed alone let in");
             }

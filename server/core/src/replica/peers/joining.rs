@@ -5,6 +5,7 @@
 //! operator ──member add NAME──────────────────► leader    proposes to add the node as a learner
 //! new node ──JoinRequest──► leader ──Admit──► new node    once that is committed; the node creates its log
 //! ```
+//! A node with a reservation for its address needs no operator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -107,7 +108,9 @@ impl Peers {
             .current()
             .member(raft::NodeId(theirs.identity.0))
             .is_some();
-        if !is_member {
+        if !is_member && core.members.roster().reservation_at(&theirs.address).is_some() {
+            self.grow_by(core, now, theirs);
+        } else if !is_member {
             self.joining.note(now, theirs);
         }
         let answer = self.answer_unformed(core, theirs);
@@ -186,7 +189,8 @@ impl Peers {
             && named(&theirs.peers, &ours.name, &ours.address)
     }
 
-    /// Admits a new node automatically, because the flags of both nodes say that they belong together.
+    /// Admits a new node automatically: it has a reservation, or the flags of both nodes say that they belong
+    /// together.
     pub(super) fn grow_by(&mut self, core: &mut Core, now: Time, theirs: &Introduction) {
         self.joining.note(now, theirs);
         if core.raft.role() == RoleName::Leader {

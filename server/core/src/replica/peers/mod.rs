@@ -11,8 +11,10 @@ mod meeting;
 mod presence;
 mod raising;
 mod relief;
+mod roster_changes;
+mod urls;
 
-use raftkv_protocol::{Address, MemberCommand, MembershipMessage};
+use raftkv_protocol::{Address, MembershipMessage};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Index, Time};
 
@@ -22,7 +24,7 @@ use super::new_nodes::NewNodes;
 use super::outbox::Outbox;
 use super::{Hop, Token};
 use changes::{Changes, Stage};
-pub(super) use changes::{MAX_PENDING, PendingChange};
+pub(super) use changes::{MAX_PENDING, PendingChange, Requested};
 use claims::Claims;
 use joining::Joining;
 use meeting::Meeting;
@@ -66,8 +68,9 @@ impl Peers {
     /// Accepts a membership request.
     pub(super) fn take_request(
         &mut self,
+        now: Time,
         (token, hop): (Token, Hop),
-        command: MemberCommand,
+        command: Requested,
         (deadline, leader_deadline): (Time, Time),
     ) {
         self.changes.push(PendingChange {
@@ -76,6 +79,7 @@ impl Peers {
             hop,
             deadline: changes::deadline(hop, deadline),
             leader_deadline,
+            since: now,
             stage: Stage::Fresh,
         });
     }
@@ -94,6 +98,7 @@ impl Peers {
             }
             MembershipMessage::Room(report) => self.room_received(core, now, report),
             MembershipMessage::Version(message) => self.version_received(core, now, message, out),
+            MembershipMessage::Urls(report) => self.urls_received(core, report),
             MembershipMessage::Admit(_) => mark("admission ignored by a formed node"),
         }
     }

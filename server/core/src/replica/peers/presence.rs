@@ -302,6 +302,7 @@ impl Peers {
         };
         core.presences.next_telling = now.after(interval);
         self.ask_claimants(core, out);
+        self.report_urls(core, out);
         let ours = &core.config.introduction;
         let presence = Presence {
             cluster: core.members.current().cluster,

@@ -105,7 +105,7 @@ fn membership_word(message: &MembershipMessage) -> u64 {
         MembershipMessage::Admit(admission) => admission.to.0,
         MembershipMessage::Present(presence) => presence.identity.0 ^ presence.incarnation,
         MembershipMessage::MembershipStatus(reply) => reply.to.0 ^ reply.incarnation,
-        MembershipMessage::Version(_) => 0,
+        MembershipMessage::Version(_) | MembershipMessage::Urls(_) => 0,
         MembershipMessage::Room(report) => report.identity.0 ^ u64::from(report.is_low),
     }
 }
