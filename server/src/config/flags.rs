@@ -174,15 +174,17 @@ pub struct StorageFlags {
 
     /// Minimum time that history stays readable, in seconds; it may stay an eighth longer. Time without a
     /// leader does not count. The leader's setting applies to all nodes. Files of older history are deleted
-    /// later, as a whole.
+    /// later, as a whole. The default does not apply while etcd clients call Compact.
     #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = time_unit::seconds)]
     pub history_seconds: u64,
 
-    /// Maximum number of changes kept in history.
+    /// Maximum number of changes kept in history. The default is eight times as high for the last 15 minutes,
+    /// and does not apply while etcd clients call Compact.
     #[arg(long, value_name = "COUNT", default_value_t = 10_000_000)]
     pub history_events: u64,
 
-    /// Maximum size of history on disk, in MiB.
+    /// Maximum size of history on disk, in MiB. The default is eight times as high for the last 15 minutes,
+    /// and does not apply while etcd clients call Compact.
     #[arg(long, value_name = "MIB", default_value_t = 1024, value_parser = clap::value_parser!(u64).range(0..=1 << 30))]
     pub history_mib: u64,
 

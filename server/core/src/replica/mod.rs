@@ -94,6 +94,7 @@
 //! Storage
 //! flushes.rs         the flush cycle: freeze, sync, flush, cut the log, trim history
 //! history_age.rs     history trimmed because of its age
+//! history_limits.rs  how much history the leader keeps
 //! space.rs           puts refused before the disk is full
 //! sending.rs         snapshots sent to lagging followers
 //! receiving.rs       a snapshot that is being received
