@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, NodeId};
+use crate::{Address, Limits, NodeId};
 
 /// Version of the replicated state machine. All members apply the log by the rules of the same version, so a
 /// member needs a build that knows it. It never decreases.
@@ -72,6 +72,32 @@ pub struct NodeInfo {
     pub highest_cluster_version: ClusterVersion,
     /// Problems that an operator should fix, each in a sentence.
     pub warnings: Vec<String>,
+    /// The sizes that the node admits from its clients; `None`: it does not report them.
+    pub sizes: Option<AdmittedSizes>,
+}
+
+/// Size limits of one node for its own clients, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AdmittedSizes {
+    /// Maximum length of a key.
+    pub key_bytes: usize,
+    /// Maximum length of a value.
+    pub value_bytes: usize,
+    /// Maximum size of a write through the etcd API.
+    pub etcd_write_bytes: usize,
+}
+
+impl AdmittedSizes {
+    /// Describes a node with these limits, and this value of `--max-request-bytes`.
+    #[must_use]
+    pub fn new(limits: &Limits, etcd_write_bytes: usize) -> AdmittedSizes {
+        AdmittedSizes {
+            key_bytes: limits.key_bytes,
+            value_bytes: limits.value_bytes,
+            etcd_write_bytes,
+        }
+    }
 }
 
 impl NodeInfo {
@@ -82,6 +108,7 @@ impl NodeInfo {
             cluster_version,
             highest_cluster_version,
             warnings: Vec::new(),
+            sizes: None,
         }
     }
 }

@@ -74,7 +74,7 @@ pub use auth::{
 };
 pub use author::Author;
 pub use backup::{BackupPiece, BackupRequest};
-pub use cluster_version::{ClusterVersion, NodeInfo, VersionMessage};
+pub use cluster_version::{AdmittedSizes, ClusterVersion, NodeInfo, VersionMessage};
 pub use command::{
     CheckedCommand, Command, CommandError, Condition, MAX_IDEMPOTENCY_KEY_BYTES, MAX_TTL_MS, decode_command,
 };

@@ -16,8 +16,8 @@ fn requests_and_answers_keep_their_bytes_and_later_fields_are_ignored() {
     assert_request(Request::NodeInfo, &[14]);
     assert_request(Request::RaiseClusterVersion, &[15]);
     let info = Answer::NodeInfo(NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V2));
-    assert_answer(info.clone(), &[23, 1, 1, 2, 0]);
-    let longer = Bytes::from_static(&[0, 1, 2, 3, 23, 1, 1, 2, 0, 99]);
+    assert_answer(info.clone(), &[23, 1, 1, 2, 0, 0]);
+    let longer = Bytes::from_static(&[0, 1, 2, 3, 23, 1, 1, 2, 0, 0, 99]);
     assert_eq!(decode_response(longer, &CONTEXT).unwrap().1.outcome, Ok(info));
 }
 

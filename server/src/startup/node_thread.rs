@@ -13,7 +13,7 @@ use tokio::task::LocalSet;
 
 use super::storage::{Storage, full_path};
 use crate::access::AccessFile;
-use crate::config::Bounds;
+use crate::config::{Bounds, LimitFlags};
 use crate::disk::{Disk, RealDisk};
 use crate::error::ServerError;
 use crate::log::LogConfig;
@@ -37,6 +37,7 @@ pub(super) struct NodeSetup {
     pub(super) history_defaults: HistoryDefaults,
     pub(super) identity: Identity,
     pub(super) limits: Limits,
+    pub(super) limit_flags: LimitFlags,
     pub(super) bounds: Bounds,
     /// Budget of open files for clients' connections.
     pub(super) files: FileBudget,
@@ -93,7 +94,7 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     ));
     let context = Rc::new(NodeContext::new(
         setup.identity,
-        setup.limits,
+        (setup.limits, setup.limit_flags),
         setup.bounds,
         setup.tls,
         setup.access,

@@ -123,6 +123,7 @@ impl Server {
             history_defaults: more.history_defaults,
             identity,
             limits,
+            limit_flags: more.limits,
             bounds,
             files,
             memory,

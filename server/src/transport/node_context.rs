@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftkv_protocol::{
-    Address, Answer, Availability, ClusterId, HistoryEpoch, Limits, NodeId, NodeName, Response, Speaker,
+    Address, AdmittedSizes, Answer, Availability, ClusterId, HistoryEpoch, Limits, NodeId, NodeName,
+    Response, Speaker,
 };
 
 use super::inquiry::Inquiries;
 use super::tls::Tls;
 use crate::access::AccessFile;
-use crate::config::Bounds;
+use crate::config::{Bounds, LimitFlags};
 use crate::membership::{FIRST_EPOCH, Membership};
 
 /// Maximum number of nodes whose address is remembered; no cluster has that many.
@@ -24,6 +25,7 @@ pub(crate) struct NodeContext {
     /// Address of the HTTP API as announced to others.
     pub(crate) http: Option<Address>,
     pub(crate) limits: Limits,
+    sizes: AdmittedSizes,
     pub(crate) bounds: Bounds,
     /// TLS settings; `None`: connections are plain.
     pub(crate) tls: Option<Arc<Tls>>,
@@ -56,7 +58,7 @@ pub(crate) struct Identity {
 impl NodeContext {
     pub(crate) fn new(
         identity: Identity,
-        limits: Limits,
+        (limits, flags): (Limits, LimitFlags),
         bounds: Bounds,
         tls: Option<Arc<Tls>>,
         access: Option<Arc<AccessFile>>,
@@ -65,6 +67,7 @@ impl NodeContext {
             identity: identity.identity,
             http: identity.http,
             limits,
+            sizes: AdmittedSizes::new(&limits, flags.max_request_bytes),
             bounds,
             tls,
             access,
@@ -76,8 +79,11 @@ impl NodeContext {
         }
     }
 
-    /// Adds the problems of files, which the replica does not know, to a description of this node.
+    /// Adds the size limits and the problems of files, which the replica does not know, to a description of this node.
     pub(crate) fn add_warnings(&self, response: &mut Response) {
+        if let Ok(Answer::NodeInfo(info)) = &mut response.outcome {
+            info.sizes = Some(self.sizes);
+        }
         if let (Ok(Answer::NodeInfo(info)), Some(file)) = (&mut response.outcome, &self.access) {
             info.warnings.extend(file.warnings());
         }

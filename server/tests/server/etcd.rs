@@ -7,6 +7,7 @@ mod connections;
 mod gateway;
 mod kv;
 mod leases;
+mod limits;
 mod memory;
 mod migrate;
 mod node;

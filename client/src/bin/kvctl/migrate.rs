@@ -27,6 +27,7 @@ use crate::outcome::{Outcome, Trouble};
 use crate::{output, progress};
 use comparison::Comparison;
 use destination::Destination;
+use sizes::Sizes;
 use source::{Source, SourceFlags};
 
 /// Minimum interval between reports while changes are followed.
@@ -120,7 +121,11 @@ impl Migrate {
         } else {
             destination.resume().await?
         };
-        let mut migration = Migration { source, destination };
+        let mut migration = Migration {
+            source,
+            destination,
+            sizes: Sizes::of_cluster(options).await?,
+        };
         let revision = match copied {
             Some(revision) => revision,
             None => migration.copy().await?,
@@ -159,13 +164,16 @@ impl Migrate {
 struct Migration {
     source: Source,
     destination: Destination,
+    sizes: Sizes,
 }
 
 impl Migration {
     /// Writes the keys that differ from the latest state of etcd. Returns the revision of that state.
     async fn copy(&mut self) -> Result<i64, Trouble> {
         let revision = self.source.header().await?.revision;
-        sizes::check_all(&mut self.source, &self.destination.span, revision).await?;
+        self.sizes
+            .check_all(&mut self.source, &self.destination.span, revision)
+            .await?;
         self.destination.stay_above(revision);
         let mut comparison = Comparison::begin(&mut self.source, &self.destination, revision).await?;
         let (keys, mut written) = (comparison.keys, 0_u64);
@@ -205,7 +213,7 @@ impl Migration {
                 self.destination.stay_above(revision);
                 if self.destination.takes(&key) {
                     let is_put = event.kind == EventType::Put as i32;
-                    if let Err(trouble) = sizes::check(&key, &value) {
+                    if let Err(trouble) = self.sizes.check(&key, &value) {
                         // The next run must not meet this change again.
                         self.destination.require_new_copy().await?;
                         return Err(trouble);
