@@ -26,6 +26,27 @@ pub fn write_frame(out: &mut BytesMut, message: &impl Message) {
     message.encode(out).expect("the buffer grows");
 }
 
+/// Appends an encoded message to a body.
+///
+/// # Panics
+/// If the message has 4 GiB or more.
+pub fn write_payload(out: &mut BytesMut, payload: &Payload) {
+    let length = u32::try_from(payload.bytes.len()).expect("messages are limited to less than 4 GiB");
+    out.put_u8(payload.is_compressed.into());
+    out.put_u32(length);
+    out.put_slice(&payload.bytes);
+}
+
+/// An encoded message.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Payload {
+    /// Its protobuf, or the compressed form of that.
+    pub bytes: Bytes,
+    /// True if it is compressed by the method in the header field `grpc-encoding`.
+    pub is_compressed: bool,
+}
+
 /// Decoder of the messages of a body.
 #[derive(Debug)]
 pub struct Frames {
@@ -65,22 +86,25 @@ impl Frames {
     /// # Errors
     /// If the message is compressed, too large or malformed.
     pub fn pop<M: Message>(&mut self) -> Result<Option<M>, Status> {
-        let message = self.pop_encoded()?.map(M::decode).transpose();
+        let payload = self.pop_payload()?;
+        if payload.as_ref().is_some_and(|payload| payload.is_compressed) {
+            return Err(Status::fixed(
+                Code::Unimplemented,
+                "compressed messages are not supported",
+            ));
+        }
+        let message = payload.map(|payload| M::decode(payload.bytes)).transpose();
         message.map_err(|error| Status::new(Code::Internal, error.to_string()))
     }
 
     /// Like [`Frames::pop`], but leaves the message encoded.
     ///
     /// # Errors
-    /// If the message is compressed or too large.
-    pub fn pop_encoded(&mut self) -> Result<Option<Bytes>, Status> {
+    /// If the message is too large.
+    pub fn pop_payload(&mut self) -> Result<Option<Payload>, Status> {
         let Some(&[compression, ref length @ ..]) = self.received.first_chunk::<PREFIX_BYTES>() else {
             return Ok(None);
         };
-        if compression != 0 {
-            let message = "compressed messages are not supported; turn compression off in the client";
-            return Err(Status::fixed(Code::Unimplemented, message));
-        }
         let (length, max) = (u32::from_be_bytes(*length) as usize, self.max_bytes);
         if length > max {
             let message = format!("grpc: received message larger than max ({length} vs. {max})");
@@ -90,12 +114,25 @@ impl Frames {
             return Ok(None);
         }
         self.received.advance(PREFIX_BYTES);
-        let message = self.received.split_to(length).freeze();
+        let bytes = self.received.split_to(length).freeze();
         if self.received.len() < length {
             // An idle stream must not keep the buffer of a large message.
             self.received = BytesMut::from(&self.received[..]);
         }
-        Ok(Some(message))
+        Ok(Some(Payload {
+            bytes,
+            is_compressed: compression != 0,
+        }))
+    }
+
+    /// Takes the first message off a part of a body, without a copy; `None`: it is not complete.
+    pub fn take_first(data: &mut Bytes) -> Option<Payload> {
+        let &[compression, ref length @ ..] = data.first_chunk::<PREFIX_BYTES>()?;
+        let end = PREFIX_BYTES + u32::from_be_bytes(*length) as usize;
+        (end <= data.len()).then(|| Payload {
+            bytes: data.split_to(end).slice(PREFIX_BYTES..),
+            is_compressed: compression != 0,
+        })
     }
 }
 

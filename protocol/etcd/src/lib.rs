@@ -2,11 +2,13 @@
 //!
 //! - [`messages`]: requests and responses, each defined once for protobuf and for [`Json`].
 //! - [`Frames`] and [`Status`]: the parts that gRPC adds to HTTP/2.
+//! - [`Documents`]: the requests in the body of a gateway call.
 //! - [`Decoded`]: the request of a client, decoded within limits.
 //! - [`Channel`]: a client without retries or load balancing.
 #![forbid(unsafe_code)]
 
 mod channel;
+mod documents;
 mod frames;
 mod json;
 mod layout;
@@ -15,7 +17,8 @@ mod request;
 mod status;
 
 pub use channel::{Channel, Streaming};
-pub use frames::{CONTENT_TYPE, Frames, write_frame};
+pub use documents::Documents;
+pub use frames::{CONTENT_TYPE, Frames, Payload, write_frame, write_payload};
 pub use json::Json;
 pub use layout::{Field, Layout};
 pub use request::{Decoded, MAX_LIST_ELEMENTS};

@@ -7,13 +7,12 @@ use axum::http::{HeaderMap, Request, header};
 use axum::response::Response;
 use futures_util::future::{FutureExt, OptionFuture};
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
-use hyper::body::Incoming;
 use raftkv_etcd::{Code, Message, Status};
 
 use super::ending::Ending;
 use super::reply::{Encoding, Reply};
 pub(super) use super::requests::Requests;
-use super::requests::Unread;
+use super::requests::{RequestBody, Unread};
 use super::session::Session;
 use super::{Result, Service, errors};
 use crate::access::{Credentials, LoginError};
@@ -33,7 +32,7 @@ impl Call {
         service: &Arc<Service>,
         credentials: &Credentials,
         (encoding, method): (Encoding, &'static MethodName),
-        request: Request<Incoming>,
+        request: Request<RequestBody>,
     ) -> Result<Call> {
         let mut count = service.calls.start(method);
         let fields = request.headers();
@@ -119,7 +118,11 @@ impl Call {
     where
         S: Stream<Item = Result<R>> + Send + 'static,
     {
-        let requests = in_time(&self.session, self.body.all(&self.session)).await;
+        let requests = in_time(
+            &self.session,
+            self.body.all(&self.session, self.ending.is_endless),
+        )
+        .await;
         let responses = requests.map(|requests| handler(self.session.clone(), requests));
         begin_stream(self.session, self.reply, self.ending, responses).await
     }

@@ -4,14 +4,17 @@ use std::sync::Arc;
 
 use axum::http::{self, Request, header};
 use axum::response::Response;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt};
 use hyper::body::Incoming;
 use raftkv_etcd::{CONTENT_TYPE, Code, Status};
 
 use super::call::Call;
 use super::pages::Page;
 use super::reply::Encoding;
-use super::{Service, cluster, compaction, concurrency, delete, errors, kv, lease, range, txn, watch};
+use super::requests::RequestBody;
+use super::{
+    Service, cluster, compaction, concurrency, delete, errors, gzip, kv, lease, range, txn, watch, websocket,
+};
 use crate::access::Credentials;
 use crate::metrics::MethodName;
 
@@ -116,6 +119,8 @@ pub(crate) struct Route(Target);
 #[derive(Debug)]
 enum Target {
     Method(Encoding, &'static Method),
+    /// A method of the gateway, over a WebSocket.
+    Socket(&'static Method),
     Refused(Encoding, Status),
     Page(Page),
 }
@@ -138,10 +143,13 @@ impl Route {
                 Encoding::Grpc,
                 methods.find(|method| (method.name.service, method.name.method) == (first, rest)),
             ),
-            _ => return Page::of(path).map(|page| Route(Target::Page(page))),
+            _ => return Page::of(request.uri()).map(|page| Route(Target::Page(page))),
         };
         Some(Route(match method {
             Some(method) if request.method() == http::Method::POST => Target::Method(encoding, method),
+            Some(method) if encoding == Encoding::Json && websocket::is_upgrade(request) => {
+                Target::Socket(method)
+            }
             Some(_) => Target::Refused(encoding, errors::own(Code::Unimplemented, "this call needs POST")),
             None => Target::Refused(encoding, not_served(path)),
         }))
@@ -159,16 +167,42 @@ impl Route {
         credentials: &Credentials,
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Response> {
-        let (encoding, status) = match self.0 {
+        let response = match self.0 {
             Target::Page(page) => return Box::pin(page.answer(service.clone(), request.uri().clone())),
-            Target::Refused(encoding, status) => (encoding, status),
-            Target::Method(encoding, method) => {
-                match Call::new(service, credentials, (encoding, &method.name), request) {
-                    Ok(call) => return (method.handler)(call),
-                    Err(status) => (encoding, status),
-                }
+            Target::Method(Encoding::Grpc, method) if gzip::is_used(request.headers()) => {
+                let client = request.extensions().get().cloned().unwrap_or_default();
+                let memory = service.settings.memory.clone();
+                let answer = method.call(
+                    service,
+                    credentials,
+                    Encoding::Grpc,
+                    request.map(RequestBody::Http),
+                );
+                return Box::pin(answer.map(|response| gzip::compress(response, memory, client)));
             }
+            Target::Method(encoding, method) => {
+                return method.call(service, credentials, encoding, request.map(RequestBody::Http));
+            }
+            Target::Socket(method) => websocket::accept(service, &method.name, request, |request| {
+                method.call(service, credentials, Encoding::Json, request)
+            }),
+            Target::Refused(encoding, status) => encoding.refusal(&status),
         };
-        Box::pin(std::future::ready(encoding.refusal(&status)))
+        Box::pin(std::future::ready(response))
+    }
+}
+
+impl Method {
+    fn call(
+        &'static self,
+        service: &Arc<Service>,
+        credentials: &Credentials,
+        encoding: Encoding,
+        request: Request<RequestBody>,
+    ) -> BoxFuture<'static, Response> {
+        match Call::new(service, credentials, (encoding, &self.name), request) {
+            Ok(call) => (self.handler)(call),
+            Err(status) => Box::pin(std::future::ready(encoding.refusal(&status))),
+        }
     }
 }

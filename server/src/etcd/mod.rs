@@ -4,7 +4,8 @@
 //! ```text
 //! methods.rs      table of all methods: gRPC path, gateway paths, handler
 //! call.rs         runs the handler of a call         reply.rs    writes responses and the status
-//! requests.rs     reads the requests of a call
+//! requests.rs     reads the requests of a call       gzip.rs     compressed messages
+//! websocket.rs    calls over a WebSocket
 //! session.rs      the client, and access to the node errors.rs   etcd's codes and texts
 //! range.rs        Range, over pages of the store     select.rs   filters, order and limit of a range
 //! key_counts.rs   sizes of ranges being listed       records.rs  keys, records and headers
@@ -23,6 +24,7 @@ mod concurrency;
 mod delete;
 mod ending;
 mod errors;
+mod gzip;
 mod key_counts;
 mod kv;
 mod lease;
@@ -36,11 +38,13 @@ mod select;
 mod session;
 mod txn;
 mod watch;
+mod websocket;
 
 pub(crate) use ending::is_waiting_call;
 pub(crate) use methods::Route;
 pub(crate) use reply::EndsWithClient;
 pub(crate) use session::{Service, Settings};
+pub(crate) use websocket::{AfterUpgrade, is_upgrade};
 
 /// The version of etcd whose API is served. Clients parse it, so it has only digits and two dots.
 const VERSION: &str = "3.6.14";

@@ -20,8 +20,8 @@ pub(super) enum Page {
     Version,
     Health,
     Live,
-    /// One check below `/livez` or `/readyz`.
-    Check(Check),
+    /// Checks of `/livez` or `/readyz`, with their names.
+    Checks(&'static [(&'static str, Check)]),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -32,17 +32,39 @@ pub(super) enum Check {
     NonLearner,
 }
 
+const LIVE: &[(&str, Check)] = &[("serializable_read", Check::SerializableRead)];
+const READY: &[(&str, Check)] = &[
+    ("data_corruption", Check::DataCorruption),
+    ("serializable_read", Check::SerializableRead),
+    ("linearizable_read", Check::LinearizableRead),
+    ("non_learner", Check::NonLearner),
+];
+
 impl Page {
-    pub(super) fn of(path: &str) -> Option<Page> {
-        Some(match path {
+    pub(super) fn of(uri: &Uri) -> Option<Page> {
+        // Without these parameters `/readyz` is the probe of raftkv.
+        let selects = || {
+            values(uri, "verbose")
+                .chain(values(uri, "exclude"))
+                .next()
+                .is_some()
+        };
+        Some(match uri.path() {
             "/version" => Page::Version,
             "/health" => Page::Health,
+            "/livez" if selects() => Page::Checks(LIVE),
             "/livez" => Page::Live,
-            "/livez/serializable_read" | "/readyz/serializable_read" => Page::Check(Check::SerializableRead),
-            "/readyz/linearizable_read" => Page::Check(Check::LinearizableRead),
-            "/readyz/data_corruption" => Page::Check(Check::DataCorruption),
-            "/readyz/non_learner" => Page::Check(Check::NonLearner),
-            _ => return None,
+            "/readyz" if selects() => Page::Checks(READY),
+            path => {
+                let (all, name) = match path.rsplit_once('/')? {
+                    ("/livez", name) => (LIVE, name),
+                    ("/readyz", name) => (READY, name),
+                    _ => return None,
+                };
+                Page::Checks(std::slice::from_ref(
+                    all.iter().find(|(known, _)| *known == name)?,
+                ))
+            }
         })
     }
 
@@ -61,21 +83,31 @@ impl Page {
                 };
                 (status, Json(json!({"health": health, "reason": reason}))).into_response()
             }
-            Page::Check(check) => {
-                let name = uri.path().rsplit('/').next().unwrap_or_default();
-                match check.run(&service).await {
-                    Ok(()) if values(&uri, "verbose").next().is_some() => {
-                        format!("[+]{name} ok\nok\n").into_response()
-                    }
-                    Ok(()) => "ok\n".into_response(),
-                    Err(reason) => (
-                        StatusCode::SERVICE_UNAVAILABLE,
-                        format!("[-]{name} failed: {reason}\n"),
-                    )
-                        .into_response(),
-                }
-            }
+            Page::Checks(checks) => report(&service, checks, &uri).await,
         }
+    }
+}
+
+/// Runs the checks that are not excluded. Their lines are shown on request, and if one has failed.
+async fn report(service: &Service, checks: &[(&str, Check)], uri: &Uri) -> Response {
+    let (mut lines, mut has_failed) = (String::new(), false);
+    for (name, check) in checks {
+        if values(uri, "exclude").any(|excluded| excluded == *name) {
+            continue;
+        }
+        let outcome = check.run(service).await;
+        has_failed |= outcome.is_err();
+        lines += &match outcome {
+            Ok(()) => format!("[+]{name} ok\n"),
+            Err(reason) => format!("[-]{name} failed: {reason}\n"),
+        };
+    }
+    if has_failed {
+        (StatusCode::SERVICE_UNAVAILABLE, lines).into_response()
+    } else if values(uri, "verbose").next().is_some() {
+        (lines + "ok\n").into_response()
+    } else {
+        "ok\n".into_response()
     }
 }
 

@@ -82,6 +82,12 @@ impl Encoding {
     }
 }
 
+/// The refusal of a stream of the gateway that would occupy one connection too many.
+pub(super) fn no_permit() -> Status {
+    let message = "this node has reached its limit of HTTP watches and streams, three quarters of its HTTP connections; use gRPC or another node";
+    errors::own(Code::Unavailable, message)
+}
+
 fn trailers(status: &Status) -> Frame<Bytes> {
     let mut fields = HeaderMap::with_capacity(1);
     status.write(&mut fields);
@@ -158,8 +164,7 @@ impl Reply {
             .then(|| permits.clone().try_acquire_owned())
             .transpose()
         else {
-            let message = "this node has reached its limit of HTTP watches; use gRPC or another node";
-            return self.refuse(&errors::own(Code::Unavailable, message));
+            return self.refuse(&no_permit());
         };
         let memory = self.memory.clone();
         let responses = responses.and_then(move |response| with_room(response, memory.response()).map(Ok));

@@ -1,19 +1,20 @@
 //! Receives and decodes the requests of a call, within the memory budget of the node.
 
-use std::marker::PhantomData;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+mod stream;
 
 use axum::http::{Request, Version};
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use raftkv_etcd::{Code, Decoded, Frames, Message, Status};
+use raftkv_etcd::{Code, Decoded, Frames, Message, Payload, Status};
 use raftkv_protocol::{self as native, ScrubCommand};
-use tokio::sync::Notify;
-use tokio::task::AbortHandle;
+use tokio::sync::mpsc;
 
+pub(super) use stream::Requests;
+
+use super::gzip::{self, Inflater};
 use super::reply::Encoding;
-use super::session::Session;
+use super::session::{Session, Settings};
 use super::{Result, errors};
 use crate::runtime::{Reservation, Transfer};
 
@@ -24,17 +25,27 @@ const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
 /// none have small requests.
 const MAX_UNPERMITTED_BYTES: usize = 64 << 10;
 
-/// Size up to which the requests of a stream are read ahead of its handler.
-const READ_AHEAD_BYTES: usize = 4 << 20;
+fn max_message_bytes(settings: &Settings) -> usize {
+    settings.flags.max_request_bytes + MESSAGE_OVERHEAD_BYTES
+}
 
-fn max_message_bytes(session: &Session) -> usize {
-    session.service.settings.flags.max_request_bytes + MESSAGE_OVERHEAD_BYTES
+/// Maximum size of a request of the gateway: the largest message in base64.
+pub(super) fn max_json_bytes(settings: &Settings) -> usize {
+    max_message_bytes(settings) * 3 / 2
+}
+
+/// The origin of the bytes of a call.
+pub(super) enum RequestBody {
+    Http(Incoming),
+    /// The messages of a WebSocket.
+    Socket(mpsc::Receiver<Bytes>),
 }
 
 /// The body of a call.
 pub(super) struct Unread {
-    body: Incoming,
+    body: RequestBody,
     encoding: Encoding,
+    inflater: Inflater,
     is_http2: bool,
     held: Reservation,
 }
@@ -44,10 +55,14 @@ impl Unread {
         session: &Session,
         client: &Transfer,
         encoding: Encoding,
-        request: Request<Incoming>,
+        request: Request<RequestBody>,
     ) -> Unread {
         Unread {
             encoding,
+            inflater: Inflater {
+                is_used: gzip::is_used(request.headers()),
+                max_bytes: max_message_bytes(&session.service.settings),
+            },
             is_http2: request.version() == Version::HTTP_2,
             held: session.service.settings.memory.request(client),
             body: request.into_body(),
@@ -56,30 +71,46 @@ impl Unread {
 
     /// Makes room for the bytes that were received so far.
     async fn hold(&mut self, session: &Session, bytes: usize) -> Result<()> {
-        if bytes > MAX_UNPERMITTED_BYTES
-            && let Some(grants) = session.login.grants()
-            && grants.read_prefixes().is_empty()
-            && grants.write_prefixes().is_empty()
-        {
-            // Only administrators pass; the others get their usual refusal.
-            session.admit(native::Request::Scrub(ScrubCommand::Start))?;
-        }
+        check_permitted(session, bytes)?;
         let resized = self.held.resize_body(bytes, self.is_http2).await;
         resized.map_err(|_| errors::TOO_MANY_REQUESTS)
     }
 
     async fn data(&mut self) -> Result<Option<Bytes>> {
-        let frame = self.body.frame().await.transpose().map_err(|_| incomplete())?;
-        Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+        match &mut self.body {
+            RequestBody::Http(body) => {
+                let frame = body.frame().await.transpose().map_err(|_| incomplete())?;
+                Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+            }
+            RequestBody::Socket(messages) => Ok(messages.recv().await),
+        }
     }
 
-    /// Reads the whole body of a gateway call.
+    /// Reads the whole body of a gateway call, or the first message of its WebSocket.
     async fn text(&mut self, session: &Session) -> Result<Bytes> {
+        let text = match &mut self.body {
+            RequestBody::Http(_) => self.collect(session).await?,
+            RequestBody::Socket(messages) => {
+                let text = messages.recv().await.ok_or_else(incomplete)?;
+                check_permitted(session, text.len())?;
+                // The socket has waited for this room, and now releases it.
+                self.held.set(text.len());
+                text
+            }
+        };
+        Ok(text.slice_ref(
+            text.strip_prefix("\u{feff}".as_bytes())
+                .unwrap_or(&text)
+                .trim_ascii_end(),
+        ))
+    }
+
+    async fn collect(&mut self, session: &Session) -> Result<Bytes> {
         let (mut text, mut length) = (Ok(Vec::new()), 0);
         // A refused body is read to its end, because a client that still sends would miss the answer.
         while let Some(data) = self.data().await? {
             length += data.len();
-            if length > max_message_bytes(session) * 3 / 2 {
+            if length > max_json_bytes(&session.service.settings) {
                 return Err(errors::TOO_LARGE);
             }
             let Ok(kept) = &mut text else { continue };
@@ -89,17 +120,12 @@ impl Unread {
                 self.held.set(0);
             }
         }
-        let text = Bytes::from(text?);
-        Ok(text.slice_ref(
-            text.strip_prefix("\u{feff}".as_bytes())
-                .unwrap_or(&text)
-                .trim_ascii_end(),
-        ))
+        text.map(Bytes::from)
     }
 
     /// Reads the first message of a gRPC call.
-    async fn message(&mut self, session: &Session, is_only: bool) -> Result<Bytes> {
-        let mut frames = Frames::new(max_message_bytes(session));
+    async fn message(&mut self, session: &Session, is_only: bool) -> Result<Payload> {
+        let mut frames = Frames::new(self.inflater.max_bytes);
         let message = loop {
             match self.data().await? {
                 Some(data) => frames.push(&data),
@@ -107,7 +133,7 @@ impl Unread {
                 None => return Err(incomplete()),
             }
             self.hold(session, frames.len()).await?;
-            if let Some(message) = frames.pop_encoded()? {
+            if let Some(message) = frames.pop_payload()? {
                 break message;
             }
         };
@@ -130,161 +156,58 @@ impl Unread {
         session: &Session,
         is_only: bool,
     ) -> Result<(M, Reservation)> {
-        let encoding = self.encoding;
-        let encoded = match encoding {
-            Encoding::Grpc => self.message(session, is_only).await?,
-            Encoding::Json => self.text(session).await?,
-        };
+        let inflater = self.inflater;
+        match self.encoding {
+            Encoding::Grpc => {
+                let payload = self.message(session, is_only).await?;
+                self.decode(|| {
+                    let encoded = inflater.inflate(&payload)?;
+                    check_permitted(session, encoded.len())?;
+                    let inflated_bytes = if payload.is_compressed { encoded.len() } else { 0 };
+                    Ok((Decoded::from_protobuf(encoded)?, inflated_bytes))
+                })
+                .await
+            }
+            Encoding::Json => {
+                let text = self.text(session).await?;
+                self.decode(|| {
+                    // An empty body is a request without fields.
+                    let decoded = Decoded::from_json(if text.is_empty() { b"{}" } else { &text })?;
+                    if is_only && decoded.encoded_bytes < text.len() {
+                        return Err(not_one());
+                    }
+                    Ok((decoded, 0))
+                })
+                .await
+            }
+        }
+    }
+
+    /// Decodes a request that has arrived. `decode` also returns the memory that it took for keys and values.
+    async fn decode<M: Message>(
+        self,
+        decode: impl Fn() -> Result<(Decoded<M>, usize)>,
+    ) -> Result<(M, Reservation)> {
         let Unread { mut held, body, .. } = self;
         drop(body);
         held.depend_on(None);
-        let decode = || {
-            std::future::ready(match encoding {
-                Encoding::Json if !encoded.is_empty() => Decoded::from_json(&encoded),
-                // An empty body is a request without fields.
-                Encoding::Json | Encoding::Grpc => Decoded::from_protobuf(encoded.clone()),
-            })
-        };
-        let decoded = held
-            .add(decode, |decoded: &Decoded<M>| decoded.list_bytes)
-            .await?;
-        if is_only && decoded.encoded_bytes < encoded.len() {
-            return Err(not_one());
-        }
+        let size = |(decoded, bytes): &(Decoded<M>, usize)| decoded.list_bytes + bytes;
+        let (decoded, _) = held.add(|| std::future::ready(decode()), size).await?;
         Ok((decoded.message, held))
     }
-
-    /// Begins to read a stream of requests.
-    pub(super) async fn all<M: Message>(mut self, session: &Session) -> Result<Requests<M>> {
-        if self.encoding == Encoding::Json {
-            let text = self.text(session).await?;
-            // An invalid first request gets an HTTP status, which a running stream cannot send.
-            if !text.is_empty() {
-                Decoded::<M>::from_json(&text)?;
-            }
-            return Ok(Requests(Source::Received(text, self.held), PhantomData));
-        }
-        let ahead = Arc::new(ReadAhead {
-            buffer: Mutex::new(Buffer {
-                frames: Frames::new(max_message_bytes(session)),
-                end: None,
-            }),
-            arrived: Notify::new(),
-            taken: Notify::new(),
-        });
-        let task = tokio::spawn(self.read_ahead(session.clone(), ahead.clone()));
-        Ok(Requests(
-            Source::Arriving(ahead, task.abort_handle()),
-            PhantomData,
-        ))
-    }
-
-    /// Reads while the handler is busy. The crate `h2` closes a connection with too many unread frames, and
-    /// etcd's Go client reads no responses while it cannot send.
-    async fn read_ahead(mut self, session: Session, ahead: Arc<ReadAhead>) {
-        loop {
-            let (bytes, has_ended) = {
-                let buffer = ahead.buffer();
-                (buffer.frames.len(), buffer.end.is_some())
-            };
-            if has_ended || bytes >= READ_AHEAD_BYTES.max(2 * max_message_bytes(&session)) {
-                self.held.set(bytes);
-                ahead.taken.notified().await;
-                continue;
-            }
-            let read = async {
-                self.hold(&session, bytes).await?;
-                self.data().await
-            };
-            let read = tokio::select! {
-                read = read => read,
-                () = ahead.taken.notified() => continue,
-            };
-            let mut buffer = ahead.buffer();
-            match read {
-                Ok(Some(data)) => buffer.frames.push(&data),
-                // Clients open another stream only after `Unavailable`.
-                Err(status) if status == errors::TOO_MANY_REQUESTS => {
-                    buffer.end = Some(Err(errors::TIMED_OUT))
-                }
-                end => buffer.end = Some(end.map(drop)),
-            }
-            ahead.arrived.notify_one();
-        }
-    }
 }
 
-/// The bytes of a stream between the task that reads them and the handler.
-struct ReadAhead {
-    buffer: Mutex<Buffer>,
-    arrived: Notify,
-    taken: Notify,
-}
-
-struct Buffer {
-    frames: Frames,
-    end: Option<Result<()>>,
-}
-
-impl ReadAhead {
-    fn buffer(&self) -> MutexGuard<'_, Buffer> {
-        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
+/// Refuses a large request of a client without any permission.
+fn check_permitted(session: &Session, bytes: usize) -> Result<()> {
+    if bytes > MAX_UNPERMITTED_BYTES
+        && let Some(grants) = session.login.grants()
+        && grants.read_prefixes().is_empty()
+        && grants.write_prefixes().is_empty()
+    {
+        // Only administrators pass; the others get their usual refusal.
+        session.admit(native::Request::Scrub(ScrubCommand::Start))?;
     }
-
-    async fn next(&self) -> Result<Option<Bytes>> {
-        loop {
-            {
-                let mut buffer = self.buffer();
-                if let Some(message) = buffer.frames.pop_encoded()? {
-                    self.taken.notify_one();
-                    return Ok(Some(message));
-                }
-                if buffer.end.clone().transpose()?.is_some() {
-                    return buffer.frames.is_empty().then_some(None).ok_or_else(incomplete);
-                }
-            }
-            self.arrived.notified().await;
-        }
-    }
-}
-
-/// The requests of a stream. Each is decoded when the handler takes it.
-pub(super) struct Requests<M>(Source, PhantomData<M>);
-
-enum Source {
-    /// gRPC requests, which arrive while responses are sent.
-    Arriving(Arc<ReadAhead>, AbortHandle),
-    /// The rest of the body of a gateway call.
-    Received(Bytes, Reservation),
-    Ended,
-}
-
-impl Drop for Source {
-    fn drop(&mut self) {
-        if let Source::Arriving(_, task) = self {
-            task.abort();
-        }
-    }
-}
-
-impl<M: Message> Requests<M> {
-    /// Waits for the next request; `None`: the client sends no more. Cancelling this future loses nothing.
-    pub(super) async fn next(&mut self) -> Result<Option<M>> {
-        let decoded = match &mut self.0 {
-            Source::Arriving(ahead, _) => ahead.next().await?.map(Decoded::from_protobuf).transpose()?,
-            Source::Received(text, _held) if !text.is_empty() => {
-                tokio::task::coop::consume_budget().await;
-                let decoded = Decoded::from_json(text)?;
-                text.advance(decoded.encoded_bytes);
-                Some(decoded)
-            }
-            Source::Received(..) | Source::Ended => None,
-        };
-        if decoded.is_none() {
-            self.0 = Source::Ended;
-        }
-        Ok(decoded.map(|decoded| decoded.message))
-    }
+    Ok(())
 }
 
 fn not_one() -> Status {

@@ -4,6 +4,7 @@
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::ops::DerefMut;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -16,6 +17,7 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
+use hyper_util::server::graceful::GracefulConnection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authority::AuthorityFilter;
@@ -28,7 +30,7 @@ use super::error::HttpError;
 use super::foreign_page;
 use super::services::Services;
 use crate::access::Credentials;
-use crate::etcd::{EndsWithClient, is_waiting_call};
+use crate::etcd::{AfterUpgrade, EndsWithClient, is_upgrade, is_waiting_call};
 use crate::runtime::{Stop, StopGuard, Transfer};
 
 /// Time that a stopping server keeps an HTTP/1 connection open. A request that is on its way gets an answer
@@ -60,12 +62,13 @@ impl Connection {
     ) -> io::Result<()> {
         let transfer = Transfer::default();
         let too_slow = transfer.too_slow(self.client.0);
+        let after_upgrade = AfterUpgrade::default();
         let service = noted(
             self.services,
             credentials,
             self.counts,
             (self.activity.clone(), self.client, transfer.clone()),
-            self.stop,
+            (self.stop, after_upgrade.clone()),
         );
         let activity = self.activity;
         let stream = TokioIo::new(NotedStream {
@@ -75,25 +78,53 @@ impl Connection {
             ahead: None,
             filter: AuthorityFilter::new(),
         });
-        let mut connection = pin!(self.http.serve_connection(stream, service));
-        let mut serving = self.serving;
-        let stopped = async {
-            serving.begun().await;
-            if !activity.is_multiplexed() {
-                tokio::time::sleep(LAST_REQUEST).await;
+        let served = async {
+            // With upgrades, the builder would ignore that a connection is restricted to HTTP/1.
+            if !self.http.is_http2_available() {
+                let connection = Box::pin(self.http.serve_connection(stream, service));
+                return serve(connection, &activity, self.serving).await.map(drop);
             }
+            let connection = pin!(self.http.serve_connection_with_upgrades(stream, service));
+            let _serving = serve(connection, &activity, self.serving).await?;
+            if let Some(socket) = after_upgrade.take() {
+                let _open = OpenRequest::new(&activity);
+                socket.await;
+            }
+            Ok(())
         };
         tokio::select! {
-            // GOAWAY has to precede the end of the streams, which clients then open elsewhere.
             biased;
-            () = stopped => connection.as_mut().graceful_shutdown(),
-            error = too_slow => return Err(error),
-            ended = connection.as_mut() => return ended.map_err(io::Error::other),
+            error = too_slow => Err(error),
+            ended = served => ended,
         }
-        // The node itself ends the watches of `/v1/watch`, so its stop must not wait for them.
-        let _serving = (!activity.is_endless()).then_some(serving);
-        connection.await.map_err(io::Error::other)
     }
+}
+
+/// Speaks HTTP until the connection ends or is upgraded. Returns the guard if the stop still has to wait for it.
+async fn serve(
+    mut connection: Pin<impl DerefMut<Target: GracefulConnection<Error = axum::BoxError>>>,
+    activity: &Activity,
+    mut serving: StopGuard,
+) -> io::Result<Option<StopGuard>> {
+    let stopped = async {
+        serving.begun().await;
+        if !activity.is_multiplexed() {
+            tokio::time::sleep(LAST_REQUEST).await;
+        }
+    };
+    tokio::select! {
+        // GOAWAY has to precede the end of the streams, which clients then open elsewhere.
+        biased;
+        () = stopped => connection.as_mut().graceful_shutdown(),
+        ended = connection.as_mut() => return ended.map(|()| Some(serving)).map_err(io::Error::other),
+    }
+    // The node itself ends the watches of `/v1/watch`, so its stop must not wait for them.
+    let serving = (!activity.is_endless()).then_some(serving);
+    connection
+        .as_mut()
+        .await
+        .map(|()| serving)
+        .map_err(io::Error::other)
 }
 
 /// The service of one connection. It counts the answers and records the stage of the connection.
@@ -102,7 +133,7 @@ fn noted(
     credentials: Credentials,
     counts: Counts,
     (activity, client, transfer): (Arc<Activity>, Client, Transfer),
-    stop: Stop,
+    (stop, after_upgrade): (Stop, AfterUpgrade),
 ) -> impl Service<Request<Incoming>, Response = Response<NotedBody>, Error = io::Error, Future: Send + 'static>
 {
     service_fn(move |mut request: Request<Incoming>| {
@@ -113,7 +144,11 @@ fn noted(
         if request.uri().path() == backup::PATH {
             request.extensions_mut().insert(client.clone());
         }
-        let waiter = is_waiting_call(request.uri().path()).then(ClientEnd::default);
+        let is_upgrade = is_upgrade(&request);
+        if is_upgrade {
+            request.extensions_mut().insert(after_upgrade.clone());
+        }
+        let waiter = (!is_upgrade && is_waiting_call(request.uri().path())).then(ClientEnd::default);
         if let Some(waiter) = &waiter {
             activity.begin_endless_answer(waiter.clone());
         }
@@ -164,6 +199,10 @@ fn add_host(request: &mut Request<Incoming>) {
 /// Refuses requests that no call may execute.
 fn check(request: &Request<Incoming>) -> Result<(), HttpError> {
     let (method, path, fields) = (request.method(), request.uri().path(), request.headers());
+    // A browser lets every page open a WebSocket, and read from it.
+    if is_upgrade(request) {
+        foreign_page::refuse(fields)?;
+    }
     foreign_page::refuse_change(method, fields)?;
     content::check_condition(method, path, fields)
 }

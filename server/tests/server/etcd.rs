@@ -5,6 +5,8 @@ mod availability;
 mod compaction;
 mod connections;
 mod gateway;
+mod gzip;
+mod health;
 mod kv;
 mod leases;
 mod limits;
@@ -12,6 +14,8 @@ mod memory;
 mod migrate;
 mod node;
 mod permissions;
+mod range_stream;
+mod streams;
 mod watch;
 
 use bytes::Bytes;

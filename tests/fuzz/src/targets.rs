@@ -136,7 +136,7 @@ fn grpc<M: Message + PartialEq>(input: &[u8]) -> bool {
         let (mut frames, mut messages) = (Frames::new(1 << 20), Vec::new());
         for piece in pieces {
             frames.push(piece);
-            messages.extend(std::iter::from_fn(|| frames.pop_encoded().ok()?));
+            messages.extend(std::iter::from_fn(|| Some(frames.pop_payload().ok()??.bytes)));
         }
         messages
     });

@@ -12,7 +12,7 @@ use raftkv_protocol::{self as native, CheckedCommand, Hello, Limits, RequestId, 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::{Etcd, filled, message};
+use super::{Etcd, filled, message, streams};
 use crate::start_nodes_with;
 
 const MB: usize = 1_000_000;
@@ -289,6 +289,26 @@ fn clients_that_stop_sending_lose_their_memory_to_others() {
                 .map(|(port, request)| send(*port, &request[..8 * MB])),
         )
         .await;
+        Etcd::of(&cluster, 0).await.put("k", vec![0; MB]).await;
+        eventually("a closed connection", || node.output().contains("slow client"));
+    });
+}
+
+#[test]
+fn incomplete_messages_of_websockets_count_against_the_budget() {
+    let cluster = capped(&[]);
+    let node = cluster.node(0);
+    let upgrade = format!("GET /v3/kv/put HTTP/1.1\r\nHost: h\r\n{}\r\n", streams::UPGRADE);
+    let message = streams::frame(0x81, &vec![b' '; 3 * MB]);
+    block_on(async {
+        let stalled = (0..20).map(async |_| {
+            let mut socket = send(node.http_port(), upgrade.as_bytes()).await;
+            expect_text(&mut socket, "\r\n\r\n").await;
+            // The node may close this connection already.
+            let _ = socket.write_all(&message[..3 * MB]).await;
+            socket
+        });
+        let _stalled = join_all(stalled).await;
         Etcd::of(&cluster, 0).await.put("k", vec![0; MB]).await;
         eventually("a closed connection", || node.output().contains("slow client"));
     });
