@@ -157,7 +157,7 @@ impl Worker {
                     self.hub.jump(revisions.1);
                 } else {
                     let (now, records) = (self.clock.now(), self.reader.now());
-                    let events = block.events();
+                    let events = self.hub.events_in(&block);
                     self.hub
                         .applied(now, revisions, &events, &records, &mut self.output)?;
                 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raftkv_protocol::{ErrorCode, Failure, Revision, WhenSlow};
 use raftkv_raft::Time;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{buggify, mark, mutant};
 
 use super::groups::{GroupNumber, Side};
 use super::hub::{Effect, Hub, Output};
@@ -13,7 +13,7 @@ use super::phases::Phase;
 use super::reader::Records;
 use super::{WatchId, compacted};
 use crate::store::StoreError;
-use crate::store::history::{Event, HistoryError};
+use crate::store::history::{Event, EventBlock, HistoryError};
 
 /// Properties of events that are delivered together.
 #[derive(Clone, Copy, Debug)]
@@ -27,8 +27,27 @@ pub(super) struct Round {
 /// Matching events of each group, by their index.
 type Matches = BTreeMap<GroupNumber, Vec<u32>>;
 
+/// Number of events from which a block is filtered before it is decoded for the hub.
+const LARGE_BLOCK_EVENTS: u64 = 10_000;
+
 impl Hub {
-    /// Delivers an applied batch: `events` are all events of the revisions `first..=last`, in order.
+    /// The events of a block for [`Hub::applied`]. Those that no live watch matches can be left out, so that a
+    /// large delete of other keys takes no memory here.
+    #[must_use]
+    pub fn events_in(&mut self, block: &EventBlock) -> Vec<Event> {
+        if block.count() < LARGE_BLOCK_EVENTS && !buggify("a block of events is filtered") {
+            return block.events();
+        }
+        // The jump can make further watches live.
+        self.jump(Revision(block.revisions().0.0 - 1));
+        block.events_of(Vec::new(), |key| {
+            let mut is_watched = false;
+            self.groups.concerned(Side::Live, key, &mut |_| is_watched = true);
+            is_watched
+        })
+    }
+
+    /// Delivers an applied batch: `events` are all watched events of the revisions `first..=last`, in order.
     ///
     /// # Errors
     /// When reading a required record from disk fails.

@@ -241,12 +241,16 @@ impl EventBlock {
     /// If the block is damaged; it is still in memory, as apply wrote it.
     #[must_use]
     pub fn events(&self) -> Vec<Event> {
+        self.events_of(Vec::with_capacity(self.pointers.len()), |_| true)
+    }
+
+    /// Like [`EventBlock::events`], for some keys. Appends their events to `events`.
+    pub(crate) fn events_of(&self, mut events: Vec<Event>, is_wanted: impl Fn(&[u8]) -> bool) -> Vec<Event> {
         let mut rest = self.bytes.slice(BLOCK_HEADER_BYTES..);
-        let mut events = Vec::with_capacity(self.pointers.len());
         while !rest.is_empty() {
             let length = Entry::length(&rest).expect("apply wrote it");
             let entry = Entry::decode(rest.split_to(length)).expect("apply wrote it");
-            if entry.revision == AUTHOR_REVISION {
+            if entry.revision == AUTHOR_REVISION || !is_wanted(&entry.key) {
                 continue;
             }
             events.push(Event {

@@ -359,7 +359,8 @@ impl WatchThread {
                     self.hub.jump(revisions.1);
                 } else {
                     let records = reader.now();
-                    self.hub.applied(now, revisions, &block.events(), &records, out)?;
+                    let events = self.hub.events_in(&block);
+ self.hub.applied(now, revisions, &events, &records, out)?;
                 }
             }
             Order::Control(name, control) => {
