@@ -271,7 +271,9 @@ impl Connection {
                 );
                 return Err(Failure::new(ErrorCode::BadRequest, message));
             }
-            Request::NodeInfo | Request::RaiseClusterVersion if self.features & CLUSTER_VERSIONS == 0 => {
+            Request::NodeInfo | Request::RaiseClusterVersion | Request::LeaseKeys { .. }
+                if self.features & CLUSTER_VERSIONS == 0 =>
+            {
                 let message = format!(
                     "the server at {} can apply only cluster version 1; upgrade all nodes",
                     self.address

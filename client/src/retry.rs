@@ -45,7 +45,9 @@ impl Kind {
             Request::Get { .. } => Kind::Read,
             Request::Range(range) if range.consistency.is_local() => Kind::Local,
             Request::History(history) if history.consistency.is_local() => Kind::Local,
-            Request::Range(_) | Request::History(_) | Request::Lease(_) => Kind::Read,
+            Request::Range(_) | Request::History(_) | Request::Lease(_) | Request::LeaseKeys { .. } => {
+                Kind::Read
+            }
             Request::Watch(_)
             | Request::WatchControl(_)
             | Request::Status

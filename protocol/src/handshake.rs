@@ -35,7 +35,7 @@ pub const HISTORY: u64 = 8;
 pub const AUTHORS: u64 = 16;
 
 /// Feature bit: the listener understands [`VersionMessage`](crate::VersionMessage) and the requests about the
-/// cluster version.
+/// cluster version, and [`Request::LeaseKeys`](crate::Request::LeaseKeys).
 pub const CLUSTER_VERSIONS: u64 = 32;
 
 /// Feature bit: the listener understands [`Request::Auth`](crate::Request::Auth).

@@ -100,6 +100,15 @@ pub enum Request {
     Auth(Box<AuthRequest>),
     /// Lists or changes members and reservations by their public ids.
     Roster(Box<RosterRequest>),
+    /// Returns a lease with a page of its keys, as [`Answer::Lease`]. An empty page is the last one.
+    LeaseKeys {
+        /// The lease.
+        id: LeaseId,
+        /// Lower bound of the keys, inclusive.
+        from: Bytes,
+        /// Maximum number of keys; the node can return fewer. With 0 it returns only the state of the lease.
+        limit: u32,
+    },
 }
 
 /// Maximum number of leases in one answer. An answer with fewer is the last one.
@@ -249,7 +258,7 @@ pub struct LeaseState {
     pub remaining_ms: u64,
     /// Number of keys attached to the lease.
     pub key_count: u64,
-    /// Attached keys, in order; only returned for [`LeaseQuery::One`].
+    /// Attached keys, in order; only returned for [`LeaseQuery::One`] and [`Request::LeaseKeys`].
     pub keys: Vec<Bytes>,
 }
 

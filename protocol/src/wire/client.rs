@@ -64,6 +64,11 @@ enum RequestKind {
     RaiseClusterVersion,
     Auth,
     Roster,
+    /// The lower bound of the keys follows.
+    LeaseKeys {
+        id: LeaseId,
+        limit: u32,
+    },
 }
 
 /// Header of a response. `O` borrows for encoding and owns for decoding.
@@ -240,6 +245,13 @@ pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, reques
             encoded = postcard::to_allocvec(history).expect("plain data always encodes");
             (RequestKind::History, &encoded)
         }
+        Request::LeaseKeys { id, from, limit } => (
+            RequestKind::LeaseKeys {
+                id: *id,
+                limit: *limit,
+            },
+            from,
+        ),
         Request::Lease(query) => (RequestKind::Lease(*query), &[]),
         Request::Watch(watch) => {
             encoded = postcard::to_allocvec(watch).expect("plain data always encodes");
@@ -347,6 +359,10 @@ fn request(kind: RequestKind, raw: Bytes, limits: &Limits) -> Result<Request, Fa
             let history: HistoryRequest = plain(&raw, "history request")?;
             history.check(limits)?;
             Ok(Request::History(Box::new(history)))
+        }
+        RequestKind::LeaseKeys { id, limit } => {
+            limits.check_request(&raw)?;
+            Ok(Request::LeaseKeys { id, from: raw, limit })
         }
         RequestKind::Lease(query) => Ok(Request::Lease(query)),
         RequestKind::Watch => {

@@ -30,6 +30,7 @@ proptest! {
             | Request::Backup(_) | Request::Auth(_) | Request::Roster(_)
             | Request::Range(_) | Request::History(_)
             | Request::Lease(_)
+            | Request::LeaseKeys { .. }
             | Request::Watch(_)
             | Request::WatchControl(_) => {}
         }

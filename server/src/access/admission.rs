@@ -52,7 +52,9 @@ impl Grants {
             },
             Request::Watch(watch) => self.check(Right::Read, &keys(&watch.span))?,
             Request::Lease(LeaseQuery::One(id)) if self.owns(Owner::of_lease(*id)) => {}
-            Request::Lease(_) => self.check(Right::Read, &keys(&KeySpan::all()))?,
+            Request::Lease(_) | Request::LeaseKeys { .. } => {
+                self.check(Right::Read, &keys(&KeySpan::all()))?
+            }
             // The status of a scrub reveals the number of keys, and names some of them.
             Request::Auth(_)
             | Request::Member(_)

@@ -1,5 +1,6 @@
 //! The service `Lease`. etcd counts in seconds, the store in milliseconds.
 
+use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{self, Stream, TryStreamExt};
 use raftkv_etcd::messages::{
@@ -23,6 +24,9 @@ const MAX_TTL: i64 = 9_000_000_000;
 
 /// Maximum number of renewals in one log entry.
 const RENEWALS_AT_ONCE: usize = 1000;
+
+/// Number of keys of a lease that are read at once. The node thread copies them.
+const KEYS_PER_PAGE: u32 = 10_000;
 
 /// Converts a granted time. It is rounded up, because 0 means that the lease has ended.
 fn granted_seconds(ttl_ms: u64) -> i64 {
@@ -160,11 +164,57 @@ fn used_leases(command: &Command<'_>) -> Vec<LeaseId> {
     }
 }
 
-/// Reads a lease without a check of permissions.
+/// Reads a lease without its keys, and without a check of permissions.
 async fn look_up(session: &Session, id: LeaseId) -> Result<(Header, Option<LeaseState>)> {
-    match session.service.ask(Request::Lease(LeaseQuery::One(id))).await? {
+    read_page(session, id, Bytes::new(), 0).await
+}
+
+async fn read_page(
+    session: &Session,
+    id: LeaseId,
+    from: Bytes,
+    limit: u32,
+) -> Result<(Header, Option<LeaseState>)> {
+    match session
+        .service
+        .ask(Request::LeaseKeys { id, from, limit })
+        .await?
+    {
         (header, Answer::Lease(state)) => Ok((header, state)),
         (_, other) => Err(errors::unexpected(&other)),
+    }
+}
+
+/// Reads a lease with all its keys, and passes each key to `check`. A key that is attached or detached between two
+/// pages may be listed or not.
+async fn look_up_with_keys(
+    session: &Session,
+    id: LeaseId,
+    check: impl Fn(&Bytes) -> Result<()>,
+) -> Result<(Header, Option<LeaseState>)> {
+    let mut held = session.service.settings.memory.response();
+    let size = |(_, page): &(Header, Option<LeaseState>)| {
+        let keys = page.iter().flat_map(|state| &state.keys);
+        keys.map(|key| size_of_val(key) + key.len()).sum()
+    };
+    let mut keys: Vec<Bytes> = Vec::new();
+    loop {
+        let from = keys
+            .last()
+            .map(|last| records::successor(last))
+            .unwrap_or_default();
+        let read = || read_page(session, id, from.clone(), KEYS_PER_PAGE);
+        let (header, page) = held.add(read, size).await?;
+        let Some(mut state) = page else {
+            return Ok((header, None));
+        };
+        state.keys.iter().try_for_each(&check)?;
+        let is_last = state.keys.is_empty() || state.keys.len() as u64 == state.key_count;
+        keys.append(&mut state.keys);
+        if is_last {
+            state.keys = keys;
+            return Ok((header, Some(state)));
+        }
     }
 }
 
@@ -177,13 +227,16 @@ pub(super) async fn time_to_live(
         Err(status) if status != errors::PERMISSION_DENIED => return Err(status),
         admitted => admitted,
     };
-    let (header, state) = look_up(session, id).await?;
-    if let Some(state) = &state {
+    let may_read = |key: &Bytes| {
+        let (key, consistency) = (key.clone(), Consistency::Linearizable);
+        session.admit(Request::Get { key, consistency }).map(drop)
+    };
+    let (header, state) = match request.keys && admitted.is_ok() {
+        true => look_up_with_keys(session, id, may_read).await?,
+        false => look_up(session, id).await?,
+    };
+    if state.is_some() {
         admitted?;
-        for key in state.keys.iter().filter(|_| request.keys).cloned() {
-            let consistency = Consistency::Linearizable;
-            session.admit(Request::Get { key, consistency })?;
-        }
     }
     Ok(LeaseTimeToLiveResponse {
         header: records::header(&header),
@@ -192,10 +245,7 @@ pub(super) async fn time_to_live(
             .as_ref()
             .map_or(-1, |state| (state.remaining_ms / 1000).cast_signed()),
         granted_ttl: state.as_ref().map_or(0, |state| granted_seconds(state.ttl_ms)),
-        keys: state
-            .filter(|_| request.keys)
-            .map(|state| state.keys)
-            .unwrap_or_default(),
+        keys: state.map(|state| state.keys).unwrap_or_default(),
     })
 }
 

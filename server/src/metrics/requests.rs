@@ -53,7 +53,7 @@ impl RequestKind {
             Request::Get { .. } => RequestKind::Get,
             Request::Range(_) | Request::History(_) => RequestKind::Range,
             Request::Watch(_) | Request::WatchControl(_) => RequestKind::Watch,
-            Request::Lease(_) => RequestKind::Lease,
+            Request::Lease(_) | Request::LeaseKeys { .. } => RequestKind::Lease,
             Request::Member(_) | Request::RaiseClusterVersion => RequestKind::Member,
             Request::Roster(roster) if roster.is_change() => RequestKind::Member,
             Request::Backup(_) => RequestKind::Backup,

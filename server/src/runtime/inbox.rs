@@ -154,6 +154,7 @@ fn size_bytes(request: &Request) -> usize {
         Request::Get { key, .. } => key.len(),
         Request::Range(range) => range.span.from.len() + range.cursor.as_ref().map_or(0, bytes::Bytes::len),
         Request::History(history) => history.cursor.as_ref().map_or(0, bytes::Bytes::len),
+        Request::LeaseKeys { from, .. } => from.len(),
         Request::Watch(watch) => watch.span.from.len(),
         Request::Backup(_)
         | Request::Status

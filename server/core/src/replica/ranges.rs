@@ -54,9 +54,12 @@ fn kind_of(read: &PendingRead) -> Kind {
     match &read.wanted {
         Wanted::Page(page) if !page.is_of_one_key() => Kind::Listing,
         Wanted::History(_) => Kind::Listing,
-        Wanted::Page(_) | Wanted::Record(_) | Wanted::Leases(_) | Wanted::Watch(_) | Wanted::Backup => {
-            Kind::Key
-        }
+        Wanted::Page(_)
+        | Wanted::Record(_)
+        | Wanted::Leases(_)
+        | Wanted::LeaseKeys { .. }
+        | Wanted::Watch(_)
+        | Wanted::Backup => Kind::Key,
     }
 }
 

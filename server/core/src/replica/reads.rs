@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::{ErrorCode, LeaseQuery, WatchRequest};
+use raftkv_protocol::{ErrorCode, LeaseId, LeaseQuery, WatchRequest};
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{Index, ReadError, ReadId, ReadOutcome, Time};
 
@@ -44,6 +44,12 @@ pub(super) enum Wanted {
     History(Box<HistoryRead>),
     /// Information about leases, all of which are in memory.
     Leases(LeaseQuery),
+    /// A lease with up to `limit` of its keys, from a key on.
+    LeaseKeys {
+        id: LeaseId,
+        from: Box<[u8]>,
+        limit: u32,
+    },
     /// The start of a watch. Nothing is read, but the state must contain everything that was acknowledged
     /// before.
     Watch(Box<WatchRequest>),
@@ -57,9 +63,12 @@ impl PendingRead {
     pub(super) fn key(&self) -> Option<&Bytes> {
         match &self.wanted {
             Wanted::Record(key) => Some(key),
-            Wanted::Page(_) | Wanted::History(_) | Wanted::Leases(_) | Wanted::Watch(_) | Wanted::Backup => {
-                None
-            }
+            Wanted::Page(_)
+            | Wanted::History(_)
+            | Wanted::Leases(_)
+            | Wanted::LeaseKeys { .. }
+            | Wanted::Watch(_)
+            | Wanted::Backup => None,
         }
     }
 }

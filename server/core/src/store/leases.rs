@@ -133,20 +133,13 @@ impl Leases {
             .inspect(|_| looks::at_one())
     }
 
-    /// Keys attached to a lease, ascending.
-    pub(super) fn keys_of(&self, id: LeaseId) -> impl Iterator<Item = &Key> {
-        self.keys.get(&id).into_iter().flat_map(|set| &set.keys)
-    }
-
-    /// The first key of a lease that is not below `from`.
-    pub(super) fn first_key_from(&self, id: LeaseId, from: &[u8]) -> Option<&[u8]> {
+    /// Keys attached to a lease from a key on, ascending.
+    pub(super) fn keys_from(&self, id: LeaseId, from: &[u8]) -> impl Iterator<Item = &Key> {
         use std::ops::Bound::{Included, Unbounded};
-        let mut later = self
-            .keys
-            .get(&id)?
-            .keys
-            .range::<[u8], _>((Included(from), Unbounded));
-        later.next().map(Key::as_bytes)
+        let set = self.keys.get(&id);
+        set.map(|set| set.keys.range::<[u8], _>((Included(from), Unbounded)))
+            .into_iter()
+            .flatten()
     }
 
     pub(super) fn key_count(&self, id: LeaseId) -> usize {

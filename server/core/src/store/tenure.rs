@@ -20,6 +20,9 @@ use super::txn::lease_not_found;
 /// so the search leaves a block of used ids at once, and does not take the id of a later entry.
 const LEASE_ID_STEP: u64 = 0x278d_de6e_5fd2_9f05;
 
+/// Maximum number of keys of a lease in one answer. The node thread copies them.
+const MAX_LISTED_KEYS: usize = 100_000;
+
 impl Store {
     /// Executes an entry's command, within the session named by its stamp, if any.
     pub(super) fn execute_entry(&mut self, entry: &Entry, command: &Command<'_>) -> Option<Outcome> {
@@ -211,9 +214,20 @@ impl Store {
     /// State of a lease, with as many of its keys as fit in an answer.
     #[must_use]
     pub fn lease(&self, id: LeaseId, now_us: u64) -> Option<LeaseState> {
+        self.lease_with_keys(id, now_us, &[], u32::MAX)
+    }
+
+    /// State of a lease, with its first keys from `from` on: at most `limit`, and as many as fit in an answer.
+    #[must_use]
+    pub fn lease_with_keys(&self, id: LeaseId, now_us: u64, from: &[u8], limit: u32) -> Option<LeaseState> {
         let mut state = self.lease_state(id, *self.tables.leases.get(id)?, now_us);
         let mut room = MAX_TXN_ANSWER_BYTES;
-        for key in self.tables.leases.keys_of(id) {
+        for key in self
+            .tables
+            .leases
+            .keys_from(id, from)
+            .take(MAX_LISTED_KEYS.min(limit as usize))
+        {
             let Some(left) = room.checked_sub(key.as_bytes().len()) else {
                 break;
             };

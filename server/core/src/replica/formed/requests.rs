@@ -34,6 +34,16 @@ impl Formed {
             deadline,
         } = asked;
         let leader_deadline = deadline.min(now.after(self.core.config.leader_wait));
+        let confirmed_read = |wanted, out: &mut Outbox| {
+            out.take_request();
+            PendingRead {
+                token,
+                wanted,
+                deadline,
+                leader_deadline,
+                consistency: ReadConsistency::Linearizable,
+            }
+        };
         match request {
             Request::Member(_) | Request::Roster(_) | Request::RaiseClusterVersion
                 if self.peers.pending_changes() + self.forwards.changes() >= MAX_PENDING =>
@@ -130,15 +140,11 @@ impl Formed {
                 let message = "no watch with this id exists on this connection";
                 out.refuse(token, self.core.refusal(ErrorCode::BadRequest, message));
             }
-            Request::Lease(query) => {
-                out.take_request();
-                self.reads.push(PendingRead {
-                    token,
-                    wanted: Wanted::Leases(query),
-                    deadline,
-                    leader_deadline,
-                    consistency: ReadConsistency::Linearizable,
-                });
+            Request::Lease(query) => self.reads.push(confirmed_read(Wanted::Leases(query), out)),
+            Request::LeaseKeys { id, from, limit } => {
+                let from = from[..].into();
+                self.reads
+                    .push(confirmed_read(Wanted::LeaseKeys { id, from, limit }, out));
             }
             Request::Write(command) => {
                 out.take_request();
@@ -210,6 +216,11 @@ impl Formed {
             Wanted::Record(_) => self.lookups.answer(&mut self.core, now, read, out),
             Wanted::Page(_) | Wanted::History(_) => self.ranges.push(read),
             Wanted::Leases(query) => out.finish(read.token, self.core.leases(now, query)),
+            Wanted::LeaseKeys { id, from, limit } => {
+                let now_us = self.core.log_time_now_us(now);
+                let lease = self.core.store.lease_with_keys(id, now_us, &from, limit);
+                out.finish(read.token, self.core.respond(Ok(Answer::Lease(lease))));
+            }
             Wanted::Watch(request) => self.watches.begin(&self.core, read.token, *request, out),
             Wanted::Backup => {
                 self.backups.begin(&mut self.core, now, &read, out);

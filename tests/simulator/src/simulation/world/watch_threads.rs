@@ -360,7 +360,7 @@ impl WatchThread {
                 } else {
                     let records = reader.now();
                     let events = self.hub.events_in(&block);
- self.hub.applied(now, revisions, &events, &records, out)?;
+                    self.hub.applied(now, revisions, &events, &records, out)?;
                 }
             }
             Order::Control(name, control) => {
