@@ -2,6 +2,7 @@
 //! load. `tests/released/upgrade.sh` runs it.
 
 mod cluster_version;
+mod limits;
 
 use std::path::PathBuf;
 use std::process::Command;

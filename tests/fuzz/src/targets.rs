@@ -6,7 +6,7 @@ mod authority;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_etcd::messages::{TxnRequest, WatchRequest};
-use raftkv_etcd::{Decoded, Frames, Message};
+use raftkv_etcd::{Decoded, Documents, Frames, Message};
 use raftkv_protocol::{
     self as native, ConnectionContext, FRAME_HEADER_BYTES, FrameDecoder, HistoryEpoch, Limits, NodeId,
 };
@@ -145,7 +145,18 @@ fn grpc<M: Message + PartialEq>(input: &[u8]) -> bool {
 }
 
 fn gateway<M: Message + PartialEq>(mut input: &[u8]) -> bool {
+    let objects = in_any_pieces(input, |pieces| {
+        let (mut documents, mut objects) = (Documents::new(input.len() + 1), Vec::new());
+        for piece in pieces {
+            documents.push(piece);
+            objects.extend(std::iter::from_fn(|| documents.pop().ok()?));
+        }
+        objects
+    });
+    let mut objects = objects.iter();
     while let Ok(decoded) = Decoded::<M>::from_json(input) {
+        let parsed = input[..decoded.encoded_bytes].trim_ascii_start();
+        assert_eq!(objects.next().map(|object| &object[..]), Some(parsed));
         round_trip(&decoded.message);
         assert_eq!(input[decoded.encoded_bytes - 1], b'}');
         input = &input[decoded.encoded_bytes..];
