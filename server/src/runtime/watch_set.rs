@@ -24,7 +24,7 @@ pub(crate) struct WatchSet {
     deliveries: mpsc::UnboundedReceiver<Delivery>,
     /// Access to the watch thread, which the first watch that begins provides.
     watch_sender: Option<WatchSender>,
-    promised: Option<oneshot::Receiver<WatchSender>>,
+    promised: Vec<oneshot::Receiver<WatchSender>>,
     unreported_bytes: u64,
 }
 
@@ -38,21 +38,22 @@ impl WatchSet {
             sink,
             deliveries,
             watch_sender: None,
-            promised: None,
+            promised: Vec::new(),
             unreported_bytes: 0,
         }
     }
 
-    /// Begins a watch. The caller waits for its first delivery before it adds another one.
+    /// Begins a watch.
     ///
     /// # Errors
     /// As for [`NodeHandle::call`].
     pub(crate) fn add(&mut self, request: WatchRequest, timeout: Duration) -> Result<RequestId, Failure> {
-        // The previous promise is taken before it is replaced.
-        self.watch_sender();
         self.last_request.0 += 1;
         let (key, sink) = (self.key(self.last_request), Sink::Set(self.sink.clone()));
-        self.promised = Some(self.node.begin_watch(request, timeout, key, sink)?);
+        let promise = self.node.begin_watch(request, timeout, key, sink)?;
+        if self.watch_sender().is_none() {
+            self.promised.push(promise);
+        }
         Ok(key.request)
     }
 
@@ -95,9 +96,13 @@ impl WatchSet {
     }
 
     fn watch_sender(&mut self) -> Option<&WatchSender> {
-        if self.watch_sender.is_none() {
-            self.watch_sender = self.promised.as_mut()?.try_recv().ok();
-        }
+        self.promised.retain_mut(|promise| match promise.try_recv() {
+            Ok(sender) => {
+                self.watch_sender = Some(sender);
+                false
+            }
+            Err(error) => error == oneshot::error::TryRecvError::Empty,
+        });
         self.watch_sender.as_ref()
     }
 }

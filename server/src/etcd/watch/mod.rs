@@ -1,7 +1,8 @@
 //! The service `Watch`: one stream carries many watches.
 //!
-//! Clients match `created` responses to their requests by order, so the next request is read only when the
-//! previous watch has begun. Events continue meanwhile.
+//! Clients match `created` responses to their requests by order, so all answers keep the order of the requests.
+//! Watches from the present begin together, and share their linearizable read. Any other request waits until they
+//! have begun. Events continue meanwhile.
 
 mod translate;
 
@@ -22,6 +23,9 @@ use crate::workers::Delivery;
 /// Maximum number of watches on one stream.
 const MAX_WATCHES: usize = 20_000;
 
+/// Maximum number of watches of one stream that begin together.
+const MAX_BEGINNING: usize = 128;
+
 /// The id in responses that belong to no single watch.
 const NO_WATCH: i64 = -1;
 
@@ -37,7 +41,9 @@ pub(super) fn stream(
         active: BTreeMap::new(),
         by_id: BTreeMap::new(),
         next_id: 0,
-        beginning: None,
+        beginning: VecDeque::new(),
+        early: VecDeque::new(),
+        waiting: None,
         unsent: VecDeque::new(),
     });
     stream::try_unfold(watches, |mut watches| async move {
@@ -66,8 +72,12 @@ struct Watches {
     active: BTreeMap<RequestId, Watch>,
     by_id: BTreeMap<i64, RequestId>,
     next_id: i64,
-    /// The watch whose `created` response is due next.
-    beginning: Option<RequestId>,
+    /// The watches whose `created` responses are due, in order.
+    beginning: VecDeque<RequestId>,
+    /// Responses of the node that have overtaken the first one of an earlier watch.
+    early: VecDeque<(RequestId, Response)>,
+    /// A request that waits until no watch is beginning.
+    waiting: Option<Box<WatchRequest>>,
     unsent: VecDeque<WatchResponse>,
 }
 
@@ -77,24 +87,56 @@ impl Watches {
             if let Some(response) = self.unsent.pop_front() {
                 return Ok(response);
             }
+            let due = self.early.iter().position(|(request, _)| self.is_due(*request));
+            if let Some((request, response)) = due.and_then(|place| self.early.remove(place)) {
+                self.deliver(request, response)?;
+                continue;
+            }
+            if let Some(request) = self.waiting.take_if(|_| self.beginning.is_empty()) {
+                Box::pin(self.execute(*request)).await?;
+                continue;
+            }
+            let reads = self.has_requests && self.waiting.is_none() && self.beginning.len() < MAX_BEGINNING;
             // The rare case is boxed, because this future is created for each response.
             tokio::select! {
                 delivery = self.set.next() => match delivery {
-                    Delivery::Part { request, response, .. } => {
-                        if let Some(header) = self.receive(request, response)? {
-                            self.end_compacted(request, &header);
-                        }
-                    }
+                    Delivery::Part { request, response, .. } => match self.is_due(request) {
+                        true => self.deliver(request, response)?,
+                        false => self.early.push_back((request, response)),
+                    },
                     Delivery::Progress(header) => return Ok(response(&header, NO_WATCH)),
                 },
-                request = self.requests.next(), if self.has_requests && self.beginning.is_none() => {
+                request = self.requests.next(), if reads => {
                     match request? {
+                        Some(request) if self.has_to_wait(&request) => self.waiting = Some(request.into()),
                         Some(request) => Box::pin(self.execute(request)).await?,
                         None => self.has_requests = false,
                     }
                 }
             }
         }
+    }
+
+    /// Returns whether all earlier watches have begun.
+    fn is_due(&self, request: RequestId) -> bool {
+        self.beginning.front().is_none_or(|first| request <= *first)
+    }
+
+    /// Returns whether the answer to a request could overtake those of beginning watches. A watch from a given
+    /// revision needs no read, and its history must not pile up in `early`.
+    fn has_to_wait(&self, request: &WatchRequest) -> bool {
+        let joins = |create: &WatchCreateRequest| {
+            let watch = translate::request(create, &self.session.service.settings.flags);
+            create.start_revision == 0 && self.refusal(create, &watch).is_none()
+        };
+        !self.beginning.is_empty() && !request.create_request.as_ref().is_some_and(joins)
+    }
+
+    fn deliver(&mut self, request: RequestId, response: Response) -> Result<()> {
+        if let Some(header) = self.receive(request, response)? {
+            self.end_compacted(request, &header);
+        }
+        Ok(())
     }
 
     async fn execute(&mut self, request: WatchRequest) -> Result<()> {
@@ -162,7 +204,7 @@ impl Watches {
         };
         self.active.insert(request, watch);
         self.by_id.insert(id, request);
-        self.beginning = Some(request);
+        self.beginning.push_back(request);
         Ok(())
     }
 
@@ -188,8 +230,8 @@ impl Watches {
             Ok(Answer::Watch(part)) => Some(part),
             Ok(other) => return Err(errors::unexpected(&other)),
             Err(failure) if failure.code == ErrorCode::Compacted => None,
-            Err(failure) if self.beginning == Some(request) && is_watch_limit(&failure) => {
-                self.beginning = None;
+            Err(failure) if self.beginning.front() == Some(&request) && is_watch_limit(&failure) => {
+                self.beginning.pop_front();
                 self.remove(request);
                 self.unsent.push_back(WatchResponse {
                     created: true,
@@ -203,7 +245,7 @@ impl Watches {
         };
         let is_first = self
             .beginning
-            .take_if(|beginning| *beginning == request)
+            .pop_front_if(|beginning| *beginning == request)
             .is_some();
         if is_first {
             // A compacted start also gets this response first: some clients wait for it.

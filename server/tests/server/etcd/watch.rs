@@ -1,8 +1,10 @@
 //! Streams of watches: progress, slow readers, large revisions, and their ends.
 
+use std::time::Duration;
+
 use raftkv_etcd::messages::*;
 use raftkv_etcd::{COMPACTED, Channel, Code};
-use raftkv_harness::{Binaries, Kvctl, block_on, eventually, get, ok};
+use raftkv_harness::{Binaries, Cluster, Deadline, Kvctl, Links, block_on, eventually, get, ok};
 use raftkv_server::Server;
 use raftkv_server::config::Config;
 
@@ -244,4 +246,55 @@ fn a_watch_beyond_the_limit_of_the_node_is_refused_and_its_stream_continues() {
         assert_eq!(next(&mut stream).await.events.len(), 1);
     });
     server.stop().unwrap();
+}
+
+#[test]
+fn watches_of_a_stream_begin_together_and_are_answered_in_order() {
+    Binaries::use_server(env!("CARGO_BIN_EXE_server"));
+    let flags = [
+        "--log-segment-mib=1",
+        "--request-timeout-ms=60s",
+        "--election-timeout-ms=10s",
+    ];
+    let mut cluster = Cluster::prepare_with(2, Links::Proxied, &flags);
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let create = |watch_id: i64, start_revision: i64| {
+        let create = message!(WatchCreateRequest {
+            key: "k",
+            watch_id: watch_id,
+            start_revision: start_revision
+        });
+        message!(WatchRequest {
+            create_request: create
+        })
+    };
+    // With one read for each watch, this delay alone would add up to 100 s.
+    cluster.network().delay(0, 1, Duration::from_millis(100));
+    let deadline = Deadline::seconds(90);
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        let mut stream = etcd.watch(message!(WatchCreateRequest { key: "k" })).await;
+        let cancel = message!(WatchRequest {
+            cancel_request: WatchCancelRequest { watch_id: 5 }
+        });
+        let others = [create(1001, 2), create(7, 0), cancel, create(5, 0)];
+        for request in (1..=1000).map(|id| create(id, 0)).chain(others) {
+            stream.send(&request).unwrap();
+        }
+        let created = (1..=1001).map(|id| (id, true, false));
+        for expected in created.chain([(-1, true, true), (5, false, true), (5, true, false)]) {
+            let answer = next(&mut stream).await;
+            assert_eq!((answer.watch_id, answer.created, answer.canceled), expected);
+        }
+        etcd.put("k", "v").await;
+        let mut notified = Vec::new();
+        while notified.len() < 1002 {
+            notified.push(next(&mut stream).await.watch_id);
+        }
+        notified.sort_unstable();
+        assert_eq!(notified, Vec::from_iter(0..=1001));
+    });
+    assert!(!deadline.has_passed());
+    wait_for_metric(&cluster, "raftkv_watches 0");
 }
