@@ -222,7 +222,7 @@ impl Hub {
             let mut able = Vec::with_capacity(members.len());
             for id in members {
                 if is_large && self.watches.get(id.0).is_some_and(|watch| watch.is_metered) {
-                    self.end(id, Some(too_large(&made)), out);
+                    self.end(id, Some(too_large(&made, self.settings.max_message_bytes)), out);
                 } else if self.charge(round.now, id, &made) {
                     able.push(id);
                 } else {
@@ -279,11 +279,11 @@ impl Hub {
     }
 }
 
-fn too_large(made: &Made) -> Failure {
+fn too_large(made: &Made, limit: u64) -> Failure {
     let message = format!(
-        "revision {} changed more of the watched keys than one message may hold ({} bytes): watch fewer \
-         keys, do not request previous values, or continue after that revision",
-        made.first, made.credit_bytes
+        "revision {} changed more of the watched keys than one message may hold ({} bytes, the limit is \
+         {limit}): watch fewer keys, do not request previous values, or continue after that revision",
+        made.first, made.size_bytes
     );
     Failure::new(ErrorCode::TooLarge, message)
 }

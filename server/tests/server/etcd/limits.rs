@@ -1,5 +1,6 @@
 //! The settings for the size of requests, and nodes whose settings differ.
 
+use std::io::{BufRead, BufReader};
 use std::process::Command;
 
 use bytes::Bytes;
@@ -206,6 +207,13 @@ fn nodes_with_the_default_limits_store_and_serve_what_another_one_admits() {
         };
         assert!(previous.unwrap().value == values[0] && kv.record.value == values[1]);
     });
+    assert!(download(&cluster, leader, "/v1/diff?prefix=k&from_revision=2").len() > 2 * bytes);
+    let watch = agent()
+        .get(cluster.url(leader, "/v1/watch?key=k&start_revision=3"))
+        .call();
+    let mut lines = BufReader::new(watch.unwrap().into_body().into_reader()).lines();
+    assert!(lines.any(|line| line.unwrap().len() > bytes));
+    drop(lines);
     cluster.start_node(absent);
     cluster.wait_until_caught_up();
     assert!(download(&cluster, absent, "/v1/kv/k") == values[1]);
