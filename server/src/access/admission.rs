@@ -1,13 +1,14 @@
 //! Checks requests against the permissions of their client. Everything that is not granted is refused.
 
+mod guards;
 mod leases;
 
 use raftkv_protocol::{
-    Author, CheckedCommand, Command, ErrorCode, Failure, HistorySubject, KeySpan, Keys, LeaseId, LeaseQuery,
-    Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, Txn, decode_command,
+    Author, CheckedCommand, Command, ErrorCode, Failure, Guard, HistorySubject, KeySpan, Keys, LeaseId,
+    LeaseQuery, Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, Txn, decode_command,
 };
 
-use super::{Grants, Rank, is_within, prefixes};
+use super::{Basis, Grants, Rank, is_within, prefixes};
 pub(crate) use leases::{Admitted, LeaseCheck};
 
 /// Maximum number of granted prefixes that a refusal names.
@@ -22,12 +23,15 @@ enum Right {
 
 impl Grants {
     /// Checks a request. Returns it as the node shall execute it: new leases and sessions get ids that belong
-    /// to the client, and a write gets the name of the client as its author.
+    /// to the client, and a write gets the name of the client as its author, and its guard.
     ///
     /// # Errors
     /// `permission_denied`, with the missing permission.
     pub fn admit(&self, request: Request, limits: &Limits) -> Result<Request, Failure> {
         let mut request = self.permitted(request, limits)?;
+        if let Request::Write(command) = &mut request {
+            self.attach_guard(command, limits)?;
+        }
         // A node has no name, so a forwarded write keeps its author.
         if let Request::Write(command) = &mut request
             && let Some(author) = Author::new(&self.name)
@@ -51,7 +55,7 @@ impl Grants {
                 HistorySubject::Diff { span, .. } => self.check(Right::Read, &keys(span))?,
             },
             Request::Watch(watch) => self.check(Right::Read, &keys(&watch.span))?,
-            Request::Lease(LeaseQuery::One(id)) if self.owns(Owner::of_lease(*id)) => {}
+            Request::Lease(LeaseQuery::One(id)) if self.may_use_lease(*id) => {}
             Request::Lease(_) | Request::LeaseKeys { .. } => {
                 self.check(Right::Read, &keys(&KeySpan::all()))?
             }
@@ -62,7 +66,7 @@ impl Grants {
             | Request::RaiseClusterVersion
             | Request::Scrub(_)
             | Request::Backup(_) => {
-                return Err(self.refusal("do what is reserved for administrators"));
+                self.check_administrator()?;
             }
             Request::Write(command) => {
                 if let Some(own) = self.admit_command(command, limits)? {
@@ -71,6 +75,13 @@ impl Grants {
             }
         }
         Ok(request)
+    }
+
+    pub(super) fn check_administrator(&self) -> Result<(), Failure> {
+        match self.is_administrator() {
+            true => Ok(()),
+            false => Err(self.refusal("do what is reserved for administrators")),
+        }
     }
 
     /// Checks a command. `None`: it can be executed unchanged.
@@ -135,6 +146,7 @@ impl Grants {
                 self.check(Right::Write, &Keys::One(key))
             }
             Command::Txn(txn) => self.check_txn(txn),
+            Command::GrantLease { .. } if self.is_user() => Ok(()),
             Command::GrantLease { id: None, .. } | Command::OpenSession { .. } => match self.owner {
                 Some(_) if !self.writes.is_empty() => Ok(()),
                 _ => Err(self.refusal("write anything, so it needs no lease or session")),
@@ -221,7 +233,12 @@ impl Grants {
             Right::Read => (&self.reads, "read"),
             Right::Write => (&self.writes, "write"),
         };
-        if is_within(granted, keys) {
+        // etcd checks the first key of an empty range.
+        let checked = match *keys {
+            Keys::Range { from, to: Some(to) } if to <= from && self.is_user() => Keys::One(from),
+            keys => keys,
+        };
+        if is_within(granted, &checked) {
             return Ok(());
         }
         let what = match keys {
@@ -234,9 +251,20 @@ impl Grants {
         Err(self.refusal(&format!("{verb} {what}{}", alternatives(granted))))
     }
 
-    /// Returns whether the client may renew this lease and attach keys to it.
+    /// Returns whether the client may renew this lease and attach keys to it. For a lease that is not its
+    /// own, the state machine also checks that it may write all keys of the lease.
     pub(crate) fn may_use_lease(&self, id: LeaseId) -> bool {
-        self.is_administrator() || self.owns(Owner::of_lease(id))
+        self.is_administrator() || self.is_user() || self.owns(Owner::of_lease(id)) || self.shares(id)
+    }
+
+    /// Returns whether the client is a user of the cluster.
+    fn is_user(&self) -> bool {
+        matches!(self.guard(), Guard::User { .. })
+    }
+
+    /// Returns whether the client is a writer in the file, and the lease belongs to no name there.
+    fn shares(&self, id: LeaseId) -> bool {
+        matches!(&self.basis, Basis::File(Some(shared)) if !self.writes.is_empty() && shared.contains(id))
     }
 
     fn check_lease(&self, id: LeaseId) -> Result<(), Failure> {
@@ -267,7 +295,11 @@ impl Grants {
 
     fn refusal(&self, what: &str) -> Failure {
         let name = self.name.escape_debug();
-        let message = format!("{name} may not {what}; permissions are set in the file of --access");
+        let origin = match self.basis {
+            Basis::File(_) => "permissions are set in the file of --access",
+            Basis::Users(_) => "`kvctl whoami` shows the rights of a client, and `kvctl role` changes them",
+        };
+        let message = format!("{name} may not {what}; {origin}");
         Failure::new(ErrorCode::PermissionDenied, message)
     }
 }

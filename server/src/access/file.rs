@@ -16,7 +16,7 @@ use raftkv_tls::access_file::AccessList;
 use thiserror::Error;
 use tokio::sync::watch;
 
-use super::{Access, Grants, Problems, Rank};
+use super::{Access, Grants, Problems, Rank, SharedLeases};
 
 /// A file whose last line has no newline may be in the middle of being written, and a truncated line could grant
 /// more than the whole one. Such a file is used if it is the same after this pause.
@@ -55,6 +55,7 @@ pub struct AccessFile {
     stamp: Mutex<Option<FileStamp>>,
     /// Never locked while the file is read.
     problems: Mutex<Problems>,
+    leases: SharedLeases,
 }
 
 impl AccessFile {
@@ -65,12 +66,15 @@ impl AccessFile {
     pub fn open(path: &Path) -> Result<AccessFile, AccessError> {
         // Taken before the file is read: a change during the read is found by the next check.
         let stamp = FileStamp::of(path);
-        let (access, problems) = read(path)?;
+        let (mut access, problems) = read(path)?;
+        let leases = SharedLeases::default();
+        access.share(&leases);
         Ok(AccessFile {
             path: path.to_owned(),
             access: watch::Sender::new(Arc::new(access)),
             problems: Mutex::new(problems),
             stamp: Mutex::new(stamp),
+            leases,
         })
     }
 
@@ -94,6 +98,11 @@ impl AccessFile {
             .clone()
     }
 
+    /// Lets clients use leases that belong to no name in the file. This needs cluster version 2.
+    pub(crate) fn share_leases(&self) {
+        self.leases.allow();
+    }
+
     pub(super) fn subscribe(&self) -> watch::Receiver<Arc<Access>> {
         self.access.subscribe()
     }
@@ -112,8 +121,9 @@ impl AccessFile {
         *last = stamp;
         let content = read(&self.path);
         let mut problems = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
-        let (access, found) = content.inspect_err(|error| problems.note_failure(error))?;
+        let (mut access, found) = content.inspect_err(|error| problems.note_failure(error))?;
         *problems = found;
+        access.share(&self.leases);
         let is_news = access != *self.access();
         if is_news {
             self.access.send_replace(Arc::new(access));
@@ -206,14 +216,15 @@ fn compile(list: AccessList) -> Result<Access, (usize, String)> {
             reads: spans(&rights.reads),
             writes: spans(&rights.writes),
             owner: Some(Owner::of(&name)),
+            ..Grants::nothing()
         };
         named.insert(name, grants);
     }
     let mut owners = BTreeMap::new();
     for (name, grants) in &mut named {
         grants.reads.extend_from_slice(&everybody);
-        grants.reads = joined(std::mem::take(&mut grants.reads));
-        grants.writes = joined(std::mem::take(&mut grants.writes));
+        grants.reads = KeySpan::joined(std::mem::take(&mut grants.reads));
+        grants.writes = KeySpan::joined(std::mem::take(&mut grants.writes));
         if let Some(other) = grants.owner.and_then(|owner| owners.insert(owner, name)) {
             let what =
                 format!("the ids of leases can not distinguish {other} and {name}: rename one of them");
@@ -223,29 +234,9 @@ fn compile(list: AccessList) -> Result<Access, (usize, String)> {
     let shared = named.into_iter().map(|(name, grants)| (name, Arc::new(grants)));
     Ok(Access {
         by_name: shared.collect(),
-        everybody: joined(everybody),
+        everybody: KeySpan::joined(everybody),
         tokens: list.tokens,
     })
-}
-
-/// Merges overlapping and adjacent spans and sorts them, so that a range across two adjacent ones lies within
-/// one.
-fn joined(mut spans: Vec<KeySpan>) -> Vec<KeySpan> {
-    spans.sort_by(|one, other| one.from.cmp(&other.from));
-    let mut joined: Vec<KeySpan> = Vec::new();
-    for span in spans {
-        match joined.last_mut() {
-            Some(last) if last.to.as_ref().is_none_or(|to| *to >= span.from) => {
-                // `None` is the end of all keys.
-                last.to = match (last.to.take(), span.to) {
-                    (Some(one), Some(other)) => Some(one.max(other)),
-                    _ => None,
-                };
-            }
-            _ => joined.push(span),
-        }
-    }
-    joined
 }
 
 #[cfg(test)]
@@ -302,7 +293,7 @@ mod tests {
             [span("x/1", "x/3"), span("x/3#", "x/3$"), span("y", "z")]
         );
         assert_eq!(
-            joined(vec![span("b", "c"), KeySpan::all(), span("x", "y")]),
+            KeySpan::joined(vec![span("b", "c"), KeySpan::all(), span("x", "y")]),
             [KeySpan::all()]
         );
     }

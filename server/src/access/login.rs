@@ -4,11 +4,13 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use raftkv_protocol::{Failure, Limits, Request};
-use raftkv_tls::token::{Expiry, TokenHash};
+use futures_util::future::OptionFuture;
+use raftkv_protocol::{Failure, Guard, Limits, Request, RuleSource};
+use raftkv_tls::token::Expiry;
 use thiserror::Error;
 
-use super::{Access, AccessFile, Grants};
+use super::caller::Proof;
+use super::{AccessFile, Basis, Caller, Grants, Rank};
 
 /// Longest wait for an expiry without a look at the wall clock, which can jump.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
@@ -56,8 +58,11 @@ pub enum LoginError {
 /// A client with its permissions at the time of [`Credentials::log_in`].
 #[derive(Clone, Debug)]
 pub struct Login {
-    credentials: Credentials,
-    token: Option<TokenHash>,
+    caller: Caller,
+    /// The token that the client has sent. Without rules it is ignored.
+    token: Option<Proof>,
+    /// [`Users::generation`](super::Users::generation) before the permissions were looked up.
+    generation: u64,
     grants: Option<Arc<Grants>>,
     expires: Option<Expiry>,
 }
@@ -83,22 +88,79 @@ impl Credentials {
     /// # Errors
     /// If the token is not valid. The certificate does not replace it then.
     pub fn log_in(&self, token: Option<&[u8]>) -> Result<Login, LoginError> {
-        let mut login = Login {
-            credentials: self.clone(),
-            token: None,
-            grants: None,
-            expires: None,
-        };
-        if let Some(rules) = &self.rules {
-            login.token = token.map(TokenHash::of);
-            let (grants, expires) = login.look_up(&rules.access())?;
-            (login.grants, login.expires) = (Some(grants), expires);
+        let credentials = self.clone();
+        Caller {
+            credentials,
+            ..Caller::default()
         }
-        Ok(login)
+        .log_in(token)
     }
 }
 
 impl Login {
+    pub(super) fn new(caller: Caller, token: Option<Proof>) -> Result<Login, LoginError> {
+        let generation = caller.users.generation();
+        let (grants, expires) = caller.look_up(token.as_ref())?;
+        Ok(Login {
+            caller,
+            token,
+            generation,
+            grants,
+            expires,
+        })
+    }
+
+    /// The same client under the present rules.
+    pub(crate) fn renewed(&self) -> Result<Login, LoginError> {
+        Login::new(self.caller.clone(), self.token.clone())
+    }
+
+    /// Returns whether a change of the users has ended this login.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.generation != self.caller.users.generation() && self.still_expires().is_none()
+    }
+
+    /// The same login with all rights, for reads whose results do not reach the client.
+    pub(crate) fn unrestricted(&self) -> Login {
+        let unrestricted = |grants: &Arc<Grants>| {
+            let (rank, basis) = (Rank::Administrator, grants.basis.clone());
+            Arc::new(Grants {
+                rank,
+                basis,
+                ..Grants::nothing()
+            })
+        };
+        Login {
+            grants: self.grants.as_ref().map(unrestricted),
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    /// The rules under which the client has logged in.
+    pub(crate) fn rules(&self) -> RuleSource {
+        match self.grants.as_ref().map(|grants| &grants.basis) {
+            None => RuleSource::None,
+            Some(Basis::File(_)) => RuleSource::File,
+            Some(Basis::Users(_)) => RuleSource::Users,
+        }
+    }
+
+    /// Name of the cluster's token that identifies the client.
+    pub(crate) fn token_name(&self) -> Option<&str> {
+        match self.grants.as_ref()?.guard() {
+            Guard::User { token, .. } => token.as_deref(),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_by_password(&self) -> bool {
+        matches!(self.token, Some(Proof::Login(_)))
+    }
+
     /// Permissions of the client; `None`: the node has no access rules.
     #[must_use]
     pub fn grants(&self) -> Option<&Arc<Grants>> {
@@ -108,22 +170,22 @@ impl Login {
     /// Name of the client; `None`: it is anonymous.
     #[must_use]
     pub fn name(&self) -> Option<&str> {
-        match self.token {
-            Some(_) => Some(&self.grants.as_ref()?.name),
-            None => self.credentials.certificate.as_ref()?.name.as_deref(),
+        match self.is_by_token() {
+            true => Some(&self.grants.as_ref()?.name),
+            false => self.caller.certified_name(),
         }
     }
 
     /// Credentials of the client's connection.
     #[must_use]
     pub fn credentials(&self) -> &Credentials {
-        &self.credentials
+        &self.caller.credentials
     }
 
     /// Returns whether a token identifies the client.
     #[must_use]
     pub fn is_by_token(&self) -> bool {
-        self.token.is_some()
+        self.token.is_some() && self.grants.is_some()
     }
 
     /// Expiry of the client's token.
@@ -145,43 +207,22 @@ impl Login {
 
     /// Waits until the token is revoked or expires, or the permissions differ from those at the login.
     pub async fn ended(self) {
-        let (Some(rules), Some(granted)) = (&self.credentials.rules, &self.grants) else {
-            return pending().await;
-        };
-        let mut changes = rules.subscribe();
-        loop {
-            let access = Arc::clone(&changes.borrow_and_update());
-            let expires = match self.look_up(&access) {
-                Ok((grants, expires)) if grants == *granted => expires,
-                _ => return,
-            };
+        let mut users = self.caller.users.subscribe();
+        let mut file = self.credentials().rules.as_ref().map(|rules| rules.subscribe());
+        while let Some(expires) = self.still_expires() {
+            // `self` owns the senders, so the channels stay open.
             tokio::select! {
-                // `rules` owns the sender, so the channel stays open.
-                _ = changes.changed() => {}
+                _ = users.changed() => {}
+                Some(_) = OptionFuture::from(file.as_mut().map(|file| file.changed())) => {}
                 () = next_clock_check(expires) => {}
             }
         }
     }
 
-    /// Returns the client's permissions under these rules, and their end.
-    fn look_up(&self, access: &Access) -> Result<(Arc<Grants>, Option<Expiry>), LoginError> {
-        let Some(hash) = &self.token else {
-            let grants = match &self.credentials.certificate {
-                Some(certificate) if certificate.is_node && !access.lists(self.name()) => {
-                    Arc::new(Grants::of_a_node())
-                }
-                _ => access.of(self.name()),
-            };
-            return Ok((grants, None));
-        };
-        if !self.credentials.is_private {
-            return Err(LoginError::NotPrivate);
-        }
-        let holder = access.tokens.get(hash).ok_or(LoginError::Unknown)?;
-        match holder.expires {
-            Some(expiry) if expiry.time() <= SystemTime::now() => Err(LoginError::Expired(expiry)),
-            expires => Ok((access.of(Some(&holder.name)), expires)),
-        }
+    /// The present expiry of the login; `None`: it has ended.
+    fn still_expires(&self) -> Option<Option<Expiry>> {
+        let (grants, expires) = self.caller.look_up(self.token.as_ref()).ok()?;
+        (grants == self.grants).then_some(expires)
     }
 }
 

@@ -1,35 +1,57 @@
 //! Permissions of clients: the keys that a client may read and write, by the name of its certificate or token.
 //!
 //! ```text
-//! file.rs        parses the file of permissions, and reads it again when it changes
-//! problems.rs    doubtful lines of the file, and a failed reload
-//! login.rs       identifies a client by its certificate or token
-//! nodes.rs       decides which certificates identify nodes
-//! admission.rs   checks each request where it enters the cluster
+//! file.rs            reads the file of permissions, and reads it again when it changes
+//! problems.rs        doubtful lines of the file, and a failed reload
+//! shared_leases.rs   leases that belong to no name in the file
+//! users.rs           the users of the cluster, as this node has applied them
+//! manage.rs          serves requests about users, roles and tokens
+//! caller.rs          finds the permissions of a connection's client, among the users or in the file
+//! login.rs           an identified client, and the end of its rights
+//! login_token.rs     signs and checks the tokens of logins by password
+//! passwords.rs       hashes and checks passwords
+//! throttle.rs        limits failed logins
+//! nodes.rs           decides which certificates identify nodes
+//! admission.rs       checks each request where it enters the cluster
 //! ```
-//! The store does not know permissions. Each node checks the requests of its own clients and trusts other
-//! nodes: a forwarded request has been checked already. Permissions are fixed for the lifetime of a
-//! native connection or an HTTP request; when they change, the affected connections and streams are closed.
+//! Each node checks the requests of its own clients and trusts other nodes: a forwarded request has been checked
+//! already. The users that a node has applied can be outdated, so each admitted request has a [`Guard`]. The state
+//! machine checks it before a write, and the event loop before it returns a read. Permissions are fixed for the
+//! lifetime of a native connection or an HTTP request; when they change, the affected connections and streams
+//! are closed.
 
 mod admission;
+mod caller;
 mod file;
 mod login;
+mod login_token;
+mod manage;
 mod nodes;
+mod passwords;
 mod problems;
+mod shared_leases;
+mod throttle;
+mod users;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_protocol::{KeySpan, Keys, Owner};
+use raftkv_protocol::{Guard, KeySpan, Keys, Owner};
 use raftkv_tls::access_file::TokenHolder;
 use raftkv_tls::token::TokenHash;
 
 pub(crate) use admission::{Admitted, LeaseCheck};
+pub(crate) use caller::Caller;
 pub use file::{AccessError, AccessFile};
 pub use login::{Certificate, Credentials, Login, LoginError};
-pub(crate) use nodes::{KnownNodes, NodeRule, Standing};
+pub(crate) use nodes::{KnownNodes, Listing, NodeRule, Standing};
 pub(crate) use problems::Problems;
+use shared_leases::SharedLeases;
+pub(crate) use users::{Freshness, NodeAccess, Users};
+
+/// Name of an anonymous client in messages.
+const ANONYMOUS: &str = "a client without a token or certificate";
 
 /// Content of the file of permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,6 +72,16 @@ pub struct Grants {
     writes: Vec<KeySpan>,
     /// Owner of the client's leases and sessions; `None`: it can have none.
     owner: Option<Owner>,
+    basis: Basis,
+}
+
+/// Origin of permissions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Basis {
+    /// The file, or the certificate of a node while authentication is disabled.
+    File(Option<SharedLeases>),
+    /// The users of the cluster.
+    Users(Guard),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +100,22 @@ impl Access {
         })
     }
 
+    /// What the file says about the name in a certificate.
+    pub(crate) fn listing(&self, name: Option<&str>) -> Listing {
+        Listing {
+            is_listed: self.lists(name),
+            is_limited: !self.of(name).is_administrator(),
+        }
+    }
+
+    /// Lets the clients use the leases that belong to none of them.
+    fn share(&mut self, leases: &SharedLeases) {
+        leases.set_owners(self.by_name.values().filter_map(|grants| grants.owner).collect());
+        for grants in self.by_name.values_mut() {
+            Arc::make_mut(grants).basis = Basis::File(Some(leases.clone()));
+        }
+    }
+
     /// Permissions of the client with this name; `None`: the client is anonymous.
     #[must_use]
     pub fn of(&self, name: Option<&str>) -> Arc<Grants> {
@@ -75,9 +123,7 @@ impl Access {
             return Arc::clone(grants);
         }
         Arc::new(Grants {
-            name: name
-                .unwrap_or("a client without a token or certificate")
-                .to_owned(),
+            name: name.unwrap_or(ANONYMOUS).to_owned(),
             reads: self.everybody.clone(),
             ..Grants::nothing()
         })
@@ -92,6 +138,7 @@ impl Grants {
             reads: Vec::new(),
             writes: Vec::new(),
             owner: None,
+            basis: Basis::File(None),
         }
     }
 
@@ -111,23 +158,47 @@ impl Grants {
         self.rank == Rank::Administrator
     }
 
-    /// Prefixes that the file grants for reading.
+    /// Returns whether the client may neither read nor write any key.
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.is_administrator() && self.reads.is_empty() && self.writes.is_empty()
+    }
+
+    /// The rules that these permissions come from.
+    pub(crate) fn guard(&self) -> &Guard {
+        match &self.basis {
+            Basis::File(_) => &Guard::Local,
+            Basis::Users(guard) => guard,
+        }
+    }
+
+    /// Prefixes that are granted for reading.
     #[must_use]
     pub fn read_prefixes(&self) -> Vec<Bytes> {
         self.reads.iter().flat_map(prefixes).collect()
     }
 
-    /// Prefixes that the file grants for writing.
+    /// Prefixes that are granted for writing.
     #[must_use]
     pub fn write_prefixes(&self) -> Vec<Bytes> {
         self.writes.iter().flat_map(prefixes).collect()
     }
 }
 
-/// Splits a span into the adjacent prefixes from which it was merged.
+/// Splits a span into the adjacent prefixes from which it was merged. A role can also grant parts of
+/// prefixes, which are left out.
 fn prefixes(span: &KeySpan) -> impl Iterator<Item = Bytes> {
     std::iter::successors(Some(span.from.clone()), |prefix| {
         KeySpan::prefix(prefix).to.filter(|next| span.contains(next))
+    })
+    .filter(|prefix| {
+        let to = KeySpan::prefix(prefix).to;
+        is_within(
+            std::slice::from_ref(span),
+            &Keys::Range {
+                from: prefix,
+                to: to.as_deref(),
+            },
+        )
     })
 }
 

@@ -9,7 +9,6 @@ use raftkv_protocol::{
 };
 use raftkv_tls::{NodeUse, Subject};
 
-use super::Access;
 use crate::membership::Membership;
 
 /// Number of remembered certificates at which those of unknown addresses are forgotten.
@@ -37,6 +36,15 @@ pub(crate) enum Standing {
     Peer,
     /// May do everything.
     Node,
+}
+
+/// What the rules for clients say about the name in a certificate.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Listing {
+    /// The rules know the name.
+    pub(crate) is_listed: bool,
+    /// A client with this name is no administrator.
+    pub(crate) is_limited: bool,
 }
 
 /// The nodes that this node knows, and their certificates.
@@ -112,7 +120,7 @@ impl KnownNodes {
         rule: &NodeRule,
         subject: &Subject,
         own: &Subject,
-        access: Option<&Access>,
+        listing: Option<Listing>,
     ) -> Standing {
         let matches = |pattern: &String| {
             subject.name.as_ref().is_some_and(|name| {
@@ -126,11 +134,11 @@ impl KnownNodes {
             NodeRule::Authority => Standing::Node,
             NodeRule::Names(names) if names.iter().any(matches) => Standing::Node,
             NodeRule::Names(_) => Standing::Client,
-            NodeRule::Known => self.default_standing(subject, own, access),
+            NodeRule::Known => self.default_standing(subject, own, listing),
         }
     }
 
-    fn default_standing(&self, subject: &Subject, own: &Subject, access: Option<&Access>) -> Standing {
+    fn default_standing(&self, subject: &Subject, own: &Subject, listing: Option<Listing>) -> Standing {
         let presented = || {
             self.all()
                 .filter_map(|(_, address)| self.presented.get(address))
@@ -142,8 +150,8 @@ impl KnownNodes {
         }
         let name = subject.name.as_deref();
         // A client that may do everything could also add itself as a member.
-        let is_limited = access.is_some_and(|access| !access.of(name).is_administrator());
-        if is_limited && access.is_some_and(|access| access.lists(name)) {
+        let is_limited = listing.is_some_and(|listing| listing.is_limited);
+        if is_limited && listing.is_some_and(|listing| listing.is_listed) {
             return Standing::Client;
         }
         let of_nodes = self.all().filter_map(|(name, _)| Some(&*name?.0));

@@ -15,7 +15,7 @@ pub(super) use super::requests::Requests;
 use super::requests::{RequestBody, Unread};
 use super::session::Session;
 use super::{Result, Service, errors};
-use crate::access::{Credentials, LoginError};
+use crate::access::{Caller, Login, LoginError};
 use crate::metrics::MethodName;
 use crate::runtime::Transfer;
 
@@ -25,22 +25,19 @@ pub(super) struct Call {
     body: Unread,
     reply: Reply,
     ending: Ending,
+    /// The method returns stored data and changes nothing.
+    is_read: bool,
 }
 
 impl Call {
     pub(super) fn new(
         service: &Arc<Service>,
-        credentials: &Credentials,
+        login: Result<Login>,
         (encoding, method): (Encoding, &'static MethodName),
         request: Request<RequestBody>,
     ) -> Result<Call> {
         let mut count = service.calls.start(method);
         let fields = request.headers();
-        // Clients send their invalid token along when they ask for a new one.
-        let token = token(fields).filter(|_| method.method != "Authenticate");
-        let login = credentials
-            .log_in(token)
-            .map_err(|error| login_refused(&error, errors::INVALID_TOKEN));
         let has_leader = match encoding {
             Encoding::Grpc => "hasleader",
             Encoding::Json => "grpc-metadata-hasleader",
@@ -52,6 +49,10 @@ impl Call {
         };
         let client: Transfer = request.extensions().get().cloned().unwrap_or_default();
         Ok(Call {
+            is_read: matches!(
+                method.method,
+                "Range" | "LeaseTimeToLive" | "LeaseLeases" | "HashKV" | "Leader"
+            ),
             ending: Ending::new(encoding, method.method, fields),
             body: Unread::new(&session, &client, encoding, request),
             reply: Reply {
@@ -65,16 +66,18 @@ impl Call {
     }
 
     /// Serves a method with one request and one response.
-    pub(super) async fn unary<M: Message, R: Message>(
+    pub(super) async fn unary<M: Message + Clone, R: Message>(
         self,
-        handler: impl AsyncFnOnce(&Session, M) -> Result<R>,
+        handler: impl AsyncFn(&Session, M) -> Result<R>,
     ) -> Response {
         let Call {
             session,
             body,
             reply,
-            ending,
+            mut ending,
+            is_read,
         } = self;
+        ending.follows_login = ending.is_endless;
         let (request, held) = match in_time(&session, body.first(&session, true)).await {
             Ok(request) => request,
             Err(status) => return reply.refuse(&status),
@@ -86,7 +89,7 @@ impl Call {
             .then(|| Box::pin(ending.reached(session.clone())));
         let answer = async {
             session.check_leader().await?;
-            handler(&session, request).await
+            under_present_rights(&session, is_read, request, handler).await
         };
         let outcome = tokio::select! {
             biased;
@@ -136,12 +139,51 @@ fn token(fields: &HeaderMap) -> Option<&[u8]> {
     Some(token.strip_prefix(b"Bearer ").unwrap_or(token)).filter(|token| !token.is_empty())
 }
 
-/// Translates a refused token. `invalid` is the error if the token itself is at fault.
-pub(super) fn login_refused(error: &LoginError, invalid: Status) -> Status {
+/// Identifies the client of a call.
+pub(super) fn log_in(caller: &Caller, method: &MethodName, fields: &HeaderMap) -> Result<Login> {
+    // Clients send their invalid token along when they ask for a new one.
+    let token = token(fields).filter(|_| method.method != "Authenticate");
+    caller.log_in(token).map_err(|error| login_refused(&error))
+}
+
+/// Translates a refused token.
+pub(super) fn login_refused(error: &LoginError) -> Status {
     match error {
         LoginError::NotPrivate => errors::own(Code::Unauthenticated, &error.to_string()),
-        _ => invalid,
+        _ => errors::INVALID_TOKEN,
     }
+}
+
+/// Runs a handler. If a change of the users may have decided its outcome, it runs again under the new rights.
+async fn under_present_rights<M: Clone, R>(
+    session: &Session,
+    is_read: bool,
+    request: M,
+    handler: impl AsyncFn(&Session, M) -> Result<R>,
+) -> Result<R> {
+    let copy = session.login.grants().map(|_| request.clone());
+    let outcome = handler(session, request).await;
+    let is_doubtful = match &outcome {
+        // These refusals have no effect. A guard that fails arrives as `STOPPED`.
+        Err(status) if [errors::PERMISSION_DENIED, errors::USER_EMPTY, errors::STOPPED].contains(status) => {
+            true
+        }
+        _ => is_read && session.login.is_outdated(),
+    };
+    if !is_doubtful {
+        return outcome;
+    }
+    // The rare case is boxed, because each call contains this future.
+    Box::pin(async {
+        match (session.renewed().await, copy) {
+            (Some(renewed), Some(request)) => handler(&renewed?, request).await,
+            // After these errors, clients log in and repeat the call.
+            (Some(renewed), None) => renewed?.check_named().and(Err(errors::OLD_AUTH_REVISION)),
+            (None, _) if is_read && session.login.is_outdated() => Err(errors::OLD_AUTH_REVISION),
+            (None, _) => outcome,
+        }
+    })
+    .await
 }
 
 async fn in_time<T>(session: &Session, read: impl Future<Output = Result<T>>) -> Result<T> {

@@ -1,4 +1,4 @@
-//! The services `Cluster`, `Maintenance`, `Auth` and `Health`.
+//! The services `Cluster`, `Maintenance` and `Health`.
 
 use std::time::Duration;
 
@@ -6,14 +6,12 @@ use futures_util::stream::{self, Stream};
 use prost::Message;
 use raftkv_etcd::Code;
 use raftkv_etcd::messages::{
-    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, AuthStatusResponse,
-    AuthenticateRequest, AuthenticateResponse, Done, Empty, HashKvRequest, HashKvResponse,
-    HealthCheckResponse, Member, MemberListRequest, MemberListResponse, MoveLeaderRequest, ServingStatus,
-    StatusResponse,
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, Done, Empty, HashKvRequest,
+    HashKvResponse, HealthCheckResponse, Member, MemberListRequest, MemberListResponse, MoveLeaderRequest,
+    ServingStatus, StatusResponse,
 };
 use raftkv_protocol::{self as native, Address, At, KeySpan, MemberCommand, Request, RoleName};
 
-use super::call::login_refused;
 use super::range::Pages;
 use super::session::Session;
 use super::{CLUSTER_VERSION, Result, VERSION, errors, records};
@@ -23,6 +21,7 @@ use crate::metrics::Statistics;
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn members(session: &Session, request: MemberListRequest) -> Result<MemberListResponse> {
+    session.check_named()?;
     if request.linearizable {
         session.service.catch_up().await?;
     }
@@ -60,6 +59,7 @@ pub(super) fn alarms(statistics: &Statistics) -> impl Iterator<Item = (AlarmType
 }
 
 pub(super) async fn status(session: &Session, _: Empty) -> Result<StatusResponse> {
+    session.check_named()?;
     let (header, status) = session.service.status().await?;
     let statistics = session.service.statistics().await?;
     let leader = status
@@ -87,6 +87,7 @@ pub(super) async fn status(session: &Session, _: Empty) -> Result<StatusResponse
 }
 
 pub(super) async fn alarm(session: &Session, request: AlarmRequest) -> Result<AlarmResponse> {
+    session.check_named()?;
     let (header, _) = session.service.status().await?;
     let alarms = match AlarmAction::of(request.action) {
         Some(AlarmAction::Get) => alarms(&*session.service.statistics().await?)
@@ -119,6 +120,7 @@ pub(super) async fn defragment(session: &Session, _: Empty) -> Result<Done> {
 
 /// Hashes all records at a revision. The result is equal on all members, but differs from etcd's.
 pub(super) async fn hash(session: &Session, request: HashKvRequest) -> Result<HashKvResponse> {
+    session.check_root()?;
     let at = records::past(request.revision).map_or(At::Latest, At::Revision);
     let mut pages = Pages::new(
         session,
@@ -160,39 +162,6 @@ pub(super) async fn move_leader(session: &Session, request: MoveLeaderRequest) -
     }
     Ok(Done {
         header: records::header(&header),
-    })
-}
-
-/// Accepts a token as the password of its name. The token itself is returned, so it is valid on all nodes.
-pub(super) async fn authenticate(
-    session: &Session,
-    request: AuthenticateRequest,
-) -> Result<AuthenticateResponse> {
-    if !session.login.credentials().has_rules() {
-        return Err(errors::AUTH_NOT_ENABLED);
-    }
-    let login = session
-        .login
-        .credentials()
-        .log_in(Some(request.password.as_bytes()));
-    if login
-        .map_err(|error| login_refused(&error, errors::AUTH_FAILED))?
-        .name()
-        != Some(&request.name)
-    {
-        return Err(errors::AUTH_FAILED);
-    }
-    Ok(AuthenticateResponse {
-        header: records::header(&session.service.status().await?.0),
-        token: request.password,
-    })
-}
-
-pub(super) async fn auth_status(session: &Session, _: Empty) -> Result<AuthStatusResponse> {
-    Ok(AuthStatusResponse {
-        header: records::header(&session.service.status().await?.0),
-        enabled: session.login.credentials().has_rules(),
-        auth_revision: 1,
     })
 }
 

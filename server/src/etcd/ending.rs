@@ -23,6 +23,8 @@ pub(super) struct Ending {
     deadline: Option<Instant>,
     /// The call can wait for ever, so a stop does not wait for it.
     pub(super) is_endless: bool,
+    /// The end of the login ends the call. A short write must get its answer instead.
+    pub(super) follows_login: bool,
 }
 
 impl Ending {
@@ -46,6 +48,7 @@ impl Ending {
         Ending {
             deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
             is_endless,
+            follows_login: true,
         }
     }
 
@@ -63,7 +66,7 @@ impl Ending {
         tokio::task::unconstrained(async {
             tokio::select! {
                 biased;
-                () = session.login.ended() => {
+                () = session.login.ended(), if self.follows_login => {
                     errors::own(Code::Unavailable, "the permissions of this client have changed")
                 }
                 () = stop.begun(), if self.is_endless => errors::STOPPED,

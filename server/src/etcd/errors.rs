@@ -21,6 +21,7 @@ errors! {
     TOO_LARGE: InvalidArgument "request is too large";
     USER_EMPTY: InvalidArgument "user name is empty";
     AUTH_FAILED: InvalidArgument "authentication failed, invalid user ID or password";
+    OLD_AUTH_REVISION: InvalidArgument "revision of auth store is old";
     LEASE_NOT_FOUND: NotFound "requested lease not found";
     PERMISSION_DENIED: PermissionDenied "permission denied";
     NO_SPACE: ResourceExhausted "mvcc: database space exceeded";

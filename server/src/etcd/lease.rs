@@ -2,14 +2,15 @@
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use futures_util::stream::{self, Stream, TryStreamExt};
 use raftkv_etcd::messages::{
     Done, Empty, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
 use raftkv_protocol::{
-    Answer, Command, Consistency, Header, LeaseId, LeaseQuery, LeaseState, Lifetime, MAX_PAGE_LEASES,
-    MAX_TTL_MS, Op, Request, Txn, decode_command,
+    Answer, Command, Consistency, Header, LeaseId, LeaseQuery, LeaseState, MAX_PAGE_LEASES, MAX_TTL_MS,
+    Request,
 };
 use tokio::time::Instant;
 
@@ -83,16 +84,38 @@ pub(super) fn keep_alive(
         {
             leases.push(lease);
         }
-        let responses = renew(&session, &leases).await?;
-        Ok(Some((
-            stream::iter(responses.into_iter().map(Ok)),
-            (session, requests),
-        )))
+        let responses = match renew(&session, &leases).await {
+            Err(status) if status == errors::PERMISSION_DENIED => renew_each(&session, &leases).await?,
+            responses => responses?.into_iter().map(Ok).collect(),
+        };
+        Ok(Some((stream::iter(responses), (session, requests))))
     });
     batches.try_flatten()
 }
 
-/// Renews the client's own leases. The others are reported as ended, because an error would end the stream for
+/// Renews leases one by one, because the client may not write all keys of some. With users, such a lease ends
+/// the stream as in etcd, after the others were renewed. Under the access file it is reported as ended.
+async fn renew_each(session: &Session, leases: &[Lease]) -> Result<Vec<Result<LeaseResponse>>> {
+    let header = records::header(&session.service.status().await?.0);
+    let renewals = leases
+        .iter()
+        .map(|lease| renew(session, std::slice::from_ref(lease)));
+    let mut responses = Vec::new();
+    for (lease, renewed) in leases.iter().zip(join_all(renewals).await) {
+        match renewed {
+            Ok(renewed) => responses.extend(renewed.into_iter().map(Ok)),
+            Err(status) if status == errors::PERMISSION_DENIED && !session.has_users() => {
+                let (header, id) = (header.clone(), lease.id);
+                responses.push(Ok(LeaseResponse { header, id, ttl: 0 }));
+            }
+            Err(status) => responses.push(Err(status)),
+        }
+    }
+    responses.sort_by_key(Result::is_err);
+    Ok(responses)
+}
+
+/// Renews the leases that the client may use. The others are reported as ended, because an error would end the stream for
 /// all of them.
 async fn renew(session: &Session, leases: &[Lease]) -> Result<Vec<LeaseResponse>> {
     let ids = leases.iter().map(|lease| LeaseId(lease.id.cast_unsigned()));
@@ -136,32 +159,14 @@ async fn write_renewal(session: &Session, renewal: &Command<'_>) -> Result<(Head
 /// Fails if a refused command uses a lease that does not exist. Such an id belongs to nobody, and clients
 /// replace their lease only after this error.
 pub(super) async fn check_existence(session: &Session, command: &Command<'_>) -> Result<()> {
-    if let Some(id) = used_leases(command)
+    if let Some(id) = command
+        .used_leases()
         .into_iter()
         .find(|id| session.is_foreign(*id))
     {
         look_up(session, id).await?.1.ok_or(errors::LEASE_NOT_FOUND)?;
     }
     Ok(())
-}
-
-fn used_leases(command: &Command<'_>) -> Vec<LeaseId> {
-    let of_op = |op: &Op<'_>| match op {
-        Op::Put {
-            lifetime: Lifetime::Lease(id),
-            ..
-        } => vec![*id],
-        Op::Txn(nested) => Txn::decode(nested).map_or(Vec::new(), |txn| used_leases(&Command::Txn(txn))),
-        _ => Vec::new(),
-    };
-    match command {
-        Command::RevokeLease { id } => vec![*id],
-        Command::Txn(txn) => txn.then.iter().chain(&txn.otherwise).flat_map(of_op).collect(),
-        Command::Once { command, .. } => {
-            decode_command(command).map_or(Vec::new(), |inner| used_leases(&inner))
-        }
-        _ => Vec::new(),
-    }
 }
 
 /// Reads a lease without its keys, and without a check of permissions.
@@ -218,6 +223,11 @@ async fn look_up_with_keys(
     }
 }
 
+fn check_read(session: &Session, key: &Bytes) -> Result<()> {
+    let (key, consistency) = (key.clone(), Consistency::Linearizable);
+    session.admit(Request::Get { key, consistency }).map(drop)
+}
+
 pub(super) async fn time_to_live(
     session: &Session,
     request: LeaseTimeToLiveRequest,
@@ -227,12 +237,8 @@ pub(super) async fn time_to_live(
         Err(status) if status != errors::PERMISSION_DENIED => return Err(status),
         admitted => admitted,
     };
-    let may_read = |key: &Bytes| {
-        let (key, consistency) = (key.clone(), Consistency::Linearizable);
-        session.admit(Request::Get { key, consistency }).map(drop)
-    };
     let (header, state) = match request.keys && admitted.is_ok() {
-        true => look_up_with_keys(session, id, may_read).await?,
+        true => look_up_with_keys(session, id, |key| check_read(session, key)).await?,
         false => look_up(session, id).await?,
     };
     if state.is_some() {
@@ -250,13 +256,25 @@ pub(super) async fn time_to_live(
 }
 
 pub(super) async fn list(session: &Session, _: Empty) -> Result<LeaseLeasesResponse> {
+    // A user may list the leases also with less than all keys, if that includes the keys of the leases.
+    let is_partial = match session.admit(Request::Lease(LeaseQuery::After(LeaseId(0)))) {
+        Err(status) if status == errors::PERMISSION_DENIED && session.has_users() => true,
+        admitted => admitted.map(|_| false)?,
+    };
     let mut leases: Vec<Lease> = Vec::new();
     loop {
         let after = LeaseId(leases.last().map_or(0, |last| last.id.cast_unsigned()));
-        let (header, page) = match session.ask(Request::Lease(LeaseQuery::After(after))).await? {
+        let (header, page) = match session
+            .service
+            .ask(Request::Lease(LeaseQuery::After(after)))
+            .await?
+        {
             (header, Answer::Leases(page)) => (header, page),
             (_, other) => return Err(errors::unexpected(&other)),
         };
+        for listed in page.iter().filter(|listed| is_partial && listed.key_count > 0) {
+            look_up_with_keys(session, listed.id, |key| check_read(session, key)).await?;
+        }
         leases.extend(page.iter().map(|state| Lease {
             id: state.id.0.cast_signed(),
         }));

@@ -8,14 +8,15 @@ use futures_util::future::{BoxFuture, FutureExt};
 use hyper::body::Incoming;
 use raftkv_etcd::{CONTENT_TYPE, Code, Status};
 
-use super::call::Call;
+use super::call::{Call, log_in};
 use super::pages::Page;
 use super::reply::Encoding;
 use super::requests::RequestBody;
 use super::{
-    Service, cluster, compaction, concurrency, delete, errors, gzip, kv, lease, range, txn, watch, websocket,
+    Service, auth, cluster, compaction, concurrency, delete, errors, gzip, kv, lease, range, txn, watch,
+    websocket,
 };
-use crate::access::Credentials;
+use crate::access::{Caller, Login};
 use crate::metrics::MethodName;
 
 /// A method that is served.
@@ -67,8 +68,23 @@ methods! {
         MoveLeader ["maintenance/transfer-leadership"] unary cluster::move_leader;
     }
     "etcdserverpb.Auth" {
-        Authenticate ["auth/authenticate"] unary cluster::authenticate;
-        AuthStatus ["auth/status"] unary cluster::auth_status;
+        Authenticate ["auth/authenticate"] unary auth::authenticate;
+        AuthStatus ["auth/status"] unary auth::status;
+        AuthEnable ["auth/enable"] unary auth::enable;
+        AuthDisable ["auth/disable"] unary auth::disable;
+        UserAdd ["auth/user/add"] unary auth::add_user;
+        UserGet ["auth/user/get"] unary auth::get_user;
+        UserList ["auth/user/list"] unary auth::list_users;
+        UserDelete ["auth/user/delete"] unary auth::delete_user;
+        UserChangePassword ["auth/user/changepw"] unary auth::change_password;
+        UserGrantRole ["auth/user/grant"] unary auth::grant_role;
+        UserRevokeRole ["auth/user/revoke"] unary auth::revoke_role;
+        RoleAdd ["auth/role/add"] unary auth::add_role;
+        RoleGet ["auth/role/get"] unary auth::get_role;
+        RoleList ["auth/role/list"] unary auth::list_roles;
+        RoleDelete ["auth/role/delete"] unary auth::delete_role;
+        RoleGrantPermission ["auth/role/grant"] unary auth::grant_permission;
+        RoleRevokePermission ["auth/role/revoke"] unary auth::revoke_permission;
     }
     "v3lockpb.Lock" {
         Lock ["lock/lock"] unary concurrency::lock;
@@ -88,7 +104,7 @@ methods! {
 }
 
 /// Advice for methods that are not served, by a word in their path.
-const REPLACEMENTS: [(&str, &str); 5] = [
+const REPLACEMENTS: [(&str, &str); 4] = [
     ("snapshot", "use `kvctl backup FILE`"),
     ("hash", "use `kvctl scrub` to compare the data of the members"),
     (
@@ -98,10 +114,6 @@ const REPLACEMENTS: [(&str, &str); 5] = [
     (
         "member",
         "use `kvctl member add`, `remove`, `promote` or `replace`",
-    ),
-    (
-        "auth",
-        "permissions are in the file of --access, and `kvctl token create` makes a password",
     ),
 ];
 
@@ -164,7 +176,7 @@ impl Route {
     pub(crate) fn answer(
         self,
         service: &Arc<Service>,
-        credentials: &Credentials,
+        credentials: &Caller,
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Response> {
         let response = match self.0 {
@@ -196,11 +208,31 @@ impl Method {
     fn call(
         &'static self,
         service: &Arc<Service>,
-        credentials: &Credentials,
+        credentials: &Caller,
         encoding: Encoding,
         request: Request<RequestBody>,
     ) -> BoxFuture<'static, Response> {
-        match Call::new(service, credentials, (encoding, &self.name), request) {
+        let login = log_in(credentials, &self.name, request.headers());
+        if login.is_ok() {
+            return self.call_as(service, login, encoding, request);
+        }
+        // The token may be newer than the users of this node.
+        let (service, credentials) = (service.clone(), credentials.clone());
+        Box::pin(async move {
+            let caught_up = service.catch_up_with_users().await;
+            let login = caught_up.and_then(|()| log_in(&credentials, &self.name, request.headers()));
+            self.call_as(&service, login, encoding, request).await
+        })
+    }
+
+    fn call_as(
+        &'static self,
+        service: &Arc<Service>,
+        login: super::Result<Login>,
+        encoding: Encoding,
+        request: Request<RequestBody>,
+    ) -> BoxFuture<'static, Response> {
+        match Call::new(service, login, (encoding, &self.name), request) {
             Ok(call) => (self.handler)(call),
             Err(status) => Box::pin(std::future::ready(encoding.refusal(&status))),
         }

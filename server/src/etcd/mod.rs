@@ -11,12 +11,14 @@
 //! key_counts.rs   sizes of ranges being listed       records.rs  keys, records and headers
 //! kv.rs           Put                                txn/        Txn
 //! watch/          streams of watches                 lease.rs    leases
-//! cluster.rs      members, status, authentication    pages.rs    /version, /health, /livez
+//! cluster.rs      members and status                 pages.rs    /version, /health, /livez
 //! concurrency.rs  locks and elections                ending.rs   deadlines, and the stop of the node
 //! compaction.rs   Compact                            delete.rs   DeleteRange
+//! auth.rs         users, roles and logins
 //! ```
 //! gRPC and the JSON gateway differ mainly in `requests.rs` and `reply.rs`. All of it runs on the HTTP thread.
 
+mod auth;
 mod call;
 mod cluster;
 mod compaction;

@@ -201,10 +201,9 @@ impl Unread {
 fn check_permitted(session: &Session, bytes: usize) -> Result<()> {
     if bytes > MAX_UNPERMITTED_BYTES
         && let Some(grants) = session.login.grants()
-        && grants.read_prefixes().is_empty()
-        && grants.write_prefixes().is_empty()
+        && grants.is_empty()
     {
-        // Only administrators pass; the others get their usual refusal.
+        // The client gets its usual refusal.
         session.admit(native::Request::Scrub(ScrubCommand::Start))?;
     }
     Ok(())

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, CheckedCommand, Command, Consistency, ErrorCode, Failure, Header, LeaseId, Limits, Request,
-    Revision, Status,
+    Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, ErrorCode, Failure, Header,
+    LeaseId, Limits, Request, Revision, RuleSource, Status,
 };
 use tokio::sync::Semaphore;
 
+use super::call::login_refused;
 use super::key_counts::KeyCounts;
 use super::{Result, errors, lease};
-use crate::access::{Admitted, Credentials, Login};
+use crate::access::{Admitted, Login};
 use crate::config::LimitFlags;
 use crate::metrics::{CallCounts, Statistics};
 use crate::runtime::{Absence, MemoryBudget, NodeHandle, Stop};
@@ -87,6 +88,17 @@ impl Service {
             consistency: Consistency::Linearizable,
         };
         Ok(self.ask(read).await?.0)
+    }
+
+    /// See [`Users::catch_up`](crate::access::Users::catch_up).
+    pub(super) async fn catch_up_with_users(&self) -> Result<()> {
+        let node = self.node.with_timeout(self.settings.request_timeout);
+        self.node
+            .state()
+            .users
+            .catch_up(&node)
+            .await
+            .map_err(errors::of_read)
     }
 
     pub(super) async fn status(&self) -> Result<(Header, Box<Status>)> {
@@ -167,6 +179,52 @@ impl Session {
         }
     }
 
+    /// Returns whether the users of the cluster decide about the client, so that all of etcd's rules hold.
+    pub(super) fn has_users(&self) -> bool {
+        self.login.rules() == RuleSource::Users
+    }
+
+    /// Checks a call that etcd reserves for administrators, and the access file does not.
+    pub(super) fn check_root(&self) -> Result<()> {
+        match self.has_users() {
+            true => self.check_administrator(),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks a call that etcd refuses to anonymous clients, and the access file does not.
+    pub(super) fn check_named(&self) -> Result<()> {
+        match self.has_users() && self.login.name().is_none() {
+            true => Err(errors::USER_EMPTY),
+            false => Ok(()),
+        }
+    }
+
+    /// Serves a request about users.
+    pub(super) async fn manage(&self, request: AuthRequest) -> Result<(Header, AuthAnswer)> {
+        let node = self
+            .service
+            .node
+            .with_timeout(self.service.settings.request_timeout);
+        let served = self.login.manage(&node, request).await;
+        served.map_err(|failure| match failure.code {
+            ErrorCode::Overloaded => errors::TOO_MANY_REQUESTS,
+            _ => self.refusal(failure),
+        })
+    }
+
+    /// Returns the client under the present users, if they have changed its rights; `None`: they have not.
+    pub(super) async fn renewed(&self) -> Option<Result<Session>> {
+        self.service.catch_up_with_users().await.ok()?;
+        self.login.is_outdated().then(|| match self.login.renewed() {
+            Ok(login) => Ok(Session {
+                login,
+                ..self.clone()
+            }),
+            Err(error) => Err(login_refused(&error)),
+        })
+    }
+
     /// Returns whether the client has a name, and the lease does not belong to it.
     pub(super) fn is_foreign(&self, lease: LeaseId) -> bool {
         self.login.name().is_some()
@@ -180,9 +238,7 @@ impl Session {
     /// prepare it, whose results must not reach the client.
     pub(super) fn preparing(&self, command: &Command<'_>) -> Result<Session> {
         self.admit(self.request(command)?)?;
-        let login = Credentials::default()
-            .log_in(None)
-            .map_err(|_| errors::defect())?;
+        let login = self.login.unrestricted();
         Ok(Session {
             login,
             ..self.clone()

@@ -1,4 +1,4 @@
-//! Tokens in the header field `Authorization`, the status 401, and `GET /v1/whoami`.
+//! Tokens and passwords in the header field `Authorization`, the status 401, and `GET /v1/whoami`.
 
 use std::io;
 use std::pin::Pin;
@@ -13,47 +13,110 @@ use base64::engine::general_purpose::STANDARD;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture};
 use hyper::body::Frame;
+use raftkv_protocol::{AuthError, Failure, LoginMethod, RuleSource};
 use raftkv_tls::token::TOKEN_PREFIX;
 
 use super::answer::{JSON, json_bytes};
 use super::documents::{Identity, Nullable};
 use super::error::HttpError;
-use crate::access::{Credentials, Grants, Login};
+use crate::access::{Caller, Grants, Login, NodeAccess};
 
 const USAGE: &str =
     "send one header field `Authorization: Bearer TOKEN`, or the token as the password of Basic";
 
-/// Identifies the client of a request.
-///
-/// # Errors
-/// The reason for the status 401.
-pub(super) fn log_in(credentials: &Credentials, path: &str, fields: &HeaderMap) -> Result<Login, String> {
-    // The console must load to ask for a new token, even if the browser still sends an old one.
-    let is_console = path == "/ui" || path.starts_with("/ui/");
-    let token = match token(fields) {
-        _ if is_console || !fields.contains_key(header::AUTHORIZATION) => None,
-        Some(token) if token.starts_with(TOKEN_PREFIX.as_bytes()) => Some(token),
-        // A proxy may pass on the passwords of its own users.
-        _ if !credentials.has_tokens() => None,
-        Some(token) => Some(token),
-        None => return Err(format!("the header field Authorization is invalid: {USAGE}")),
-    };
-    credentials
-        .log_in(token.as_deref())
-        .map_err(|error| error.to_string())
+/// Reason why a request is not served.
+pub(super) enum Refusal {
+    /// Status 401, with this message.
+    Unauthenticated(String),
+    /// The node cannot decide at present.
+    Undecided(Failure),
 }
 
-/// Returns the token of `Bearer` (RFC 6750) or the password of `Basic` (RFC 7617).
-fn token(fields: &HeaderMap) -> Option<Vec<u8>> {
+/// What a request offers as the proof of a name.
+enum Offered {
+    Token(Option<Vec<u8>>),
+    Password { name: String, password: Vec<u8> },
+}
+
+/// Identifies the client of a request, if that succeeds without a wait.
+pub(super) fn log_in_at_once(caller: &Caller, path: &str, fields: &HeaderMap) -> Option<Login> {
+    match offered(caller, path, fields)? {
+        Offered::Token(token) => caller.log_in(token.as_deref()).ok(),
+        Offered::Password { .. } => None,
+    }
+}
+
+/// Identifies the client of a request. Before a refusal, the node catches up with the changes of users.
+pub(super) async fn log_in(
+    caller: &Caller,
+    node: &impl NodeAccess,
+    path: &str,
+    fields: &HeaderMap,
+) -> Result<Login, Refusal> {
+    let generation = caller.users.generation();
+    let first = attempt(caller, path, fields).await;
+    if !matches!(first, Err(Refusal::Unauthenticated(_))) {
+        return first;
+    }
+    caller.users.catch_up(node).await.map_err(Refusal::Undecided)?;
+    match caller.users.generation() == generation {
+        true => first,
+        false => attempt(caller, path, fields).await,
+    }
+}
+
+async fn attempt(caller: &Caller, path: &str, fields: &HeaderMap) -> Result<Login, Refusal> {
+    let invalid = || Refusal::Unauthenticated(format!("the header field Authorization is invalid: {USAGE}"));
+    let token = match offered(caller, path, fields).ok_or_else(invalid)? {
+        Offered::Token(token) => token,
+        Offered::Password { name, password } => {
+            let token = caller
+                .exchange(&name, &password)
+                .await
+                .map_err(Refusal::Undecided)?;
+            let refused = |_| Refusal::Unauthenticated(AuthError::LoginFailed.to_string());
+            Some(token.map_err(refused)?.0.into_bytes())
+        }
+    };
+    let login = caller.log_in(token.as_deref());
+    login.map_err(|error| Refusal::Unauthenticated(caller.explain(error)))
+}
+
+/// Reads the field `Authorization`; `None`: it is invalid.
+fn offered(caller: &Caller, path: &str, fields: &HeaderMap) -> Option<Offered> {
+    // The console must load to ask for a new token, even if the browser still sends an old one.
+    if path == "/ui" || path.starts_with("/ui/") || !fields.contains_key(header::AUTHORIZATION) {
+        return Some(Offered::Token(None));
+    }
+    let is_token =
+        |secret: &[u8]| secret.starts_with(TOKEN_PREFIX.as_bytes()) || caller.is_token_of_cluster(secret);
+    match secret(fields) {
+        Some((_, token)) if is_token(&token) => Some(Offered::Token(Some(token))),
+        // A proxy may pass on the passwords of its own users.
+        _ if !caller.has_tokens() => Some(Offered::Token(None)),
+        Some((Some(name), password)) if caller.rules() == RuleSource::Users => {
+            Some(Offered::Password { name, password })
+        }
+        Some((_, token)) => Some(Offered::Token(Some(token))),
+        None => None,
+    }
+}
+
+/// Returns the token of `Bearer` (RFC 6750), or the name and password of `Basic` (RFC 7617).
+fn secret(fields: &HeaderMap) -> Option<(Option<String>, Vec<u8>)> {
     let mut values = fields.get_all(header::AUTHORIZATION).iter();
     let only = values.next().filter(|_| values.next().is_none())?;
     let (scheme, rest) = only.to_str().ok()?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
-        Some(rest.trim().into())
+        Some((None, rest.trim().into()))
     } else if scheme.eq_ignore_ascii_case("basic") {
         let mut pair = STANDARD.decode(rest.trim()).ok()?;
         let colon = pair.iter().position(|byte| *byte == b':')?;
-        Some(pair.split_off(colon + 1))
+        let password = pair.split_off(colon + 1);
+        Some((
+            Some(String::from_utf8_lossy(&pair[..colon]).into_owned()),
+            password,
+        ))
     } else {
         None
     }
@@ -68,16 +131,20 @@ pub(super) struct Challenge {
 impl Challenge {
     /// `Basic` makes a browser ask for a password. That must not interrupt a script that handles tokens itself,
     /// nor invite a token onto an unencrypted network.
-    pub(super) fn new(credentials: &Credentials, fields: &HeaderMap) -> Challenge {
+    pub(super) fn new(caller: &Caller, fields: &HeaderMap) -> Challenge {
         let is_script = fields
             .get("sec-fetch-mode")
             .is_some_and(|mode| mode != "navigate");
         Challenge {
-            offers_basic: credentials.is_private && !is_script,
+            offers_basic: caller.credentials.is_private && !is_script,
         }
     }
 
-    pub(super) fn refuse(self, reason: String) -> Response {
+    pub(super) fn refuse(self, refusal: Refusal) -> Response {
+        let reason = match refusal {
+            Refusal::Unauthenticated(reason) => reason,
+            Refusal::Undecided(failure) => return HttpError::from(failure).into_response(),
+        };
         let mut response = HttpError::unauthenticated(reason).into_response();
         let basic = self.offers_basic.then_some(r#"Basic realm="raftkv""#);
         for scheme in basic.into_iter().chain([r#"Bearer realm="raftkv""#]) {
@@ -91,13 +158,14 @@ impl Challenge {
 
 /// Completes an answer: a refused anonymous client is asked to log in, and a stream ends with its login.
 pub(super) fn complete(response: Response, login: Login, challenge: Challenge) -> Response {
-    if response.status() == StatusCode::FORBIDDEN
-        && login.name().is_none()
-        && login.credentials().has_tokens()
-    {
-        return challenge.refuse(format!("this request needs a token: {USAGE}"));
+    if response.status() == StatusCode::FORBIDDEN && login.name().is_none() && login.caller().has_tokens() {
+        let reason = match login.rules() {
+            RuleSource::Users => format!("this request needs a password (Basic) or a token: {USAGE}"),
+            _ => format!("this request needs a token: {USAGE}"),
+        };
+        return challenge.refuse(Refusal::Unauthenticated(reason));
     }
-    if login.grants().is_none() || response.body().size_hint().exact().is_some() {
+    if response.body().size_hint().exact().is_some() {
         return response;
     }
     // A task that has used up its budget would skip the check, and still send data.
@@ -132,7 +200,7 @@ pub(super) const WHOAMI: &str = "/v1/whoami";
 
 /// `GET /v1/whoami`
 pub(super) async fn whoami(Extension(login): Extension<Login>) -> Response {
-    let credentials = login.credentials();
+    let known = login.identity();
     let limited = login.grants().filter(|grants| !grants.is_administrator());
     let prefixes = |granted: fn(&Grants) -> Vec<Bytes>| match limited {
         Some(grants) => granted(grants)
@@ -143,13 +211,16 @@ pub(super) async fn whoami(Extension(login): Extension<Login>) -> Response {
     };
     let identity = Identity {
         name: Nullable(login.name().map(str::to_owned)),
-        method: match (login.is_by_token(), &credentials.certificate) {
-            (true, _) => "token",
-            (false, Some(_)) => "certificate",
-            (false, None) => "none",
+        method: match known.method {
+            LoginMethod::Password => "password",
+            LoginMethod::Token => "token",
+            LoginMethod::Certificate => "certificate",
+            _ => "none",
         },
-        access_control: credentials.has_rules(),
-        tokens: credentials.has_tokens(),
+        access_control: known.rules != RuleSource::None,
+        tokens: login.caller().has_tokens(),
+        users: known.rules == RuleSource::Users,
+        roles: known.roles,
         admin: limited.is_none(),
         read: prefixes(Grants::read_prefixes),
         write: prefixes(Grants::write_prefixes),

@@ -29,7 +29,7 @@ use super::counts::Counts;
 use super::error::HttpError;
 use super::foreign_page;
 use super::services::Services;
-use crate::access::Credentials;
+use crate::access::Caller;
 use crate::etcd::{AfterUpgrade, EndsWithClient, is_upgrade, is_waiting_call};
 use crate::runtime::{Stop, StopGuard, Transfer};
 
@@ -58,7 +58,7 @@ impl Connection {
     pub(super) async fn run(
         self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        credentials: Credentials,
+        credentials: Caller,
     ) -> io::Result<()> {
         let transfer = Transfer::default();
         let too_slow = transfer.too_slow(self.client.0);
@@ -130,7 +130,7 @@ async fn serve(
 /// The service of one connection. It counts the answers and records the stage of the connection.
 fn noted(
     services: Services,
-    credentials: Credentials,
+    credentials: Caller,
     counts: Counts,
     (activity, client, transfer): (Arc<Activity>, Client, Transfer),
     (stop, after_upgrade): (Stop, AfterUpgrade),

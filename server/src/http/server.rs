@@ -327,7 +327,12 @@ async fn serve(
         let task = end.spawn(async move {
             let ended = match tls {
                 None => {
-                    let credentials = credentials(access.as_ref(), None, None, connection.client.0);
+                    let credentials = credentials(
+                        (access.as_ref(), connection.services.users()),
+                        None,
+                        None,
+                        connection.client.0,
+                    );
                     connection.run(stream, credentials).await
                 }
                 Some(tls) => within_tls(&tls, access.as_ref(), stream, connection).await,
@@ -351,7 +356,12 @@ async fn within_tls(
     let trust = Trust::begin(Some(tls));
     let stream = super::tls::accept(stream, tls, connection.http.is_http2_available()).await?;
     let presented = stream.get_ref().1.peer_certificates().map(Vec::from);
-    let credentials = credentials(access, Some(tls), presented.as_deref(), connection.client.0);
+    let credentials = credentials(
+        (access, connection.services.users()),
+        Some(tls),
+        presented.as_deref(),
+        connection.client.0,
+    );
     tokio::select! {
         ended = connection.run(stream, credentials) => ended,
         error = trust.lost(presented) => Err(error),

@@ -12,10 +12,10 @@ use hyper::body::Incoming;
 use hyper_util::service::TowerToHyperService;
 
 use super::api::{Api, discard};
-use super::authentication::{self, Challenge};
+use super::authentication::{self, Challenge, Refusal};
 use super::calls::{Served, router};
 use super::metered::Meter;
-use crate::access::{Credentials, Grants, Login};
+use crate::access::{Caller, Grants, Login, Users};
 use crate::etcd;
 use crate::runtime::{MemoryBudget, Stop, Transfer};
 
@@ -24,8 +24,8 @@ const KEPT_ROUTERS: usize = 256;
 
 pub(super) type Routes = TowerToHyperService<Router>;
 
-/// Routers by the name of the client, each with the permissions that it enforces.
-type ByName = BTreeMap<String, (Arc<Grants>, Routes)>;
+/// Routers by the names of the client and its token, each with the permissions that it enforces.
+type ByName = BTreeMap<(String, Option<String>), (Arc<Grants>, Routes)>;
 
 /// Answers the requests of connections.
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ impl Services {
     /// Answers a request. Each one has its own login, because a proxy uses one connection for many clients.
     pub(super) fn call(
         &self,
-        credentials: &Credentials,
+        credentials: &Caller,
         client: &Transfer,
         mut request: Request<Incoming>,
     ) -> BoxFuture<'static, Response> {
@@ -77,18 +77,40 @@ impl Services {
                 request.extensions_mut().insert(client.clone());
                 route.answer(&self.etcd, credentials, request)
             }
-            None => Box::pin(self.call_router(credentials, client, request)),
+            None => {
+                match authentication::log_in_at_once(credentials, request.uri().path(), request.headers()) {
+                    Some(login) => Box::pin(self.call_router(credentials, Ok(login), client, request)),
+                    None => {
+                        let (services, credentials, client) =
+                            (self.clone(), credentials.clone(), client.clone());
+                        Box::pin(async move {
+                            let node = services
+                                .api
+                                .node_handle
+                                .with_timeout(services.api.request_timeout);
+                            let (path, fields) = (request.uri().path(), request.headers());
+                            let login = authentication::log_in(&credentials, &node, path, fields).await;
+                            services.call_router(&credentials, login, &client, request).await
+                        })
+                    }
+                }
+            }
         }
+    }
+
+    pub(super) fn users(&self) -> &Arc<Users> {
+        &self.api.node_handle.state().users
     }
 
     fn call_router(
         &self,
-        credentials: &Credentials,
+        credentials: &Caller,
+        login: Result<Login, Refusal>,
         client: &Transfer,
         mut request: Request<Incoming>,
     ) -> impl Future<Output = Response> + use<> {
         let challenge = Challenge::new(credentials, request.headers());
-        let called = match authentication::log_in(credentials, request.uri().path(), request.headers()) {
+        let called = match login {
             Ok(login) => {
                 if [authentication::WHOAMI, super::backup::PATH].contains(&request.uri().path()) {
                     request.extensions_mut().insert(login.clone());
@@ -123,9 +145,12 @@ impl Services {
         let Some(grants) = login.grants() else {
             return self.unrestricted.clone();
         };
-        let name = login.name().unwrap_or_default();
+        let name = (
+            login.name().unwrap_or_default().to_owned(),
+            login.token_name().map(str::to_owned),
+        );
         let mut kept = self.restricted.lock().unwrap_or_else(PoisonError::into_inner);
-        match kept.get(name) {
+        match kept.get(&name) {
             Some((enforced, routes)) if enforced == grants => return routes.clone(),
             None if kept.len() >= KEPT_ROUTERS => kept.clear(),
             Some(_) | None => {}
@@ -135,7 +160,7 @@ impl Services {
             ..Api::clone(&self.api)
         };
         let routes = TowerToHyperService::new(router(Arc::new(api), self.served));
-        kept.insert(name.to_owned(), (Arc::clone(grants), routes.clone()));
+        kept.insert(name, (Arc::clone(grants), routes.clone()));
         routes
     }
 }

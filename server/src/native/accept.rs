@@ -9,9 +9,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
 use super::connection_limit::{ConnectionLimit, Slot};
+use super::node_calls::NodeCalls;
 use super::{client, peer};
+use crate::access::Standing;
 use crate::queues::LocalEvents;
-use crate::replica::Hop;
 use crate::runtime::{Clients, Inbox, MemoryBudget, WatchRegistry};
 use crate::transport::handshake::{self, HandshakeError, Speaks};
 use crate::transport::{FileBudget, NodeContext, PeerLinks, Trust, bad_request, credentials, socket};
@@ -30,6 +31,13 @@ pub(crate) struct ListenerContext {
     pub(crate) memory: MemoryBudget,
     pub(crate) peers: Rc<PeerLinks>,
     pub(crate) watches: Rc<WatchRegistry>,
+}
+
+impl ListenerContext {
+    pub(super) fn node_calls(&self, timeout: Duration) -> NodeCalls {
+        let inbox = self.inbox.clone();
+        NodeCalls { inbox, timeout }
+    }
 }
 
 /// Accepts connections until the node's thread ends. Clients share the budget `files` with those of the other
@@ -72,12 +80,13 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
         .map_err(handshake::invalid)?;
     let (presented, from) = (stream.peer_certificates(), stream.tcp().peer_addr().ok());
     let credentials = credentials(
-        context.access.as_ref(),
+        (context.access.as_ref(), &context.users),
         context.tls.as_deref(),
         presented.as_deref(),
         from,
     );
-    let receiving = handshake::receive(&stream, context, slot.open(), &credentials);
+    let node = shared.node_calls(context.bounds.request_timeout);
+    let receiving = handshake::receive(&stream, context, slot.open(), &credentials, &node);
     let received = tokio::time::timeout_at(deadline, receiving).await;
     let (speaks, incoming) = match received.unwrap_or(Err(HandshakeError::TooSlow)) {
         Ok(greeted) => greeted,
@@ -86,22 +95,33 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
     };
     slot.greeted();
     let trust_lost = trust.lost(presented);
+    let needed = match speaks {
+        Speaks::Client(_) => None,
+        Speaks::Forwarder => Some(Standing::Node),
+        Speaks::Peer(_) => Some(Standing::Peer),
+    };
+    let node = context
+        .tls
+        .as_ref()
+        .zip(needed)
+        .and_then(|(tls, needed)| Some((tls, tls.subject(&stream)?, needed)));
+    let demoted = async {
+        match node {
+            Some((tls, subject, needed)) => tls.demoted(&subject, needed).await,
+            None => std::future::pending().await,
+        }
+    };
     let served = async {
         match speaks {
-            Speaks::Client(login) => {
-                let grants = login.grants().cloned();
-                tokio::select! {
-                    ended = client::serve(stream, incoming, (Hop::First, grants), shared) => ended,
-                    () = login.ended() => Err(io::Error::other("the client's token or permissions have ended")),
-                }
-            }
-            Speaks::Forwarder => client::serve(stream, incoming, (Hop::Last, None), shared).await,
+            Speaks::Client(login) => client::serve(stream, incoming, Some(login), shared).await,
+            Speaks::Forwarder => client::serve(stream, incoming, None, shared).await,
             Speaks::Peer(node) => peer::serve(stream, incoming, node, shared).await,
         }
     };
     tokio::select! {
         ended = served => ended,
         error = trust_lost => Err(error),
+        () = demoted => Err(io::Error::other("the certificate no longer identifies a node")),
     }
 }
 

@@ -3,14 +3,17 @@
 
 use std::io;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_protocol::{ClientRequest, Failure, MAX_VALUE_BYTES, Request, decode_request};
+use futures_util::future::OptionFuture;
+use raftkv_protocol::{
+    Answer, AuthRequest, ClientRequest, ErrorCode, Failure, MAX_VALUE_BYTES, Request, RequestId, Response,
+    ScrubCommand, decode_request,
+};
 use raftkv_tls::Stream;
 
 use super::ListenerContext;
-use crate::access::{Admitted, Grants};
+use crate::access::{Admitted, Login};
 use crate::metrics::{Asking, RequestKind};
 use crate::replica::Hop;
 use crate::runtime::{Asked, ClientOutbox, Origin, UNCOUNTED_BYTES};
@@ -22,14 +25,15 @@ use crate::workers::WatchKey;
 /// Upper limit of a request's timeout, because the number of pending requests is limited.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Serves a connection until the client closes it or violates the protocol. `grants` are the client's
-/// permissions; `None`: unlimited.
+/// Serves a connection until the client closes it or violates the protocol. Without a `login` it is that of a
+/// forwarding node.
 pub(super) async fn serve(
     stream: Stream,
     incoming: Incoming,
-    (hop, grants): (Hop, Option<Arc<Grants>>),
+    login: Option<Login>,
     shared: &Rc<ListenerContext>,
 ) -> io::Result<()> {
+    let hop = if login.is_some() { Hop::First } else { Hop::Last };
     let stream = Rc::new(stream);
     let registry = &shared.watches;
     let watches = (registry.name_connection(), registry.watch_sender().clone());
@@ -40,18 +44,31 @@ pub(super) async fn serve(
         &shared.memory,
     ));
     let from = stream.tcp().peer_addr().ok();
-    let _watches_end = EndsWatches(shared, outbox.connection());
+    let watches_end = EndsWatches(shared, outbox.connection());
     shared.clients.add(&outbox);
+    let login_ended = OptionFuture::from(login.clone().map(Login::ended));
     let reader = Reader {
         stream,
         incoming,
         hop,
-        grants,
+        login,
         outbox: outbox.clone(),
         shared,
     };
+    let until_login_ends = async {
+        tokio::select! {
+            biased;
+            Some(()) = login_ended => {}
+            ended = reader.read_requests() => return ended,
+        }
+        // Pending requests get their answers, because one of them may have changed the rights.
+        drop(watches_end);
+        outbox.finish();
+        tokio::time::sleep(shared.context.bounds.request_timeout).await;
+        Err(io::Error::other("the client's token or permissions have ended"))
+    };
     tokio::select! {
-        ended = reader.read_requests() => ended,
+        ended = until_login_ends => ended,
         failed = outbox.write_rest() => failed.map(|never| match never {}),
         error = outbox.transfer().too_slow(from), if hop == Hop::First => Err(error),
         () = outbox.finished() => Ok(()),
@@ -71,7 +88,7 @@ struct Reader<'a> {
     stream: Rc<Stream>,
     incoming: Incoming,
     hop: Hop,
-    grants: Option<Arc<Grants>>,
+    login: Option<Login>,
     outbox: Rc<ClientOutbox>,
     shared: &'a ListenerContext,
 }
@@ -140,7 +157,15 @@ impl Reader<'_> {
             command.set_author(None);
         }
         let limits = &self.shared.context.limits;
-        let admitted = received.and_then(|request| Admitted::new(self.grants.as_ref(), request, limits));
+        let admitted = match (received, &self.login) {
+            (Ok(Request::Auth(auth)), Some(login)) => {
+                return self.manage(login.clone(), request.id, *auth, timeout);
+            }
+            (received, Some(login)) => {
+                received.and_then(|request| Admitted::new(login.grants(), request, limits))
+            }
+            (received, None) => received.and_then(|request| self.forwarded(request)),
+        };
         let is_watch = admitted
             .as_ref()
             .is_ok_and(|admitted| matches!(admitted.request, Request::Watch(_)));
@@ -167,6 +192,44 @@ impl Reader<'_> {
             }
             Err(failure) => self.refuse(kind, failure, origin),
         }
+    }
+
+    /// Accepts the request of a node. While authentication is enabled, it must be one that nodes forward.
+    fn forwarded(&self, request: Request) -> Result<Admitted, Failure> {
+        let is_forwardable = matches!(
+            request,
+            Request::Roster(_)
+                | Request::Write(_)
+                | Request::Member(_)
+                | Request::RaiseClusterVersion
+                | Request::Scrub(ScrubCommand::Start)
+        );
+        match is_forwardable || !self.shared.context.users.is_enabled() {
+            true => Ok(request.into()),
+            false => Err(Failure::new(
+                ErrorCode::PermissionDenied,
+                "nodes do not forward this request: connect as a client",
+            )),
+        }
+    }
+
+    /// Serves a request about users in a task of its own, because it can wait for a hash.
+    fn manage(&self, login: Login, request: RequestId, auth: AuthRequest, timeout: Duration) {
+        let (node, outbox) = (self.shared.node_calls(timeout), self.outbox.clone());
+        tokio::task::spawn_local(async move {
+            match login.manage(&node, auth).await {
+                Ok((header, answer)) => {
+                    let outcome = Ok(Answer::Auth(Box::new(answer)));
+                    outbox.answer(request, Response { header, outcome });
+                    outbox.flush();
+                }
+                Err(failure) => {
+                    let (kind, hop) = (RequestKind::Status, Hop::First);
+                    node.inbox
+                        .refuse(Asking { kind, hop }, failure, Origin::Native { outbox, request });
+                }
+            }
+        });
     }
 
     fn refuse(&self, kind: RequestKind, failure: Failure, origin: Origin) {

@@ -10,6 +10,7 @@
 mod accept;
 mod client;
 mod connection_limit;
+mod node_calls;
 mod peer;
 
 pub(crate) use accept::{ListenerContext, accept};

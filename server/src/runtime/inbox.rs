@@ -4,13 +4,14 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_protocol::{ErrorCode, Failure, Request, Response};
 use raftkv_raft::Time;
 
 use super::pending::{Origin, Pending, Waiting};
-use crate::access::{Admitted, LeaseCheck};
+use crate::access::{Admitted, LeaseCheck, Users};
 use crate::metrics::{Asking, RequestKind};
 use crate::queues::{Clock, LocalEvents};
 use crate::replica::{Event, Hop, Token};
@@ -34,6 +35,7 @@ pub(crate) struct Refusal {
 /// Requests that wait for the next batch of the loop or for their answer.
 #[derive(Debug)]
 pub(crate) struct Inbox {
+    users: Arc<Users>,
     clock: Clock,
     events: Rc<LocalEvents>,
     refusals: RefCell<Vec<Refusal>>,
@@ -46,8 +48,14 @@ pub(crate) struct Inbox {
 
 impl Inbox {
     /// Creates an inbox without requests, which passes them on through `events`.
-    pub(crate) fn new(events: Rc<LocalEvents>, clock: Clock, max_pending_bytes: usize) -> Inbox {
+    pub(crate) fn new(
+        events: Rc<LocalEvents>,
+        clock: Clock,
+        max_pending_bytes: usize,
+        users: Arc<Users>,
+    ) -> Inbox {
         Inbox {
+            users,
             clock,
             max_pending_bytes,
             events,
@@ -62,7 +70,11 @@ impl Inbox {
     /// large in total: the node limits their number, but a few thousand large ones could still exhaust the
     /// memory.
     pub(crate) fn ask(&self, asked: Asked, origin: Origin) {
-        let Admitted { request, check } = asked.request;
+        let Admitted {
+            request,
+            check,
+            guard,
+        } = asked.request.guarded(&self.users);
         let size_bytes = size_bytes(&request);
         let asking = Asking {
             kind: RequestKind::of(&request),
@@ -76,6 +88,7 @@ impl Inbox {
             origin,
             asking,
             since: now,
+            guard,
         };
         let token = self.pending.borrow_mut().insert(waiting, size_bytes);
         let deadline = now.after(asked.timeout);
@@ -202,7 +215,7 @@ mod tests {
     #[test]
     fn requests_that_hold_too_many_bytes_are_refused_until_some_are_answered() {
         let local_events = Rc::new(LocalEvents::beside(&EventQueue::default()));
-        let inbox = Inbox::new(local_events.clone(), Clock::start(), 2500);
+        let inbox = Inbox::new(local_events.clone(), Clock::start(), 2500, Arc::default());
         let ask = || inbox.ask(write(&[0; 1000]), Origin::Call(oneshot::channel().0));
         (0..3).for_each(|_| ask());
         let refusals = inbox.take_refusals();

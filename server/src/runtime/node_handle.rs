@@ -6,14 +6,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use raftkv_protocol::{
-    ErrorCode, Failure, Request, RequestId, Response, ScrubCommand, WatchControl, WatchRequest,
+    ErrorCode, Failure, Guard, Request, RequestId, Response, ScrubCommand, WatchControl, WatchRequest,
 };
 use tokio::sync::{mpsc, oneshot};
 
 use super::node_state::NodeState;
 use super::request_queue::{Calls, PutError, RequestQueue, request_queue};
 use super::watch_set::WatchSet;
-use crate::access::{Admitted, LeaseCheck};
+use crate::access::{Admitted, LeaseCheck, NodeAccess};
 use crate::metrics::Statistics;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::watch::ConnectionId;
@@ -24,6 +24,7 @@ use crate::workers::{Sink, WatchKey, WatchSender};
 pub(crate) struct Call {
     pub(crate) request: Request,
     pub(super) check: Option<Box<LeaseCheck>>,
+    pub(super) guard: Option<Guard>,
     /// Time limit for the answer.
     pub(crate) timeout: Duration,
     pub(crate) answer: CallAnswer,
@@ -38,10 +39,15 @@ impl Call {
         answer: CallAnswer,
     ) -> (Call, Arc<AtomicBool>) {
         let is_taken = Arc::<AtomicBool>::default();
-        let Admitted { request, check } = request.into();
+        let Admitted {
+            request,
+            check,
+            guard,
+        } = request.into();
         let call = Call {
             request,
             check,
+            guard,
             timeout,
             answer,
             is_taken: is_taken.clone(),
@@ -269,6 +275,11 @@ impl NodeHandle {
         Ok(received)
     }
 
+    /// Access for requests about users, with this time limit for each step.
+    pub(crate) fn with_timeout(&self, timeout: Duration) -> TimedHandle<'_> {
+        TimedHandle(self, timeout)
+    }
+
     /// The state that the node has published last.
     pub(crate) fn state(&self) -> &NodeState {
         &self.state
@@ -277,6 +288,15 @@ impl NodeHandle {
     /// Does the node still accept requests?
     pub(crate) fn is_open(&self) -> bool {
         self.calls.is_open()
+    }
+}
+
+/// A [`NodeHandle`] with a time limit.
+pub(crate) struct TimedHandle<'a>(&'a NodeHandle, Duration);
+
+impl NodeAccess for TimedHandle<'_> {
+    async fn call(&self, request: Admitted) -> Result<Response, Failure> {
+        self.0.call(request, self.1).await
     }
 }
 

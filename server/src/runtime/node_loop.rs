@@ -153,6 +153,10 @@ impl NodeLoop {
                 () = &mut self.alarm.sleep => {}
             }
             self.batch(shutdown_timeout)?;
+            if self.reports.take_users_changed() {
+                // Connections whose rights have ended stop their watches before the next batch.
+                tokio::task::yield_now().await;
+            }
         }
         self.refuse_unhandled();
         self.snapshots.stop();
@@ -179,6 +183,7 @@ impl NodeLoop {
         let mut effects = std::mem::take(&mut self.effects);
         self.node.poll(now, &mut effects);
         self.publish_state();
+        self.publish_users(now);
         self.answered_at = self.clock.now();
         for effect in effects.drain(..) {
             self.carry_out(effect)?;
@@ -372,7 +377,11 @@ impl NodeLoop {
                 origin,
                 asking,
                 since,
+                guard,
             }) => {
+                if let Some(Err(failure)) = guard.map(|guard| self.state.users.confirm(&guard)) {
+                    response.outcome = Err(failure);
+                }
                 let failure = response.outcome.as_ref().err().map(|failure| failure.code);
                 self.requests
                     .record(asking, failure, self.answered_at.since(since));
@@ -401,6 +410,7 @@ impl NodeLoop {
                 });
                 self.deliver(Origin::Native { outbox, request }, response);
             }
+            Origin::Local(caller) => drop(caller.send(response)),
             Origin::Call(caller) => self.answers.put(caller, response),
             // The receiver may be gone; then the answer is dropped.
             Origin::Watch(watcher) => watcher.answer(response),

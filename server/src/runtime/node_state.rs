@@ -1,6 +1,7 @@
 //! Facts about the node that other threads read or wait for without a request.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use raftkv_raft::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::access::Users;
 use crate::store::Store;
 
 /// What the node knows of a leader.
@@ -49,6 +51,7 @@ impl Leader {
 #[derive(Debug, Default)]
 pub(crate) struct NodeState {
     leader: watch::Sender<Leader>,
+    pub(crate) users: Arc<Users>,
     oldest_revision: AtomicU64,
     compacted: AtomicU64,
     cluster_version: AtomicU8,

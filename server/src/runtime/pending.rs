@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use raftkv_protocol::{RequestId, Response};
+use raftkv_protocol::{Guard, RequestId, Response};
 use raftkv_raft::Time;
 use tokio::sync::oneshot;
 
@@ -27,6 +27,8 @@ pub(crate) enum Origin {
     },
     /// A call from another thread.
     Call(oneshot::Sender<Response>),
+    /// A call from a task of the node thread.
+    Local(oneshot::Sender<Response>),
     /// A watch of another thread; receives all parts or an error.
     Watch(Watcher),
 }
@@ -38,6 +40,8 @@ pub(crate) struct Waiting {
     pub(crate) asking: Asking,
     /// Time when it was read.
     pub(crate) since: Time,
+    /// The rules that must still hold when the answer is ready.
+    pub(crate) guard: Option<Guard>,
 }
 
 /// Pending requests in reusable slots. Each token contains the generation of its slot, so that tokens are
@@ -97,6 +101,7 @@ impl Pending {
         match waiting.map(|waiting| &waiting.origin) {
             Some(Origin::Native { outbox, .. } | Origin::NativeWatch { outbox, .. }) => outbox.client(),
             Some(Origin::Call(_) | Origin::Watch(_)) => "a client of the HTTP API".to_owned(),
+            Some(Origin::Local(_)) => "a native client".to_owned(),
             None => "a disconnected client".to_owned(),
         }
     }
@@ -134,6 +139,7 @@ mod tests {
                 hop: Hop::First,
             },
             since: Time(0),
+            guard: None,
         }
     }
 

@@ -143,6 +143,7 @@ impl Calls {
                     request: Admitted {
                         request: call.request,
                         check: call.check,
+                        guard: call.guard,
                     },
                     hop: Hop::First,
                     timeout: call.timeout,

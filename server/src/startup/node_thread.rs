@@ -91,6 +91,7 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         local_events.clone(),
         clock,
         setup.bounds.max_pending_bytes,
+        setup.calls.state.users.clone(),
     ));
     let context = Rc::new(NodeContext::new(
         setup.identity,
@@ -98,6 +99,7 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         setup.bounds,
         setup.tls,
         setup.access,
+        setup.calls.state.users.clone(),
     ));
     let clients = Rc::new(Clients::default());
     let dialer = Rc::new(Dialer::new(context.clone()));

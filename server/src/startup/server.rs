@@ -76,7 +76,11 @@ impl Server {
             .map(AccessFile::open)
             .transpose()?
             .map(Arc::new);
-        let tls = Tls::new(config, &more.trust, access.clone())?.map(Arc::new);
+        let event_queue = EventQueue::default();
+        let (node_handle, calls) = NodeHandle::new(event_queue.clone());
+        let users = &node_handle.state().users;
+        users.passwords.rescue_from(&config.data_dir);
+        let tls = Tls::new(config, &more.trust, access.clone(), users.clone())?.map(Arc::new);
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
         listeners::announce(config, native, http, probes);
         let storage = storage::open(config)?;
@@ -93,8 +97,6 @@ impl Server {
         if let Some(tls) = &tls {
             tls.warn_of_names(std::iter::once(&identity.address).chain(&identity.http));
         }
-        let event_queue = EventQueue::default();
-        let (node_handle, calls) = NodeHandle::new(event_queue.clone());
         let (answers, batches) = reply_batch();
         let files = file_budget(&config.bounds, &listeners);
         let bounds = Bounds {
@@ -211,7 +213,7 @@ impl Drop for ServerHandle {
 
 /// Reads the certificates and permissions as a start does, without using ports or the data directory.
 pub(crate) fn check_files(config: &Config, trust: &NodeTrustFlags) -> Result<(), ServerError> {
-    Tls::new(config, trust, None)?;
+    Tls::new(config, trust, None, Arc::default())?;
     config.access_file().map(AccessFile::open).transpose()?;
     Ok(())
 }

@@ -4,29 +4,39 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use raftkv_tls::token::is_loopback;
-use raftkv_tls::{CertificateDer, common_name};
+use raftkv_tls::{CertificateDer, Subject, common_name};
 
 use super::tls::Tls;
-use crate::access::{AccessFile, Certificate, Credentials, Standing};
+use crate::access::{AccessFile, Caller, Certificate, Credentials, Standing, Users};
 
-/// Returns the credentials of a connection from the address `from`. `tls` is `None` for a plain connection;
+/// Returns the client of a connection from the address `from`. `tls` is `None` for a plain connection;
 /// `chain` is the certificate that its handshake has verified.
 pub(crate) fn credentials(
-    access: Option<&Arc<AccessFile>>,
+    (access, users): (Option<&Arc<AccessFile>>, &Arc<Users>),
     tls: Option<&Tls>,
     chain: Option<&[CertificateDer<'static>]>,
     from: Option<SocketAddr>,
-) -> Credentials {
-    Credentials {
+) -> Caller {
+    let certified = tls.zip(chain);
+    let subject = certified.and_then(|(tls, chain)| Some((tls, tls.node().subject(chain)?)));
+    let is_node = |standing: fn(&Tls, &Subject) -> Standing| {
+        subject
+            .as_ref()
+            .is_some_and(|(tls, subject)| standing(tls, subject) == Standing::Node)
+    };
+    let credentials = Credentials {
         rules: access.cloned(),
-        certificate: tls.zip(chain).map(|(tls, chain)| Certificate {
+        certificate: certified.map(|(_, chain)| Certificate {
             name: chain.first().and_then(common_name).map(Arc::from),
-            is_node: tls
-                .node()
-                .subject(chain)
-                .is_some_and(|subject| tls.standing(&subject) == Standing::Node),
+            is_node: is_node(Tls::standing),
         }),
         is_private: tls.is_some() || from.is_some_and(|from| is_loopback(from.ip())),
+    };
+    Caller {
+        credentials,
+        users: Arc::clone(users),
+        address: from.map(|from| from.ip()),
+        is_node_among_users: is_node(Tls::standing_among_users),
     }
 }
 
@@ -36,7 +46,11 @@ mod tests {
 
     #[test]
     fn a_plain_connection_is_private_only_on_the_loopback_interface() {
-        let is_private = |from: &str| credentials(None, None, None, from.parse().ok()).is_private;
+        let is_private = |from: &str| {
+            credentials((None, &Arc::default()), None, None, from.parse().ok())
+                .credentials
+                .is_private
+        };
         assert!(is_private("127.0.0.1:1"));
         assert!(!is_private("192.0.2.1:1") && !is_private("unknown"));
     }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::{
     Availability, Foreign, FrameDecoder, FrameError, HandshakeReply, Hello, KNOWN_FEATURES, Listener, NodeId,
-    PROTOCOL_VERSIONS, Proof, ProtocolError, Rejection, RejectionCode, Speaker, Welcome,
+    PROTOCOL_VERSIONS, Proof, ProtocolError, Rejection, RejectionCode, RuleSource, Speaker, Welcome,
     decode_handshake_reply, decode_hello, encode_handshake_reply, encode_hello, negotiate,
 };
 use raftkv_tls::Stream;
@@ -16,7 +16,7 @@ use tokio_util::codec::Decoder;
 use super::inquire;
 use super::node_context::{NodeContext, Open};
 use super::socket::{Read, ReadBuffer};
-use crate::access::{Credentials, Login, Standing};
+use crate::access::{Caller, Login, NodeAccess, Standing};
 
 /// Additional bytes allowed in a client's frame beside the command. So a command slightly over the limit is
 /// still decoded, and refused with an answer instead of a closed connection.
@@ -95,23 +95,21 @@ pub(crate) async fn receive(
     stream: &Stream,
     context: &Rc<NodeContext>,
     open: Open,
-    credentials: &Credentials,
+    caller: &Caller,
+    node: &impl NodeAccess,
 ) -> Result<(Speaks, Incoming), HandshakeError> {
     let mut incoming = Incoming::new(context.limits.announced().request_bytes + FRAME_SLACK_BYTES);
     let mut hello = decode_hello(&incoming.first_frame(stream).await?)?;
-    // `negotiate` refuses a token that is not checked here.
-    let is_checked = hello.speaker == Speaker::Client && credentials.has_rules();
-    let token = hello.authentication.take_if(|_| is_checked);
-    let login = credentials.log_in(token.as_deref()).map_err(|error| Rejection {
-        code: RejectionCode::Authentication,
-        message: error.to_string(),
-    });
+    let login = log_in(caller, &mut hello, node).await;
     let availability = context.availability(open, hello.speaker);
     let outcome = negotiate(
         &hello,
         &listener(context, availability, proof(context, stream, hello.speaker)),
     );
-    let outcome = outcome.and_then(|welcome| login.clone().map(|_| welcome));
+    let outcome = match &login {
+        Err(undecided) if undecided.code == RejectionCode::ShuttingDown => Err(undecided.clone()),
+        _ => outcome.and_then(|welcome| login.clone().map(|_| welcome)),
+    };
     let mut reply = BytesMut::new();
     encode_handshake_reply(&mut reply, &HandshakeReply::from(outcome.clone()));
     stream.write_all(&reply).await?;
@@ -122,6 +120,25 @@ pub(crate) async fn receive(
         Speaker::Peer => Speaks::Peer(hello.node.ok_or(HandshakeError::Anonymous)?),
     };
     Ok((speaks, incoming))
+}
+
+/// Identifies a client. A token that is checked here leaves the hello; `negotiate` refuses the others.
+async fn log_in(caller: &Caller, hello: &mut Hello, node: &impl NodeAccess) -> Result<Login, Rejection> {
+    let is_client = hello.speaker == Speaker::Client;
+    // A client keeps working with its token when authentication is disabled, or before it is enabled.
+    let is_checked =
+        |token: &[u8]| is_client && (caller.rules() != RuleSource::None || caller.is_token_of_cluster(token));
+    let reject = |code, message| Rejection { code, message };
+    if let Some(token) = hello.authentication.as_deref().filter(|_| is_client)
+        && (!is_checked(token) || caller.log_in(Some(token)).is_err())
+    {
+        // After this code, clients try another node.
+        let caught_up = caller.users.catch_up(node).await;
+        caught_up.map_err(|failure| reject(RejectionCode::ShuttingDown, failure.message))?;
+    }
+    let token = hello.authentication.take_if(|token| is_checked(token));
+    let login = caller.log_in(token.as_deref());
+    login.map_err(|error| reject(RejectionCode::Authentication, caller.explain(error)))
 }
 
 fn proof(context: &Rc<NodeContext>, stream: &Stream, speaker: Speaker) -> Proof {

@@ -11,12 +11,18 @@ use raftkv_protocol::{
 
 use super::inquiry::Inquiries;
 use super::tls::Tls;
-use crate::access::AccessFile;
+use crate::access::{AccessFile, Users};
 use crate::config::{Bounds, LimitFlags};
 use crate::membership::{FIRST_EPOCH, Membership};
 
 /// Maximum number of nodes whose address is remembered; no cluster has that many.
 const MAX_KNOWN_PEERS: usize = 256;
+
+const FILE_IGNORED: &str =
+    "the file of --access is ignored, because authentication is enabled: remove the flag at the next restart";
+
+const PORT_UNPROTECTED: &str = "authentication is enabled without TLS: passwords are not encrypted, and whoever \
+    reaches the native port can pose as a node; set --tls-cert, --tls-key and --tls-ca, or let only nodes reach that port";
 
 /// Identity and settings of this node, and the addresses of others.
 #[derive(Debug)]
@@ -29,8 +35,9 @@ pub(crate) struct NodeContext {
     pub(crate) bounds: Bounds,
     /// TLS settings; `None`: connections are plain.
     pub(crate) tls: Option<Arc<Tls>>,
-    /// `None`: every client may do everything.
+    /// The rules for clients while authentication is disabled; `None`: they may do everything.
     pub(crate) access: Option<Arc<AccessFile>>,
+    pub(crate) users: Arc<Users>,
     pub(super) inquiries: Inquiries,
     cluster: Cell<Option<ClusterId>>,
     epoch: Cell<HistoryEpoch>,
@@ -62,6 +69,7 @@ impl NodeContext {
         bounds: Bounds,
         tls: Option<Arc<Tls>>,
         access: Option<Arc<AccessFile>>,
+        users: Arc<Users>,
     ) -> NodeContext {
         NodeContext {
             identity: identity.identity,
@@ -71,6 +79,7 @@ impl NodeContext {
             bounds,
             tls,
             access,
+            users,
             inquiries: Inquiries::default(),
             cluster: Cell::new(identity.cluster),
             epoch: Cell::new(FIRST_EPOCH),
@@ -81,11 +90,18 @@ impl NodeContext {
 
     /// Adds the size limits and the problems of files, which the replica does not know, to a description of this node.
     pub(crate) fn add_warnings(&self, response: &mut Response) {
-        if let Ok(Answer::NodeInfo(info)) = &mut response.outcome {
-            info.sizes = Some(self.sizes);
+        let Ok(Answer::NodeInfo(info)) = &mut response.outcome else {
+            return;
+        };
+        info.sizes = Some(self.sizes);
+        let has_users = self.users.is_enabled();
+        match &self.access {
+            Some(_) if has_users => info.warnings.push(FILE_IGNORED.to_owned()),
+            Some(file) => info.warnings.extend(file.warnings()),
+            None => {}
         }
-        if let (Ok(Answer::NodeInfo(info)), Some(file)) = (&mut response.outcome, &self.access) {
-            info.warnings.extend(file.warnings());
+        if has_users && self.tls.is_none() {
+            info.warnings.push(PORT_UNPROTECTED.to_owned());
         }
     }
 

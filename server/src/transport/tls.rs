@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::rustls;
 
-use crate::access::{AccessFile, KnownNodes, NodeRule, Standing};
+use crate::access::{AccessFile, KnownNodes, Listing, NodeRule, Standing, Users};
 use crate::config::{Config, NodeTrustFlags, TlsConfig};
 use crate::error::ServerError;
 use crate::metrics::TlsStatistics;
@@ -36,6 +36,7 @@ pub(crate) struct Tls {
     rule: NodeRule,
     known: Mutex<KnownNodes>,
     access: Option<Arc<AccessFile>>,
+    users: Arc<Users>,
     /// Signals that the files were read again.
     renewals: watch::Sender<()>,
     warned_at: Mutex<Option<Instant>>,
@@ -53,6 +54,7 @@ impl Tls {
         config: &Config,
         trust: &NodeTrustFlags,
         access: Option<Arc<AccessFile>>,
+        users: Arc<Users>,
     ) -> Result<Option<Tls>, ServerError> {
         trust.check(config)?;
         let Some(settings) = &config.tls else {
@@ -70,6 +72,7 @@ impl Tls {
                 config.join.as_ref().map(Address::from),
             )),
             access,
+            users,
             renewals: watch::Sender::new(()),
             warned_at: Mutex::default(),
             refused: AtomicU64::new(0),
@@ -119,9 +122,34 @@ impl Tls {
 
     /// Current rights of a certificate among nodes.
     pub(crate) fn standing(&self, subject: &Subject) -> Standing {
-        let access = self.access.as_ref().map(|file| file.access());
+        match self.users.is_enabled() {
+            true => self.standing_among_users(subject),
+            false => {
+                let listing = |file: &Arc<AccessFile>| file.access().listing(subject.name.as_deref());
+                self.standing_by(subject, self.access.as_ref().map(listing))
+            }
+        }
+    }
+
+    /// Rights of a certificate while authentication is enabled, or after it will be.
+    pub(crate) fn standing_among_users(&self, subject: &Subject) -> Standing {
+        self.standing_by(
+            subject,
+            Some(self.users.applied().listing(subject.name.as_deref())),
+        )
+    }
+
+    fn standing_by(&self, subject: &Subject, listing: Option<Listing>) -> Standing {
         self.known()
-            .standing(&self.rule, subject, &self.node.own_subject(), access.as_deref())
+            .standing(&self.rule, subject, &self.node.own_subject(), listing)
+    }
+
+    /// Waits until a change of the users takes rights from a certificate, and leaves less than `needed`.
+    pub(crate) async fn demoted(&self, subject: &Subject, needed: Standing) {
+        let mut changes = self.users.subscribe();
+        let needed = needed.min(self.standing(subject));
+        // `self` owns the sender, so the channel stays open.
+        while changes.changed().await.is_ok() && self.standing(subject) >= needed {}
     }
 
     /// Dials another node, and remembers its certificate.

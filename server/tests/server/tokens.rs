@@ -114,7 +114,7 @@ fn each_http_request_has_the_permissions_of_its_own_token() {
     assert_eq!(node.get("/v1/whoami", &[]).1["method"], "none");
     let alice = json!({
         "name": "alice", "method": "token", "access_control": true, "tokens": true, "admin": false,
-        "read": ["app/", "public/"], "write": ["app/"], "expires": null,
+        "read": ["app/", "public/"], "write": ["app/"], "expires": null, "users": false, "roles": [],
     });
     assert_eq!(node.get("/v1/whoami", &[ALICE]), (200, alice));
 

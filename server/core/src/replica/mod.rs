@@ -168,5 +168,6 @@ pub use planted::MUTANTS;
 pub use statistics::{
     DiskStatistics, FollowerStatistics, FormedStatistics, LogStatistics, MemtablesStatistics, NodeStatistics,
 };
+pub use status::NO_LEADER_FOR_CHANGE;
 pub use throttle::{FlushRate, Throttle};
 pub use watches::WatchBegin;

@@ -10,6 +10,11 @@ use raftkv_raft::{self as raft, Time};
 use super::core::Core;
 use super::reads::Reads;
 
+/// Message for a membership change while no leader is known.
+pub const NO_LEADER_FOR_CHANGE: &str = "no leader is known, so members can not be changed: start nodes until a majority runs; \
+    if the majority is permanently lost, run `raftkv recover` (in a Cargo build: `server recover`) on a \
+    copy of a surviving data directory";
+
 impl Core {
     pub(super) fn header(&self) -> Header {
         Header {
@@ -124,10 +129,7 @@ impl Core {
         if self.leader_name().is_some() {
             return self.no_leader_in_time();
         }
-        let message = "no leader is known, so members can not be changed: start nodes until a majority runs; \
-            if the majority is permanently lost, run `raftkv recover` (in a Cargo build: `server recover`) on a \
-            copy of a surviving data directory";
-        self.refusal(ErrorCode::NoLeader, message)
+        self.refusal(ErrorCode::NoLeader, NO_LEADER_FOR_CHANGE)
     }
 
     pub(super) fn status(&self, reads: &Reads) -> Status {

@@ -8,9 +8,14 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use raftkv_protocol::{Answer, Command, Failure, Keys, LeaseId, LeaseQuery, Limits, Request, Response};
+use raftkv_protocol::{
+    Answer, Command, ErrorCode, Failure, Guard, Keys, LeaseId, LeaseQuery, Limits, Request, Response,
+};
 
+use super::super::users::barrier;
+use super::guards::refuse_guard;
 use super::{Grants, Right, decoded};
+use crate::replica::NO_LEADER_FOR_CHANGE;
 
 /// A request that its client may send.
 #[derive(Debug)]
@@ -19,17 +24,22 @@ pub(crate) struct Admitted {
     pub(crate) request: Request,
     /// Receiver of its answer; `None`: the client.
     pub(crate) check: Option<Box<LeaseCheck>>,
+    /// The rules under which it was admitted; `None`: no client gets its answer, or another node has checked it.
+    pub(crate) guard: Option<Guard>,
 }
 
 /// The step after the read of a lease.
 #[derive(Debug)]
 pub(crate) struct LeaseCheck {
-    grants: Arc<Grants>,
+    /// `None` for [`Purpose::CatchUp`].
+    grants: Option<Arc<Grants>>,
     purpose: Purpose,
 }
 
 #[derive(Debug)]
 enum Purpose {
+    /// The request runs if its guard holds after the read, which is only a barrier.
+    CatchUp(Box<Admitted>),
     /// The client gets the state, without the keys that it may not see.
     Show,
     /// The request runs if the client may delete the keys.
@@ -44,7 +54,11 @@ enum Purpose {
 
 impl From<Request> for Admitted {
     fn from(request: Request) -> Admitted {
-        Admitted { request, check: None }
+        Admitted {
+            request,
+            check: None,
+            guard: None,
+        }
     }
 }
 
@@ -52,6 +66,29 @@ impl Admitted {
     /// Checks a request like [`Grants::admit`], and adds the check of its lease. Without `grants` the client may
     /// do everything.
     pub(crate) fn new(
+        grants: Option<&Arc<Grants>>,
+        request: Request,
+        limits: &Limits,
+    ) -> Result<Admitted, Failure> {
+        refuse_guard(&request)?;
+        let guard = Some(grants.map_or(Guard::Local, |grants| grants.guard().clone()));
+        Ok(Admitted {
+            guard,
+            ..Admitted::with_check(grants, request, limits)?
+        })
+    }
+
+    /// Makes the request wait until the node has applied all acknowledged changes of users.
+    pub(super) fn after_barrier(self, guard: Guard) -> Admitted {
+        let (grants, purpose) = (None, Purpose::CatchUp(Box::new(self)));
+        Admitted {
+            request: barrier(),
+            check: Some(Box::new(LeaseCheck { grants, purpose })),
+            guard: Some(guard),
+        }
+    }
+
+    fn with_check(
         grants: Option<&Arc<Grants>>,
         request: Request,
         limits: &Limits,
@@ -65,7 +102,9 @@ impl Admitted {
         let (id, purpose) = match (&request, &admitted) {
             (Request::Lease(LeaseQuery::One(id)), _) => (*id, Purpose::Show),
             (Request::Write(asked), Request::Write(command)) => match decoded(command.encoded())? {
-                Command::GrantLease { id: Some(id), .. } if asked.encoded() != command.encoded() => {
+                Command::GrantLease { id: Some(id), .. }
+                    if matches!(decoded(asked.encoded())?, Command::GrantLease { id: None, .. }) =>
+                {
                     let (named, unnamed, limits) = (admitted, request, *limits);
                     (
                         id,
@@ -77,16 +116,18 @@ impl Admitted {
                     )
                 }
                 command => match revoked_lease(&command) {
-                    Some(id) => (id, Purpose::Revoke(admitted)),
-                    None => return Ok(admitted.into()),
+                    // The state machine checks the keys of the other leases.
+                    Some(id) if !grants.is_user() && !grants.shares(id) => (id, Purpose::Revoke(admitted)),
+                    _ => return Ok(admitted.into()),
                 },
             },
             _ => return Ok(admitted.into()),
         };
-        let grants = Arc::clone(grants);
+        let grants = Some(Arc::clone(grants));
         Ok(Admitted {
             request: Request::Lease(LeaseQuery::One(id)),
             check: Some(Box::new(LeaseCheck { grants, purpose })),
+            guard: None,
         })
     }
 
@@ -94,6 +135,7 @@ impl Admitted {
     pub(crate) fn last_request(&self) -> &Request {
         match self.check.as_ref().map(|check| &check.purpose) {
             Some(Purpose::Revoke(request) | Purpose::Grant { named: request, .. }) => request,
+            Some(Purpose::CatchUp(admitted)) => admitted.last_request(),
             Some(Purpose::Show) | None => &self.request,
         }
     }
@@ -102,12 +144,25 @@ impl Admitted {
 impl LeaseCheck {
     /// Takes the state of the lease. Returns the next request, or the response for the client.
     pub(crate) fn next(self, mut response: Response) -> ControlFlow<Response, Admitted> {
-        let Ok(Answer::Lease(state)) = &mut response.outcome else {
+        if let Purpose::CatchUp(admitted) = self.purpose {
+            let Err(failure) = &mut response.outcome else {
+                return ControlFlow::Continue(*admitted);
+            };
+            let is_change = matches!(
+                admitted.request,
+                Request::Member(_) | Request::RaiseClusterVersion
+            );
+            if is_change && failure.code == ErrorCode::NoLeader && failure.leader.is_none() {
+                NO_LEADER_FOR_CHANGE.clone_into(&mut failure.message);
+            }
+            return ControlFlow::Break(response);
+        }
+        let (Ok(Answer::Lease(state)), Some(grants)) = (&mut response.outcome, &self.grants) else {
             return ControlFlow::Break(response);
         };
-        let grants = &self.grants;
         let may_delete = |key: &[u8]| grants.check(Right::Write, &Keys::One(key)).is_ok();
         let next = match (self.purpose, state) {
+            (Purpose::CatchUp(admitted), _) => Ok(*admitted),
             (Purpose::Show, state) => {
                 if let Some(state) = state {
                     state

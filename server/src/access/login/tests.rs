@@ -1,6 +1,7 @@
 use std::fs;
 
 use futures_util::FutureExt;
+use raftkv_tls::token::TokenHash;
 use tempfile::NamedTempFile;
 
 use super::*;

@@ -311,9 +311,11 @@ documents! {
     /// The answer of `GET /v1/whoami`.
     answer Identity {
         name: Nullable<String> = "The name of the client; null if it is anonymous.",
-        method: &'static str = "The proof of the name: token, certificate or none.",
+        method: &'static str = "The proof of the name: password, token, certificate or none.",
         access_control: bool = "The node has access rules.",
-        tokens: bool = "The access rules contain tokens.",
+        tokens: bool = "The access rules contain tokens, or users that can have them.",
+        users: bool = "Authentication is enabled, so the users of the cluster decide.",
+        roles: Vec<String> = "The roles of the user.",
         admin: bool = "The client may do everything.",
         read: Vec<String> = "The prefixes that the client may read, if they are UTF-8. An empty one is all keys.",
         write: Vec<String> = "The prefixes that the client may write, in the same form.",

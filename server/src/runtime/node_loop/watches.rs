@@ -45,12 +45,19 @@ impl NodeLoop {
             origin,
             asking,
             since,
+            guard,
         }) = waiting
         else {
             tracing::error!(?token, "a watch began twice; this is a defect of the server");
             return Ok(());
         };
         let took = self.answered_at.since(since);
+        if let Some(Err(failure)) = guard.map(|guard| self.state.users.confirm(&guard)) {
+            self.requests.record(asking, Some(failure.code), took);
+            let outcome = Err(failure);
+            self.deliver(origin, Response { header, outcome });
+            return Ok(());
+        }
         let max = self.context.bounds.max_watches;
         if self.watches.watch_sender().watching() >= max {
             self.requests.record(asking, Some(ErrorCode::Overloaded), took);
@@ -110,7 +117,7 @@ impl NodeLoop {
                 let _ = watcher.watch_sender.send(self.watches.watch_sender().clone());
                 Some((watcher.key, watcher.sink))
             }
-            Origin::Native { .. } | Origin::Call(_) => {
+            Origin::Native { .. } | Origin::Call(_) | Origin::Local(_) => {
                 unreachable!("watches come from receivers that accept many answers")
             }
         }

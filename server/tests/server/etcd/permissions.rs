@@ -1,5 +1,7 @@
 //! Leases, locks and writes of clients with restricted permissions.
 
+mod users;
+
 use raftkv_client::{Client, ErrorCode, LeaseId};
 use raftkv_etcd::messages::*;
 use raftkv_harness::{Cluster, agent, block_on};
@@ -56,8 +58,8 @@ async fn refusal(etcd: &Etcd, method: &str, request: impl raftkv_etcd::Message) 
 fn unknown_and_foreign_leases_do_not_disturb_own_ones() {
     let node = Restricted::start();
     block_on(async {
-        let (root, alice) = (node.client("root").await, node.client("alice").await);
-        let (unknown, foreign, own) = (12345, root.grant().await, alice.grant().await);
+        let (writer, alice) = (node.client("writer").await, node.client("alice").await);
+        let (unknown, foreign, own) = (12345, writer.grant().await, alice.grant().await);
         let mut stream = alice.keep_alive(unknown).await;
         for id in [foreign, own, unknown, own] {
             stream.send(&Lease { id }).unwrap();
@@ -83,6 +85,41 @@ fn unknown_and_foreign_leases_do_not_disturb_own_ones() {
             refusal(&alice, "Lease/LeaseTimeToLive", Lease { id: foreign }).await,
             DENIED
         );
+    });
+}
+
+#[test]
+fn a_lease_without_an_owner_serves_whoever_may_write_its_keys() {
+    let node = Restricted::start();
+    block_on(async {
+        let (root, alice) = (node.client("root").await, node.client("alice").await);
+        // The second id has the form of one with an owner.
+        let (open, closed) = (0x2345_6789_0000_0001, 7);
+        for (id, key) in [(open, "k1"), (closed, "secret")] {
+            let grant = message!(LeaseGrantRequest { id: id, ttl: 600 });
+            alice.call::<Done>("Lease/LeaseGrant", grant).await.unwrap();
+            root.call::<Done>("KV/Put", message!(PutRequest { key: key, lease: id }))
+                .await
+                .unwrap();
+        }
+        let mut stream = alice.keep_alive(closed).await;
+        stream.send(&Lease { id: open }).unwrap();
+        for expected in [(closed, 0), (open, 600)] {
+            let renewed: LeaseResponse = stream.next().await.unwrap().unwrap();
+            assert_eq!((renewed.id, renewed.ttl), expected);
+        }
+        let attach = |id: i64| message!(PutRequest { key: "k2", lease: id });
+        assert_eq!(refusal(&alice, "KV/Put", attach(closed)).await, DENIED);
+        assert_eq!(
+            refusal(&alice, "Lease/LeaseRevoke", Lease { id: closed }).await,
+            DENIED
+        );
+        alice.call::<Done>("KV/Put", attach(open)).await.unwrap();
+        alice
+            .call::<Done>("Lease/LeaseRevoke", Lease { id: open })
+            .await
+            .unwrap();
+        assert_eq!(root.range(filled()).await.count, 0);
     });
 }
 

@@ -107,7 +107,8 @@ impl Store {
     /// span, however many the lease has.
     fn has_only_keys_in(&self, id: LeaseId, spans: &[KeySpan]) -> bool {
         let mut from: &[u8] = &[];
-        while let Some(key) = self.tables.leases.first_key_from(id, from) {
+        while let Some(key) = self.tables.leases.keys_from(id, from).next() {
+            let key = key.as_bytes();
             let last_before = spans[..spans.partition_point(|span| span.from <= key)].last();
             match last_before.filter(|span| span.contains(key)).map(|span| &span.to) {
                 None => return false,

@@ -1,0 +1,202 @@
+//! Serves requests about users, roles and tokens, for all protocols.
+
+use std::time::SystemTime;
+
+use raftkv_protocol::{
+    Answer, AuthAnswer, AuthCommand, AuthError, AuthRequest, AuthStatus, CheckedCommand, ErrorCode, Failure,
+    Header, Identity, KeySpan, Limits, LoginMethod, MAX_PASSWORD_BYTES, Password, Permission, Request, Role,
+    RuleSource, Secret, SigningKey, StoredToken, TokenInfo, UserInfo,
+};
+
+use super::users::pass_barrier;
+use super::{Admitted, Login, NodeAccess};
+use crate::store::{AuthState, User};
+
+type Served = Result<(Header, AuthAnswer), Failure>;
+
+impl Login {
+    /// Serves a request of this client.
+    ///
+    /// # Errors
+    /// If the client lacks the right, or the node cannot serve it. A request that contradicts the present users
+    /// gets [`AuthAnswer::Refused`] instead.
+    pub(crate) async fn manage(&self, node: &impl NodeAccess, request: AuthRequest) -> Served {
+        let users = &self.caller().users;
+        let answer = match request {
+            AuthRequest::WhoAmI => AuthAnswer::Identity(self.identity()),
+            AuthRequest::Login { name, password } => {
+                users.catch_up(node).await?;
+                let token = self.caller().exchange(&name, password.0.as_bytes()).await?;
+                token.map_or_else(AuthAnswer::Refused, AuthAnswer::LoginToken)
+            }
+            AuthRequest::Status => {
+                users.catch_up(node).await?;
+                let (state, mut status) = (&users.applied().state, AuthStatus::default());
+                status.rules = self.caller().rules();
+                (status.revision, status.public) = (state.revision(), state.public().to_vec());
+                AuthAnswer::Status(status)
+            }
+            request => {
+                let header = pass_barrier(node).await?;
+                let ended = |error| Failure::new(ErrorCode::NotServing, self.caller().explain(error));
+                let login = self.renewed().map_err(ended)?;
+                return match request.is_change() {
+                    true => login.change(node, header, request).await,
+                    false => Ok((header, login.query(&users.applied().state, request)?)),
+                };
+            }
+        };
+        Ok((node.call(Request::Status.into()).await?.header, answer))
+    }
+
+    /// The client and its rights.
+    pub(crate) fn identity(&self) -> Identity {
+        let mut identity = Identity::default();
+        let limited = self.grants().filter(|grants| !grants.is_administrator());
+        identity.name = self.name().map(str::to_owned);
+        identity.method = match (self.is_by_token(), &self.credentials().certificate) {
+            (true, _) if self.is_by_password() => LoginMethod::Password,
+            (true, _) => LoginMethod::Token,
+            (false, Some(_)) => LoginMethod::Certificate,
+            (false, None) => LoginMethod::None,
+        };
+        identity.rules = self.rules();
+        identity.is_administrator = limited.is_none();
+        let state = &self.caller().users.applied().state;
+        identity.roles = self.user(state).map_or(Vec::new(), |user| user.roles.clone());
+        (identity.reads, identity.writes) = match limited {
+            Some(grants) => (grants.reads.clone(), grants.writes.clone()),
+            None => (vec![KeySpan::all()], vec![KeySpan::all()]),
+        };
+        let since_1970 = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        identity.expires = self.expires().map(|expiry| since_1970(expiry.time()).as_secs());
+        identity
+    }
+
+    fn user<'a>(&self, state: &'a AuthState) -> Option<&'a User> {
+        state.user(self.name().filter(|_| self.rules() == RuleSource::Users)?)
+    }
+
+    fn check_administrator(&self) -> Result<(), Failure> {
+        self.grants()
+            .map_or(Ok(()), |grants| grants.check_administrator())
+    }
+
+    fn query(&self, state: &AuthState, request: AuthRequest) -> Result<AuthAnswer, Failure> {
+        let is_own = self.user(state).is_some_and(|user| match &request {
+            AuthRequest::User(name) => Some(name.as_str()) == self.name(),
+            AuthRequest::Role(name) => user.has_role(name),
+            _ => false,
+        });
+        if !is_own {
+            self.check_administrator()?;
+        }
+        Ok(match request {
+            AuthRequest::Users => AuthAnswer::Users(state.users().map(user_info).collect()),
+            AuthRequest::User(name) => match state.user(&name) {
+                Some(user) => AuthAnswer::Users(vec![user_info((&name, user))]),
+                None => AuthAnswer::Refused(AuthError::UserNotFound),
+            },
+            AuthRequest::Roles => AuthAnswer::Roles(state.roles().map(role).collect()),
+            AuthRequest::Role(name) => match state.role(&name) {
+                Some(permissions) => AuthAnswer::Roles(vec![role((&name, permissions))]),
+                None => AuthAnswer::Refused(AuthError::RoleNotFound),
+            },
+            AuthRequest::Tokens => AuthAnswer::Tokens(state.tokens().map(token_info).collect()),
+            _ => return Err(unknown()),
+        })
+    }
+
+    async fn change(&self, node: &impl NodeAccess, header: Header, request: AuthRequest) -> Served {
+        // Checked before the hash of a password takes its time.
+        self.check_administrator()?;
+        if let AuthRequest::AddUser {
+            password: Some(password),
+            ..
+        }
+        | AuthRequest::SetPassword {
+            password: Some(password),
+            ..
+        } = &request
+            && password.0.len() > MAX_PASSWORD_BYTES
+        {
+            let message =
+                format!("a password can have at most {MAX_PASSWORD_BYTES} bytes, the limit of bcrypt");
+            return Ok((header, AuthAnswer::Refused(AuthError::Invalid(message))));
+        }
+        let command = match request {
+            AuthRequest::Enable => AuthCommand::Enable(signing_key()?),
+            AuthRequest::AddUser { name, password } => {
+                let password = self.hashed(password).await?;
+                AuthCommand::AddUser { name, password }
+            }
+            AuthRequest::SetPassword { name, password } => {
+                let password = self.hashed(password).await?;
+                AuthCommand::SetPassword { name, password }
+            }
+            AuthRequest::Change(command) => command,
+            _ => return Err(unknown()),
+        };
+        let (command, limits) = (CheckedCommand::auth(command), Limits::default());
+        limits.check_request(command.encoded())?;
+        let response = node
+            .call(Admitted::new(self.grants(), Request::Write(command), &limits)?)
+            .await?;
+        let Answer::Auth(answer) = response.outcome? else {
+            return Err(unknown());
+        };
+        // The client's next request at this node shall meet the new rules. The change stands even if this fails.
+        let _ = pass_barrier(node).await;
+        Ok((response.header, *answer))
+    }
+
+    async fn hashed(&self, password: Option<Secret>) -> Result<Password, Failure> {
+        match password {
+            Some(password) => self
+                .caller()
+                .users
+                .passwords
+                .hash(password.0)
+                .await
+                .map(Password::Hash),
+            None => Ok(Password::Never),
+        }
+    }
+}
+
+fn signing_key() -> Result<SigningKey, Failure> {
+    let mut key = [0; 32];
+    let failed = |error| {
+        Failure::new(
+            ErrorCode::NotServing,
+            format!("this node has no random numbers: {error}"),
+        )
+    };
+    getrandom::fill(&mut key).map_err(failed)?;
+    Ok(SigningKey(key))
+}
+
+fn unknown() -> Failure {
+    Failure::new(
+        ErrorCode::BadRequest,
+        "this node does not know this request about users; upgrade all nodes",
+    )
+}
+
+fn user_info((name, user): (&str, &User)) -> UserInfo {
+    let mut info = UserInfo::default();
+    (info.name, info.roles) = (name.to_owned(), user.roles.clone());
+    info.has_password = matches!(user.password, Password::Hash(_));
+    info
+}
+
+fn role((name, permissions): (&str, &[Permission])) -> Role {
+    Role::new(name.to_owned(), permissions.to_vec())
+}
+
+fn token_info(token: &StoredToken) -> TokenInfo {
+    let mut info = TokenInfo::default();
+    (info.name, info.user) = (token.name.clone(), token.user.clone());
+    (info.created, info.expires) = (token.created, token.expires);
+    info
+}

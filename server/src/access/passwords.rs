@@ -1,0 +1,327 @@
+//! Hashes and checks passwords with bcrypt, on threads of their own.
+//!
+//! A password that was right is remembered as a fast digest, because HTTP clients send it with each request.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use raftkv_protocol::{ErrorCode, Failure, MAX_PASSWORD_BYTES, PasswordHash, ROOT};
+use ring::hmac;
+use tokio::sync::Semaphore;
+
+use super::throttle::Throttle;
+
+/// Cost of new hashes, which is etcd's default: about 60 ms.
+const COST: u32 = 10;
+
+/// Number of hashes that are computed at the same time.
+const WORKERS: usize = 2;
+
+/// Number of remembered passwords at which all are forgotten.
+const MAX_REMEMBERED: usize = 50_000;
+
+/// File in the data directory with a temporary password for `root`.
+const RESCUE_FILE: &str = "root.password";
+/// Time after its last change for which the file counts.
+const RESCUE_TIME: Duration = Duration::from_secs(3600);
+const MIN_RESCUE_BYTES: usize = 16;
+
+/// An attempt to log in.
+#[derive(Clone, Copy)]
+pub(super) struct Attempt<'a> {
+    pub(super) from: Option<IpAddr>,
+    pub(super) name: &'a str,
+    pub(super) password: &'a [u8],
+    /// Hash of the user's password; `None`: there is no such user or password.
+    pub(super) hash: Option<&'a PasswordHash>,
+}
+
+impl Attempt<'_> {
+    /// The part of the password that bcrypt uses.
+    fn significant(&self) -> &[u8] {
+        &self.password[..self.password.len().min(MAX_PASSWORD_BYTES)]
+    }
+}
+
+/// The workers, and what they have found.
+pub(crate) struct Passwords {
+    workers: Arc<Semaphore>,
+    known: Mutex<Known>,
+    rescue_file: OnceLock<PathBuf>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// For each user the stored hash, and the digest of the password that matches it.
+    right: HashMap<String, (PasswordHash, hmac::Tag)>,
+    throttle: Throttle,
+}
+
+impl Default for Passwords {
+    fn default() -> Passwords {
+        Passwords {
+            workers: Semaphore::new(WORKERS).into(),
+            known: Mutex::default(),
+            rescue_file: OnceLock::new(),
+        }
+    }
+}
+
+impl std::fmt::Debug for Passwords {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Passwords(..)")
+    }
+}
+
+impl Passwords {
+    /// Accepts a temporary password for `root` from this data directory.
+    pub(crate) fn rescue_from(&self, directory: &Path) {
+        self.rescue_file.get_or_init(|| directory.join(RESCUE_FILE));
+    }
+
+    /// Hashes a new password.
+    pub(super) async fn hash(&self, password: String) -> Result<PasswordHash, Failure> {
+        let hashed = self.work(move || bcrypt::hash(password, COST)).await?;
+        hashed.map(PasswordHash).map_err(|_| unavailable())
+    }
+
+    /// Returns whether the password is right.
+    ///
+    /// # Errors
+    /// `overloaded` after too many failures from this address. The password is not checked then.
+    pub(super) async fn check(&self, attempt: Attempt<'_>) -> Result<bool, Failure> {
+        let is_right = match self.recall(attempt)? {
+            Some(is_right) => is_right,
+            None => self.verify(attempt).await?,
+        };
+        Ok(is_right || (attempt.name == ROOT && self.rescues(attempt.password).await?))
+    }
+
+    /// Decides without bcrypt if that is possible, and counts a failure.
+    fn recall(&self, attempt: Attempt<'_>) -> Result<Option<bool>, Failure> {
+        let (known, now) = (&mut *self.known(), Instant::now());
+        let source = known.throttle.source(attempt.from, now);
+        if !source.allows_name(attempt.name, now) {
+            return Err(throttled());
+        }
+        let remembered = known
+            .right
+            .get(attempt.name)
+            .filter(|(hash, _)| Some(hash) == attempt.hash);
+        let is_right = match remembered {
+            Some((hash, digest)) => hmac::verify(&key(hash), attempt.significant(), digest.as_ref()).is_ok(),
+            None if !source.allows_any(now) => return Err(throttled()),
+            None if attempt.hash.is_some() => return Ok(None),
+            None => false,
+        };
+        if !is_right {
+            source.note_failure(attempt.name, now);
+        }
+        Ok(Some(is_right))
+    }
+
+    async fn verify(&self, attempt: Attempt<'_>) -> Result<bool, Failure> {
+        let turn = Arc::clone(&self.known().throttle.source(attempt.from, Instant::now()).turn);
+        let turn = turn.lock_owned().await;
+        let recalled = self.recall(attempt)?;
+        let (None, Some(hash)) = (recalled, attempt.hash) else {
+            return Ok(recalled == Some(true));
+        };
+        // It counts as a failure if the client goes away before the result.
+        let mut unproven = Unproven(self, Some(attempt));
+        let (password, text) = (attempt.significant().to_vec(), hash.0.clone());
+        let verify = move || (bcrypt::verify(password, &text).unwrap_or(false), turn);
+        let (is_right, _turn) = self.work(verify).await?;
+        if is_right {
+            unproven.1 = None;
+            let right = &mut self.known().right;
+            if right.len() >= MAX_REMEMBERED {
+                right.clear();
+            }
+            let digest = hmac::sign(&key(hash), attempt.significant());
+            right.insert(attempt.name.to_owned(), (hash.clone(), digest));
+        }
+        drop(unproven);
+        Ok(is_right)
+    }
+
+    /// Returns whether this is the temporary password of `root`.
+    async fn rescues(&self, password: &[u8]) -> Result<bool, Failure> {
+        let Some(path) = self
+            .rescue_file
+            .get()
+            .filter(|_| password.len() >= MIN_RESCUE_BYTES)
+            .cloned()
+        else {
+            return Ok(false);
+        };
+        let password = password.to_vec();
+        self.work(move || {
+            let file = path.display();
+            match matches_file(&path, &password) {
+                Ok(false) => false,
+                Ok(true) => {
+                    tracing::warn!(%file, "root has logged in with the temporary password: set a new one, then delete the file");
+                    true
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+                Err(error) => {
+                    tracing::warn!(%file, %error, "the temporary password of root is ignored");
+                    false
+                }
+            }
+        })
+        .await
+    }
+
+    async fn work<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
+        let permit = Arc::clone(&self.workers).acquire_owned().await;
+        // The job keeps its permit even if the caller goes away.
+        let done = tokio::task::spawn_blocking(move || (job(), drop(permit)).0);
+        done.await.map_err(|_| unavailable())
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Counts its attempt as a failure when it is dropped.
+struct Unproven<'a>(&'a Passwords, Option<Attempt<'a>>);
+
+impl Drop for Unproven<'_> {
+    fn drop(&mut self) {
+        if let Some(attempt) = self.1 {
+            let (mut known, now) = (self.0.known(), Instant::now());
+            known
+                .throttle
+                .source(attempt.from, now)
+                .note_failure(attempt.name, now);
+        }
+    }
+}
+
+/// The key of a digest. The hash contains a random salt.
+fn key(hash: &PasswordHash) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, hash.0.as_bytes())
+}
+
+fn matches_file(path: &Path, password: &[u8]) -> io::Result<bool> {
+    let file = File::open(path)?;
+    let age = file.metadata()?.modified()?.elapsed();
+    if age.unwrap_or_else(|ahead| ahead.duration()) > RESCUE_TIME {
+        return Err(io::Error::other(
+            "the file is older than one hour: write it again, or delete it",
+        ));
+    }
+    let mut content = Vec::new();
+    file.take(1024).read_to_end(&mut content)?;
+    let key = hmac::Key::new(hmac::HMAC_SHA256, RESCUE_FILE.as_bytes());
+    Ok(hmac::verify(&key, password, hmac::sign(&key, content.trim_ascii()).as_ref()).is_ok())
+}
+
+fn throttled() -> Failure {
+    let message = "too many logins from this address have failed; check the password, and retry in a second";
+    Failure::new(ErrorCode::Overloaded, message)
+}
+
+fn unavailable() -> Failure {
+    Failure::new(
+        ErrorCode::NotServing,
+        "this node cannot hash passwords at present; use another one",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    fn attempt<'a>(password: &'a str, hash: &'a PasswordHash) -> Attempt<'a> {
+        Attempt {
+            from: None,
+            name: ROOT,
+            password: password.as_bytes(),
+            hash: Some(hash),
+        }
+    }
+
+    fn hash(password: &str) -> PasswordHash {
+        PasswordHash(bcrypt::hash(password, 4).unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_password_is_hashed_once_until_it_changes() {
+        let (passwords, old, new) = (Passwords::default(), hash("old"), hash("new"));
+        let all = join_all((0..50).map(|_| passwords.check(attempt("old", &old)))).await;
+        assert_eq!(all, vec![Ok(true); 50]);
+        let busy = passwords.workers.acquire_many(WORKERS as u32).await;
+        assert_eq!(
+            passwords.check(attempt("old", &old)).now_or_never(),
+            Some(Ok(true))
+        );
+        assert_eq!(
+            passwords.check(attempt("new", &old)).now_or_never(),
+            Some(Ok(false))
+        );
+        assert_eq!(passwords.check(attempt("old", &new)).now_or_never(), None);
+        drop(busy);
+        assert_eq!(passwords.check(attempt("old", &new)).await, Ok(false));
+    }
+
+    #[tokio::test]
+    async fn parallel_failures_are_limited_too() {
+        let (passwords, hash, began) = (Passwords::default(), hash("right"), Instant::now());
+        let all = join_all((0..200).map(|_| passwords.check(attempt("wrong", &hash)))).await;
+        let checked = all.iter().filter(|outcome| **outcome == Ok(false)).count() as u64;
+        assert!(
+            (10..=11 + began.elapsed().as_secs()).contains(&checked),
+            "{checked}"
+        );
+        let from = Some([192, 0, 2, 1].into());
+        assert_eq!(
+            passwords
+                .check(Attempt {
+                    from,
+                    ..attempt("right", &hash)
+                })
+                .await,
+            Ok(true)
+        );
+    }
+
+    #[tokio::test]
+    async fn the_temporary_password_is_long_recent_and_only_for_root() {
+        let (passwords, hash, directory) = (Passwords::default(), hash("lost"), tempfile::tempdir().unwrap());
+        passwords.rescue_from(directory.path());
+        let (path, secret) = (directory.path().join(RESCUE_FILE), "0123456789abcdef");
+        std::fs::write(&path, "short\n").unwrap();
+        assert_eq!(passwords.check(attempt("short", &hash)).await, Ok(false));
+        std::fs::write(&path, format!("{secret}\n")).unwrap();
+        assert_eq!(passwords.check(attempt(secret, &hash)).await, Ok(true));
+        assert_eq!(
+            passwords
+                .check(Attempt {
+                    name: "alice",
+                    ..attempt(secret, &hash)
+                })
+                .await,
+            Ok(false)
+        );
+        let old = std::time::SystemTime::now() - 2 * RESCUE_TIME;
+        File::options()
+            .write(true)
+            .open(&path)
+            .unwrap()
+            .set_modified(old)
+            .unwrap();
+        assert_eq!(passwords.check(attempt(secret, &hash)).await, Ok(false));
+    }
+}

@@ -1,0 +1,137 @@
+//! Limits of failed logins, for each client address. They slow down guessing, and leave other addresses alone.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use raftkv_protocol::Owner;
+use tokio::sync::Mutex;
+
+/// Failures that are allowed at once, and the interval between further ones.
+#[derive(Clone, Copy)]
+struct Rate(u32, Duration);
+
+const FOR_ONE_NAME: Rate = Rate(10, Duration::from_secs(1));
+const FOR_ALL_NAMES: Rate = Rate(100, Duration::from_millis(200));
+
+/// Number of remembered addresses.
+const MAX_SOURCES: usize = 4096;
+
+/// Time at which all recorded failures are forgotten.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Debt(Instant);
+
+impl Debt {
+    fn allows(self, Rate(burst, interval): Rate, now: Instant) -> bool {
+        self.0 <= now + interval * (burst - 1)
+    }
+
+    fn add(&mut self, Rate(_, interval): Rate, now: Instant) {
+        self.0 = self.0.max(now) + interval;
+    }
+}
+
+/// The recent failures of one address.
+#[derive(Debug)]
+pub(super) struct Source {
+    all: Debt,
+    by_name: BTreeMap<Owner, Debt>,
+    /// Held while a hash is computed for this address. So parallel attempts cannot pass the limits together,
+    /// and one address cannot occupy all workers.
+    pub(super) turn: Arc<Mutex<()>>,
+}
+
+impl Source {
+    pub(super) fn allows_name(&self, name: &str, now: Instant) -> bool {
+        let debt = self.by_name.get(&Owner::of(name));
+        debt.is_none_or(|debt| debt.allows(FOR_ONE_NAME, now))
+    }
+
+    pub(super) fn allows_any(&self, now: Instant) -> bool {
+        self.all.allows(FOR_ALL_NAMES, now)
+    }
+
+    pub(super) fn note_failure(&mut self, name: &str, now: Instant) {
+        self.by_name.retain(|_, debt| debt.0 > now);
+        let debt = self.by_name.entry(Owner::of(name)).or_insert(Debt(now));
+        debt.add(FOR_ONE_NAME, now);
+        if self.allows_any(now) {
+            self.all.add(FOR_ALL_NAMES, now);
+        }
+    }
+}
+
+/// The addresses that have tried passwords.
+#[derive(Debug, Default)]
+pub(super) struct Throttle(BTreeMap<Option<IpAddr>, Source>);
+
+impl Throttle {
+    pub(super) fn source(&mut self, address: Option<IpAddr>, now: Instant) -> &mut Source {
+        let address = address.map(network);
+        if self.0.len() >= MAX_SOURCES && !self.0.contains_key(&address) {
+            // The half with the fewest recent failures is forgotten.
+            let debt = |source: &Source| source.by_name.values().copied().fold(source.all, Debt::max);
+            let mut debts: Vec<_> = self
+                .0
+                .iter()
+                .map(|(address, source)| (debt(source), *address))
+                .collect();
+            debts.sort_unstable();
+            for (_, address) in &debts[..MAX_SOURCES / 2] {
+                self.0.remove(address);
+            }
+        }
+        self.0.entry(address).or_insert_with(|| Source {
+            all: Debt(now),
+            by_name: BTreeMap::new(),
+            turn: Arc::default(),
+        })
+    }
+}
+
+/// One IPv6 client can use all addresses of its /64 network.
+fn network(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address => address,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(text: &str) -> Option<IpAddr> {
+        text.parse().ok()
+    }
+
+    #[test]
+    fn failures_slow_down_only_their_name_at_their_address() {
+        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        for _ in 0..10 {
+            let source = throttle.source(address("2001:db8::1"), now);
+            assert!(source.allows_name("root", now));
+            source.note_failure("root", now);
+        }
+        let source = throttle.source(address("2001:db8::2"), now);
+        assert!(!source.allows_name("root", now));
+        assert!(source.allows_name("root", now + Duration::from_secs(1)));
+        assert!(source.allows_name("alice", now) && source.allows_any(now));
+        (0..90).for_each(|number| source.note_failure(&number.to_string(), now));
+        assert!(!source.allows_any(now) && source.allows_any(now + Duration::from_millis(200)));
+        let elsewhere = throttle.source(address("2001:db8:1::1"), now);
+        assert!(elsewhere.allows_name("root", now) && elsewhere.allows_any(now));
+    }
+
+    #[test]
+    fn many_addresses_do_not_displace_one_that_fails() {
+        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        (0..10).for_each(|_| throttle.source(None, now).note_failure("root", now));
+        for number in 0..3 * MAX_SOURCES as u32 {
+            throttle.source(Some(number.to_be_bytes().into()), now);
+        }
+        assert!(throttle.0.len() <= MAX_SOURCES);
+        assert!(!throttle.source(None, now).allows_name("root", now));
+    }
+}
