@@ -36,7 +36,10 @@ impl Call {
         (encoding, method): (Encoding, &'static MethodName),
         request: Request<RequestBody>,
     ) -> Result<Call> {
-        let mut count = service.calls.start(method);
+        let version = request.headers().get("client-api-version");
+        let mut count = service
+            .calls
+            .start(method, version.map(|version| version.as_bytes()));
         let fields = request.headers();
         let has_leader = match encoding {
             Encoding::Grpc => "hasleader",

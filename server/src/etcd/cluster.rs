@@ -7,8 +7,8 @@ use prost::Message;
 use raftkv_etcd::Code;
 use raftkv_etcd::messages::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, Done, Empty, HashKvRequest,
-    HashKvResponse, HealthCheckResponse, Member, MemberListRequest, MemberListResponse, MoveLeaderRequest,
-    ServingStatus, StatusResponse,
+    HashKvResponse, HashResponse, HealthCheckResponse, Member, MemberListRequest, MemberListResponse,
+    MoveLeaderRequest, ServingStatus, StatusResponse,
 };
 use raftkv_protocol::{self as native, Address, At, KeySpan, MemberCommand, Request, RoleName};
 
@@ -142,6 +142,12 @@ pub(super) async fn hash(session: &Session, request: HashKvRequest) -> Result<Ha
         }
     }
     Ok(response)
+}
+
+/// Like [`hash`], for the latest state.
+pub(super) async fn hash_latest(session: &Session, _: Empty) -> Result<HashResponse> {
+    let HashKvResponse { header, hash, .. } = hash(session, HashKvRequest::default()).await?;
+    Ok(HashResponse { header, hash })
 }
 
 pub(super) async fn move_leader(session: &Session, request: MoveLeaderRequest) -> Result<Done> {

@@ -64,6 +64,7 @@ methods! {
         Status ["maintenance/status"] unary cluster::status;
         Alarm ["maintenance/alarm"] unary cluster::alarm;
         Defragment ["maintenance/defragment"] unary cluster::defragment;
+        Hash ["maintenance/hash"] unary cluster::hash_latest;
         HashKV ["maintenance/hashkv"] unary cluster::hash;
         MoveLeader ["maintenance/transfer-leadership"] unary cluster::move_leader;
     }
@@ -104,9 +105,8 @@ methods! {
 }
 
 /// Advice for methods that are not served, by a word in their path.
-const REPLACEMENTS: [(&str, &str); 4] = [
+const REPLACEMENTS: [(&str, &str); 3] = [
     ("snapshot", "use `kvctl backup FILE`"),
-    ("hash", "use `kvctl scrub` to compare the data of the members"),
     (
         "downgrade",
         "restart the nodes one by one with the former version, and check `kvctl status`",

@@ -1,5 +1,6 @@
 //! Metrics under the names that etcd's dashboards and alerts read.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -17,11 +18,16 @@ pub(crate) struct MethodName {
     pub(crate) kind: &'static str,
 }
 
+/// The values of the label `client_api_version`. Clients send any text, so all others count as the first.
+const CLIENT_VERSIONS: [&str; 9] = ["unknown", "3.0", "3.1", "3.2", "3.3", "3.4", "3.5", "3.6", "3.7"];
+
 /// The number of calls of a method that have ended with a code; without a code, of those that have started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CallCount {
     method: &'static MethodName,
     code: Option<Code>,
+    /// Version of the clients that have started the calls.
+    version: Option<&'static str>,
     calls: u64,
 }
 
@@ -30,8 +36,12 @@ pub(crate) struct CallCount {
 pub(crate) struct CallCounts(Arc<Mutex<Vec<CallCount>>>);
 
 impl CallCounts {
-    pub(crate) fn start(&self, method: &'static MethodName) -> CountedCall {
-        self.count(method, None);
+    /// Counts the start of a call with this value of the header field `client-api-version`.
+    pub(crate) fn start(&self, method: &'static MethodName, version: Option<&[u8]>) -> CountedCall {
+        let known = CLIENT_VERSIONS
+            .into_iter()
+            .find(|known| Some(known.as_bytes()) == version);
+        self.count(method, None, known.or(Some(CLIENT_VERSIONS[0])));
         CountedCall {
             counts: self.clone(),
             method,
@@ -43,16 +53,16 @@ impl CallCounts {
         self.lock().clone()
     }
 
-    fn count(&self, method: &'static MethodName, code: Option<Code>) {
+    fn count(&self, method: &'static MethodName, code: Option<Code>, version: Option<&'static str>) {
         let mut counts = self.lock();
-        match counts
-            .iter_mut()
-            .find(|count| std::ptr::eq(count.method, method) && count.code == code)
-        {
+        match counts.iter_mut().find(|count| {
+            std::ptr::eq(count.method, method) && (count.code, count.version) == (code, version)
+        }) {
             Some(count) => count.calls += 1,
             None => counts.push(CallCount {
                 method,
                 code,
+                version,
                 calls: 1,
             }),
         }
@@ -73,7 +83,7 @@ pub(crate) struct CountedCall {
 
 impl Drop for CountedCall {
     fn drop(&mut self) {
-        self.counts.count(self.method, Some(self.code));
+        self.counts.count(self.method, Some(self.code), None);
     }
 }
 
@@ -133,6 +143,11 @@ impl Writer<'_> {
                 "Size of the LSM store and the memtables.",
                 size,
             ),
+            (
+                "etcd_debugging_mvcc_watcher_total",
+                "Number of active watches.",
+                statistics.watches as u64,
+            ),
         ] {
             self.gauge(name, help, value)?;
         }
@@ -191,10 +206,29 @@ impl Writer<'_> {
             (labels, count.calls)
         };
         let (ended, started): (Vec<_>, Vec<_>) = calls.iter().partition(|count| count.code.is_some());
+        let by_client = |count: &CallCount| {
+            let kind = if count.method.kind == "unary" {
+                "unary"
+            } else {
+                "stream"
+            };
+            (
+                vec![
+                    ("type", kind),
+                    ("client_api_version", count.version.unwrap_or_default()),
+                ],
+                count.calls,
+            )
+        };
+        self.counters(
+            "etcd_server_client_requests_total",
+            "Calls of the etcd API that have started, by the version of their client.",
+            summed(started.iter().copied().map(by_client)),
+        )?;
         self.counters(
             "grpc_server_started_total",
             "Calls of the etcd API that have started.",
-            started.into_iter().map(labelled),
+            summed(started.into_iter().map(labelled)),
         )?;
         self.counters(
             "grpc_server_handled_total",
@@ -202,4 +236,11 @@ impl Writer<'_> {
             ended.into_iter().map(labelled),
         )
     }
+}
+
+/// Adds up the counts with equal labels.
+fn summed<L: Ord>(counts: impl Iterator<Item = (L, u64)>) -> impl Iterator<Item = (L, u64)> {
+    let mut sums = BTreeMap::<L, u64>::new();
+    counts.for_each(|(labels, count)| *sums.entry(labels).or_default() += count);
+    sums.into_iter()
 }

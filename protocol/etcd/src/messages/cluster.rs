@@ -60,6 +60,11 @@ messages! {
         int64 db_size_quota = 12 as "dbSizeQuota";
         Empty downgrade_info = 13 as "downgradeInfo";
     }
+    /// Hash of the latest state.
+    HashResponse {
+        ResponseHeader header = 1;
+        uint32 hash = 2;
+    }
     /// Hashes the state at a revision; 0 is the latest one.
     HashKvRequest {
         int64 revision = 1;

@@ -257,3 +257,29 @@ fn candidates_lead_in_turn_and_a_cancelled_or_expired_one_leaves_the_queue() {
         assert_eq!(proclaim().await.unwrap_err().message, "election: not leader");
     });
 }
+
+#[test]
+fn hash_follows_the_latest_state_and_calls_are_counted_by_client_version() {
+    let cluster = start_nodes(1);
+    block_on(async {
+        let mut etcd = Etcd::of(&cluster, 0).await;
+        let before: HashResponse = etcd.call("Maintenance/Hash", Empty {}).await.unwrap();
+        etcd.put("k", "v").await;
+        etcd.0
+            .metadata
+            .insert("client-api-version", "3.6".parse().unwrap());
+        let after: HashResponse = etcd.call("Maintenance/Hash", Empty {}).await.unwrap();
+        let of_keys: HashKvResponse = etcd.call("Maintenance/HashKV", Empty {}).await.unwrap();
+        assert!(before.hash != after.hash && after.hash == of_keys.hash);
+        let _watch = etcd.watch(message!(WatchCreateRequest { key: "k" })).await;
+        for line in [
+            "etcd_debugging_mvcc_watcher_total 1",
+            r#"etcd_server_client_requests_total{type="unary",client_api_version="unknown"} 2"#,
+            r#"etcd_server_client_requests_total{type="unary",client_api_version="3.6"} 2"#,
+            r#"etcd_server_client_requests_total{type="stream",client_api_version="3.6"} 1"#,
+            r#"grpc_server_started_total{grpc_type="unary",grpc_service="etcdserverpb.Maintenance",grpc_method="Hash"} 2"#,
+        ] {
+            wait_for_metric(&cluster, line);
+        }
+    });
+}
