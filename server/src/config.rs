@@ -5,7 +5,9 @@
 //! type instead.
 
 mod address;
+pub(crate) mod endpoints;
 mod error;
+mod etcd;
 mod etcd_variables;
 mod file;
 mod flags;
@@ -24,7 +26,9 @@ use raftkv_raft as raft;
 use raftkv_tls::{ClientCertificates, TlsFiles};
 
 pub use address::{HostPort, InvalidAddress};
+use endpoints::{Endpoint, Endpoints, first_tcp};
 pub use error::ConfigError;
+pub use etcd::{EtcdSettings, InvalidEtcdSetting};
 pub use flags::{
     AskClients, Command, DevFlags, Flags, LogFlags, LogFormat, LogLevel, RecoverFlags, RestoreFlags,
     StorageFlags, TlsFlags, parse,
@@ -32,7 +36,8 @@ pub use flags::{
 pub(crate) use invocation::grammar;
 pub use invocation::{Describe, Invocation};
 pub use limit_flags::LimitFlags;
-pub use node_trust::NodeTrustFlags;
+pub use node_trust::{NodeTrustFlags, Switch, TlsVersion};
+pub(crate) use peers::parse as other_nodes;
 pub(crate) use settings::{Setting, Source, VARIABLE_PREFIX};
 pub use settings::{Settings, Variables};
 
@@ -232,30 +237,30 @@ impl Config {
     /// # Errors
     /// When required flags are missing, or flags are malformed or contradict each other.
     pub fn from_flags(flags: &Flags) -> Result<Config, ConfigError> {
+        Config::with_trust(flags, &NodeTrustFlags::default())
+    }
+
+    fn with_trust(flags: &Flags, trust: &NodeTrustFlags) -> Result<Config, ConfigError> {
         let id = flags.id.as_deref().ok_or(ConfigError::NoId)?;
         let name = peers::name(id)?;
-        let tls = tls(flags)?;
-        // Without TLS, an address without a host is loopback: unprotected ports are not reachable from other
-        // machines.
-        let anywhere = if tls.is_some() { "::" } else { "127.0.0.1" };
-        let listen = match &flags.listen {
-            Some(text) => address::parse_own("--listen", text)?.or(anywhere),
-            None => {
-                peers::by_convention(&name).ok_or_else(|| ConfigError::NoListen { name: name.clone() })?
-            }
-        };
+        let tls = tls(flags, trust)?;
+        let endpoints = Endpoints::from_flags(flags, &name)?;
+        let listen = endpoints.listen[0].clone();
         let access_without_tls = flags.tls.access.clone().filter(|_| tls.is_none());
-        if access_without_tls.is_some() && !listen.is_loopback() {
+        let is_open =
+            !trust.has_peer_tls(tls.is_some()) && !endpoints.listen.iter().all(HostPort::is_loopback);
+        if flags.tls.access.is_some() && is_open {
             return Err(ConfigError::AccessWithoutAuthority);
         }
-        let own_address = |flag, text: &Option<String>| {
-            let address = text.as_deref().map(|text| address::parse_own(flag, text));
-            address.map(|address| Ok(address?.or(anywhere))).transpose()
-        };
-        let http = own_address("--http", &flags.http)?;
-        let probes = own_address("--probes", &flags.probes)?;
-        refuse_shared_ports(&listen, http.as_ref(), probes.as_ref())?;
-        let advertise = reachable("--advertise", flags.advertise.as_deref())?;
+        if !endpoints.join.is_empty() && !flags.peers.is_empty() {
+            return Err(ConfigError::JoinAndPeers);
+        }
+        let first = |list: &[Endpoint]| first_tcp(list).and_then(Endpoint::tcp).cloned();
+        let (http, probes) = (first(&endpoints.http), first(&endpoints.probes));
+        let advertise = optional_address("--advertise", flags.advertise.as_deref())?;
+        if let Some(address) = &advertise {
+            endpoints::check_reachable("--advertise", address)?;
+        }
         if advertise.is_none() && listen.is_unspecified() {
             return Err(ConfigError::UnreachableListen { listen });
         }
@@ -270,14 +275,14 @@ impl Config {
         let retention = retention(&flags.storage);
         Ok(Config {
             peers: peers::parse(&flags.peers, &name, &own)?,
-            join: join(flags)?,
+            join: endpoints.join.first().cloned(),
             tls,
             access_without_tls,
             data_dir: flags
                 .data_dir
                 .clone()
                 .unwrap_or_else(|| Config::default_data_dir(&name.0)),
-            advertise_http: reachable("--advertise-http", flags.advertise_http.as_deref())?,
+            advertise_http: first(&endpoints.advertise_http).filter(|address| !address.is_unspecified()),
             name,
             listen,
             http,
@@ -328,27 +333,6 @@ fn leader_wait(election_timeout: Duration) -> Duration {
     (election_timeout * 5 / 2).clamp(Bounds::default().leader_wait, MOST_LEADER_WAIT)
 }
 
-/// Rejects listeners with the same port: this server itself would have taken the port of the second one.
-fn refuse_shared_ports(
-    listen: &HostPort,
-    http: Option<&HostPort>,
-    probes: Option<&HostPort>,
-) -> Result<(), ConfigError> {
-    let (listen, http, probes) = (("--listen", Some(listen)), ("--http", http), ("--probes", probes));
-    for ((first, one), (second, other)) in [(listen, http), (listen, probes), (http, probes)] {
-        if let (Some(one), Some(other)) = (one, other)
-            && one.collides_with(other)
-        {
-            return Err(ConfigError::SharedPort {
-                first,
-                second,
-                address: other.clone(),
-            });
-        }
-    }
-    Ok(())
-}
-
 fn leader_leases(max_drift_ppm: Option<u32>) -> raft::LeaderLeases {
     max_drift_ppm.map_or(raft::LeaderLeases::Off, |max_clock_drift_ppm| {
         raft::LeaderLeases::On { max_clock_drift_ppm }
@@ -380,7 +364,7 @@ fn optional_address(flag: &'static str, text: Option<&str>) -> Result<Option<Hos
     text.map(|text| address::parse(flag, text)).transpose()
 }
 
-fn tls(flags: &Flags) -> Result<Option<TlsConfig>, ConfigError> {
+fn tls(flags: &Flags, trust: &NodeTrustFlags) -> Result<Option<TlsConfig>, ConfigError> {
     let TlsFlags {
         tls_cert,
         tls_key,
@@ -400,7 +384,9 @@ fn tls(flags: &Flags) -> Result<Option<TlsConfig>, ConfigError> {
     let has_others = !flags.peers.is_empty() || flags.join.is_some();
     let clients = match (tls_client_certificates, tls_ca) {
         (Some(AskClients::Required), None) => return Err(ConfigError::NoAuthority),
-        (_, None) if has_others => return Err(ConfigError::NoAuthorityForNodes),
+        (_, None) if has_others && !trust.has_separate_ports() => {
+            return Err(ConfigError::NoAuthorityForNodes);
+        }
         (Some(AskClients::Optional), _) | (None, None) => ClientCertificates::Optional,
         (Some(AskClients::Required) | None, Some(_)) => ClientCertificates::Required,
     };
@@ -415,32 +401,6 @@ fn tls(flags: &Flags) -> Result<Option<TlsConfig>, ConfigError> {
         clients,
         access: access.clone(),
     }))
-}
-
-/// Address of the member to send join requests to.
-fn join(flags: &Flags) -> Result<Option<HostPort>, ConfigError> {
-    let Some(join) = &flags.join else {
-        return Ok(None);
-    };
-    let join = address::parse_other("--join", join)?.or("127.0.0.1");
-    if !flags.peers.is_empty() {
-        return Err(ConfigError::JoinAndPeers);
-    }
-    if join.is_unspecified() || join.port == 0 {
-        return Err(ConfigError::UselessJoin { join });
-    }
-    Ok(Some(join))
-}
-
-/// Parses an address to announce to others, which must have a usable host and port.
-fn reachable(flag: &'static str, text: Option<&str>) -> Result<Option<HostPort>, ConfigError> {
-    let address = optional_address(flag, text)?;
-    match address {
-        Some(address) if address.host.is_empty() || address.is_unspecified() || address.port == 0 => {
-            Err(ConfigError::UnreachableAdvertise { flag, address })
-        }
-        other => Ok(other),
-    }
 }
 
 #[cfg(test)]

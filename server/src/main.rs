@@ -3,10 +3,10 @@
 use std::ffi::OsStr;
 use std::process::ExitCode;
 
-use raftkv_server::config::{Config, Invocation};
+use raftkv_server::config::Invocation;
 use raftkv_server::{
-    DescribeError, ServerError, end_process_on_panic, flush_logging, init_logging, log_last_words,
-    name_log_lines, run_command, run_describe, run_invocation,
+    DescribeError, EtcdError, ServerError, end_process_on_panic, flush_logging, init_logging, log_last_words,
+    name_log_lines, run_command, run_describe, run_etcd, run_invocation,
 };
 use tikv_jemallocator::Jemalloc;
 
@@ -32,7 +32,15 @@ fn main() -> ExitCode {
         tracing::warn!("{warning}");
     }
     let status = match &invocation.describe {
-        None => exit_status(&invocation, start(&invocation)),
+        None => match start(&invocation) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(EtcdError::Server(error)) => exit_status(&invocation, Err(error)),
+            Err(error @ EtcdError::Setting(_)) => {
+                fail(&invocation, &error);
+                ExitCode::from(USAGE)
+            }
+            Err(error) => fail(&invocation, &error),
+        },
         Some(describe) => match run_describe(describe, &invocation) {
             Ok(()) => ExitCode::SUCCESS,
             Err(DescribeError::Check(error)) => exit_status(&invocation, Err(error)),
@@ -43,13 +51,13 @@ fn main() -> ExitCode {
     status
 }
 
-fn start(invocation: &Invocation) -> Result<(), ServerError> {
+fn start(invocation: &Invocation) -> Result<(), EtcdError> {
     let flags = &invocation.flags;
     if let Some(command) = &flags.command {
-        command.check()?;
-        return run_command(command, flags);
+        command.check().map_err(ServerError::from)?;
+        return Ok(run_command(command, flags)?);
     }
-    let config = Config::from_flags(flags)?;
+    let config = invocation.config().map_err(ServerError::from)?;
     name_log_lines(&config.name);
     let others = invocation.settings.beyond_flags().map(Into::into);
     let arguments: Vec<_> = std::env::args_os().skip(1).chain(others).collect();
@@ -59,7 +67,10 @@ fn start(invocation: &Invocation) -> Result<(), ServerError> {
         data = %std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone()).display(),
         "opening the data directory"
     );
-    run_invocation(invocation, &config)
+    match &invocation.etcd {
+        Some(etcd) => run_etcd(invocation, etcd, config),
+        None => Ok(run_invocation(invocation, &config)?),
+    }
 }
 
 fn exit_status(invocation: &Invocation, outcome: Result<(), ServerError>) -> ExitCode {

@@ -24,6 +24,9 @@ pub use layout::{Field, Layout};
 pub use request::{Decoded, MAX_LIST_ELEMENTS};
 pub use status::{COMPACTED, Code, Status};
 
+/// The version of etcd whose API is served. Clients parse it, so it has only digits and two dots.
+pub const VERSION: &str = "3.6.14";
+
 /// A message with both encodings.
 pub trait Message: prost::Message + Json + Default + 'static {}
 

@@ -28,6 +28,18 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     PROVIDER.clone()
 }
 
+/// The algorithms of [`provider`], with only these cipher suites of TLS 1.2.
+pub(crate) fn with_tls12_suites(names: &[String]) -> Arc<CryptoProvider> {
+    let mut provider = CryptoProvider::clone(&provider());
+    provider.cipher_suites.retain(|suite| {
+        let own = suite.suite().as_str().unwrap_or_default();
+        // Go also knows the suites of ChaCha20 without their hash.
+        let is_named = |name: &str| own == name || own.strip_suffix("_SHA256") == Some(name);
+        suite.tls13().is_some() || names.iter().any(|name| is_named(name.trim()))
+    });
+    Arc::new(provider)
+}
+
 /// Loads the key, and checks that it belongs to the certificate.
 pub(crate) fn certified_key(identity: &Identity) -> Result<Arc<SingleCertAndKey>, Error> {
     let key = provider()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
@@ -13,7 +14,7 @@ use tokio::net::TcpStream;
 
 use crate::files::{Identity, Material, authorities};
 use crate::holder::{Subject, excludes_servers, is_for_both_ends};
-use crate::provider::{WithStandIns, certified_key, provider};
+use crate::provider::{WithStandIns, certified_key, provider, with_tls12_suites};
 use crate::reload::{Reload, Reloading};
 use crate::stand_in::stand_in;
 use crate::{HandshakeError, Stream, TlsError, TlsFiles};
@@ -102,6 +103,21 @@ impl ServerTls {
         clients: ClientCertificates,
         peers: Peers,
     ) -> Result<ServerTls, TlsError> {
+        ServerTls::with_suites(files, clients, peers, None)
+    }
+
+    /// Like [`ServerTls::with_peers`]. HTTP connections with TLS 1.2 use only the cipher suites with these IANA
+    /// names; `None`: all. Without any that is implemented, they need TLS 1.3.
+    ///
+    /// # Errors
+    /// As for [`ServerTls::new`].
+    pub fn with_suites(
+        files: TlsFiles,
+        clients: ClientCertificates,
+        peers: Peers,
+        tls12_suites: Option<Vec<String>>,
+    ) -> Result<ServerTls, TlsError> {
+        let http = tls12_suites.map_or_else(provider, |names| with_tls12_suites(&names));
         let also = match &peers {
             Peers::Separate(path) => Some(path.clone()),
             Peers::Shared | Peers::Absent => None,
@@ -110,7 +126,9 @@ impl ServerTls {
             return Err(TlsError::NoAuthority);
         }
         Ok(ServerTls {
-            reloading: Reloading::new(files, also, move |files, read| node(files, read, clients, &peers))?,
+            reloading: Reloading::new(files, also, move |files, read| {
+                node(files, read, clients, &peers, &http)
+            })?,
         })
     }
 
@@ -320,6 +338,7 @@ fn node(
     read: &Material,
     clients: ClientCertificates,
     peers: &Peers,
+    http: &Arc<CryptoProvider>,
 ) -> Result<Node, TlsError> {
     let Some(identity) = &read.identity else {
         return Err(TlsError::HalfIdentity);
@@ -352,8 +371,8 @@ fn node(
         .as_ref()
         .map(|nodes| dialler(files, read, Some(identity), &nodes.roots, NATIVE_VERSIONS));
     Ok(Node {
-        accept: acceptor(files, identity, judge.clone(), NATIVE_VERSIONS)?,
-        accept_http: acceptor(files, identity, judge.clone(), HTTP_VERSIONS)?,
+        accept: acceptor(files, identity, judge.clone(), provider(), NATIVE_VERSIONS)?,
+        accept_http: acceptor(files, identity, judge.clone(), http.clone(), HTTP_VERSIONS)?,
         dial: dial.transpose()?.map(Arc::new),
         authorities: nodes,
         judge,
@@ -385,9 +404,10 @@ fn acceptor(
     files: &TlsFiles,
     identity: &Identity,
     judge: Option<Arc<dyn ClientCertVerifier>>,
+    provider: Arc<CryptoProvider>,
     versions: Versions,
 ) -> Result<Arc<ServerConfig>, TlsError> {
-    let builder = ServerConfig::builder_with_provider(provider())
+    let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
         .map_err(|error| files.unusable(error))?;
     let builder = match judge {

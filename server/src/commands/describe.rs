@@ -26,7 +26,7 @@ pub fn run_describe(describe: &Describe, invocation: &Invocation) -> Result<(), 
     let program = invocation.program;
     match describe {
         Describe::Config { check } => {
-            let config = Config::from_flags(&invocation.flags);
+            let config = invocation.config();
             let settings = invocation.settings.all.iter();
             let lines: String = settings
                 .map(|setting| line(setting, config.as_ref().ok()))

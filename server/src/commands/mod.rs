@@ -3,6 +3,7 @@
 //! ```text
 //! describe.rs          `server config`, `completions` and `man`, defined in `config/invocation.rs`
 //! dev.rs, dev_plan.rs  `server dev`: a local cluster
+//! etcd.rs              `server etcd`: a node with the settings of etcd, defined in `config/etcd.rs`
 //! recover.rs           `server recover`: a new cluster from the data directory of one node
 //! restore.rs           `server restore`: a new cluster from a backup
 //! ```
@@ -10,10 +11,12 @@
 mod describe;
 mod dev;
 mod dev_plan;
+mod etcd;
 pub(crate) mod recover;
 mod restore;
 
 pub use describe::{DescribeError, run_describe};
+pub use etcd::{EtcdError, run_etcd};
 
 use crate::config::{Command, Flags};
 use crate::error::ServerError;

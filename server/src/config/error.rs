@@ -89,7 +89,7 @@ pub enum ConfigError {
     )]
     UselessJoin { join: HostPort },
     #[error(
-        "--tls-cert and --tls-key go together, and --tls-ca and --tls-client-certificates go with them: name this node's certificate and its key, both as PEM files (`kvctl certificate node NAME --host HOST` makes them)"
+        "--tls-cert and --tls-key go together, and --tls-ca and --tls-client-certificates go with them: name this node's certificate and its key, both as PEM files (`kvctl certificate node NAME --host HOST` makes them). Addresses with https and the other --tls flags need them too; --tls-peer-cert needs --tls-peer-key, and excludes --tls-peers off"
     )]
     HalfIdentity,
     #[error(
@@ -99,7 +99,7 @@ pub enum ConfigError {
     NoAuthority,
     #[error(
         "nodes prove to each other that they are nodes: name the authority that signed their certificates with --tls-ca \
-         (beside --tls-peer-ca, it names the authority of clients)"
+         (beside --tls-peer-ca, it names the authority of clients), or with --tls-peer-ca for --tls-peer-cert"
     )]
     NoAuthorityForNodes,
     #[error(

@@ -47,7 +47,7 @@ pub(super) fn warnings(variables: &Variables) -> impl Iterator<Item = String> {
             Some(_) | None => return None,
         };
         Some(format!(
-            "the variable {name} of etcd does not protect this node: {advice}"
+            "the variable {name} of etcd does not protect this node: {advice}; the subcommand `etcd` reads such variables"
         ))
     })
 }

@@ -48,7 +48,7 @@ pub(super) fn read(path: &Path, definitions: &[Arg]) -> Result<Vec<Setting>, Set
     Ok(settings)
 }
 
-fn read_text(path: &Path) -> io::Result<String> {
+pub(super) fn read_text(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
     let problem = if bytes.len() as u64 > MAX_BYTES {

@@ -34,7 +34,8 @@ pub struct Flags {
     pub id: Option<String>,
 
     /// Address of the HTTP API. Without a host (:8080) it is reachable from this machine only; [::]:8080 is
-    /// every interface. Default: no HTTP API.
+    /// every interface. Several addresses are separated by commas; each can begin with http:// or https:// to
+    /// choose TLS, or be unix://PATH or unixs://PATH. Default: no HTTP API.
     #[allow(
         rustdoc::broken_intra_doc_links,
         reason = "the help shows this text, in which [::] is an address"
@@ -42,12 +43,14 @@ pub struct Flags {
     #[arg(long, value_name = "[HOST]:PORT")]
     pub http: Option<String>,
 
-    /// Address of a separate listener for /healthz, /readyz and /metrics only, always without TLS: for
-    /// orchestrators and monitoring systems that have no certificate. They are served at --http, too.
+    /// Address of a separate listener for /healthz, /readyz and /metrics only: for orchestrators and
+    /// monitoring systems that have no certificate. They are served at --http, too. It takes a list like
+    /// --http, but uses TLS only after https:// or unixs://.
     #[arg(long, value_name = "[HOST]:PORT")]
     pub probes: Option<String>,
 
-    /// Address to listen on for other nodes and native clients (one port for both).
+    /// Address to listen on for other nodes and native clients (one port for both). Several addresses are
+    /// separated by commas; the first is announced.
     #[arg(long, value_name = "[HOST]:PORT")]
     pub listen: Option<String>,
 
@@ -57,8 +60,8 @@ pub struct Flags {
     #[arg(long, value_name = "LIST")]
     pub peers: Vec<String>,
 
-    /// Join a running cluster instead of bootstrapping one: the --listen address of any member. The node
-    /// waits until it is admitted with `kvctl member add NAME`, or with `kvctl member replace NAME` in place
+    /// Join a running cluster instead of bootstrapping one: the --listen address of any member, or of
+    /// several, separated by commas. The node waits until it is admitted with `kvctl member add NAME`, or with `kvctl member replace NAME` in place
     /// of a lost member. Ignored once this node is a member.
     #[arg(long, value_name = "HOST:PORT")]
     pub join: Option<String>,
@@ -71,7 +74,8 @@ pub struct Flags {
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
 
-    /// HTTP address to announce to clients, if they can not reach --http.
+    /// HTTP address to announce to clients, if they can not reach --http. A list of URLs appears unchanged in
+    /// the member list of the etcd API.
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise_http: Option<String>,
 

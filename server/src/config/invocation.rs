@@ -10,7 +10,7 @@ use clap_complete::Shell;
 
 use super::flags::{Flags, all_flags, double_dashes};
 use super::settings::{self, Settings, Variables};
-use super::{LimitFlags, NodeTrustFlags};
+use super::{Config, ConfigError, EtcdSettings, LimitFlags, NodeTrustFlags, etcd};
 
 /// Name of the program in packages and images.
 const INSTALLED_NAME: &str = "raftkv";
@@ -62,6 +62,8 @@ pub struct Invocation {
     pub limits: LimitFlags,
     /// Source of each value. Empty for subcommands that read only their own flags.
     pub settings: Settings,
+    /// Further settings of `server etcd`; `None`: the program runs with its own flags.
+    pub etcd: Option<EtcdSettings>,
 }
 
 impl Invocation {
@@ -72,9 +74,27 @@ impl Invocation {
     /// exits correctly in all cases.
     pub fn read(arguments: Vec<OsString>, variables: &Variables) -> Result<Invocation, clap::Error> {
         let program = match arguments.first() {
-            Some(path) if Path::new(path).ends_with(INSTALLED_NAME) => INSTALLED_NAME,
+            Some(path)
+                if [INSTALLED_NAME, etcd::NAME]
+                    .iter()
+                    .any(|name| Path::new(path).ends_with(name)) =>
+            {
+                INSTALLED_NAME
+            }
             Some(_) | None => "server",
         };
+        if let Some(arguments) = etcd::arguments(&arguments) {
+            let (settings, etcd) = etcd::read(arguments, variables)?;
+            return Ok(Invocation {
+                program,
+                describe: None,
+                flags: settings.flags()?,
+                node_trust: settings.flags()?,
+                limits: settings.flags()?,
+                settings,
+                etcd: Some(etcd),
+            });
+        }
         let typed = grammar(program).try_get_matches_from(double_dashes(arguments))?;
         let describes = typed.subcommand_name().is_some_and(Describe::has_subcommand);
         let describe = describes.then(|| Describe::from_arg_matches(&typed));
@@ -100,7 +120,16 @@ impl Invocation {
             node_trust: settings.flags()?,
             limits: settings.flags()?,
             settings,
+            etcd: None,
         })
+    }
+
+    /// Derives the settings of a node, like [`Config::from_flags`] but from all flags.
+    ///
+    /// # Errors
+    /// When required flags are missing, or flags are malformed or contradict each other.
+    pub fn config(&self) -> Result<Config, ConfigError> {
+        Config::with_trust(&self.flags, &self.node_trust)
     }
 }
 
@@ -118,6 +147,7 @@ pub(crate) fn grammar(program: &'static str) -> clap::Command {
     let examples = node.get_after_help().map(ToString::to_string).unwrap_or_default();
     node.after_help(examples.replace("    server ", &format!("    {program} ")))
         .arg(&file)
+        .subcommand(etcd::grammar())
         .subcommands(describe.get_subcommands())
         .mut_subcommand("config", |config| config.arg(file).args(settings::definitions()))
 }

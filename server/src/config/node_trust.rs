@@ -1,10 +1,10 @@
-//! Flags that select the certificates of nodes. They are no part of [`Flags`](super::Flags) and [`Config`],
-//! because a new field would break the programs that construct those.
+//! Flags that select the certificates of nodes and refine TLS. They are no part of [`Flags`](super::Flags) and
+//! [`Config`], because a new field would break the programs that construct those.
 
 use std::path::PathBuf;
 
-use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueEnum};
 
 use super::{Config, ConfigError};
 
@@ -13,8 +13,8 @@ use super::{Config, ConfigError};
 #[command(next_help_heading = "TLS")]
 #[non_exhaustive]
 pub struct NodeTrustFlags {
-    /// Certificate authorities that sign only nodes (PEM), including --tls-cert. Certificates of --tls-ca are
-    /// then never nodes.
+    /// Certificate authorities that sign only nodes (PEM), including --tls-peer-cert or else --tls-cert.
+    /// Certificates of --tls-ca are then never nodes.
     #[arg(long, value_name = "FILE")]
     pub tls_peer_ca: Option<PathBuf>,
 
@@ -22,15 +22,105 @@ pub struct NodeTrustFlags {
     /// Default: the certificates of members and joining nodes
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
     pub tls_node_names: Vec<String>,
+
+    /// Separate certificate for the port of --listen and for connections to other nodes (PEM). --tls-cert then
+    /// serves only --http, where no certificate has the rights of a node.
+    #[arg(long, value_name = "FILE")]
+    pub tls_peer_cert: Option<PathBuf>,
+
+    /// Private key of --tls-peer-cert (PEM).
+    #[arg(long, value_name = "FILE")]
+    pub tls_peer_key: Option<PathBuf>,
+
+    /// Certificate revocation lists for the port of --tls-peer-cert (PEM), one for each authority.
+    #[arg(long, value_name = "FILE")]
+    pub tls_peer_crl: Option<PathBuf>,
+
+    /// With off, --tls-cert serves only --http, and the port of --listen has no TLS. Default: on
+    #[arg(long, value_enum, value_name = "SWITCH")]
+    pub tls_peers: Option<Switch>,
+
+    /// Whether the common name of a client's certificate is its user name. Default: on
+    #[arg(long, value_enum, value_name = "SWITCH")]
+    pub tls_certificate_users: Option<Switch>,
+
+    /// Lowest version of TLS at --http. The port of --listen always uses 1.3. Default: 1.2
+    #[arg(long, value_enum, value_name = "VERSION")]
+    pub tls_min_version: Option<TlsVersion>,
+
+    /// Cipher suites of TLS 1.2 to allow at --http, by their IANA names and separated by commas. Default: those
+    /// with ECDHE and AES-GCM or ChaCha20, which are all that raftkv has
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
+    pub tls_cipher_suites: Vec<String>,
+}
+
+/// Value of a flag that turns something on or off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[allow(missing_docs)]
+pub enum Switch {
+    On,
+    Off,
+}
+
+/// A version of TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[allow(missing_docs)]
+#[non_exhaustive]
+pub enum TlsVersion {
+    #[value(name = "1.2")]
+    V1_2,
+    #[value(name = "1.3")]
+    V1_3,
 }
 
 impl NodeTrustFlags {
-    /// Refuses these flags on a node that checks no certificates.
+    /// Returns whether `--tls-cert` is only for the HTTP port.
+    pub(crate) fn has_separate_ports(&self) -> bool {
+        self.tls_peer_cert.is_some() || self.tls_peers == Some(Switch::Off)
+    }
+
+    /// Returns whether the native port uses TLS. `has_certificate`: `--tls-cert` is set.
+    pub(crate) fn has_peer_tls(&self, has_certificate: bool) -> bool {
+        self.tls_peer_cert.is_some() || (has_certificate && !self.has_separate_ports())
+    }
+
+    /// The allowed cipher suites of TLS 1.2; `None`: all.
+    pub(crate) fn tls12_suites(&self) -> Option<Vec<String>> {
+        match self.tls_min_version {
+            Some(TlsVersion::V1_3) => Some(Vec::new()),
+            Some(TlsVersion::V1_2) | None => {
+                Some(self.tls_cipher_suites.clone()).filter(|list| !list.is_empty())
+            }
+        }
+    }
+
+    /// Refuses flags that would have no effect, and nodes that could not check each other.
     pub(crate) fn check(&self, config: &Config) -> Result<(), ConfigError> {
-        let is_set = self.tls_peer_ca.is_some() || !self.tls_node_names.is_empty();
-        match config.tls.as_ref().and_then(|tls| tls.files.authorities.as_ref()) {
-            None if is_set => Err(ConfigError::NoAuthorityForNodes),
-            _ => Ok(()),
+        let has_own = self.tls_peer_cert.is_some();
+        let has_peer_tls = self.has_peer_tls(config.tls.is_some());
+        let refines_clients = self.tls12_suites().is_some() || self.tls_certificate_users.is_some();
+        if has_own != self.tls_peer_key.is_some()
+            || (self.tls_peer_crl.is_some() && !has_own)
+            || self
+                .tls_peers
+                .is_some_and(|switch| (switch == Switch::On) != has_peer_tls)
+            || (refines_clients && config.tls.is_none())
+        {
+            return Err(ConfigError::HalfIdentity);
+        }
+        let of_clients = config
+            .tls
+            .as_ref()
+            .is_some_and(|tls| tls.files.authorities.is_some());
+        let has_authority = has_peer_tls && (of_clients || (has_own && self.tls_peer_ca.is_some()));
+        let has_others = !config.peers.is_empty() || config.join.is_some();
+        let needs_authority = self.tls_peer_ca.is_some()
+            || !self.tls_node_names.is_empty()
+            || self.tls_peer_crl.is_some()
+            || (has_own && has_others);
+        match needs_authority && !has_authority {
+            true => Err(ConfigError::NoAuthorityForNodes),
+            false => Ok(()),
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn by_convention(name: &NodeName) -> Option<HostPort> {
 
 /// Parses the other nodes of `--peers` and sorts them by name. The list may contain this node, with its real
 /// address.
-pub(super) fn parse(
+pub(crate) fn parse(
     lists: &[String],
     own_name: &NodeName,
     own_address: &Address,

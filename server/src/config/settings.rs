@@ -33,7 +33,12 @@ const ALTERNATIVES: [&str; 2] = ["peers", "join"];
 pub(crate) enum Source {
     Flag,
     Variable(String),
-    File { path: PathBuf, line: usize },
+    File {
+        path: PathBuf,
+        line: usize,
+    },
+    /// The translation of this setting of etcd.
+    Etcd(String),
     Default,
 }
 
@@ -43,6 +48,7 @@ impl fmt::Display for Source {
             Source::Flag => to.write_str("flag"),
             Source::Variable(name) => write!(to, "variable {name}"),
             Source::File { path, line } => write!(to, "{}:{line}", path.display()),
+            Source::Etcd(origin) => to.write_str(origin),
             Source::Default => to.write_str("default"),
         }
     }
@@ -158,6 +164,36 @@ impl Settings {
             all: all.collect::<Result<_, _>>()?,
             unknown_variables: unknown_variables(&definitions, variables),
             warnings: warnings.chain(etcd_variables::warnings(variables)).collect(),
+        })
+    }
+
+    /// Completes the translated settings of etcd. Variables of raftkv set what etcd has no flag for, and override
+    /// its `defaults`. They cannot change the identity, addresses or TLS of the node.
+    pub(super) fn of_etcd(
+        translated: Vec<Setting>,
+        defaults: Vec<Setting>,
+        variables: &Variables,
+    ) -> Result<Settings, SettingsError> {
+        let definitions = definitions();
+        let is_of_etcd = |setting: &Setting| {
+            let names = ["id", "data-dir", "http", "probes", "listen", "peers", "join"];
+            names.contains(&&*setting.name)
+                || ["advertise", "tls-"]
+                    .iter()
+                    .any(|start| setting.name.starts_with(start))
+        };
+        let set = definitions.iter().filter_map(|flag| of_variable(flag, variables));
+        let set = set.filter(|setting| !setting.text().is_empty() || needs_value(&setting.name, false));
+        let (unused, set): (Vec<_>, Vec<_>) = set.partition(is_of_etcd);
+        let warnings = unused
+            .iter()
+            .map(|setting| format!("the {} is ignored: use the flags of etcd", setting.source));
+        let sources = [translated, set, defaults];
+        let all = definitions.iter().map(|definition| select(definition, &sources));
+        Ok(Settings {
+            all: all.collect::<Result<_, _>>()?,
+            unknown_variables: unknown_variables(&definitions, variables),
+            warnings: warnings.collect(),
         })
     }
 

@@ -44,12 +44,10 @@ mod websocket;
 
 pub(crate) use ending::is_waiting_call;
 pub(crate) use methods::Route;
+use raftkv_etcd::VERSION;
 pub(crate) use reply::EndsWithClient;
 pub(crate) use session::{Service, Settings};
 pub(crate) use websocket::{AfterUpgrade, is_upgrade};
-
-/// The version of etcd whose API is served. Clients parse it, so it has only digits and two dots.
-const VERSION: &str = "3.6.14";
 
 /// [`VERSION`] without its patch level.
 const CLUSTER_VERSION: &str = "3.6.0";

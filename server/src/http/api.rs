@@ -24,7 +24,7 @@ use crate::access::{AccessFile, Admitted, Grants};
 use crate::config::LimitFlags;
 use crate::metrics;
 use crate::runtime::NodeHandle;
-use crate::transport::Tls;
+use crate::transport::PortTls;
 
 /// The context of the handlers.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ pub(super) struct Api {
     pub(super) counts: Counts,
     pub(super) survey: Arc<LatestSurvey>,
     pub(super) undo_plans: Arc<UndoPlans>,
-    pub(super) tls: Option<Arc<Tls>>,
+    pub(super) tls: PortTls,
     pub(super) access: Option<Arc<AccessFile>>,
     /// Permits for watches, fewer than connections: a watch keeps its connection for ever.
     pub(super) watches: Arc<Semaphore>,
@@ -117,7 +117,7 @@ impl Api {
     /// The metrics of this node in the Prometheus text format.
     pub(super) async fn metrics(&self) -> Result<String, Failure> {
         let statistics = self.node_handle.statistics(self.request_timeout).await?;
-        let tls = self.tls.as_ref().map(|tls| tls.statistics());
+        let tls = self.tls.statistics();
         let access = self.access.as_ref().map(|file| file.problems());
         Ok(metrics::text(*statistics, self.counts.statistics(tls, access)))
     }

@@ -110,10 +110,10 @@ impl Api {
     }
 
     async fn report_of(&self, member: &Member, own: &Status) -> Report {
-        let tls = self.tls.as_deref();
+        let tls = self.tls.nodes.as_deref();
         let status = in_time(survey::status(member, own.cluster, tls)).await;
         let metrics = match &status {
-            Ok(_) => in_time(survey::metrics(member, tls)).await,
+            Ok(_) => in_time(survey::metrics(member, self.tls.clients.as_deref())).await,
             Err(reason) => Err(reason.clone()),
         };
         let member = member.clone();

@@ -69,6 +69,7 @@ mod read_state;
 mod scrub;
 mod server;
 mod services;
+mod sockets;
 mod tag;
 mod tls;
 mod txn;
@@ -79,6 +80,7 @@ mod write;
 pub(crate) use calls::Served;
 pub(crate) use history::UndoPlans;
 pub(crate) use server::{HttpPort, HttpServer, HttpSettings, SPARE_CONNECTIONS};
+pub(crate) use sockets::{Bound, HttpSocket};
 
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,6 @@
 //! still serves their calls. The *end* follows that of the node, and sends the last answers.
 
 use std::io;
-use std::net::TcpListener as StdListener;
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -12,20 +11,20 @@ use std::time::{Duration, Instant};
 use hyper_util::rt::TokioExecutor;
 use hyper_util::server::conn::auto;
 use raftkv_protocol::Limits;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
 
 use super::api::Api;
 use super::calls::Served;
-use super::connection::{Client, Connection};
+use super::connection::Connection;
 use super::connection_limit::{ConnectionLimit, Slot};
 use super::counts::Counts;
 use super::services::Services;
+use super::sockets::{Accepted, HttpSocket, Sockets};
+use super::tls::Transport;
 use crate::access::AccessFile;
 use crate::config::LimitFlags;
 use crate::runtime::{MAX_WAITING_STREAMS, MemoryBudget, NodeHandle, ReplyBatches, Stop};
-use crate::transport::{FileBudget, Tls, Trust, credentials, socket};
+use crate::transport::{FileBudget, PortTls, Tls, Trust, credentials};
 
 /// Connections above the limit of a port: health checks are answered on them, other requests are refused as
 /// overloaded.
@@ -48,17 +47,11 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Shortest interval between two warnings that the connection limit is reached.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Time-out of a client that does not read its answer: it is gone, or only occupies a connection.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// Time for clients to finish their calls and to close their connections before the node stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time for requests that are under way when the server stops; the node itself has stopped answering by then.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Pause after a failed accept (mostly too many open files): an immediate retry would only use CPU time.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The settings of the HTTP API.
 #[derive(Clone, Debug)]
@@ -70,8 +63,7 @@ pub(crate) struct HttpSettings {
     /// Time-out of a request's body: the request is refused if it is not complete by then.
     pub(crate) body_timeout: Duration,
     pub(crate) undo_plans: Arc<super::UndoPlans>,
-    /// `None`: connections do not use TLS.
-    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) tls: PortTls,
     /// `None`: every client may do everything.
     pub(crate) access: Option<Arc<AccessFile>>,
 }
@@ -79,7 +71,8 @@ pub(crate) struct HttpSettings {
 /// A port that is served.
 #[derive(Debug)]
 pub(crate) struct HttpPort {
-    pub(crate) listener: StdListener,
+    /// Its addresses, which share the limit of connections.
+    pub(crate) sockets: Vec<HttpSocket>,
     pub(crate) served: Served,
     pub(crate) max_connections: usize,
     /// Budget of open files for its connections.
@@ -110,8 +103,7 @@ impl Drop for Steps {
 }
 
 impl HttpServer {
-    /// Serves on `ports` until stopped. The port for health checks does not use TLS, because their clients
-    /// may have no certificate.
+    /// Serves on `ports` until stopped.
     ///
     /// # Errors
     /// If the system cannot create the thread or its poller.
@@ -146,8 +138,8 @@ impl HttpServer {
         runtime.spawn(answers.pass_on());
         runtime.spawn(api.node_handle.clone().wake_the_node());
         for port in ports {
-            let listener = listen(&runtime, port.listener)?;
-            let tls = api.tls.clone().filter(|_| port.served == Served::All);
+            let _inside = runtime.enter();
+            let sockets = Sockets::new(port.sockets)?;
             // Health checks and metrics are served to the end.
             let stop = if port.served == Served::All { &drain } else { &end };
             let groups = ConnectionGroups::new(
@@ -158,9 +150,9 @@ impl HttpServer {
                 &settings.memory,
             );
             runtime.spawn(serve(
-                listener,
+                sockets,
                 groups,
-                tls,
+                api.tls.clients.clone(),
                 settings.access.clone(),
                 (stop.clone(), end.clone()),
             ));
@@ -194,12 +186,6 @@ impl HttpServer {
             tracing::error!("the HTTP thread had panicked");
         }
     }
-}
-
-fn listen(runtime: &Runtime, listener: StdListener) -> io::Result<TcpListener> {
-    listener.set_nonblocking(true)?;
-    let _inside = runtime.enter();
-    TcpListener::from_std(listener)
 }
 
 /// A group of connections with its limit, and the calls that are answered on them.
@@ -291,7 +277,7 @@ impl ConnectionGroups {
 }
 
 async fn serve(
-    listener: TcpListener,
+    mut sockets: Sockets,
     mut groups: ConnectionGroups,
     tls: Option<Arc<Tls>>,
     access: Option<Arc<AccessFile>>,
@@ -300,8 +286,8 @@ async fn serve(
     let mut listening = stop.guard();
     let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
     loop {
-        let stream = tokio::select! {
-            stream = accept(&listener) => stream,
+        let (stream, has_tls) = tokio::select! {
+            accepted = sockets.accept() => accepted,
             _ = sweep.tick() => {
                 groups.end_overdue();
                 continue;
@@ -319,23 +305,16 @@ async fn serve(
             services: group.services.clone(),
             counts: groups.counts.clone(),
             activity: activity.clone(),
-            client: Client(stream.peer_addr().ok()),
+            client: stream.client(),
             stop: stop.clone(),
             serving: stop.guard(),
         };
-        let (tls, access, open) = (tls.clone(), access.clone(), groups.counts.connection());
+        let tls = has_tls.then(|| tls.clone().expect("an address with TLS has a certificate"));
+        let (access, open) = (access.clone(), groups.counts.connection());
         let task = end.spawn(async move {
-            let ended = match tls {
-                None => {
-                    let credentials = credentials(
-                        (access.as_ref(), connection.services.users()),
-                        None,
-                        None,
-                        connection.client.0,
-                    );
-                    connection.run(stream, credentials).await
-                }
-                Some(tls) => within_tls(&tls, access.as_ref(), stream, connection).await,
+            let ended = match stream {
+                Accepted::Tcp(stream) => run(tls, access.as_ref(), stream, connection).await,
+                Accepted::Unix(stream) => Box::pin(run(tls, access.as_ref(), stream, connection)).await,
             };
             if let Err(error) = ended {
                 tracing::debug!(%error, "an HTTP connection ended early");
@@ -346,15 +325,30 @@ async fn serve(
     }
 }
 
-/// Serves a TLS connection until it ends, or the certificate of the client is revoked.
-async fn within_tls(
-    tls: &Arc<Tls>,
+/// Serves a connection until it ends, or the certificate of the client is revoked.
+async fn run(
+    tls: Option<Arc<Tls>>,
     access: Option<&Arc<AccessFile>>,
-    stream: TcpStream,
+    stream: impl Transport,
     connection: Connection,
 ) -> io::Result<()> {
+    let Some(tls) = &tls else {
+        let credentials = credentials(
+            (access, connection.services.users()),
+            None,
+            None,
+            connection.client.0,
+        );
+        return connection.run(stream, credentials).await;
+    };
     let trust = Trust::begin(Some(tls));
-    let stream = super::tls::accept(stream, tls, connection.http.is_http2_available()).await?;
+    let stream = super::tls::accept(
+        stream,
+        connection.client.0,
+        tls,
+        connection.http.is_http2_available(),
+    )
+    .await?;
     let presented = stream.get_ref().1.peer_certificates().map(Vec::from);
     let credentials = credentials(
         (access, connection.services.users()),
@@ -365,22 +359,5 @@ async fn within_tls(
     tokio::select! {
         ended = connection.run(stream, credentials) => ended,
         error = trust.lost(presented) => Err(error),
-    }
-}
-
-async fn accept(listener: &TcpListener) -> TcpStream {
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                // Without these options the connection is only slower, or is closed later.
-                let _ = socket::configure(&stream);
-                let _ = socket::expect_reader(&stream, ANSWER_TIMEOUT);
-                return stream;
-            }
-            Err(error) => {
-                tracing::warn!(%error, "failed to accept an HTTP connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
     }
 }

@@ -46,7 +46,7 @@ impl Services {
             flags: api.flags,
             request_timeout: api.request_timeout,
             body_timeout: api.body_timeout,
-            has_tls: api.tls.is_some(),
+            has_tls: api.tls.clients.is_some(),
             endless_answers: api.watches.clone(),
             stop: stop.clone(),
             memory: memory.clone(),

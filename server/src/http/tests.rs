@@ -53,7 +53,10 @@ fn node_thread(node: impl Future<Output = ()> + Send + 'static) -> oneshot::Send
 
 fn all(listener: StdListener, max_connections: usize) -> HttpPort {
     HttpPort {
-        listener,
+        sockets: vec![super::HttpSocket {
+            bound: super::Bound::Tcp(listener),
+            has_tls: false,
+        }],
         served: Served::All,
         max_connections,
         files: FileBudget::new(max_connections),
@@ -98,7 +101,7 @@ impl Rote {
             request_timeout: Duration::from_millis(200),
             body_timeout: Duration::from_millis(200),
             undo_plans: super::UndoPlans::new(std::env::temp_dir(), 0),
-            tls: None,
+            tls: Default::default(),
             access: None,
         };
         let server =
@@ -439,7 +442,7 @@ fn a_write_whose_answer_is_lost_is_unknown() {
         request_timeout: Duration::from_secs(5),
         body_timeout: Duration::from_secs(5),
         undo_plans: super::UndoPlans::new(std::env::temp_dir(), 0),
-        tls: None,
+        tls: Default::default(),
         access: None,
     };
     let rote = Rote {

@@ -1,11 +1,13 @@
 //! HTTP connections within TLS.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_tls::HandshakeError;
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -23,19 +25,38 @@ const PROTOCOLS: [&str; 3] = ["h2", "http/1.1", "http/1.0"];
 /// The answer to plain HTTP. Without it curl and browsers would report a broken connection.
 const PLAIN_REFUSED: &str = "this port requires TLS: use https://";
 
+/// A connection below TLS.
+pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {
+    fn tcp(&self) -> Option<&TcpStream>;
+}
+
+impl Transport for TcpStream {
+    fn tcp(&self) -> Option<&TcpStream> {
+        Some(self)
+    }
+}
+
+impl Transport for UnixStream {
+    fn tcp(&self) -> Option<&TcpStream> {
+        None
+    }
+}
+
 /// Performs the TLS handshake and checks the certificate of the client.
 ///
 /// # Errors
 /// If the certificate is missing or not accepted, the handshake takes too long, or the client speaks plain
 /// HTTP.
-pub(super) async fn accept(
-    stream: TcpStream,
+pub(super) async fn accept<S: Transport>(
+    stream: S,
+    from: Option<SocketAddr>,
     tls: &Tls,
     offers_http2: bool,
-) -> io::Result<TlsStream<TcpStream>> {
+) -> io::Result<TlsStream<S>> {
     let accept = async {
-        refuse_plain(&stream).await?;
-        let from = stream.peer_addr().ok();
+        if let Some(tcp) = stream.tcp() {
+            refuse_plain(tcp).await?;
+        }
         let mut config = tls.node().acceptor();
         if offers_http2 {
             Arc::make_mut(&mut config).alpn_protocols = PROTOCOLS.map(Vec::from).to_vec();

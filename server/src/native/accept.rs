@@ -1,7 +1,9 @@
 //! Accepts native connections and starts their handshake.
 
+use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
 use raftkv_tls::{HandshakeError as TlsFailure, Stream};
@@ -42,10 +44,16 @@ impl ListenerContext {
 
 /// Accepts connections until the node's thread ends. Clients share the budget `files` with those of the other
 /// ports.
-pub(crate) async fn accept(listener: TcpListener, files: FileBudget, shared: Rc<ListenerContext>) {
+pub(crate) async fn accept(mut listeners: Vec<TcpListener>, files: FileBudget, shared: Rc<ListenerContext>) {
     let limit = ConnectionLimit::new(shared.context.bounds.max_connections, files);
     loop {
-        let stream = match listener.accept().await {
+        // The listeners take turns, so that a busy one does not starve the others.
+        listeners.rotate_left(1);
+        let accepted = poll_fn(|context| {
+            let mut polls = listeners.iter().map(|listener| listener.poll_accept(context));
+            polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        });
+        let stream = match accepted.await {
             Ok((stream, _)) => stream,
             Err(error) => {
                 tracing::warn!(%error, "failed to accept a connection");
@@ -74,6 +82,7 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
     let context = &shared.context;
     let deadline = Instant::now() + context.bounds.handshake_timeout;
     let trust = Trust::begin(context.tls.as_ref());
+    let client_trust = Trust::begin(context.ports.only_for_clients());
     let accepted = tokio::time::timeout_at(deadline, accept_within(tcp, context)).await;
     let stream = accepted
         .unwrap_or(Err(HandshakeError::TooSlow))
@@ -94,6 +103,13 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
         Err(error) => return Err(handshake::invalid(error)),
     };
     slot.greeted();
+    let is_node = credentials
+        .credentials
+        .certificate
+        .as_ref()
+        .is_some_and(|certificate| certificate.is_node);
+    let is_client = matches!(speaks, Speaks::Client(_)) && !is_node;
+    let client_trust_lost = client_trust.lost(presented.clone().filter(|_| is_client));
     let trust_lost = trust.lost(presented);
     let needed = match speaks {
         Speaks::Client(_) => None,
@@ -121,6 +137,7 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
     tokio::select! {
         ended = served => ended,
         error = trust_lost => Err(error),
+        error = client_trust_lost => Err(error),
         () = demoted => Err(io::Error::other("the certificate no longer identifies a node")),
     }
 }
@@ -141,7 +158,11 @@ async fn accept_within(tcp: TcpStream, context: &NodeContext) -> Result<Stream, 
 }
 
 async fn redirect_http(stream: &Stream, context: &NodeContext) -> io::Result<()> {
-    let scheme = if context.tls.is_some() { "https" } else { "http" };
+    let scheme = if context.ports.clients.is_some() {
+        "https"
+    } else {
+        "http"
+    };
     let hint = match &context.http {
         Some(http) => format!("the HTTP API is at {scheme}://{http}"),
         None => "this server has no HTTP API (start it with --http :8080)".to_owned(),

@@ -61,7 +61,7 @@ fn find_member(directory: &Path) -> Option<PathBuf> {
         })
 }
 
-fn has_file(directory: &Path, extension: &str) -> bool {
+pub(crate) fn has_file(directory: &Path, extension: &str) -> bool {
     entries(directory).any(|path| path.extension().is_some_and(|found| found == extension))
 }
 

@@ -6,9 +6,11 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use raftkv_tls::ClientCertificates;
 use socket2::{Domain, Protocol, Socket, Type};
 
+use super::more_listeners::AllListeners;
 use super::storage::full_path;
 use crate::config::{Config, HostPort};
 use crate::error::ServerError;
+use crate::http::Bound;
 
 /// Maximum number of connections that wait to be accepted. With a short queue, simultaneous clients lose
 /// their first packet and retry a second later. The system may enforce a lower limit (`net.core.somaxconn`).
@@ -60,7 +62,7 @@ fn address_of(listener: Option<&TcpListener>) -> Result<Option<SocketAddr>, Serv
     address.map_err(ServerError::Threads)
 }
 
-fn bind(flag: &'static str, address: &HostPort) -> Result<TcpListener, ServerError> {
+pub(super) fn bind(flag: &'static str, address: &HostPort) -> Result<TcpListener, ServerError> {
     listen(address).map_err(|source| {
         let address = address.clone();
         match source.kind() {
@@ -119,6 +121,7 @@ pub(super) fn announce(
     native: SocketAddr,
     http: Option<SocketAddr>,
     probes: Option<SocketAddr>,
+    (all, has_peer_tls): (&AllListeners, bool),
 ) {
     let data = full_path(&config.data_dir);
     match http {
@@ -129,49 +132,64 @@ pub(super) fn announce(
             tracing::info!(id = %config.name, listen = %native, data = %data.display(), "starting")
         }
     }
-    if let Some(probes) = probes {
+    if let Some(probes) = probes.filter(|_| all.probes.iter().any(|socket| !socket.has_tls)) {
         tracing::info!(%probes, "probes and metrics are served without TLS at this address, to everyone who \
              can reach it");
     }
-    if config.tls.is_none() && config.access_without_tls.is_some() {
+    if config.tls.is_none() && config.access_without_tls.is_some() && !has_peer_tls {
         tracing::warn!(
             "--access without TLS: tokens are accepted only from this machine, and any program on it can act \
              as a node on the port of --listen"
         );
     }
-    let addresses = [("--listen", Some(native)), ("--http", http)];
-    let protection = match &config.tls {
-        None => "without TLS or a password: run this server only in a trusted network",
-        Some(tls) if tls.clients == ClientCertificates::Optional && tls.access.is_some() => {
-            tracing::info!("connections use TLS, and clients log in with a token or a certificate");
-            return;
+    let native = all
+        .native
+        .iter()
+        .map(|listener| ("--listen", listener, has_peer_tls));
+    let http = all.http.iter().filter_map(|socket| match &socket.bound {
+        Bound::Tcp(listener) => Some(("--http", listener, socket.has_tls)),
+        Bound::Unix(_) => None,
+    });
+    let (mut plain, mut encrypted) = (Vec::new(), Vec::new());
+    for (flag, listener, has_tls) in native.chain(http) {
+        if let Some(address) = listener
+            .local_addr()
+            .ok()
+            .filter(|address| !address.ip().is_loopback())
+        {
+            if has_tls { &mut encrypted } else { &mut plain }.push(format!("{flag} {address}"));
         }
-        Some(tls) if tls.clients == ClientCertificates::Optional => {
-            "with TLS, but clients need no certificate: run this server only in a trusted network, or see \
-             --tls-ca"
-        }
-        Some(_) => {
-            tracing::info!("connections use TLS and require a certificate of the authority");
-            return;
+    }
+    let warn = |addresses: &[String], protection: &str| {
+        if !addresses.is_empty() {
+            tracing::warn!(
+                addresses = addresses.join(", "),
+                "other machines can connect, {protection}"
+            );
         }
     };
-    let open = addresses
-        .into_iter()
-        .filter_map(|(flag, address)| Some((flag, address?)));
-    let wide: Vec<_> = open.filter(|(_, address)| !address.ip().is_loopback()).collect();
-    if wide.is_empty() {
+    warn(
+        &plain,
+        "without TLS or a password: run this server only in a trusted network",
+    );
+    match &config.tls {
+        Some(tls) if tls.clients == ClientCertificates::Required => {
+            return tracing::info!("connections use TLS and require a certificate of the authority");
+        }
+        Some(tls) if tls.access.is_some() => {
+            return tracing::info!("connections use TLS, and clients log in with a token or a certificate");
+        }
+        Some(_) => warn(
+            &encrypted,
+            "with TLS, but clients need no certificate: run this server only in a trusted network, or see \
+             --tls-ca",
+        ),
+        None => {}
+    }
+    if plain.is_empty() && encrypted.is_empty() {
         tracing::info!(
             "only this machine can connect; to serve others, set addresses: --http [::]:8080 --listen \
              HOST:PORT"
-        );
-    } else {
-        let list: Vec<_> = wide
-            .iter()
-            .map(|(flag, address)| format!("{flag} {address}"))
-            .collect();
-        tracing::warn!(
-            addresses = list.join(", "),
-            "other machines can connect, {protection}"
         );
     }
 }

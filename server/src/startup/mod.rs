@@ -3,6 +3,7 @@
 //! ```text
 //! server.rs         starts and stops a server
 //! listeners.rs      binds the ports
+//! more_listeners.rs binds their further addresses, and unix sockets
 //! storage.rs        opens the data directory
 //! etcd_data.rs      refuses directories and snapshots of etcd
 //! recovery_mark.rs  prevents the start after an interrupted `server recover` or `server restore`
@@ -13,6 +14,7 @@
 
 pub(crate) mod etcd_data;
 mod listeners;
+mod more_listeners;
 mod node_thread;
 pub(crate) mod recovery_mark;
 mod server;
@@ -21,6 +23,6 @@ pub(crate) mod storage;
 pub(crate) mod systemd;
 
 pub use listeners::Listeners;
-pub(crate) use server::check_files;
+pub(crate) use server::{MoreFlags, check_files, run_with};
 pub use server::{Server, ServerHandle, run, run_flags, run_invocation};
 pub(crate) use signals::StopSignals;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use raftkv_protocol::{Header, Limits, Revision};
+use raftkv_protocol::{Header, Limits, Revision, Urls};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
@@ -24,7 +24,7 @@ use crate::runtime::{
     Calls, Clients, Inbox, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, WatchRegistry,
 };
 use crate::transport::{
-    Dialer, FileBudget, ForwardLinks, Identity, LOOK_INTERVAL, NodeContext, PeerLinks, Tls,
+    Dialer, FileBudget, ForwardLinks, Identity, LOOK_INTERVAL, NodeContext, PeerLinks, PortTls,
 };
 use crate::workers::{LogSetup, LogWorkers, Periodic, SnapshotWorkers, StoreWorkers, watch_worker};
 
@@ -36,17 +36,18 @@ pub(super) struct NodeSetup {
     pub(super) node: NodeConfig,
     pub(super) history_defaults: HistoryDefaults,
     pub(super) identity: Identity,
+    pub(super) urls: Urls,
     pub(super) limits: Limits,
     pub(super) limit_flags: LimitFlags,
     pub(super) bounds: Bounds,
     /// Budget of open files for clients' connections.
     pub(super) files: FileBudget,
     pub(super) memory: MemoryBudget,
-    pub(super) tls: Option<Arc<Tls>>,
+    pub(super) tls: PortTls,
     pub(super) access: Option<Arc<AccessFile>>,
     pub(super) log: LogConfig,
     pub(super) storage: Storage,
-    pub(super) listener: StdListener,
+    pub(super) listeners: Vec<StdListener>,
     pub(super) calls: Calls,
     pub(super) answers: ReplyBatch,
     pub(super) event_queue: EventQueue,
@@ -122,6 +123,7 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     }
     let mut node = Node::new(setup.node, storage.restored, seed()?, clock.now())?;
     node.set_history_defaults(setup.history_defaults);
+    node.advertise(setup.urls);
     let disk = storage.disk.clone();
     if disk.note_start() {
         tracing::warn!(
@@ -152,9 +154,8 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     let store = StoreWorkers::start(storage.store, &setup.event_queue)?;
     let measure = measure_space(disk.clone(), setup.event_queue.clone());
     let space = Periodic::start("free space", MEASURE_INTERVAL, &setup.event_queue, measure)?;
-    let tend =
-        |tls: Arc<Tls>| Periodic::start("tls files", LOOK_INTERVAL, &setup.event_queue, move || tls.tend());
-    let tls_files = context.tls.clone().map(tend).transpose()?;
+    let tend = |tender| Periodic::start("tls files", LOOK_INTERVAL, &setup.event_queue, tender);
+    let tls_files = context.ports.tender().map(tend).transpose()?;
     let tend = |file: Arc<AccessFile>| {
         Periodic::start("access file", LOOK_INTERVAL, &setup.event_queue, move || {
             file.tend()
@@ -170,12 +171,17 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         peers: peers.clone(),
         watches: registry.clone(),
     };
-    setup
-        .listener
-        .set_nonblocking(true)
-        .map_err(ServerError::Threads)?;
-    let listener = TcpListener::from_std(setup.listener).map_err(ServerError::Threads)?;
-    tokio::task::spawn_local(native::accept(listener, setup.files, Rc::new(shared)));
+    let register = |listener: StdListener| {
+        listener.set_nonblocking(true)?;
+        TcpListener::from_std(listener)
+    };
+    let listeners = setup
+        .listeners
+        .into_iter()
+        .map(register)
+        .collect::<Result<_, _>>();
+    let listeners = listeners.map_err(ServerError::Threads)?;
+    tokio::task::spawn_local(native::accept(listeners, setup.files, Rc::new(shared)));
     let state = setup.calls.state.clone();
     tokio::task::spawn_local(setup.calls.pass_to(inbox.clone()));
     let node_loop = NodeLoop::new(Parts {

@@ -1,26 +1,28 @@
 //! Runs a server: starts its threads and stops them.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use raftkv_protocol::{Address, Introduction};
+use raftkv_protocol::{Address, Introduction, Urls};
 use tokio::sync::oneshot;
 
 use super::listeners::{self, Listeners};
+use super::more_listeners::AllListeners;
 use super::node_thread::{self, NodeSetup};
 use super::signals::{self, StopSignals};
 use super::{storage, systemd};
 use crate::access::AccessFile;
+use crate::config::endpoints::{Endpoints, tcp_url};
 use crate::config::{Bounds, Config, Flags, HostPort, Invocation, LimitFlags, NodeTrustFlags, Settings};
 use crate::error::ServerError;
-use crate::http::{self, HttpPort, HttpServer, HttpSettings, Served};
+use crate::http::{self, HttpPort, HttpServer, HttpSettings, HttpSocket, Served};
 use crate::logging::flush_logging;
 use crate::native;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::{HistoryDefaults, NodeConfig};
 use crate::runtime::{MemoryBudget, NodeHandle, reply_batch};
-use crate::transport::{FileBudget, Identity, Tls, open_files};
+use crate::transport::{FileBudget, Identity, PortTls, open_files};
 
 /// Starts servers.
 #[derive(Debug)]
@@ -80,22 +82,34 @@ impl Server {
         let (node_handle, calls) = NodeHandle::new(event_queue.clone());
         let users = &node_handle.state().users;
         users.passwords.rescue_from(&config.data_dir);
-        let tls = Tls::new(config, &more.trust, access.clone(), users.clone())?.map(Arc::new);
+        let tls = PortTls::new(config, &more.trust, access.as_ref(), users)?;
+        let listeners = AllListeners::bind(listeners, &more.endpoints, tls.clients.is_some())?;
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
-        listeners::announce(config, native, http, probes);
+        listeners::announce(config, native, http, probes, (&listeners, tls.nodes.is_some()));
         let storage = storage::open(config)?;
+        let members = storage
+            .membership
+            .iter()
+            .flat_map(|membership| membership.everyone());
+        let kept = members
+            .filter(|_| more.keeps_address)
+            .find(|member| member.identity == storage.identity);
+        let own = || advertised(config.advertise.as_ref(), &config.listen, native);
         let identity = Identity {
             name: config.name.clone(),
             identity: storage.identity,
-            address: advertised(config.advertise.as_ref(), &config.listen, native),
+            address: kept.map_or_else(own, |member| member.address.clone()),
             http: advertised_http(config, native, http),
             cluster: storage.membership.as_ref().map(|membership| membership.cluster),
         };
         if storage.log.is_none() {
             config.check_join(&identity.address)?;
         }
-        if let Some(tls) = &tls {
-            tls.warn_of_names(std::iter::once(&identity.address).chain(&identity.http));
+        if let Some(tls) = &tls.nodes {
+            tls.warn_of_names([&identity.address]);
+        }
+        if let Some(tls) = &tls.clients {
+            tls.warn_of_names(&identity.http);
         }
         let (answers, batches) = reply_batch();
         let files = file_budget(&config.bounds, &listeners);
@@ -121,7 +135,8 @@ impl Server {
         let http_server = http_server.transpose().map_err(ServerError::Threads)?;
         let (end, ended) = oneshot::channel();
         let setup = NodeSetup {
-            node: node_config(config, &identity),
+            node: node_config(config, more, &identity),
+            urls: more.urls(&identity, &tls),
             history_defaults: more.history_defaults,
             identity,
             limits,
@@ -133,7 +148,7 @@ impl Server {
             access,
             log: config.log,
             storage,
-            listener: listeners.native,
+            listeners: listeners.native,
             calls,
             answers,
             event_queue: event_queue.clone(),
@@ -213,7 +228,7 @@ impl Drop for ServerHandle {
 
 /// Reads the certificates and permissions as a start does, without using ports or the data directory.
 pub(crate) fn check_files(config: &Config, trust: &NodeTrustFlags) -> Result<(), ServerError> {
-    Tls::new(config, trust, None, Arc::default())?;
+    PortTls::new(config, trust, None, &Arc::default())?;
     config.access_file().map(AccessFile::open).transpose()?;
     Ok(())
 }
@@ -239,20 +254,48 @@ pub fn run_flags(flags: &Flags, config: &Config) -> Result<(), ServerError> {
 /// # Errors
 /// When it can not start, and when it fails.
 pub fn run_invocation(invocation: &Invocation, config: &Config) -> Result<(), ServerError> {
-    let more = MoreFlags {
-        trust: invocation.node_trust.clone(),
-        limits: invocation.limits,
-        history_defaults: history_defaults(&invocation.settings),
-    };
-    run_with(&invocation.flags, config, &more)
+    run_with(&invocation.flags, config, &MoreFlags::of(invocation, config)?)
 }
 
 /// The settings that are no part of [`Config`].
 #[derive(Debug, Default)]
-struct MoreFlags {
+pub(crate) struct MoreFlags {
     trust: NodeTrustFlags,
     limits: LimitFlags,
     history_defaults: HistoryDefaults,
+    pub(crate) endpoints: Endpoints,
+    /// Peer URLs for the member list; empty: they follow from the announced address.
+    peer_urls: Vec<String>,
+    /// A member announces the address that it has in its stored membership.
+    keeps_address: bool,
+}
+
+impl MoreFlags {
+    pub(crate) fn of(invocation: &Invocation, config: &Config) -> Result<MoreFlags, ServerError> {
+        let etcd = invocation.etcd.as_ref();
+        Ok(MoreFlags {
+            trust: invocation.node_trust.clone(),
+            limits: invocation.limits,
+            history_defaults: history_defaults(&invocation.settings),
+            endpoints: Endpoints::from_flags(&invocation.flags, &config.name)?,
+            peer_urls: etcd.map(|etcd| etcd.peer_urls.clone()).unwrap_or_default(),
+            keeps_address: etcd.is_some_and(|etcd| etcd.keeps_address),
+        })
+    }
+
+    /// The URLs that the member list can not derive from the addresses of this node.
+    fn urls(&self, identity: &Identity, tls: &PortTls) -> Urls {
+        let (has_peer_tls, has_client_tls) = (tls.nodes.is_some(), tls.clients.is_some());
+        let peer = match self.peer_urls.len() {
+            0 | 1 if has_peer_tls == has_client_tls => Vec::new(),
+            0 => vec![tcp_url(has_peer_tls, &identity.address)],
+            _ => self.peer_urls.clone(),
+        };
+        Urls::new(
+            peer,
+            self.endpoints.client_urls(identity.http.as_ref(), has_client_tls),
+        )
+    }
 }
 
 fn history_defaults(settings: &Settings) -> HistoryDefaults {
@@ -264,7 +307,7 @@ fn history_defaults(settings: &Settings) -> HistoryDefaults {
     defaults
 }
 
-fn run_with(flags: &Flags, config: &Config, more: &MoreFlags) -> Result<(), ServerError> {
+pub(crate) fn run_with(flags: &Flags, config: &Config, more: &MoreFlags) -> Result<(), ServerError> {
     if flags.stop_with_input {
         supervise(config, more, signals::input_ended())
     } else {
@@ -318,10 +361,12 @@ fn supervise(config: &Config, more: &MoreFlags, stop: impl Future<Output = ()>) 
     Ok(())
 }
 
-fn node_config(config: &Config, identity: &Identity) -> NodeConfig {
+fn node_config(config: &Config, more: &MoreFlags, identity: &Identity) -> NodeConfig {
     let mut peers = config.peers.clone();
     peers.push((identity.name.clone(), identity.address.clone()));
     peers.sort();
+    let members = config.join.iter().chain(more.endpoints.join.iter().skip(1));
+    let members: Vec<_> = members.map(HostPort::to_string).collect();
     NodeConfig {
         introduction: Introduction {
             name: identity.name.clone(),
@@ -332,7 +377,10 @@ fn node_config(config: &Config, identity: &Identity) -> NodeConfig {
             heard: Vec::new(),
             formed: None,
         },
-        join: config.join.as_ref().map(Address::from),
+        join: config
+            .join
+            .as_ref()
+            .map(|_| Address::from(members.join(",").as_str())),
         raft: config.raft.clone(),
         limits: config.limits,
         max_pending_requests: config.bounds.max_pending_requests,
@@ -356,11 +404,11 @@ fn advertised(said: Option<&HostPort>, asked: &HostPort, bound: SocketAddr) -> A
 
 /// Budget for clients' connections. Each port has additional slots for other nodes, probes and short
 /// refusals.
-fn file_budget(bounds: &Bounds, listeners: &Listeners) -> FileBudget {
-    let of_http = listeners.http.as_ref().map_or(0, |_| http::SPARE_CONNECTIONS);
+fn file_budget(bounds: &Bounds, listeners: &AllListeners) -> FileBudget {
+    let of_http = listeners.http.first().map_or(0, |_| http::SPARE_CONNECTIONS);
     let of_probes = listeners
         .probes
-        .as_ref()
+        .first()
         .map_or(0, |_| bounds.max_probe_connections + http::SPARE_CONNECTIONS);
     FileBudget::of_process(native::RESERVED + of_http + of_probes)
 }
@@ -368,17 +416,17 @@ fn file_budget(bounds: &Bounds, listeners: &Listeners) -> FileBudget {
 fn http_ports(
     bounds: &Bounds,
     files: &FileBudget,
-    http: Option<TcpListener>,
-    probes: Option<TcpListener>,
+    http: Vec<HttpSocket>,
+    probes: Vec<HttpSocket>,
 ) -> Vec<HttpPort> {
-    let http = http.map(|listener| HttpPort {
-        listener,
+    let http = (!http.is_empty()).then(|| HttpPort {
+        sockets: http,
         served: Served::All,
         max_connections: files.share(bounds.max_http_connections),
         files: files.clone(),
     });
-    let probes = probes.map(|listener| HttpPort {
-        listener,
+    let probes = (!probes.is_empty()).then(|| HttpPort {
+        sockets: probes,
         served: Served::Probes,
         max_connections: bounds.max_probe_connections,
         files: FileBudget::new(bounds.max_probe_connections),

@@ -26,8 +26,12 @@ pub(crate) fn credentials(
     };
     let credentials = Credentials {
         rules: access.cloned(),
-        certificate: certified.map(|(_, chain)| Certificate {
-            name: chain.first().and_then(common_name).map(Arc::from),
+        certificate: certified.map(|(tls, chain)| Certificate {
+            name: chain
+                .first()
+                .and_then(common_name)
+                .filter(|_| tls.names_clients)
+                .map(Arc::from),
             is_node: is_node(Tls::standing),
         }),
         is_private: tls.is_some() || from.is_some_and(|from| is_loopback(from.ip())),

@@ -110,6 +110,7 @@ pub(crate) async fn receive(
         Err(undecided) if undecided.code == RejectionCode::ShuttingDown => Err(undecided.clone()),
         _ => outcome.and_then(|welcome| login.clone().map(|_| welcome)),
     };
+    let outcome = outcome.and_then(|welcome| check_client(context, stream, hello.speaker).map(|()| welcome));
     let mut reply = BytesMut::new();
     encode_handshake_reply(&mut reply, &HandshakeReply::from(outcome.clone()));
     stream.write_all(&reply).await?;
@@ -139,6 +140,19 @@ async fn log_in(caller: &Caller, hello: &mut Hello, node: &impl NodeAccess) -> R
     let token = hello.authentication.take_if(|token| is_checked(token));
     let login = caller.log_in(token.as_deref());
     login.map_err(|error| reject(RejectionCode::Authentication, caller.explain(error)))
+}
+
+fn check_client(context: &NodeContext, stream: &Stream, speaker: Speaker) -> Result<(), Rejection> {
+    if speaker != Speaker::Client || context.ports.admits_client(stream.peer_certificates().as_deref()) {
+        return Ok(());
+    }
+    Err(Rejection {
+        code: RejectionCode::Authentication,
+        message:
+            "clients need a certificate that the HTTP port accepts: present one if this port has TLS, or use \
+                  the HTTP port"
+                .to_owned(),
+    })
 }
 
 fn proof(context: &Rc<NodeContext>, stream: &Stream, speaker: Speaker) -> Proof {

@@ -18,6 +18,7 @@
 //! open_files.rs    budget of connections        backoff.rs         delays between attempts
 //! credentials.rs   identity of a client         inquiry.rs         certificates of members
 //! plain_http.rs    answer to misdirected HTTP   survey.rs          status of other members
+//! port_tls.rs      the certificates of each port
 //! ```
 
 mod backoff;
@@ -32,6 +33,7 @@ pub(crate) mod open_files;
 mod peer_link;
 mod peer_queue;
 mod plain_http;
+mod port_tls;
 pub(crate) mod socket;
 pub(crate) mod survey;
 mod tls;
@@ -44,4 +46,5 @@ pub(crate) use node_context::{Identity, NodeContext, Open};
 pub(crate) use open_files::{FileBudget, FilePermit};
 pub(crate) use peer_link::PeerLinks;
 pub(crate) use plain_http::bad_request;
+pub(crate) use port_tls::PortTls;
 pub(crate) use tls::{LOOK_INTERVAL, Tls, Trust};

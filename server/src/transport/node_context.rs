@@ -10,6 +10,7 @@ use raftkv_protocol::{
 };
 
 use super::inquiry::Inquiries;
+use super::port_tls::PortTls;
 use super::tls::Tls;
 use crate::access::{AccessFile, Users};
 use crate::config::{Bounds, LimitFlags};
@@ -35,6 +36,8 @@ pub(crate) struct NodeContext {
     pub(crate) bounds: Bounds,
     /// TLS settings; `None`: connections are plain.
     pub(crate) tls: Option<Arc<Tls>>,
+    /// TLS of both ports; `tls` is that of the native one.
+    pub(crate) ports: PortTls,
     /// The rules for clients while authentication is disabled; `None`: they may do everything.
     pub(crate) access: Option<Arc<AccessFile>>,
     pub(crate) users: Arc<Users>,
@@ -67,7 +70,7 @@ impl NodeContext {
         identity: Identity,
         (limits, flags): (Limits, LimitFlags),
         bounds: Bounds,
-        tls: Option<Arc<Tls>>,
+        ports: PortTls,
         access: Option<Arc<AccessFile>>,
         users: Arc<Users>,
     ) -> NodeContext {
@@ -77,7 +80,8 @@ impl NodeContext {
             limits,
             sizes: AdmittedSizes::new(&limits, flags.max_request_bytes),
             bounds,
-            tls,
+            tls: ports.nodes.clone(),
+            ports,
             access,
             users,
             inquiries: Inquiries::default(),

@@ -75,7 +75,12 @@ pub(super) async fn status_at(
 /// When the member has no HTTP port that this node can reach.
 pub(crate) async fn metrics(member: &Member, tls: Option<&Tls>) -> io::Result<String> {
     let address = http_address(member)?;
-    let stream = connect(address, tls).await?;
+    let tcp = connect_tcp(address).await?;
+    // The certificate of an HTTP port need not be that of a node.
+    let stream = match tls {
+        None => Stream::from(tcp),
+        Some(tls) => tls.node().dial(tcp, &address.0).await.map_err(io::Error::other)?,
+    };
     // An answer in HTTP/1.0 has no chunks, and ends with its connection.
     let request = format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
@@ -116,10 +121,15 @@ fn metrics_in(answer: &str, member: &Member) -> io::Result<String> {
     }
 }
 
-async fn connect(address: &Address, tls: Option<&Tls>) -> io::Result<Stream> {
+async fn connect_tcp(address: &Address) -> io::Result<TcpStream> {
     let addresses = Addresses::resolve(&address.0).await?;
     let tcp = addresses.race(TcpStream::connect).await?;
     socket::configure(&tcp)?;
+    Ok(tcp)
+}
+
+async fn connect(address: &Address, tls: Option<&Tls>) -> io::Result<Stream> {
+    let tcp = connect_tcp(address).await?;
     match tls {
         None => Ok(Stream::from(tcp)),
         Some(tls) => tls.dial(tcp, address).await.map_err(io::Error::other),

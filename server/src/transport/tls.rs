@@ -9,13 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use raftkv_protocol::Address;
-use raftkv_tls::{CertificateDer, HandshakeError, Peers, Reload, ServerTls, Stream, Subject, TlsError};
+use raftkv_tls::{CertificateDer, HandshakeError, Reload, ServerTls, Stream, Subject, TlsError};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::rustls;
 
 use crate::access::{AccessFile, KnownNodes, Listing, NodeRule, Standing, Users};
-use crate::config::{Config, NodeTrustFlags, TlsConfig};
+use crate::config::{Config, NodeTrustFlags, Switch};
 use crate::error::ServerError;
 use crate::metrics::TlsStatistics;
 
@@ -34,6 +34,8 @@ const REFUSAL_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) struct Tls {
     node: ServerTls,
     rule: NodeRule,
+    /// The common name of a client's certificate is its user name.
+    pub(super) names_clients: bool,
     known: Mutex<KnownNodes>,
     access: Option<Arc<AccessFile>>,
     users: Arc<Users>,
@@ -46,27 +48,23 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    /// Reads the files. `None`: the node has no TLS.
+    /// Combines certificates with the rule for those of nodes.
     ///
     /// # Errors
-    /// When a file can not be used.
-    pub(crate) fn new(
+    /// When the rule excludes this node itself.
+    pub(super) fn new(
+        node: ServerTls,
+        rule: NodeRule,
         config: &Config,
         trust: &NodeTrustFlags,
         access: Option<Arc<AccessFile>>,
         users: Arc<Users>,
-    ) -> Result<Option<Tls>, ServerError> {
-        trust.check(config)?;
-        let Some(settings) = &config.tls else {
-            return Ok(None);
-        };
+    ) -> Result<Tls, ServerError> {
+        let has_names = matches!(&rule, NodeRule::Names(names) if !names.is_empty());
         let tls = Tls {
-            node: read_files(config, settings, trust)?,
-            rule: match (&trust.tls_node_names[..], &trust.tls_peer_ca) {
-                ([], None) => NodeRule::Known,
-                ([], Some(_)) => NodeRule::Authority,
-                (names, _) => NodeRule::Names(names.iter().map(|name| name.trim().to_owned()).collect()),
-            },
+            node,
+            rule,
+            names_clients: trust.tls_certificate_users != Some(Switch::Off),
             known: Mutex::new(KnownNodes::new(
                 &config.peers,
                 config.join.as_ref().map(Address::from),
@@ -79,16 +77,17 @@ impl Tls {
             refusal_logged: Mutex::default(),
         };
         let own = tls.node.own_subject();
-        if !trust.tls_node_names.is_empty() && tls.standing(&own) != Standing::Node {
+        if has_names && tls.standing(&own) != Standing::Node {
             let name = own.name.unwrap_or_default();
             let reason =
                 format!("--tls-node-names must contain its common name {name:?}, and it must name a host");
+            let shared = config.tls.as_ref().and_then(|tls| tls.files.certificate.clone());
             return Err(ServerError::Tls(TlsError::Unfit {
-                certificate: settings.files.certificate.clone().unwrap_or_default(),
+                certificate: trust.tls_peer_cert.clone().or(shared).unwrap_or_default(),
                 source: rustls::Error::General(reason),
             }));
         }
-        Ok(Some(tls))
+        Ok(tls)
     }
 
     /// Settings of TLS with the last valid content of the certificate files. Never waits for a disk.
@@ -219,21 +218,6 @@ impl Tls {
                  they are reloaded automatically"
             );
         }
-    }
-}
-
-/// Reads the certificates. A node without `--peers` and `--join` can do with one that suits only a server.
-fn read_files(config: &Config, settings: &TlsConfig, trust: &NodeTrustFlags) -> Result<ServerTls, TlsError> {
-    let read = |peers| ServerTls::with_peers(settings.files.clone(), settings.clients, peers);
-    if let Some(path) = &trust.tls_peer_ca {
-        return read(Peers::Separate(path.clone()));
-    }
-    match read(Peers::Shared) {
-        Err(reason @ TlsError::Unfit { .. }) if config.peers.is_empty() && config.join.is_none() => {
-            read(Peers::Absent)
-                .inspect(|_| tracing::warn!(%reason, "this node works only as a cluster of one"))
-        }
-        outcome => outcome,
     }
 }
 

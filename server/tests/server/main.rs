@@ -7,6 +7,7 @@ mod console;
 mod crowded;
 mod documentation;
 mod etcd;
+mod etcd_flags;
 mod everyday;
 mod few_files;
 mod history;

@@ -17,6 +17,7 @@ pub struct NodeConfig {
     pub introduction: Introduction,
     /// Address of a cluster member to send join requests to. `None`: the node bootstraps a cluster with its
     /// peers.
+    /// The addresses of several members are separated by commas.
     pub join: Option<Address>,
     /// Settings of the consensus core.
     pub raft: raft::Config,

@@ -1,0 +1,113 @@
+//! `server etcd`: a node with the settings and the data directory of etcd.
+
+use std::path::Path;
+
+use raftkv_protocol::Address;
+
+use crate::config::{Config, EtcdSettings, HostPort, InvalidEtcdSetting, Invocation, other_nodes};
+use crate::error::ServerError;
+use crate::startup::{MoreFlags, etcd_data, run_with};
+
+/// Failure of `server etcd`.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum EtcdError {
+    /// A setting does not suit a node without data.
+    #[error(transparent)]
+    Setting(#[from] InvalidEtcdSetting),
+    /// The server has not started, or has failed.
+    #[error(transparent)]
+    Server(#[from] ServerError),
+}
+
+/// All settings of the node before it starts.
+pub(crate) struct EtcdStart<'a> {
+    pub(crate) etcd: &'a EtcdSettings,
+    /// Its data directory is a subdirectory of etcd's. It has no peers yet.
+    pub(crate) config: Config,
+    pub(crate) more: MoreFlags,
+}
+
+/// Runs a server until it fails or a signal stops it gracefully.
+///
+/// # Errors
+/// When it can not start, and when it fails.
+pub fn run_etcd(invocation: &Invocation, etcd: &EtcdSettings, config: Config) -> Result<(), EtcdError> {
+    for note in &etcd.notes {
+        tracing::info!("{note}");
+    }
+    let more = MoreFlags::of(invocation, &config)?;
+    let mut start = EtcdStart { etcd, config, more };
+    open_etcd_data(&mut start)?;
+    if !has_log(&start.config.data_dir) && start.config.join.is_none() {
+        start.use_initial_cluster()?;
+    }
+    Ok(run_with(&invocation.flags, &start.config, &start.more)?)
+}
+
+/// Handles the files that are in etcd's directories. No port is bound yet.
+fn open_etcd_data(start: &mut EtcdStart<'_>) -> Result<(), EtcdError> {
+    let (outer, own) = (&start.etcd.data_dir, &start.config.data_dir);
+    if has_log(outer) {
+        let (outer, own) = (outer.display(), own.display());
+        let problem = format!(
+            "{outer} holds a node that was started with the flags of raftkv: move its files to {own}"
+        );
+        return Err(InvalidEtcdSetting(problem).into());
+    }
+    for directory in [outer].into_iter().chain(&start.etcd.wal_dir) {
+        etcd_data::check_directory(directory).map_err(ServerError::from)?;
+    }
+    Ok(())
+}
+
+/// Returns whether the directory is that of a member.
+fn has_log(directory: &Path) -> bool {
+    etcd_data::has_file(directory, "raftlog")
+}
+
+impl EtcdStart<'_> {
+    /// Lets the node join a running cluster through any of these members.
+    pub(crate) fn join(&mut self, members: Vec<HostPort>) {
+        self.config.peers.clear();
+        self.config.join = members.first().cloned();
+        self.more.endpoints.join = members;
+    }
+
+    fn use_initial_cluster(&mut self) -> Result<(), InvalidEtcdSetting> {
+        let invalid = |problem: String| InvalidEtcdSetting(format!("--initial-cluster: {problem}"));
+        let name = &self.config.name;
+        let own = self.config.advertise.as_ref().unwrap_or(&self.config.listen);
+        let (listed, others): (Vec<_>, Vec<_>) = self
+            .etcd
+            .initial_cluster()?
+            .into_iter()
+            .partition(|(member, _)| member == name);
+        match listed.first() {
+            None if !others.is_empty() => {
+                return Err(invalid(format!("add this node, whose --name is {name}")));
+            }
+            Some((_, address)) if address != own => {
+                return Err(invalid(format!(
+                    "{name} has the address {address}, but --initial-advertise-peer-urls has {own}"
+                )));
+            }
+            Some(_) | None => {}
+        }
+        if !self.etcd.is_existing {
+            let list: Vec<_> = others
+                .iter()
+                .map(|(name, address)| format!("{name}={address}"))
+                .collect();
+            self.config.peers =
+                other_nodes(&list, name, &Address::from(own)).map_err(|error| invalid(error.to_string()))?;
+        } else if others.is_empty() {
+            return Err(invalid(
+                "with the state `existing` and no data, it must list a running member".to_owned(),
+            ));
+        } else {
+            self.join(others.into_iter().map(|(_, address)| address).collect());
+        }
+        Ok(())
+    }
+}

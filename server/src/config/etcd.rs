@@ -1,0 +1,106 @@
+//! Translates the settings of etcd into those of raftkv, for `server etcd` and the program name `etcd`.
+//!
+//! ```text
+//! table.rs      the rule for each flag of etcd 3.5 and 3.6
+//! sources.rs    reads flags and variables
+//! yaml.rs       reads the file of --config-file
+//! translate.rs  applies the rules
+//! urls.rs       lists of URLs, and --initial-cluster
+//! ```
+
+mod sources;
+mod table;
+#[cfg(test)]
+mod tests;
+mod translate;
+mod urls;
+mod yaml;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, Command};
+
+use super::{Settings, Variables};
+
+/// Name of the program and of the subcommand.
+pub(super) const NAME: &str = "etcd";
+
+/// The subdirectory of etcd's data directory that holds the files of raftkv.
+const SUBDIRECTORY: &str = "raftkv";
+
+const ABOUT: &str = "Run a node with the flags, ETCD_* variables and YAML file of etcd 3.5 or 3.6";
+
+/// A setting of etcd that is invalid or not supported.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidEtcdSetting(pub(crate) String);
+
+/// The settings of etcd that have no equivalent among the flags.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct EtcdSettings {
+    /// etcd's `--data-dir`.
+    pub data_dir: PathBuf,
+    /// etcd's `--wal-dir`.
+    pub wal_dir: Option<PathBuf>,
+    /// `--initial-cluster-state` is `existing`.
+    pub is_existing: bool,
+    /// One line for each setting that has no effect.
+    pub notes: Vec<String>,
+    /// No setting names the advertised peer URL, so a member keeps the one that it has.
+    pub(crate) keeps_address: bool,
+    /// The URLs of `--initial-advertise-peer-urls`.
+    pub(crate) peer_urls: Vec<String>,
+    /// Parsed late, because a member ignores it.
+    initial_cluster: Option<String>,
+    has_peer_tls: bool,
+}
+
+/// Returns the arguments for etcd if the program is called as `etcd`, or with that subcommand.
+pub(super) fn arguments(all: &[OsString]) -> Option<&[OsString]> {
+    match all {
+        [program, rest @ ..] if Path::new(program).ends_with(NAME) => Some(rest),
+        [_, subcommand, rest @ ..] if subcommand == NAME => Some(rest),
+        _ => None,
+    }
+}
+
+/// Reads and translates all sources.
+pub(super) fn read(
+    arguments: &[OsString],
+    variables: &Variables,
+) -> Result<(Settings, EtcdSettings), clap::Error> {
+    let invalid =
+        |error: &dyn std::error::Error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n"));
+    let flags = sources::flags(arguments)?;
+    let given = sources::merge(flags, variables).map_err(|error| invalid(&error))?;
+    let translation = translate::translate(given).map_err(|error| invalid(&error))?;
+    let settings = Settings::of_etcd(translation.settings, translation.defaults, variables);
+    let mut settings = settings.map_err(|error| invalid(&error))?;
+    settings.warnings.extend(translation.warnings);
+    Ok((settings, translation.rest))
+}
+
+/// The flags of etcd, for help, suggestions, completions and manual pages.
+pub(super) fn grammar() -> Command {
+    let flags = table::flags().map(|flag| {
+        let argument = Arg::new(flag.name).long(flag.name).help(flag.rule.description());
+        match flag.is_switch {
+            true => argument.action(ArgAction::SetTrue),
+            false => argument.value_name("VALUE"),
+        }
+    });
+    // Installers parse the first line, which begins with `etcd Version:`.
+    let version = format!(
+        "Version: {}\nraftkv Version: {}",
+        raftkv_etcd::VERSION,
+        env!("CARGO_PKG_VERSION")
+    );
+    let command = Command::new(NAME)
+        .display_name(NAME)
+        .about(ABOUT)
+        .max_term_width(100);
+    command.version(&*version.leak()).args(flags)
+}

@@ -1,0 +1,132 @@
+//! The rule for each flag of etcd 3.5 and 3.6. `docs/etcd-settings.md` has the same rows.
+
+use Rule::{Ignored, Missing, Refused, Renamed, Translated};
+
+/// What a flag does here.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Rule {
+    /// The value is that of this setting of raftkv.
+    Renamed(&'static str),
+    /// `translate.rs` converts the value, as the text describes.
+    Translated(&'static str),
+    /// The flag is needless, for this reason.
+    Ignored(&'static str),
+    /// raftkv lacks the feature. Values other than the listed ones cause a warning.
+    Missing(&'static [&'static str], &'static str),
+    /// Values other than the listed ones prevent the start. The text names the replacement.
+    Refused(&'static [&'static str], &'static str),
+}
+
+impl Rule {
+    pub(super) fn description(self) -> String {
+        let unless = |values: &[&str]| match values {
+            [] => String::new(),
+            _ => format!(" unless `{}`", values.join("`, `")),
+        };
+        match self {
+            Renamed(setting) => format!("Sets `--{setting}`."),
+            Translated(text) => format!("{text}."),
+            Ignored(reason) => format!("No effect: {reason}."),
+            Missing(values, text) => format!("Warning{}: {text}.", unless(values)),
+            Refused(values, text) => format!("Refused{}: {text}.", unless(values)),
+        }
+    }
+}
+
+const OFF: &[&str] = &["false"];
+
+/// Names of flags with their rule. A final `?` marks a switch, which takes a value only after `=`.
+#[rustfmt::skip]
+pub(super) const ROWS: &[(&str, Rule)] = &[
+    ("config-file", Translated("Reads a YAML file in place of all other flags and variables")),
+    ("name", Translated("Sets `--id`; default `default`")),
+    ("data-dir", Translated("Sets `--data-dir` to its subdirectory `raftkv`; default `NAME.etcd`")),
+    ("wal-dir", Translated("Locates the log of etcd. The log of raftkv is in the data directory")),
+    ("listen-client-urls listen-client-http-urls", Translated("Sets `--http`. Each address serves gRPC and HTTP")),
+    ("advertise-client-urls", Translated("Sets `--advertise-http`")),
+    ("listen-metrics-urls", Translated("Sets `--probes`")),
+    ("listen-peer-urls", Translated("Sets `--listen`. All URLs need the same scheme, `http` or `https`")),
+    ("initial-advertise-peer-urls", Translated("Sets `--advertise` to the first URL in alphabetical order")),
+    ("initial-cluster initial-cluster-state", Translated("Sets `--peers` with the state `new`, and `--join` with `existing`. Ignored once the node is a member")),
+    ("election-timeout", Translated("Sets `--election-timeout-ms`, at least 300")),
+    ("max-request-bytes", Renamed("max-request-bytes")),
+    ("max-txn-ops", Renamed("max-txn-ops")),
+    ("watch-progress-notify-interval experimental-watch-progress-notify-interval", Translated("Sets `--watch-progress-notify-interval`; default 5s")),
+    ("auto-compaction-mode auto-compaction-retention", Translated("Sets `--history-seconds` or `--history-events`")),
+    ("quota-backend-bytes", Translated("Sets `--history-mib` to four times the quota. Only `--disk-reserve-mib` limits the data")),
+    ("log-level log-format", Translated("Sets the flag of the same name; default `info` and `json`")),
+    ("cert-file key-file trusted-ca-file client-crl-file", Translated("Sets `--tls-cert`, `--tls-key`, `--tls-ca` and `--tls-crl`")),
+    ("client-cert-auth?", Translated("Sets `--tls-certificate-users`. `--trusted-ca-file` alone already requires certificates")),
+    ("peer-cert-file peer-key-file peer-trusted-ca-file peer-crl-file", Translated("Sets `--tls-peer-cert`, `--tls-peer-key`, `--tls-peer-ca` and `--tls-peer-crl`")),
+    ("peer-client-cert-auth?", Translated("Needs `--peer-trusted-ca-file`. With TLS, nodes always check each other's certificates")),
+    ("peer-cert-allowed-cn", Translated("Sets `--tls-node-names`")),
+    ("cipher-suites", Translated("Sets `--tls-cipher-suites`")),
+    ("tls-min-version", Translated("Sets `--tls-min-version`")),
+    ("bcrypt-cost", Refused(&["4", "5", "6", "7", "8", "9", "10"], "new passwords are hashed with cost 10")),
+    ("tls-max-version", Refused(&["TLS1.3"], "TLS 1.3 is always offered; remove the setting")),
+    ("auto-tls? peer-auto-tls?", Refused(OFF, "create certificates with `kvctl certificate`, and name their files")),
+    ("peer-client-cert-file peer-client-key-file", Refused(&[], "use one `--peer-cert-file` that allows both server and client use")),
+    ("peer-cert-allowed-hostname", Refused(&[], "use `--peer-cert-allowed-cn`")),
+    ("client-cert-allowed-hostname", Refused(&[], "use an authority that signs only these clients, or users and roles")),
+    ("host-whitelist", Refused(&["*"], "use TLS with client certificates")),
+    ("auth-token", Refused(&["simple"], "remove the setting; the tokens of raftkv are valid on all nodes without key files")),
+    ("auth-token-ttl", Refused(&["300"], "a token ends with its password, not by time; remove the setting, or use `kvctl token create` for tokens that expire")),
+    ("force-new-cluster?", Refused(OFF, "run the subcommand `recover --new-cluster` on the subdirectory `raftkv`, then start without this setting")),
+    ("proxy", Refused(&["off"], "clients can connect to any node, or to a TCP load balancer")),
+    ("discovery discovery-srv discovery-endpoints discovery-token discovery-user discovery-password discovery-cert discovery-key discovery-cacert", Refused(&[], "list the members in `--initial-cluster`")),
+    ("enable-v2?", Missing(OFF, "the v2 API is not served")),
+    ("experimental-enable-v2v3", Missing(&[], "the v2 API is not served")),
+    ("enable-distributed-tracing? experimental-enable-distributed-tracing? enable-pprof?", Missing(OFF, "raftkv has no traces or Go profiles; see `/metrics`")),
+    ("enable-grpc-gateway?", Missing(&["true"], "the JSON gateway is always served, with the same authentication as gRPC")),
+    ("cors", Missing(&[], "web pages of other origins are always refused")),
+    ("log-outputs", Missing(&["default", "stderr"], "log lines go to standard error")),
+    ("enable-log-rotation?", Missing(OFF, "log lines go to standard error")),
+    ("memory-mlock? experimental-memory-mlock?", Missing(OFF, "memory is not locked")),
+    ("socket-reuse-port?", Missing(OFF, "two processes cannot share a port")),
+    ("unsafe-no-fsync?", Missing(OFF, "writes are always synced")),
+    ("strict-reconfig-check? pre-vote? socket-reuse-address?", Missing(&["true"], "this is always on")),
+    ("initial-cluster-token", Ignored("a cluster draws its own id, and forms only from nodes with equal lists of members")),
+    ("heartbeat-interval initial-election-tick-advance? raft-read-timeout raft-write-timeout", Ignored("the timing follows from the election timeout")),
+    ("snapshot-count max-snapshots max-wals snapshot-catchup-entries experimental-snapshot-catchup-entries", Ignored("the log is truncated by size (`--log-tail-mib`)")),
+    ("backend-batch-interval backend-batch-limit backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes experimental-bootstrap-defrag-threshold-megabytes \
+      compaction-batch-limit experimental-compaction-batch-limit compaction-sleep-interval experimental-compaction-sleep-interval \
+      experimental-stop-grpc-service-on-defrag? experimental-txn-mode-write-with-shared-buffer?", Ignored("raftkv does not use bbolt")),
+    ("corrupt-check-time experimental-corrupt-check-time compact-hash-check-time experimental-compact-hash-check-time \
+      experimental-compact-hash-check-enabled? experimental-initial-corrupt-check?", Ignored("members always compare their state (`--scrub-hours`)")),
+    ("experimental-enable-lease-checkpoint? experimental-enable-lease-checkpoint-persist? feature-gates max-learners \
+      downgrade-check-time experimental-downgrade-check-time v2-deprecation", Ignored("it controls internals of etcd")),
+    ("grpc-keepalive-interval grpc-keepalive-min-time grpc-keepalive-timeout max-concurrent-streams", Ignored("connections use TCP keepalive, accept all pings and allow 10,000 streams")),
+    ("peer-skip-client-san-verification? experimental-peer-skip-client-san-verification?", Ignored("the certificate identifies a node, not its source address")),
+    ("client-cert-file client-key-file", Ignored("the gateway needs no connection of its own")),
+    ("metrics", Ignored("all metrics are always served")),
+    ("logger log-rotation-config-json warning-apply-duration experimental-warning-apply-duration \
+      warning-unary-request-duration experimental-warning-unary-request-duration", Ignored("raftkv has its own log lines")),
+    ("self-signed-cert-validity discovery-fallback discovery-proxy discovery-srv-name discovery-dial-timeout discovery-request-timeout \
+      discovery-keepalive-time discovery-keepalive-timeout discovery-insecure-transport? discovery-insecure-skip-tls-verify? \
+      proxy-dial-timeout proxy-failure-wait proxy-read-timeout proxy-refresh-interval proxy-write-timeout \
+      distributed-tracing-address distributed-tracing-instance-id distributed-tracing-sampling-rate distributed-tracing-service-name \
+      experimental-distributed-tracing-address experimental-distributed-tracing-instance-id \
+      experimental-distributed-tracing-sampling-rate experimental-distributed-tracing-service-name", Ignored("raftkv lacks the feature that it tunes")),
+];
+
+/// A flag of etcd.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Flag {
+    pub(super) name: &'static str,
+    pub(super) is_switch: bool,
+    pub(super) rule: Rule,
+}
+
+pub(super) fn flags() -> impl Iterator<Item = Flag> {
+    ROWS.iter().flat_map(|&(names, rule)| {
+        names.split_whitespace().map(move |name| Flag {
+            name: name.trim_end_matches('?'),
+            is_switch: name.ends_with('?'),
+            rule,
+        })
+    })
+}
+
+pub(super) fn find(name: &str) -> Option<Flag> {
+    flags().find(|flag| flag.name == name)
+}

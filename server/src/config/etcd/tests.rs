@@ -1,0 +1,295 @@
+//! Tests of the translation, from the command line to the settings of the node.
+
+use std::collections::BTreeSet;
+
+use super::table::{ROWS, Rule};
+use super::*;
+use crate::config::{Config, Invocation};
+
+/// The flags in the source of etcd 3.5.30 and 3.6.14. A final `?` marks a boolean one.
+const ALL_FLAGS: &str = include_str!("all_flags.txt");
+
+const MANUAL: &str = include_str!("../../../../docs/etcd-settings.md");
+
+/// Words such as `NAME=value` in front of the flags are variables.
+fn read(line: &str) -> Result<Invocation, String> {
+    let words: Vec<_> = line.split_whitespace().collect();
+    let (variables, flags) = words.split_at(
+        words
+            .iter()
+            .take_while(|word| word.starts_with(char::is_uppercase))
+            .count(),
+    );
+    let variables = variables.iter().filter_map(|word| word.split_once('='));
+    let variables = variables
+        .map(|(name, value)| (name.into(), value.into()))
+        .collect();
+    let arguments = ["/usr/bin/etcd"]
+        .iter()
+        .chain(flags)
+        .map(OsString::from)
+        .collect();
+    Invocation::read(arguments, &variables).map_err(|error| error.to_string())
+}
+
+fn config(line: &str) -> Config {
+    read(line).expect(line).config().expect(line)
+}
+
+fn setting(invocation: &Invocation, name: &str) -> String {
+    let found = invocation
+        .settings
+        .all
+        .iter()
+        .find(|setting| setting.name == name);
+    found.expect(name).text()
+}
+
+#[track_caller]
+fn assert_settings(invocation: &Invocation, expected: &str) {
+    for (name, value) in expected
+        .split_whitespace()
+        .filter_map(|word| word.split_once('='))
+    {
+        assert_eq!(setting(invocation, name), value, "{name}");
+    }
+}
+
+fn with_file(yaml: &str, more: &str) -> Result<Invocation, String> {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, yaml).expect("is written");
+    read(&format!("ETCD_CONFIG_FILE={} {more}", file.path().display()))
+}
+
+#[test]
+fn the_table_has_each_flag_of_etcd_once() {
+    let mut ours: Vec<_> = ROWS
+        .iter()
+        .flat_map(|(names, _)| names.split_whitespace())
+        .collect();
+    ours.sort_unstable();
+    assert_eq!(ours, ALL_FLAGS.split_whitespace().collect::<Vec<_>>());
+}
+
+#[test]
+fn the_manual_has_each_row_of_the_table() {
+    let row = |(names, rule): &(&str, Rule)| {
+        let names: Vec<_> = names
+            .split_whitespace()
+            .map(|name| name.trim_end_matches('?'))
+            .collect();
+        format!("| `{}` | {} |\n", names.join("`, `"), rule.description())
+    };
+    let table: String = ROWS.iter().map(row).collect();
+    assert!(
+        MANUAL.contains(&table),
+        "docs/etcd-settings.md needs this table:\n{table}"
+    );
+}
+
+#[test]
+fn each_flag_changes_a_setting_or_is_reported_or_refused() {
+    let outcome = |line: &str| {
+        let invocation = read(line)?;
+        let values: Vec<_> = invocation
+            .settings
+            .all
+            .iter()
+            .map(|setting| setting.text())
+            .collect();
+        Ok::<_, String>(format!(
+            "{values:?} {:?} {:?}",
+            invocation.settings.warnings, invocation.etcd
+        ))
+    };
+    let tls = "--listen-client-urls https://a:1 --cert-file c --key-file k \
+               --listen-peer-urls https://a:2 --peer-cert-file c --peer-key-file k";
+    for others in ["", tls] {
+        let without = outcome(others);
+        for flag in table::flags() {
+            let value = if flag.is_switch { "true" } else { "9000000000" };
+            assert_ne!(
+                outcome(&format!("{others} --{}={value}", flag.name)),
+                without,
+                "{}",
+                flag.name
+            );
+        }
+    }
+}
+
+#[test]
+fn the_defaults_are_those_of_etcd() {
+    assert_settings(
+        &read("").unwrap(),
+        "id=default data-dir=default.etcd/raftkv http=http://127.0.0.1:2379 advertise-http=http://localhost:2379 \
+         listen=127.0.0.1:2380 advertise=localhost:2380 log-format=json history-seconds=3153600000 history-mib=8192",
+    );
+}
+
+#[test]
+fn urls_become_addresses() {
+    let invocation = read(
+        "-name=a --listen-client-urls http://0.0.0.0:2379,unix:///run/s,http://localhost:1,http://127.0.0.1:1 \
+         --listen-client-http-urls=http://[::1]:2 --advertise-client-urls http://0.0.0.0:2379,http://a.example:80 \
+         -listen-peer-urls http://b:2380,http://a:2380 --initial-advertise-peer-urls http://y:1,http://x:1",
+    );
+    let invocation = invocation.unwrap();
+    assert_settings(
+        &invocation,
+        "http=http://[::]:2379,unix:///run/s,http://127.0.0.1:1,http://[::1]:2 listen=a:2380,b:2380 advertise=x:1 \
+         advertise-http=http://0.0.0.0:2379,http://a.example:80",
+    );
+    assert_eq!(invocation.config().unwrap().advertise_http, None);
+    for (line, announced) in [
+        ("--listen-peer-urls http://127.0.0.1:9,http://h:9", "h:9"),
+        ("--listen-peer-urls http://0.0.0.0:9", "localhost:9"),
+        (
+            "--listen-peer-urls http://0.0.0.0:9 --initial-cluster default=http://h:9",
+            "h:9",
+        ),
+    ] {
+        assert_eq!(config(line).advertise.unwrap().to_string(), announced);
+    }
+}
+
+#[test]
+fn history_follows_the_retention_and_the_quota() {
+    for (line, expected) in [
+        ("--auto-compaction-retention 8", "history-seconds=28800"),
+        (
+            "--auto-compaction-retention 1h30m --quota-backend-bytes 8589934592",
+            "history-seconds=5400 history-mib=32768",
+        ),
+        (
+            "--auto-compaction-retention 0 --quota-backend-bytes 0",
+            "history-seconds=3153600000 history-mib=8192",
+        ),
+        (
+            "--auto-compaction-mode revision --auto-compaction-retention 1000",
+            "history-events=10000000",
+        ),
+        (
+            "RAFTKV_HISTORY_MIB=5 RAFTKV_HISTORY_SECONDS=5 --auto-compaction-retention 1",
+            "history-mib=5 history-seconds=3600",
+        ),
+    ] {
+        assert_settings(&read(line).unwrap(), expected);
+    }
+}
+
+#[test]
+fn variables_follow_the_rules_of_etcd() {
+    let line = "ETCD_NAME=a ETCD_DATA_DIR= ETCD_NAEM=b ETCD_SERVICE_HOST=h ETCD_PROXY=off RAFTKV_DATA_DIR=/x RAFTKV_CACHE_MIB=7";
+    let invocation = read(&format!("{line} --election-timeout 9 --election-timeout 5000")).unwrap();
+    assert_settings(
+        &invocation,
+        "id=a data-dir=a.etcd/raftkv cache-mib=7 election-timeout-ms=5000",
+    );
+    let warnings = &invocation.settings.warnings;
+    assert!(
+        matches!(&warnings[..], [own, unknown] if own.contains("RAFTKV_DATA_DIR") && unknown.contains("ETCD_NAEM"))
+    );
+}
+
+#[test]
+fn the_file_replaces_flags_and_variables() {
+    let yaml = "name: 'a'\ndata-dir:\nproxy: off\nenable-v2: no\nlog-outputs: [stderr]\nnaem: b\n\
+        watch-progress-notify-interval: 2000000000\nlisten-client-urls: https://h:1\nlisten-peer-urls: https://h:2\n\
+        tls-min-version: TLS1.3\ncipher-suites: [A, B]\nsocket-options: {reuse-address: true}\n\
+        client-transport-security: {cert-file: c, key-file: k, trusted-ca-file: a, auto-tls: false}\n\
+        peer-transport-security:\n  cert-file: pc\n  key-file: pk\n  trusted-ca-file: pa\n  allowed-cn:\n  - x\n  - y\n  allowed-hostname:\n";
+    let invocation = with_file(yaml, "ETCD_NAME=b --data-dir d").unwrap();
+    assert_settings(
+        &invocation,
+        "id=a data-dir=a.etcd/raftkv watch-progress-notify-interval=2000 tls-min-version=1.3 tls-cipher-suites=A,B \
+         tls-cert=c tls-key=k tls-ca=a tls-certificate-users=off tls-peer-cert=pc tls-peer-key=pk tls-peer-ca=pa tls-node-names=x,y",
+    );
+    let warnings = &invocation.settings.warnings;
+    assert!(
+        matches!(&warnings[..], [key, unused] if key.contains("naem") && unused.ends_with("--data-dir, ETCD_NAME"))
+    );
+    for (yaml, problem) in [
+        ("name: [", "invalid YAML"),
+        ("- name", "key: value"),
+        ("name: {a: b}", "name must be a single value"),
+        ("config-file: other", "cannot name another"),
+        (
+            "peer-transport-security: {alowed-cn: a}",
+            "alowed-cn is no security setting",
+        ),
+        (
+            "peer-transport-security: {auto-tls: yes}",
+            "peer-transport-security.auto-tls of --config-file is not supported",
+        ),
+        ("client-transport-security: {allowed-cn: a}", "is not supported"),
+        ("discovery-config: {endpoints: [a]}", "--initial-cluster"),
+    ] {
+        let error = with_file(yaml, "").expect_err(yaml);
+        assert!(error.contains(problem), "{yaml}: {error}");
+    }
+}
+
+#[test]
+fn errors_name_the_setting_and_the_fix() {
+    for (line, problem) in [
+        ("--naem a", "'--name'"),
+        ("--name", "--name needs a value"),
+        ("--pre-vote true", "after ="),
+        ("--pre-vote=maybe", "--pre-vote: expected true or false"),
+        ("grpc-proxy start", "TCP load balancer"),
+        ("ETCD_NAME=a --name a", "ETCD_NAME sets it too"),
+        (
+            "ETCD_MAX_REQUEST_BYTES=33554432",
+            "ETCD_MAX_REQUEST_BYTES: invalid value",
+        ),
+        ("ETCD_AUTO_TLS=1", "kvctl certificate"),
+        ("--force-new-cluster", "recover --new-cluster"),
+        ("--listen-client-urls h:1", "is not a URL"),
+        (
+            "--listen-client-urls https://h:1",
+            "needs --cert-file and --key-file",
+        ),
+        (
+            "--listen-metrics-urls https://h:1",
+            "needs --cert-file and --key-file",
+        ),
+        (
+            "--listen-client-urls https://h:1 --cert-file c --key-file k --client-cert-auth",
+            "--trusted-ca-file",
+        ),
+        ("--listen-peer-urls https://h:1,http://h:2", "http://h:2 differs"),
+        ("--initial-advertise-peer-urls https://h:1", "https://h:1 differs"),
+        ("--initial-cluster-state old", "new or existing"),
+        ("--config-file /no/such/file", "/no/such/file (--config-file)"),
+    ] {
+        let error = read(line).expect_err(line);
+        assert!(error.contains(problem), "{line}: {error}");
+    }
+}
+
+#[test]
+fn the_initial_cluster_has_one_address_for_each_name() {
+    let members = |list: &str| {
+        read(&format!("--initial-cluster {list}"))
+            .unwrap()
+            .etcd
+            .unwrap()
+            .initial_cluster()
+    };
+    let found = members("b=http://z:1,a=http://x:1,=http://new:1,b=http://y:1").unwrap();
+    let found: BTreeSet<_> = found
+        .iter()
+        .map(|(name, address)| format!("{name}={address}"))
+        .collect();
+    assert_eq!(Vec::from_iter(found), ["a=x:1", "b=y:1"]);
+    for list in [
+        "a",
+        "a=x:1",
+        "a=https://x:1",
+        "a=http://0.0.0.0:1",
+        "a/b=http://x:1",
+    ] {
+        assert!(members(list).is_err(), "{list}");
+    }
+}
