@@ -1,9 +1,17 @@
 # docker build -t raftkv:0.3.0 .
+# docker build -t raftkv-etcd:0.3.0 --target etcd .
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --profile dist --locked --bin server --bin kvctl
 RUN packaging/image/root target/dist /image
+
+# Replaces the image of etcd, which runs as root. kubeadm's keys and data belong to root.
+FROM scratch AS etcd
+COPY --from=build /image /
+ENV PATH=/usr/bin
+EXPOSE 2379 2380
+CMD ["etcd"]
 
 FROM scratch
 COPY --from=build /image /

@@ -22,6 +22,8 @@ for prefix in package/usr archive; do
     for program in raftkv kvctl kvbench; do
         check "$prefix: $program runs and has a manual page and completions" has_program $prefix $program
     done
+    check "$prefix: the name etcd takes the flags of etcd" prints "etcd Version: 3.6" $prefix/lib/raftkv/etcd --version
+    check "$prefix: no file conflicts with an installed etcd" test -z "$(find $prefix -name 'etcd*' -path '*/bin/*' -o -name 'etcd.1*')"
 done
 unit=lib/systemd/system/raftkv.service
 check "the unit of the package uses /usr" grep -q '^ExecStart=/usr/bin/raftkv ' package/usr/$unit
@@ -33,7 +35,7 @@ check "upgrades keep the settings" grep -qx /etc/raftkv/raftkv.toml package/DEBI
 check "dpkg does not own the data" test ! -e package/var
 check "the package depends on its C library" prints "libc6 (>=" dpkg-deb --field raftkv_*.deb Depends
 check "all users can read the files, only root can write" \
-    test -z "$(dpkg-deb --contents raftkv_*.deb | grep -v '^.rw.r-.r-. root/root')"
+    test -z "$(dpkg-deb --contents raftkv_*.deb | grep -Ev '^(.rw.r-.r-.|lrwxrwxrwx) root/root')"
 for script in postinst prerm postrm; do check "$script is valid" sh -n package/DEBIAN/$script; done
 check "the manual pages of the server use its installed name" \
     test -z "$(zgrep -E 'server (dev|restore|recover|config|\\-)' archive/share/man/man1/raftkv*)"
