@@ -163,6 +163,8 @@ pub enum Command<'a> {
         /// The oldest revision that stays readable.
         oldest: Revision,
     },
+    /// A transaction by the rules of [`Dialect::Etcd`](crate::Dialect::Etcd).
+    EtcdTxn(#[serde(borrow)] Txn<'a>),
 }
 
 impl Command<'_> {
@@ -188,7 +190,10 @@ impl Command<'_> {
             Command::Once { command, .. } => {
                 decode_command(command).map_or(ClusterVersion::V1, |inner| inner.cluster_version())
             }
-            Command::WallTime { .. } | Command::Authors { .. } | Command::Import { .. } => ClusterVersion::V2,
+            Command::WallTime { .. }
+            | Command::Authors { .. }
+            | Command::Import { .. }
+            | Command::EtcdTxn(_) => ClusterVersion::V2,
         }
     }
 }
@@ -438,7 +443,7 @@ fn txn_elements(command: &Command<'_>) -> usize {
 }
 
 fn only_reads(command: &Command<'_>) -> bool {
-    matches!(command, Command::Txn(txn) if txn.only_reads())
+    matches!(command, Command::Txn(txn) | Command::EtcdTxn(txn) if txn.only_reads())
 }
 
 fn grows(command: &Command<'_>) -> bool {
@@ -447,7 +452,7 @@ fn grows(command: &Command<'_>) -> bool {
         | Command::GrantLease { .. }
         | Command::OpenSession { .. }
         | Command::OpenSessionAs { .. } => true,
-        Command::Txn(txn) | Command::Import { txn, .. } => txn.has_puts(),
+        Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => txn.has_puts(),
         Command::Auth(change) => change.grows(),
         Command::Once { command, .. } => decode_command(command).is_ok_and(|command| grows(&command)),
         Command::Delete { .. }
@@ -489,6 +494,7 @@ fn check(command: &Command<'_>, limits: &Limits) -> Result<(), Failure> {
             refused("an import cannot raise the revision above 2^52")
         }
         Command::Txn(txn) | Command::Import { txn, .. } => txn.check(limits),
+        Command::EtcdTxn(txn) => txn.check_etcd(limits),
         Command::Once {
             idempotency_key,
             command,

@@ -54,6 +54,7 @@ mod membership;
 mod negotiate;
 mod owner;
 mod peer;
+mod query;
 mod range;
 mod request;
 mod roster;
@@ -106,6 +107,7 @@ pub use peer::{
     Bootstrap, FormedIn, Introduction, PeerMessage, RaftBody, RaftMessage, SnapshotProgress, WireEntry,
     WireEntryId,
 };
+pub use query::{Query, SortBy};
 pub use range::{At, Cursor, MAX_PAGE_BYTES, MAX_PAGE_KEYS, Order, RangePage, RangeRequest};
 pub use request::{
     Answer, Consistency, Failure, Header, LeaderHint, LeaseQuery, LeaseState, MAX_PAGE_LEASES, Member,
@@ -118,8 +120,9 @@ pub use roster::{
 pub use scrub::{CheckedFiles, DifferingMember, ScrubCommand, ScrubPass, ScrubState};
 pub use time_text::{DurationError, format_utc, parse_duration};
 pub use txn::{
-    Branch, Compare, Keys, Lifetime, MAX_TXN_ANSWER_BYTES, MAX_TXN_DEPTH, MAX_TXN_KEYS, MAX_TXN_KEYS_PASSED,
-    MAX_TXN_OPS, MAX_TXN_RANGE_BYTES, Op, OpResult, Previous, Relation, Shape, Test, Txn, TxnResult,
+    Branch, Compare, Dialect, Keys, Lifetime, MAX_TXN_ANSWER_BYTES, MAX_TXN_DEPTH, MAX_TXN_KEYS,
+    MAX_TXN_KEYS_PASSED, MAX_TXN_OPS, MAX_TXN_RANGE_BYTES, Op, OpResult, Previous, Relation, Shape, Test,
+    Txn, TxnResult, WRITTEN_TWICE, unwrap_omitted, without_records,
 };
 pub use types::{Address, ClusterId, GroupId, HistoryEpoch, NodeId, NodeName, RequestId, Revision};
 pub use undo::{UndoAction, UndoOptions, UndoPlan, UndoStep, undo_actions, undo_permission_check};

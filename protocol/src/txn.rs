@@ -7,6 +7,8 @@
 //! A deleted range counts as written, including keys that do not exist in it: the same transaction cannot
 //! put any of its keys, before or after. Only other deletes may overlap the range; they delete the keys that
 //! are left.
+//!
+//! [`Dialect::Etcd`] lists the differences of a transaction of the etcd API.
 
 use bytes::Bytes;
 use serde::de::{SeqAccess, Visitor};
@@ -14,7 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::command::check_ttl;
 use crate::kv::check_end;
-use crate::{ErrorCode, Failure, KeyValue, LeaseId, Limits, Revision};
+use crate::{ErrorCode, Failure, KeyValue, LeaseId, Limits, Query, Record, Revision};
 
 /// Maximum number of conditions and operations in a transaction, including both branches and nested
 /// transactions. More than [`MAX_TXN_KEYS`] need cluster version 2.
@@ -39,6 +41,27 @@ pub const MAX_TXN_ANSWER_BYTES: usize = 4 << 20;
 
 /// Maximum nesting depth of transactions, including the outermost one.
 pub const MAX_TXN_DEPTH: usize = 8;
+
+/// Like [`MAX_TXN_DEPTH`] for [`Dialect::Etcd`]. The decoders of protobuf and JSON, also those of clients, end
+/// their recursion a few levels deeper.
+const MAX_ETCD_TXN_DEPTH: usize = 40;
+
+/// Message of the failure of a transaction that writes a key twice.
+pub const WRITTEN_TWICE: &str = "a transaction can write each key at most once; this one writes a key twice, or puts a key of a range that it deletes: \
+     nothing was changed";
+
+/// The rules by which a transaction runs, including its nested ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    /// The rules of [`Command::Txn`](crate::Command::Txn).
+    Native,
+    /// The rules of [`Command::EtcdTxn`](crate::Command::EtcdTxn):
+    /// - All conditions, also nested ones, test the state before the transaction.
+    /// - Deletes may repeat, and a put may follow a delete of a key that did not exist.
+    /// - Records beyond the limit of the answer are omitted ([`without_records`]).
+    /// - [`Op::Update`] and [`Op::Select`] are allowed.
+    Etcd,
+}
 
 /// A transaction that borrows from its encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,6 +148,33 @@ pub enum Test<'a> {
     ModRevision(Relation, Revision),
     /// Compares the lease that the key is attached to; no lease counts as 0.
     Lease(Relation, Option<LeaseId>),
+}
+
+impl Test<'_> {
+    /// Returns whether the test holds for a record; `None` stands for a key that does not exist. Lease ids
+    /// compare as signed numbers, as they do from cluster version 2 on.
+    #[must_use]
+    pub fn holds(&self, record: Option<&Record>) -> bool {
+        let number = |of: fn(&Record) -> u64| record.map_or(0, of);
+        match *self {
+            Test::Exists => record.is_some(),
+            Test::Absent => record.is_none(),
+            Test::Value(relation, value) => {
+                record.is_some_and(|record| relation.holds(&record.value[..], value))
+            }
+            Test::Version(relation, version) => relation.holds(&number(|record| record.version), &version),
+            Test::CreateRevision(relation, revision) => {
+                relation.holds(&number(|record| record.create_revision.0), &revision.0)
+            }
+            Test::ModRevision(relation, revision) => {
+                relation.holds(&number(|record| record.mod_revision.0), &revision.0)
+            }
+            Test::Lease(relation, lease) => {
+                let id = |lease: Option<LeaseId>| lease.map_or(0, |lease| lease.0.cast_signed());
+                relation.holds(&id(record.and_then(|record| record.lease)), &id(lease))
+            }
+        }
+    }
 }
 
 /// Relation between the key's attribute (left) and the given value (right).
@@ -226,8 +276,7 @@ pub enum Op<'a> {
         /// Option to return the previous records.
         previous: Previous,
     },
-    /// Reads a key or range. All keys of the range are counted, whatever the limit, so the bounds for ranges
-    /// apply.
+    /// Reads a key or range. All keys of the range are counted, whatever the limit.
     Get {
         /// Key or range to read.
         #[serde(borrow)]
@@ -240,6 +289,30 @@ pub enum Op<'a> {
     /// A nested transaction: a [`Txn`] encoded by [`Txn::encode`], so that its depth can be checked before it
     /// is decoded.
     Txn(#[serde(with = "serde_bytes")] &'a [u8]),
+    /// Like [`Op::Put`], but the transaction is rejected with `key_not_found` unless the key existed before it.
+    /// Only in [`Dialect::Etcd`].
+    Update {
+        /// The key.
+        #[serde(with = "serde_bytes")]
+        key: &'a [u8],
+        /// The value; `None`: the key keeps its value.
+        #[serde(with = "serde_bytes")]
+        value: Option<&'a [u8]>,
+        /// Lifetime of the key.
+        lifetime: Lifetime,
+        /// Option to return the previous record.
+        previous: Previous,
+    },
+    /// Like [`Op::Get`], with filters and an order. The count ignores the filters. Only in [`Dialect::Etcd`].
+    Select {
+        /// Key or range to read.
+        #[serde(borrow)]
+        keys: Keys<'a>,
+        /// Parts of each record to return and to sort by.
+        shape: Shape,
+        /// The records to return.
+        query: Box<Query>,
+    },
 }
 
 /// Result of a transaction.
@@ -315,6 +388,26 @@ pub enum OpResult {
     },
 }
 
+/// Marks the result of an operation whose records are omitted. The mark has the form of a nested transaction,
+/// because released programs match [`OpResult`] exhaustively.
+#[must_use]
+pub fn without_records(result: OpResult) -> OpResult {
+    OpResult::Txn {
+        branch: Branch::Otherwise,
+        results: vec![result],
+    }
+}
+
+/// Removes the mark of [`without_records`] from the result of an operation other than [`Op::Txn`]. Also returns
+/// whether it had one.
+#[must_use]
+pub fn unwrap_omitted(result: OpResult) -> (OpResult, bool) {
+    match result {
+        OpResult::Txn { mut results, .. } if results.len() == 1 => (results.remove(0), true),
+        complete => (complete, false),
+    }
+}
+
 impl<'a> Txn<'a> {
     /// Encodes the transaction for use in [`Op::Txn`].
     #[must_use]
@@ -339,8 +432,8 @@ impl<'a> Txn<'a> {
     #[must_use]
     pub fn has_puts(&self) -> bool {
         self.then.iter().chain(&self.otherwise).any(|op| match op {
-            Op::Put { .. } | Op::Increment { .. } => true,
-            Op::Delete { .. } | Op::Get { .. } => false,
+            Op::Put { .. } | Op::Update { .. } | Op::Increment { .. } => true,
+            Op::Delete { .. } | Op::Get { .. } | Op::Select { .. } => false,
             Op::Txn(encoded) => Txn::decode(encoded).is_ok_and(|txn| txn.has_puts()),
         })
     }
@@ -349,23 +442,30 @@ impl<'a> Txn<'a> {
     #[must_use]
     pub fn only_reads(&self) -> bool {
         self.then.iter().chain(&self.otherwise).all(|op| match op {
-            Op::Get { .. } => true,
-            Op::Put { .. } | Op::Increment { .. } | Op::Delete { .. } => false,
+            Op::Get { .. } | Op::Select { .. } => true,
+            Op::Put { .. } | Op::Update { .. } | Op::Increment { .. } | Op::Delete { .. } => false,
             Op::Txn(encoded) => Txn::decode(encoded).is_ok_and(|txn| txn.only_reads()),
         })
     }
 
     /// Checks a transaction received from a client.
     pub(crate) fn check(&self, limits: &Limits) -> Result<(), Failure> {
-        self.check_at(1, &mut 0, limits)
+        self.check_at((Dialect::Native, 1), &mut 0, limits)
+    }
+
+    /// Like [`Txn::check`] for [`Dialect::Etcd`].
+    pub(crate) fn check_etcd(&self, limits: &Limits) -> Result<(), Failure> {
+        self.check_at((Dialect::Etcd, 1), &mut 0, limits)
     }
 
     /// Checks one nesting level. `count` is the number of conditions and operations checked so far.
-    fn check_at(&self, depth: usize, count: &mut usize, limits: &Limits) -> Result<(), Failure> {
-        if depth > MAX_TXN_DEPTH {
-            return Err(refused(format!(
-                "transactions are nested more than {MAX_TXN_DEPTH} deep"
-            )));
+    fn check_at(&self, level: Level, count: &mut usize, limits: &Limits) -> Result<(), Failure> {
+        let most = match level.0 {
+            Dialect::Native => MAX_TXN_DEPTH,
+            Dialect::Etcd => MAX_ETCD_TXN_DEPTH,
+        };
+        if level.1 > most {
+            return Err(refused(format!("transactions are nested more than {most} deep")));
         }
         *count += self.compare.len() + self.then.len() + self.otherwise.len();
         if *count > MAX_TXN_OPS {
@@ -381,28 +481,39 @@ impl<'a> Txn<'a> {
             }
         }
         let mut ops = self.then.iter().chain(&self.otherwise);
-        ops.try_for_each(|op| check_op(op, depth, count, limits))
+        ops.try_for_each(|op| check_op(op, level, count, limits))
     }
 }
 
-fn check_op(op: &Op<'_>, depth: usize, count: &mut usize, limits: &Limits) -> Result<(), Failure> {
+/// The dialect of a transaction, and its nesting depth from 1.
+type Level = (Dialect, usize);
+
+fn check_op(op: &Op<'_>, (dialect, depth): Level, count: &mut usize, limits: &Limits) -> Result<(), Failure> {
     match op {
+        Op::Update { .. } | Op::Select { .. } if dialect == Dialect::Native => Err(refused(
+            "only a transaction of the etcd API can update and select".to_owned(),
+        )),
         Op::Put {
             key, value, lifetime, ..
-        } => {
-            limits.check_key(key)?;
-            limits.check_value(value)?;
-            match lifetime {
-                Lifetime::Ttl { ttl_ms } => check_ttl(*ttl_ms),
-                Lifetime::Lease(LeaseId(0)) => Err(refused("there is no lease 0".to_owned())),
-                _ => Ok(()),
-            }
-        }
+        } => check_put(key, value, *lifetime, limits),
+        Op::Update {
+            key, value, lifetime, ..
+        } => check_put(key, value.unwrap_or_default(), *lifetime, limits),
         Op::Increment { key, .. } => limits.check_key(key),
-        Op::Delete { keys, .. } | Op::Get { keys, .. } => check_keys(keys, limits),
+        Op::Delete { keys, .. } | Op::Get { keys, .. } | Op::Select { keys, .. } => check_keys(keys, limits),
         Op::Txn(encoded) => Txn::decode(encoded)
             .map_err(|error| refused(format!("a nested transaction is not valid: {error}")))?
-            .check_at(depth + 1, count, limits),
+            .check_at((dialect, depth + 1), count, limits),
+    }
+}
+
+fn check_put(key: &[u8], value: &[u8], lifetime: Lifetime, limits: &Limits) -> Result<(), Failure> {
+    limits.check_key(key)?;
+    limits.check_value(value)?;
+    match lifetime {
+        Lifetime::Ttl { ttl_ms } => check_ttl(ttl_ms),
+        Lifetime::Lease(LeaseId(0)) => Err(refused("there is no lease 0".to_owned())),
+        _ => Ok(()),
     }
 }
 
@@ -471,6 +582,22 @@ mod tests {
             }),
             ErrorCode::BadRequest
         );
+    }
+
+    #[test]
+    fn the_dialect_of_etcd_has_more_levels_and_operations() {
+        let limits = Limits::default();
+        let (deepest, deeper) = (nested(MAX_ETCD_TXN_DEPTH), nested(MAX_ETCD_TXN_DEPTH + 1));
+        assert_eq!(Txn::decode(&deepest).expect("one").check_etcd(&limits), Ok(()));
+        assert!(Txn::decode(&deeper).expect("one").check_etcd(&limits).is_err());
+        let update = of(Op::Update {
+            key: b"k",
+            value: None,
+            lifetime: Lifetime::Kept,
+            previous: Previous::Unwanted,
+        });
+        assert_eq!(update.check_etcd(&limits), Ok(()));
+        assert_eq!(refusal(&of(Op::Txn(&update.encode()))), ErrorCode::BadRequest);
     }
 
     #[test]

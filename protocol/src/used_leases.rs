@@ -9,7 +9,7 @@ impl Command<'_> {
         match self {
             Command::RevokeLease { id } => vec![*id],
             Command::RenewLeases { ids } => ids.clone(),
-            Command::Txn(txn) | Command::Import { txn, .. } => of_txn(txn),
+            Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => of_txn(txn),
             Command::Once { command, .. } => {
                 decode_command(command).map_or(Vec::new(), |inner| inner.used_leases())
             }
@@ -23,6 +23,10 @@ fn of_txn(txn: &Txn<'_>) -> Vec<LeaseId> {
     for op in txn.then.iter().chain(&txn.otherwise) {
         match op {
             Op::Put {
+                lifetime: Lifetime::Lease(id),
+                ..
+            }
+            | Op::Update {
                 lifetime: Lifetime::Lease(id),
                 ..
             } => leases.push(*id),

@@ -18,8 +18,8 @@ pub const MAX_LIST_ELEMENTS: usize = 10_000;
 /// Maximum number of elements in all lists of a request.
 const MAX_ELEMENTS: usize = 50_000;
 
-/// Maximum depth of messages: a transaction and its operation for each of 8 levels, and the innermost request.
-const MAX_DEPTH: usize = 2 * 8 + 1;
+/// Maximum depth of messages: a transaction and its operation for each of 40 levels, and the innermost request.
+const MAX_DEPTH: usize = 2 * 40 + 1;
 
 const TOO_MANY: Status = Status::fixed(
     Code::InvalidArgument,
@@ -31,7 +31,7 @@ const TOO_MANY_IN_ALL: Status = Status::fixed(
 );
 const TOO_DEEP: Status = Status::fixed(
     Code::InvalidArgument,
-    "raftkv: transactions are nested more than 8 deep",
+    "raftkv: transactions are nested more than 40 deep",
 );
 const MALFORMED: Status = Status::fixed(Code::Internal, "raftkv: the request is not valid protobuf");
 

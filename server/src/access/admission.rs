@@ -145,7 +145,7 @@ impl Grants {
             Command::Put { key, .. } | Command::Delete { key, .. } => {
                 self.check(Right::Write, &Keys::One(key))
             }
-            Command::Txn(txn) => self.check_txn(txn),
+            Command::Txn(txn) | Command::EtcdTxn(txn) => self.check_txn(txn),
             Command::GrantLease { .. } if self.is_user() => Ok(()),
             Command::GrantLease { id: None, .. } | Command::OpenSession { .. } => match self.owner {
                 Some(_) if !self.writes.is_empty() => Ok(()),
@@ -190,6 +190,12 @@ impl Grants {
                 lifetime,
                 previous,
                 ..
+            }
+            | Op::Update {
+                key,
+                lifetime,
+                previous,
+                ..
             } => {
                 if let Lifetime::Lease(id) = lifetime {
                     self.check_lease(*id)?;
@@ -202,8 +208,13 @@ impl Grants {
                 keys,
                 shape: Shape::KeysOnly | Shape::CountOnly,
                 ..
+            }
+            | Op::Select {
+                keys,
+                shape: Shape::KeysOnly | Shape::CountOnly,
+                ..
             } => self.check_look(keys),
-            Op::Get { keys, .. } => self.check(Right::Read, keys),
+            Op::Get { keys, .. } | Op::Select { keys, .. } => self.check(Right::Read, keys),
             Op::Txn(encoded) => {
                 let txn = Txn::decode(encoded)
                     .map_err(|_| self.refusal("send a transaction that can not be decoded"))?;

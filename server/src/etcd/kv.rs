@@ -1,20 +1,24 @@
 //! `Put`.
 
-use raftkv_etcd::messages::{PutRequest, PutResponse, RangeRequest};
+use raftkv_etcd::messages::{PutRequest, PutResponse, RangeRequest, RequestOp};
 use raftkv_protocol::{
-    Answer, Command, Compare, Condition, Keys, Op, OpResult, Relation, Revision, Test, Txn,
+    Answer, ClusterVersion, Command, Compare, Condition, Keys, Op, OpResult, Relation, Revision, Test, Txn,
 };
 use tokio::time::Instant;
 
 use super::range::range;
 use super::session::Session;
-use super::txn::{check, execute, put_op};
+use super::txn::{check, execute, put_op, write_one};
 use super::{Result, errors, records};
 
 pub(super) async fn put(session: &Session, request: PutRequest) -> Result<PutResponse> {
     check::put(&request)?;
     check::size(&request, &session.service.settings.flags)?;
-    if request.lease != 0 || request.prev_kv || request.ignore_value || request.ignore_lease {
+    let keeps = request.ignore_value || request.ignore_lease;
+    if keeps && session.service.node.state().cluster_version() >= ClusterVersion::V2 {
+        return Box::pin(update(session, request)).await;
+    }
+    if request.lease != 0 || request.prev_kv || keeps {
         return Box::pin(put_with_options(session, request)).await;
     }
     let put = Command::Put {
@@ -32,9 +36,19 @@ pub(super) async fn put(session: &Session, request: PutRequest) -> Result<PutRes
     }
 }
 
+async fn update(session: &Session, request: PutRequest) -> Result<PutResponse> {
+    let op = RequestOp {
+        request_put: Some(request),
+        ..RequestOp::default()
+    };
+    let (header, response) = write_one(session, op).await?;
+    let response = response.response_put.ok_or_else(errors::defect)?;
+    Ok(PutResponse { header, ..response })
+}
+
 async fn put_with_options(session: &Session, mut request: PutRequest) -> Result<PutResponse> {
     let deadline = Instant::now() + session.service.settings.request_timeout;
-    // To keep the value, it is read and written again. This is repeated if the key changes in between.
+    // Cluster version 1 keeps a value by reading and writing it, again if the key changes in between.
     while Instant::now() < deadline {
         let mut test = request.ignore_lease.then_some(Test::Exists);
         if request.ignore_value {

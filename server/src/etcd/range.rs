@@ -1,11 +1,12 @@
 //! `Range` and `RangeStream`. A response of any size is collected from pages of one revision.
 
+use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
+use raftkv_etcd::Code;
 use raftkv_etcd::messages::{RangeRequest, RangeResponse, RangeStreamResponse};
-use raftkv_etcd::{Code, Status};
 use raftkv_protocol::{
     self as native, Answer, At, Consistency, Cursor, Header, KeySpan, MAX_PAGE_BYTES, Order, RangePage,
-    Request, Revision, Shape,
+    Record, Request, Revision, Shape,
 };
 
 use super::key_counts::KeyCount;
@@ -36,12 +37,16 @@ pub(super) async fn range_within(
     Box::pin(list(&session.service, pages, selection, held)).await
 }
 
-fn response_too_large() -> Status {
+/// Checks the memory of a response.
+pub(super) fn check_response(held: &Reservation) -> Result<()> {
+    if held.bytes() <= MAX_RESPONSE_BYTES {
+        return Ok(());
+    }
     let limit = MAX_RESPONSE_BYTES >> 20;
-    errors::own(
+    Err(errors::own(
         Code::ResourceExhausted,
         &format!("the response would exceed {limit} MiB; read in pages with a limit"),
-    )
+    ))
 }
 
 fn consistency(request: &RangeRequest) -> Consistency {
@@ -52,7 +57,6 @@ fn consistency(request: &RangeRequest) -> Consistency {
     }
 }
 
-/// Reads the current record of one key. The node's header has the revision of the state that it has read.
 async fn get(
     session: &Session,
     request: &RangeRequest,
@@ -60,11 +64,28 @@ async fn get(
     held: &mut Reservation,
 ) -> Result<RangeResponse> {
     let key = request.key.clone();
-    session.limits().check_key(&key).map_err(errors::of_read)?;
+    let (header, record) = read_record(session, &key, consistency(request), held).await?;
+    check_response(held)?;
+    let count = u64::from(record.is_some());
+    selection.add(record.map(|record| native::KeyValue { key, record }));
+    Ok(RangeResponse {
+        header: records::header(&header),
+        ..selection.finish(count)
+    })
+}
+
+/// Reads the current record of one key. The node's header has the revision of the state that it has read.
+pub(super) async fn read_record(
+    session: &Session,
+    key: &Bytes,
+    consistency: Consistency,
+    held: &mut Reservation,
+) -> Result<(Header, Option<Record>)> {
+    session.limits().check_key(key).map_err(errors::of_read)?;
     let read = || async {
         let get = Request::Get {
             key: key.clone(),
-            consistency: consistency(request),
+            consistency,
         };
         match session.ask(get).await? {
             (header, Answer::Found(record)) => Ok((header, Some(record))),
@@ -73,17 +94,10 @@ async fn get(
             (_, other) => Err(errors::unexpected(&other)),
         }
     };
-    let (header, record) = held
-        .add(read, |(_, record)| {
-            record.as_ref().map_or(0, |record| record.value.len())
-        })
-        .await?;
-    let count = u64::from(record.is_some());
-    selection.add(record.map(|record| native::KeyValue { key, record }));
-    Ok(RangeResponse {
-        header: records::header(&header),
-        ..selection.finish(count)
+    held.add(read, |(_, record)| {
+        record.as_ref().map_or(0, |record| record.value.len())
     })
+    .await
 }
 
 async fn begin_pages(session: &Session, request: &RangeRequest, selection: &Selection<'_>) -> Result<Pages> {
@@ -117,9 +131,7 @@ async fn list(
         let (header, page) = pages.next_within(service, held).await?;
         selection.add(page.kvs);
         held.set(before + selection.bytes());
-        if held.bytes() > MAX_RESPONSE_BYTES {
-            return Err(response_too_large());
-        }
+        check_response(held)?;
         if pages.is_done() {
             let count = pages.total(service, page.at).await?;
             return Ok(RangeResponse {
@@ -221,7 +233,7 @@ impl Pages {
     }
 
     /// Like [`Pages::next`], and adds the memory of the page to `held`.
-    async fn next_within(
+    pub(super) async fn next_within(
         &mut self,
         service: &Service,
         held: &mut Reservation,

@@ -1,10 +1,10 @@
 //! Filters, order and limit of a range. The store reads only in the order of keys.
 
-use std::cmp::Ordering;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use raftkv_etcd::messages::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
-use raftkv_protocol::{self as native, Order, Shape};
+use raftkv_etcd::messages::{RangeRequest, RangeResponse, SortOrder, SortTarget};
+use raftkv_protocol::{KeyValue, Order, Query, Revision, Shape, SortBy};
 
 use super::{Result, errors, records};
 
@@ -12,8 +12,8 @@ use super::{Result, errors, records};
 #[derive(Debug)]
 pub(super) struct Selection<'r> {
     request: &'r RangeRequest,
-    target: SortTarget,
-    is_descending: bool,
+    /// Filters and order of the request.
+    query: Query,
     limit: usize,
     kvs: Vec<KeyValue>,
     /// Memory of `kvs`.
@@ -29,11 +29,22 @@ impl<'r> Selection<'r> {
             return Err(errors::EMPTY_KEY);
         }
         let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
+        let mut query = Query::default();
+        query.created = filter(request.min_create_revision, request.max_create_revision);
+        query.modified = filter(request.min_mod_revision, request.max_mod_revision);
+        query.sort_by = match SortTarget::of(request.sort_target).ok_or(errors::INVALID_SORT)? {
+            SortTarget::Key => SortBy::Key,
+            SortTarget::Version => SortBy::Version,
+            SortTarget::Create => SortBy::CreateRevision,
+            SortTarget::Mod => SortBy::ModRevision,
+            SortTarget::Value => SortBy::Value,
+        };
+        if SortOrder::of(request.sort_order).ok_or(errors::INVALID_SORT)? == SortOrder::Descend {
+            query.order = Order::Descending;
+        }
         Ok(Selection {
             request,
-            target: SortTarget::of(request.sort_target).ok_or(errors::INVALID_SORT)?,
-            is_descending: SortOrder::of(request.sort_order).ok_or(errors::INVALID_SORT)?
-                == SortOrder::Descend,
+            query,
             limit: limit.unwrap_or(usize::MAX),
             kvs: Vec::new(),
             bytes: 0,
@@ -41,30 +52,27 @@ impl<'r> Selection<'r> {
         })
     }
 
+    /// The request as a query of the store. One record beyond the limit shows that there are more.
+    pub(super) fn query(&self) -> Query {
+        let mut query = self.query.clone();
+        query.limit = u32::try_from(self.limit.saturating_add(1)).ok();
+        query
+    }
+
     /// Parts of the records that must be read.
     pub(super) fn shape(&self) -> Shape {
         match self.request {
             RangeRequest { count_only: true, .. } => Shape::CountOnly,
-            RangeRequest { keys_only: true, .. } if self.target != SortTarget::Value => Shape::KeysOnly,
+            RangeRequest { keys_only: true, .. } if self.query.sort_by != SortBy::Value => Shape::KeysOnly,
             _ => Shape::Records,
         }
     }
 
     /// The order in which the response is simply the start of the range; `None`: all of it must be read.
     pub(super) fn plain_order(&self) -> Option<Order> {
-        let request = self.request;
-        let filters = [
-            request.min_mod_revision,
-            request.max_mod_revision,
-            request.min_create_revision,
-            request.max_create_revision,
-        ];
-        let order = if self.is_descending {
-            Order::Descending
-        } else {
-            Order::Ascending
-        };
-        (self.target == SortTarget::Key && filters == [0; 4] && !request.count_only).then_some(order)
+        let query = &self.query;
+        let is_filtered = query.created != Query::ANY || query.modified != Query::ANY;
+        (query.sort_by == SortBy::Key && !is_filtered && !self.request.count_only).then_some(query.order)
     }
 
     /// Number of records that are still needed in [`Selection::plain_order`]; `None`: all.
@@ -79,26 +87,14 @@ impl<'r> Selection<'r> {
     }
 
     /// Adds records, in any order.
-    pub(super) fn add(&mut self, records: impl IntoIterator<Item = native::KeyValue>) {
-        let request = self.request;
-        let is_within = |revision, min, max| revision >= min && (max == 0 || revision <= max);
+    pub(super) fn add(&mut self, records: impl IntoIterator<Item = KeyValue>) {
         let is_sparse = self.plain_order().is_none();
-        for mut kv in records.into_iter().map(records::key_value) {
-            if !request.count_only
-                && is_within(
-                    kv.mod_revision,
-                    request.min_mod_revision,
-                    request.max_mod_revision,
-                )
-                && is_within(
-                    kv.create_revision,
-                    request.min_create_revision,
-                    request.max_create_revision,
-                )
-            {
+        for mut kv in records {
+            if !self.request.count_only && self.query.admits(&kv.record) {
                 if is_sparse {
                     // A slice would keep the whole data block, with the records that are not selected.
-                    (kv.key, kv.value) = (Bytes::copy_from_slice(&kv.key), Bytes::copy_from_slice(&kv.value));
+                    kv.key = Bytes::copy_from_slice(&kv.key);
+                    kv.record.value = Bytes::copy_from_slice(&kv.record.value);
                 }
                 self.bytes += size(&kv);
                 self.kvs.push(kv);
@@ -110,15 +106,8 @@ impl<'r> Selection<'r> {
     }
 
     fn keep_best(&mut self) {
-        self.kvs.sort_by(|a, b| {
-            let order = compare(self.target, a, b);
-            let order = if self.is_descending {
-                order.reverse()
-            } else {
-                order
-            };
-            order.then_with(|| a.key.cmp(&b.key))
-        });
+        self.kvs
+            .sort_by(|a, b| self.query.compare((&a.key, &a.record), (&b.key, &b.record)));
         if self.kvs.len() > self.limit {
             self.is_cut = true;
             self.bytes -= self.kvs.drain(self.limit..).map(|kv| size(&kv)).sum::<usize>();
@@ -129,27 +118,27 @@ impl<'r> Selection<'r> {
     pub(super) fn finish(mut self, count: u64) -> RangeResponse {
         self.keep_best();
         if self.request.keys_only {
-            self.kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
+            self.kvs.iter_mut().for_each(|kv| kv.record.value = Bytes::new());
         }
         RangeResponse {
             header: None,
             more: self.is_cut || (self.plain_order().is_some() && count > self.kvs.len() as u64),
-            kvs: self.kvs,
+            kvs: self.kvs.into_iter().map(records::key_value).collect(),
             count: count.cast_signed(),
         }
     }
 }
 
 fn size(kv: &KeyValue) -> usize {
-    size_of::<KeyValue>() + kv.key.len() + kv.value.len()
+    size_of::<KeyValue>() + kv.key.len() + kv.record.value.len()
 }
 
-fn compare(target: SortTarget, a: &KeyValue, b: &KeyValue) -> Ordering {
-    match target {
-        SortTarget::Key => a.key.cmp(&b.key),
-        SortTarget::Version => a.version.cmp(&b.version),
-        SortTarget::Create => a.create_revision.cmp(&b.create_revision),
-        SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
-        SortTarget::Value => a.value.cmp(&b.value),
+/// The revisions between two bounds of a request, where 0 stands for no bound.
+fn filter(min: i64, max: i64) -> RangeInclusive<Revision> {
+    let revision = |bound: i64| Revision(bound.max(0).cast_unsigned());
+    revision(min)..=if max == 0 {
+        Revision(u64::MAX)
+    } else {
+        revision(max)
     }
 }

@@ -16,6 +16,7 @@ mod node;
 mod permissions;
 mod range_stream;
 mod streams;
+mod txn;
 mod watch;
 
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use raftkv_protocol::{Answer, Command, Condition, Revision, SessionId, Txn, TxnResult};
+use raftkv_protocol::{Answer, Command, Condition, Dialect, Revision, SessionId, Txn, TxnResult};
 use raftkv_raft::Index;
 use raftkv_raft::simulation::{mark, mutant};
 
@@ -16,7 +16,7 @@ use super::outcome::Outcome;
 use super::record::{Slot, SlotRef};
 use super::scrub::ScrubWanted;
 use super::sweep::Later;
-use super::txn::{Change, Plan};
+use super::txn::Change;
 
 impl Store {
     /// Executes the command of the entry at `index`. Returns `None` for commands without an answer.
@@ -29,7 +29,8 @@ impl Store {
                 ttl_ms,
             } => Some(Ok(self.put(key, value, condition, ttl_ms))),
             Command::Delete { key, condition } => Some(Ok(self.delete(key, condition))),
-            Command::Txn(ref txn) => Some(self.transact(txn)),
+            Command::Txn(ref txn) => Some(self.transact(txn, Dialect::Native)),
+            Command::EtcdTxn(ref txn) => Some(self.transact(txn, Dialect::Etcd)),
             Command::Import { floor, ref txn } => Some(self.import(floor, txn)),
             Command::Once {
                 idempotency_key,
@@ -104,8 +105,8 @@ impl Store {
     }
 
     /// Applies all changes of a transaction at one revision, or none.
-    fn transact(&mut self, txn: &Txn<'_>) -> Outcome {
-        let plan = Plan::of(self, txn)?;
+    fn transact(&mut self, txn: &Txn<'_>, dialect: Dialect) -> Outcome {
+        let plan = self.plan(txn, dialect)?;
         if !plan.changes.is_empty() {
             let revision = self.next_revision();
             self.effects.add(kind::TXN, revision.0);
@@ -129,7 +130,7 @@ impl Store {
     /// Applies each change of a transaction at a revision of its own, from `floor` on. Revisions are skipped
     /// only before a change, so the last event of history always has the current revision.
     fn import(&mut self, floor: Revision, txn: &Txn<'_>) -> Outcome {
-        let plan = Plan::of(self, txn)?;
+        let plan = self.plan(txn, Dialect::Native)?;
         for (key, change) in &plan.changes {
             let next = self.next_revision();
             if next < floor {

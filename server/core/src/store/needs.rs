@@ -38,7 +38,7 @@ pub(super) fn tell_needs<'a>(command: &Command<'a>, tell: &mut dyn FnMut(Keys<'a
         // The records to hash are read on another thread, and no command depends on the result.
         | Command::Scrub { .. } => {}
         Command::Put { key, .. } | Command::Delete { key, .. } => tell(Keys::One(key), Need::Record),
-        Command::Txn(txn) | Command::Import { txn, .. } => tell_needs_of_txn(txn, tell),
+        Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => tell_needs_of_txn(txn, tell),
         Command::Once { command, .. } => {
             let command = decode_command(command).expect("a command with an idempotency key was checked");
             tell_needs(&command, tell);
@@ -49,21 +49,27 @@ pub(super) fn tell_needs<'a>(command: &Command<'a>, tell: &mut dyn FnMut(Keys<'a
 /// Includes both branches, because the conditions determine which one runs.
 fn tell_needs_of_txn<'a>(txn: &Txn<'a>, tell: &mut dyn FnMut(Keys<'a>, Need)) {
     for Compare { keys, test } in &txn.compare {
-        let need = match test {
-            Test::Exists | Test::Absent | Test::Value(..) | Test::ModRevision(..) | Test::Lease(..) => {
-                Need::Record
-            }
-            Test::Version(..) | Test::CreateRevision(..) => Need::Whole,
-        };
-        tell(*keys, need);
+        tell(*keys, need_of(test));
     }
     for op in txn.then.iter().chain(&txn.otherwise) {
         tell_needs_of_op(op, tell);
     }
 }
 
+pub(super) fn need_of(test: &Test<'_>) -> Need {
+    match test {
+        Test::Exists | Test::Absent | Test::Value(..) | Test::ModRevision(..) | Test::Lease(..) => {
+            Need::Record
+        }
+        Test::Version(..) | Test::CreateRevision(..) => Need::Whole,
+    }
+}
+
 fn tell_needs_of_op<'a>(op: &Op<'a>, tell: &mut dyn FnMut(Keys<'a>, Need)) {
     match op {
+        Op::Select { query, .. } if query.at.is_some() => {}
+        Op::Select { keys, .. } => tell(*keys, Need::Whole),
+        Op::Update { key, .. } => tell(Keys::One(key), Need::Whole),
         Op::Put {
             key,
             previous: Previous::Wanted,

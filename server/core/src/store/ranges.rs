@@ -5,6 +5,9 @@
 //! exact state that the entry is applied to, even if a flush completes in between. The result can contain
 //! expired keys; they are deleted before the entry's command runs and are then ignored.
 //!
+//! From cluster version 2 on, the lookup thread returns the plan of the transaction instead of the content
+//! (`txn/view.rs`), except for an import.
+//!
 //! The limits for the ranges of a transaction depend only on the replicated state, so every replica rejects
 //! the same transactions.
 
@@ -23,6 +26,7 @@ use super::record::Stored;
 use super::rules::Rules;
 use super::scan::Scanned;
 use super::state::{MemoryView, Overtaken, State};
+use super::txn::{Planned, Unplanned};
 
 /// Ranges to read for the first waiting entry, with the snapshot view to read them from.
 #[derive(Clone, Debug)]
@@ -32,6 +36,8 @@ pub struct RangesWanted {
     ranges: Vec<KeyRange>,
     memory: MemoryView,
     rules: &'static Rules,
+    /// The transaction to plan; `None`: the content of the ranges is wanted.
+    txn: Option<Unplanned>,
 }
 
 /// Content of the ranges.
@@ -48,6 +54,8 @@ pub struct RangesFound {
 enum HeldInRanges {
     /// Keys in ascending order, with their complete records.
     Records(Vec<(Bytes, Stored)>),
+    /// The plan of the transaction, and the records that it deletes one by one.
+    Planned(Planned, Vec<(Bytes, Stored)>),
     /// The content exceeds the limit of a transaction.
     TooMuch,
     /// The LSM store already contains newer memtables than the snapshot view; the lookup must be repeated.
@@ -65,11 +73,16 @@ impl RangesWanted {
             ranges,
             memory,
             rules,
+            txn,
         } = self;
         let mut empty = Vec::new();
-        let held = match memory.over(view)? {
-            Ok(state) => held_in(&ranges, &state, rules, &mut empty)?,
-            Err(Overtaken) => HeldInRanges::Overtaken,
+        let held = match (memory.over(view)?, txn) {
+            (Ok(state), Some(txn)) => {
+                let (planned, deleted) = txn.plan(&state, &mut empty)?;
+                HeldInRanges::Planned(planned, deleted)
+            }
+            (Ok(state), None) => held_in(&ranges, &state, rules, &mut empty)?,
+            (Err(Overtaken), _) => HeldInRanges::Overtaken,
         };
         Ok(RangesFound {
             entry,
@@ -119,8 +132,9 @@ fn held_in<V: BaseView>(
 pub(super) struct GatheredRanges {
     entry: Index,
     ranges: Vec<KeyRange>,
-    /// Keys in the ranges, ascending; `None`: the content exceeds the limit of a transaction.
+    /// Keys in the ranges, ascending; `None`: the content exceeds the limit of a transaction, or was not wanted.
     keys: Option<Vec<Bytes>>,
+    planned: Option<Planned>,
 }
 
 impl GatheredRanges {
@@ -149,6 +163,7 @@ impl Store {
             ranges: merged(ranges),
             memory: self.pin_within_entry(),
             rules: self.rules,
+            txn: Unplanned::of(self, entry),
         }))
     }
 
@@ -160,7 +175,15 @@ impl Store {
 
     /// Stores the preloaded ranges of the next entry.
     pub(super) fn gather_ranges(&mut self, found: RangesFound) {
+        let mut planned = None;
         let keys = match found.held {
+            HeldInRanges::Planned(plan, deleted) => {
+                for (key, stored) in deleted {
+                    self.gather_whole(&key, stored);
+                }
+                planned = Some(plan);
+                None
+            }
             HeldInRanges::Overtaken => return,
             HeldInRanges::TooMuch => None,
             HeldInRanges::Records(records) => {
@@ -180,7 +203,13 @@ impl Store {
             entry: found.entry,
             ranges: found.ranges,
             keys,
+            planned,
         });
+    }
+
+    /// The plan of the current transaction, if the lookup thread has made it.
+    pub(super) fn take_planned(&mut self) -> Option<Planned> {
+        self.gathered.ranges.as_mut()?.planned.take()
     }
 
     /// Checks the content of the ranges that the current transaction depends on.

@@ -35,6 +35,13 @@ pub(super) struct Rules {
     pub(super) max_keys_passed: usize,
     /// Maximum size of the keys and values that a transaction returns.
     pub(super) max_answer_bytes: usize,
+    /// Maximum number of records that a transaction returns.
+    pub(super) max_answer_records: usize,
+    /// True if the lookup thread plans a transaction with ranges. The limits for ranges and visited keys then
+    /// apply only to imports.
+    pub(super) streams_ranges: bool,
+    /// With `streams_ranges`: base of the limit for visits of keys that an earlier range has visited.
+    pub(super) max_repeated_visits: usize,
     pub(super) expiries_per_entry: usize,
     /// True if a stored refusal counts with a fixed size. Otherwise the length of its message, which differs
     /// between builds, decides which stored results are dropped.
@@ -60,6 +67,9 @@ impl Rules {
         max_range_bytes: MAX_TXN_RANGE_BYTES,
         max_keys_passed: MAX_TXN_KEYS_PASSED,
         max_answer_bytes: MAX_TXN_ANSWER_BYTES,
+        max_answer_records: 100_000,
+        streams_ranges: false,
+        max_repeated_visits: 2_000_000,
         expiries_per_entry: EXPIRIES_PER_ENTRY,
         has_fixed_size_refusals: false,
         has_all_lease_ids: false,
@@ -77,6 +87,7 @@ impl Rules {
         max_auth_bytes: 4 << 20,
         max_role_permissions: 1000,
         max_user_roles: 100,
+        streams_ranges: true,
         ..Rules::V1
     };
 

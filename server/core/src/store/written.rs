@@ -1,9 +1,10 @@
 //! Keys and ranges that a transaction has written so far.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-use raftkv_protocol::{ErrorCode, Failure};
+use raftkv_protocol::{ErrorCode, Failure, WRITTEN_TWICE};
 
 /// Effect of the transaction on a key so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,23 +21,23 @@ pub(super) enum Fate {
 /// operations, not on which keys exist.
 ///
 /// # Invariants
-/// * No key was both put and deleted, directly or as part of a range.
-/// * `ranges` are disjoint, not adjacent, and not empty.
+/// * No key was deleted after it was put, directly or as part of a range. Only [`Written::put_new`] puts a
+///   deleted key.
 #[derive(Debug, Default)]
 pub(super) struct Written<'a> {
     /// Keys that were put, with the positions of their changes.
     puts: BTreeMap<&'a [u8], usize>,
     /// Keys that were deleted individually.
     deletes: BTreeSet<&'a [u8]>,
-    /// Ranges that were deleted: lower bound (inclusive) and upper bound (exclusive).
-    ranges: BTreeMap<&'a [u8], Option<&'a [u8]>>,
+    /// Ranges that were deleted.
+    ranges: Spans<&'a [u8]>,
 }
 
 impl<'a> Written<'a> {
     pub(super) fn fate(&self, key: &[u8]) -> Fate {
         match self.puts.get(key) {
             Some(place) => Fate::Put(*place),
-            None if self.deletes.contains(key) || self.is_in_range(key) => Fate::Gone,
+            None if self.deletes.contains(key) || self.ranges.contains(key) => Fate::Gone,
             None => Fate::Untouched,
         }
     }
@@ -62,6 +63,12 @@ impl<'a> Written<'a> {
         }
     }
 
+    /// Records a put of a key that an earlier delete has covered, but that did not exist.
+    pub(super) fn put_new(&mut self, key: &'a [u8], place: usize) {
+        let earlier = self.puts.insert(key, place);
+        assert!(earlier.is_none(), "a key is put once");
+    }
+
     /// Records the delete of a single key.
     ///
     /// # Errors
@@ -81,31 +88,43 @@ impl<'a> Written<'a> {
         if self.put_in(from, to).next().is_some() {
             return Err(twice());
         }
-        if is_empty(from, to) {
-            return Ok(());
-        }
-        let (mut first, mut end) = (from, to);
-        let before = self.ranges.range::<[u8], _>((Unbounded, Included(from)));
-        if let Some((other, other_end)) = before.last()
-            && other_end.is_none_or(|other_end| other_end >= from)
-        {
-            (first, end) = (other, further(end, *other_end));
-        }
-        let after = self.ranges.range::<[u8], _>((Included(from), Unbounded));
-        let touched = after.take_while(|(other, _)| end.is_none_or(|end| **other <= end));
-        for (other, other_end) in touched.map(|(other, end)| (*other, *end)).collect::<Vec<_>>() {
-            self.ranges.remove(other);
-            end = further(end, other_end);
-        }
-        self.ranges.insert(first, end);
+        self.ranges.insert(from, to);
         Ok(())
     }
+}
 
-    fn is_in_range(&self, key: &[u8]) -> bool {
-        let mut before = self.ranges.range::<[u8], _>((Unbounded, Included(key)));
+/// A union of key ranges, each with its lower bound (inclusive) and upper bound (exclusive).
+///
+/// # Invariants
+/// * The ranges are disjoint, not adjacent, and not empty.
+#[derive(Debug, Default)]
+pub(super) struct Spans<K>(BTreeMap<K, Option<K>>);
+
+impl<K: Borrow<[u8]> + Clone + Ord> Spans<K> {
+    pub(super) fn insert(&mut self, from: K, to: Option<K>) {
+        if to.as_ref().is_some_and(|to| *to <= from) {
+            return;
+        }
+        let (mut first, mut end) = (from, to);
+        if let Some((other, other_end)) = self.0.range::<K, _>(..=&first).next_back()
+            && other_end.as_ref().is_none_or(|other_end| *other_end >= first)
+        {
+            first = other.clone();
+        }
+        while let Some((other, _)) = self.0.range::<K, _>(&first..).next()
+            && end.as_ref().is_none_or(|end| other <= end)
+        {
+            let other = other.clone();
+            end = further(end, self.0.remove::<K>(&other).flatten());
+        }
+        self.0.insert(first, end);
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        let mut before = self.0.range::<[u8], _>((Unbounded, Included(key)));
         before
             .next_back()
-            .is_some_and(|(_, to)| to.is_none_or(|to| key < to))
+            .is_some_and(|(_, to)| to.as_ref().is_none_or(|to| key < to.borrow()))
     }
 }
 
@@ -115,16 +134,12 @@ fn is_empty(from: &[u8], to: Option<&[u8]>) -> bool {
 }
 
 /// The larger of two upper bounds; `None` stands for no upper bound.
-fn further<'a>(one: Option<&'a [u8]>, other: Option<&'a [u8]>) -> Option<&'a [u8]> {
+fn further<K: Ord>(one: Option<K>, other: Option<K>) -> Option<K> {
     Some(one?.max(other?))
 }
 
-fn twice() -> Failure {
-    Failure::new(
-        ErrorCode::BadRequest,
-        "a transaction can write each key at most once; this one writes a key twice, or puts a key of a range that it deletes: \
-         nothing was changed",
-    )
+pub(super) fn twice() -> Failure {
+    Failure::new(ErrorCode::BadRequest, WRITTEN_TWICE)
 }
 
 #[cfg(test)]
@@ -165,7 +180,7 @@ mod tests {
             let expected = expected
                 .iter()
                 .map(|(from, to)| (from.as_bytes(), to.map(str::as_bytes)));
-            assert_eq!(written(ranges).ranges, expected.collect(), "{ranges:?}");
+            assert_eq!(written(ranges).ranges.0, expected.collect(), "{ranges:?}");
         }
     }
 

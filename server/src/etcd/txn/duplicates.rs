@@ -1,4 +1,7 @@
 //! Finds a key that one operation of a transaction puts and another one puts or deletes.
+//!
+//! The check refuses what etcd refuses. It overlooks deletes without an end, and a nested delete after a nested
+//! put. In those cases the store decides whether a key would change twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -32,20 +35,26 @@ impl<'r> Writes<'r> {
     }
 
     fn of_branch(ops: &'r [RequestOp]) -> Result<Writes<'r>> {
-        let mut all = Writes::default();
+        let (mut all, ops) = (Writes::default(), ops.iter().flat_map(Operation::of));
+        for op in ops.clone() {
+            if let Operation::Delete(delete) = op
+                && delete.range_end != [0][..]
+            {
+                all.add_delete(records::span(&delete.key, &delete.range_end));
+            }
+        }
+        for op in ops.clone() {
+            if let Operation::Txn(nested) = op {
+                let own = Writes::of_txn(nested)?;
+                own.puts.iter().try_for_each(|key| all.check_put(key))?;
+                all.add(own);
+            }
+        }
         for op in ops {
-            let mut own = Writes::default();
-            match Operation::of(op)? {
-                Operation::Range(_) => {}
-                Operation::Put(put) => own.puts.extend([&put.key[..]]),
-                Operation::Delete(delete) => own.add_delete(records::span(&delete.key, &delete.range_end)),
-                Operation::Txn(nested) => own = Writes::of_txn(nested)?,
+            if let Operation::Put(put) = op {
+                all.check_put(&put.key)?;
+                all.puts.insert(&put.key);
             }
-            let is_written = |key: &&[u8]| all.puts.contains(key) || all.deletes(key);
-            if own.puts.iter().any(is_written) || own.deletes.values().any(|span| all.puts_within(span)) {
-                return Err(errors::DUPLICATE_KEY);
-            }
-            all.add(own);
         }
         Ok(all)
     }
@@ -61,10 +70,11 @@ impl<'r> Writes<'r> {
             .is_some_and(|span| span.contains(key))
     }
 
-    fn puts_within(&self, span: &KeySpan) -> bool {
-        let from = (Bound::Included(&span.from[..]), Bound::Unbounded);
-        let first = self.puts.range::<[u8], _>(from).next();
-        first.is_some_and(|key| span.contains(key))
+    fn check_put(&self, key: &[u8]) -> Result<()> {
+        match self.puts.contains(key) || self.deletes(key) {
+            true => Err(errors::DUPLICATE_KEY),
+            false => Ok(()),
+        }
     }
 
     /// Adds a range, and merges it with those that it overlaps.

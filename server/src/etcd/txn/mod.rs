@@ -1,25 +1,28 @@
-//! `Txn`: [`check`] validates it, [`mod@encode`] translates it, and this file runs it and translates the results.
+//! `Txn`: [`check`] validates it. One that cannot write is served by [`mod@read`]. Any other is translated by
+//! [`encode`], runs in the store, and gets its [`responses`].
 
 pub(super) mod check;
 mod duplicates;
 mod encode;
+mod omitted;
+mod read;
+mod responses;
 
-use std::collections::BTreeSet;
-
+use raftkv_etcd::Code;
 use raftkv_etcd::messages::{
-    DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
-    ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
+    DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, ResponseOp, TxnRequest,
+    TxnResponse,
 };
-use raftkv_protocol::{Answer, Branch, Command, OpResult, Txn, TxnResult};
-use tokio::time::Instant;
+use raftkv_protocol::{Answer, ClusterVersion, Command, Dialect, Revision, Txn, TxnResult, WRITTEN_TWICE};
 
-use super::range::range_within;
-use super::select::Selection;
 use super::session::Session;
 use super::{Result, errors, records};
+use encode::Encoder;
 pub(super) use encode::put_op;
+use responses::Responses;
 
 /// The content of a [`RequestOp`].
+#[derive(Clone, Copy)]
 enum Operation<'r> {
     Range(&'r RangeRequest),
     Put(&'r PutRequest),
@@ -39,184 +42,94 @@ impl Operation<'_> {
 
 pub(super) async fn txn(session: &Session, request: TxnRequest) -> Result<TxnResponse> {
     check::txn(&request, &session.service.settings.flags)?;
-    if request.compare.is_empty() && request.success.iter().all(|op| op.request_range.is_some()) {
-        return Box::pin(read_together(session, request.success)).await;
+    match can_write(&request) {
+        true => write(session, &request).await,
+        false => Box::pin(read::read(session, &request)).await,
     }
-    let version = session.service.node.state().cluster_version();
-    let encoded = encode::encode(&request, &mut BTreeSet::new(), version)?;
+}
+
+/// Runs a checked put or delete as a transaction. Returns the header of the call, and the response.
+pub(super) async fn write_one(
+    session: &Session,
+    op: RequestOp,
+) -> Result<(Option<ResponseHeader>, ResponseOp)> {
+    let request = TxnRequest {
+        success: vec![op],
+        ..TxnRequest::default()
+    };
+    let mut response = write(session, &request).await?;
+    let only = response.responses.pop().ok_or_else(errors::defect)?;
+    Ok((response.header, only))
+}
+
+async fn write(session: &Session, request: &TxnRequest) -> Result<TxnResponse> {
+    // At version 1 the leader refuses the dialect of etcd, and tells how to raise the version.
+    let is_version_1 = session.service.node.state().cluster_version() == ClusterVersion::V1;
+    let dialect = match is_version_1 && encode::is_native(request) {
+        true => Dialect::Native,
+        false => Dialect::Etcd,
+    };
+    let mut responses = Responses::new(session, dialect);
+    let compacted = responses.read_past(request).await?;
+    let encoded = Encoder::new(dialect).compacted_up_to(compacted).txn(request)?;
     let txn = Txn::decode(&encoded).expect("it was just encoded");
-    // The past does not change, so it is read beside the transaction. It is read first, because a failed call
-    // must not have written anything.
-    let (mut past, mut held) = (Vec::new(), session.service.settings.memory.response());
-    for read in past_reads(&request) {
-        match Box::pin(range_within(session, read.clone(), &mut held)).await {
-            Err(status) if !txn.only_reads() => return Err(status),
-            outcome => past.push((read, outcome)),
+    let command = match dialect {
+        Dialect::Native => Command::Txn(txn),
+        Dialect::Etcd => Command::EtcdTxn(txn),
+    };
+    let (header, result) = match run(session, &command).await {
+        Err(status) if status.code == Code::InvalidArgument && status.message.ends_with(WRITTEN_TWICE) => {
+            return Err(errors::DUPLICATE_KEY);
         }
-    }
-    let (header, result) = execute(session, txn).await?;
-    let after = result.revision.0.cast_signed();
-    let mut responses = Responses {
-        revision: after - i64::from(changes(&result.results)),
-        after,
-        past,
+        outcome => outcome?,
     };
     Ok(TxnResponse {
         header,
-        ..responses.of_txn(&request, result.branch, result.results)?
+        ..responses.of(request, result).await?
     })
 }
 
-/// Runs a transaction of the store.
+/// Runs a native transaction.
 pub(super) async fn execute(session: &Session, txn: Txn<'_>) -> Result<(Option<ResponseHeader>, TxnResult)> {
-    match session.write(&Command::Txn(txn)).await? {
+    run(session, &Command::Txn(txn)).await
+}
+
+async fn run(session: &Session, command: &Command<'_>) -> Result<(Option<ResponseHeader>, TxnResult)> {
+    match session.write(command).await? {
         (header, Answer::Txn(result)) => Ok((records::header_at(&header, result.revision), result)),
         (_, other) => Err(errors::unexpected(&other)),
     }
 }
 
-/// Reads ranges at one revision, without a log entry and without the limits of a transaction.
-async fn read_together(session: &Session, ops: Vec<RequestOp>) -> Result<TxnResponse> {
-    let reads: Vec<RangeRequest> = ops.into_iter().filter_map(|op| op.request_range).collect();
-    // Clients never repeat a transaction.
-    let deadline = Instant::now() + session.service.settings.request_timeout;
-    while Instant::now() < deadline {
-        if let Some(response) = read_latest(session, &reads).await? {
-            return Ok(response);
-        }
-    }
-    Err(errors::TIMED_OUT)
+/// The operations of both branches of a checked transaction.
+fn operations(txn: &TxnRequest) -> impl Iterator<Item = Operation<'_>> {
+    txn.success.iter().chain(&txn.failure).flat_map(Operation::of)
 }
 
-/// One attempt of [`read_together`]; `None`: a compaction has overtaken it.
-async fn read_latest(session: &Session, reads: &[RangeRequest]) -> Result<Option<TxnResponse>> {
-    let header = match !reads.is_empty() && reads.iter().all(|read| read.serializable) {
-        true => session.service.status().await?.0,
-        false => session.service.catch_up().await?,
-    };
-    let now = header.revision.0.cast_signed();
-    let (mut responses, mut held) = (Vec::new(), session.service.settings.memory.response());
-    for read in reads {
-        let is_latest = read.revision <= 0;
-        let revision = if is_latest { now } else { read.revision };
-        // The node has already caught up.
-        let read = RangeRequest {
-            revision,
-            serializable: true,
-            ..read.clone()
-        };
-        let response = match range_within(session, read, &mut held).await {
-            Err(status) if is_latest && status == errors::COMPACTED => return Ok(None),
-            outcome => outcome?,
-        };
-        responses.push(ResponseOp {
-            response_range: Some(RangeResponse {
-                header: op_header(now),
-                ..response
-            }),
-            ..ResponseOp::default()
-        });
-    }
-    Ok(Some(TxnResponse {
-        header: records::header(&header),
-        succeeded: true,
-        responses,
-    }))
-}
-
-fn past_reads(txn: &TxnRequest) -> Vec<&RangeRequest> {
-    let reads = |op| match Operation::of(op) {
-        Ok(Operation::Range(range)) if range.revision > 0 => vec![range],
-        Ok(Operation::Txn(nested)) => past_reads(nested),
-        _ => Vec::new(),
-    };
-    txn.success.iter().chain(&txn.failure).flat_map(reads).collect()
-}
-
-fn changes(results: &[OpResult]) -> bool {
-    results.iter().any(|result| match result {
-        OpResult::Put { .. } | OpResult::Incremented { .. } => true,
-        OpResult::Deleted { count, .. } => *count > 0,
-        OpResult::Got { .. } => false,
-        OpResult::Txn { results, .. } => changes(results),
+fn can_write(txn: &TxnRequest) -> bool {
+    operations(txn).any(|op| match op {
+        Operation::Range(_) => false,
+        Operation::Put(_) | Operation::Delete(_) => true,
+        Operation::Txn(nested) => can_write(nested),
     })
 }
 
-fn op_header(revision: i64) -> Option<ResponseHeader> {
+/// The reads of all branches, including nested ones.
+fn reads_of(txn: &TxnRequest) -> Vec<&RangeRequest> {
+    let mut reads = Vec::new();
+    for op in operations(txn) {
+        match op {
+            Operation::Range(read) => reads.push(read),
+            Operation::Txn(nested) => reads.extend(reads_of(nested)),
+            Operation::Put(_) | Operation::Delete(_) => {}
+        }
+    }
+    reads
+}
+
+fn op_header(revision: Revision) -> Option<ResponseHeader> {
     Some(ResponseHeader {
-        revision,
+        revision: revision.0.cast_signed(),
         ..ResponseHeader::default()
     })
-}
-
-/// Translates the results of the operations, in order.
-struct Responses<'r> {
-    /// Revision that the next operation sees. It becomes `after` with the first change.
-    revision: i64,
-    after: i64,
-    past: Vec<(&'r RangeRequest, Result<RangeResponse>)>,
-}
-
-impl Responses<'_> {
-    fn of_txn(&mut self, txn: &TxnRequest, branch: Branch, results: Vec<OpResult>) -> Result<TxnResponse> {
-        let succeeded = branch == Branch::Then;
-        let ops = if succeeded { &txn.success } else { &txn.failure };
-        let mut results = results.into_iter();
-        let responses = ops
-            .iter()
-            .map(|op| self.of_op(op, &mut results))
-            .collect::<Result<_>>()?;
-        Ok(TxnResponse {
-            header: op_header(self.revision),
-            succeeded,
-            responses,
-        })
-    }
-
-    fn of_op(&mut self, op: &RequestOp, results: &mut impl Iterator<Item = OpResult>) -> Result<ResponseOp> {
-        let mut response = ResponseOp::default();
-        if let Some(at) = self
-            .past
-            .iter()
-            .position(|(read, _)| Some(*read) == op.request_range.as_ref())
-        {
-            response.response_range = Some(RangeResponse {
-                header: op_header(self.revision),
-                ..self.past.swap_remove(at).1?
-            });
-            return Ok(response);
-        }
-        match (Operation::of(op)?, results.next()) {
-            (Operation::Range(range), Some(OpResult::Got { kvs, count })) => {
-                let mut selection = Selection::new(range)?;
-                selection.add(kvs);
-                response.response_range = Some(RangeResponse {
-                    header: op_header(self.revision),
-                    ..selection.finish(count)
-                });
-            }
-            (Operation::Put(_), Some(OpResult::Put { previous })) => {
-                self.revision = self.after;
-                response.response_put = Some(PutResponse {
-                    header: op_header(self.revision),
-                    prev_kv: previous.map(records::key_value),
-                });
-            }
-            (Operation::Delete(_), Some(OpResult::Deleted { count, previous })) => {
-                if count > 0 {
-                    self.revision = self.after;
-                }
-                response.response_delete_range = Some(DeleteRangeResponse {
-                    header: op_header(self.revision),
-                    deleted: count.cast_signed(),
-                    prev_kvs: previous.into_iter().map(records::key_value).collect(),
-                });
-            }
-            (Operation::Txn(nested), Some(OpResult::Txn { branch, results })) => {
-                response.response_txn = Some(self.of_txn(nested, branch, results)?);
-            }
-            _ => return Err(errors::defect()),
-        }
-        Ok(response)
-    }
 }

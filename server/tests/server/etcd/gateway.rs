@@ -92,10 +92,10 @@ fn both_encodings_refuse_deep_nesting_and_an_operation_with_two_requests() {
         let innermost = json!({"success": [{"request_put": key}]});
         (1..levels).fold(innermost, |inner, _| json!({"success": [{"request_txn": inner}]}))
     };
-    let too_deep = Some("raftkv: transactions are nested more than 8 deep");
+    let too_deep = Some("raftkv: transactions are nested more than 40 deep");
     for (txn, error) in [
-        (nested(8), None),
-        (nested(9), too_deep),
+        (nested(40), None),
+        (nested(41), too_deep),
         (nested(60), too_deep),
         (
             json!({"success": [{"request_put": key, "request_range": null}]}),

@@ -172,17 +172,6 @@ fn refused_writes_name_the_cause_and_change_nothing() {
                 })
             })
         };
-        let nested = message!(RequestOp {
-            request_txn: message!(TxnRequest {
-                compare: [message!(Compare { key: "k" })]
-            })
-        });
-        let keeping = message!(RequestOp {
-            request_put: message!(PutRequest {
-                key: "k1",
-                ignore_lease: true
-            })
-        });
         let future = message!(RequestOp {
             request_range: RangeRequest {
                 revision: 9,
@@ -205,8 +194,6 @@ fn refused_writes_name_the_cause_and_change_nothing() {
                 Code::ResourceExhausted,
                 "larger than max",
             ),
-            (nested, Code::Unimplemented, "an earlier operation writes"),
-            (keeping, Code::Unimplemented, "compare mod_revision"),
             (future, Code::OutOfRange, "future revision"),
         ] {
             let txn = message!(TxnRequest {

@@ -10,6 +10,7 @@ use raftkv_raft::{Entry, EntryKind};
 
 use super::rig::{Applier, delete, put};
 use crate::store::base::Base;
+use crate::store::rules::Rules;
 use crate::store::{Applied, BaseRecords, Slot};
 
 const ALL: Keys<'_> = Keys::Range { from: b"", to: None };
@@ -356,4 +357,130 @@ fn a_compare_of_an_empty_range_is_judged_as_of_a_key_that_is_not_there() {
         }
     }
     assert!(holds(prefix(b"k", b"l"), Test::Exists));
+}
+
+fn first(keys: Keys<'_>, limit: u32) -> Op<'_> {
+    Op::Get {
+        keys,
+        shape: Shape::Records,
+        limit: Some(limit),
+    }
+}
+
+/// The count and the keys of a read.
+fn got(result: &OpResult) -> (u64, Vec<&[u8]>) {
+    match result {
+        OpResult::Got { kvs, count } => (*count, kvs.iter().map(|kv| &kv.key[..]).collect()),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn version_2_compares_counts_and_reads_ranges_of_any_size() {
+    let keys = MAX_TXN_KEYS as u64 + 1;
+    together(replicas(keys as usize, b"v"), |a| {
+        a.raise_version();
+        let guarded = Command::Txn(Txn {
+            compare: vec![Compare {
+                keys: ALL,
+                test: Test::Value(Relation::Equal, b"v"),
+            }],
+            then: vec![
+                count(ALL),
+                delete_all(prefix(b"", b"000002")),
+                put_op(b"000002x"),
+                put_op(b"000003"),
+                first(ALL, 3),
+            ],
+            otherwise: vec![count(ALL)],
+        });
+        let found = results(a, &guarded);
+        assert_eq!(got(&found[0]), (keys, vec![]));
+        assert_eq!(
+            got(&found[4]),
+            (keys - 1, vec![&b"000002"[..], b"000002x", b"000003"])
+        );
+        let [otherwise] = &results(a, &guarded)[..] else {
+            panic!("two values have changed")
+        };
+        assert_eq!(got(otherwise), (keys - 1, vec![]));
+    });
+}
+
+#[test]
+fn a_plan_of_the_lookup_thread_sees_neither_keys_nor_leases_that_expire_with_its_entry() {
+    together(replicas(2, b""), |a| {
+        a.raise_version();
+        let (id, ttl_ms) = (LeaseId(7), 10);
+        a.apply(0, &Command::GrantLease { id: Some(id), ttl_ms });
+        let living = |key, lifetime| Op::Put {
+            key,
+            value: b"",
+            lifetime,
+            previous: Previous::Unwanted,
+        };
+        let leased = living(b"leased", Lifetime::Lease(id));
+        a.apply(
+            0,
+            &then(vec![
+                leased.clone(),
+                living(b"timed", Lifetime::Ttl { ttl_ms: 20 }),
+            ]),
+        );
+        let refused = a
+            .execute(10, &then(vec![count(ALL), leased]))
+            .unwrap()
+            .unwrap_err();
+        assert_eq!(refused.code, ErrorCode::LeaseNotFound);
+        let txn = then(vec![living(b"later", Lifetime::Ttl { ttl_ms }), first(ALL, 9)]);
+        let Some(Answer::Txn(result)) = a.apply(20, &txn) else {
+            panic!("a transaction")
+        };
+        assert_eq!(
+            got(&result.results[1]),
+            (3, vec![&b"000000"[..], b"000001", b"later"])
+        );
+        assert_eq!(result.read(1)[2].record.mod_revision, a.store.revision());
+        assert_eq!(a.store.next_deadline_us(), Some(30_000));
+    });
+}
+
+#[test]
+fn version_2_limits_repeated_visits_returned_records_and_kept_values() {
+    const SMALL: Rules = Rules {
+        max_repeated_visits: 100,
+        max_answer_records: 30,
+        max_range_bytes: 5,
+        ..Rules::V2
+    };
+    together(replicas(100, b"four"), |a| {
+        a.raise_version();
+        a.store.rules = &SMALL;
+        let assert_refused = |a: &mut Applier, command: &Command<'_>, text: &str| {
+            let (code, message) = refusal(a, command);
+            assert!(code == ErrorCode::TooLarge && message.contains(text), "{message}");
+        };
+        results(a, &then(vec![count(ALL); 10]));
+        assert_refused(a, &then(vec![count(ALL); 11]), "overlap too much");
+        results(a, &then(vec![first(ALL, 20), first(ALL, 10)]));
+        assert_refused(
+            a,
+            &then(vec![first(ALL, 20), first(ALL, 11)]),
+            "more than 30 records",
+        );
+        let touch = |keys: &[&'static [u8]]| {
+            let update = |key: &&'static [u8]| Op::Update {
+                key,
+                value: None,
+                lifetime: Lifetime::Kept,
+                previous: Previous::Unwanted,
+            };
+            Command::EtcdTxn(Txn {
+                then: keys.iter().map(update).collect(),
+                ..Txn::default()
+            })
+        };
+        results(a, &touch(&[b"000000"]));
+        assert_refused(a, &touch(&[b"000000", b"000001"]), "kept values");
+    });
 }

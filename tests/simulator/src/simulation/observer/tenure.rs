@@ -262,18 +262,18 @@ pub(crate) fn is_outcome(code: ErrorCode) -> bool {
         | ErrorCode::LeaseExists
         | ErrorCode::NotANumber
         | ErrorCode::IdempotencyConflict
+        | ErrorCode::KeyNotFound
+        | ErrorCode::Compacted
+        | ErrorCode::FutureRevision
         | ErrorCode::TooLarge => true,
-        ErrorCode::KeyNotFound
-        | ErrorCode::RevisionMismatch
+        ErrorCode::RevisionMismatch
         | ErrorCode::Overloaded
         | ErrorCode::NoLeader
         | ErrorCode::NoSpace
         | ErrorCode::OutcomeUnknown
-        | ErrorCode::Compacted
         | ErrorCode::NotLeader
         | ErrorCode::NotServing
         | ErrorCode::MembershipRefused
-        | ErrorCode::FutureRevision
         | ErrorCode::WatchTooSlow
         | ErrorCode::PermissionDenied => false,
     }

@@ -1,7 +1,9 @@
 //! Compactions of clients, and the watches that must resume after history has ended by itself.
 
 use raftkv_core::membership::cluster_version_in;
-use raftkv_protocol::{Answer, Branch, ClusterVersion, ErrorCode, KeySpan, Revision, Txn, TxnResult};
+use raftkv_protocol::{
+    Answer, Branch, ClusterVersion, Dialect, ErrorCode, KeySpan, Revision, Txn, TxnResult,
+};
 use raftkv_raft::{Entry, EntryKind};
 
 use super::{Model, Outcome};
@@ -48,7 +50,7 @@ impl Model {
 
     pub(super) fn import(&mut self, floor: Revision, txn: &Txn<'_>) -> Outcome {
         let before = self.revision;
-        let outcome = self.transact(txn, Some(floor));
+        let outcome = self.transact(txn, Dialect::Native, Some(floor));
         if self.revision > before {
             self.trims.imported = self.trims.imported.max(floor.0);
         }

@@ -18,7 +18,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, Command, Condition, ErrorCode, KeySpan, LeaseId, Record, Revision, SessionId, decode_command,
+    Answer, Command, Condition, Dialect, ErrorCode, KeySpan, LeaseId, Record, Revision, SessionId,
+    decode_command,
 };
 use raftkv_raft::{Entry, EntryKind, Stamp};
 
@@ -210,7 +211,8 @@ impl Model {
                 ttl_ms,
             } => Ok(self.put(key, value, condition, ttl_ms)),
             Command::Delete { key, condition } => Ok(self.delete(key, condition)),
-            Command::Txn(ref txn) => self.transact(txn, None),
+            Command::Txn(ref txn) => self.transact(txn, Dialect::Native, None),
+            Command::EtcdTxn(ref txn) => self.transact(txn, Dialect::Etcd, None),
             Command::Import { floor, ref txn } => self.import(floor, txn),
             Command::Once {
                 idempotency_key,

@@ -2,13 +2,17 @@
 //! is written at most once. All changes share one revision, or none is made. A deleted range counts as
 //! written, whatever it contains: none of its keys may be put before or after, and only deletes may overlap
 //! it.
+//!
+//! In the dialect of etcd all conditions see the state before the transaction, and a write is refused only if
+//! it would change a key for the second time.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, Branch, Compare, ErrorCode, KeyValue, Keys, LeaseId, Lifetime, Op, OpResult, Previous, Record,
-    Revision, Shape, Test, Txn, TxnResult,
+    Answer, Branch, Compare, Dialect, ErrorCode, KeyValue, Keys, LeaseId, Lifetime, Op, OpResult, Order,
+    Previous, Query, Record, Revision, Shape, SortBy, Test, Txn, TxnResult, without_records,
 };
 
 use super::{Model, Outcome};
@@ -19,6 +23,7 @@ type Cell = Option<(Record, Option<u64>)>;
 /// Transaction during its execution.
 struct Scratch<'m> {
     model: &'m Model,
+    dialect: Dialect,
     /// Written keys and their new states.
     written: BTreeMap<Bytes, Cell>,
     /// Changed keys in the order of their changes.
@@ -37,14 +42,8 @@ fn holds_key((from, to): &Span, key: &[u8]) -> bool {
 
 impl Model {
     /// With a `floor`, the transaction is an import: each change has its own revision, from there on.
-    pub(super) fn transact(&mut self, txn: &Txn<'_>, floor: Option<Revision>) -> Outcome {
-        let mut scratch = Scratch {
-            model: self,
-            written: BTreeMap::new(),
-            changed: Vec::new(),
-            deleted: BTreeSet::new(),
-            cleared: Vec::new(),
-        };
+    pub(super) fn transact(&mut self, txn: &Txn<'_>, dialect: Dialect, floor: Option<Revision>) -> Outcome {
+        let mut scratch = Scratch::new(self, dialect);
         let (branch, mut results) = scratch.run(txn)?;
         let Scratch {
             mut written, changed, ..
@@ -79,6 +78,17 @@ impl Model {
 }
 
 impl Scratch<'_> {
+    fn new(model: &Model, dialect: Dialect) -> Scratch<'_> {
+        Scratch {
+            model,
+            dialect,
+            written: BTreeMap::new(),
+            changed: Vec::new(),
+            deleted: BTreeSet::new(),
+            cleared: Vec::new(),
+        }
+    }
+
     fn run(&mut self, txn: &Txn<'_>) -> Result<(Branch, Vec<OpResult>), ErrorCode> {
         let (branch, ops) = match txn.compare.iter().all(|compare| self.holds(compare)) {
             true => (Branch::Then, &txn.then),
@@ -89,7 +99,10 @@ impl Scratch<'_> {
     }
 
     fn holds(&self, Compare { keys, test }: &Compare<'_>) -> bool {
-        let found = self.present(keys);
+        let found = match self.dialect {
+            Dialect::Native => self.present(keys),
+            Dialect::Etcd => Scratch::new(self.model, Dialect::Etcd).present(keys),
+        };
         match &found[..] {
             [] => passes(None, test),
             kvs => kvs.iter().all(|kv| passes(Some(&kv.record), test)),
@@ -110,6 +123,27 @@ impl Scratch<'_> {
                 self.put(&key, Bytes::copy_from_slice(value), (deadline_us, lease))?;
                 Ok(OpResult::Put { previous: before })
             }
+            Op::Update {
+                key,
+                value,
+                lifetime,
+                previous,
+            } => {
+                let old = self.model.cell(&Bytes::copy_from_slice(key));
+                let (old, _) = old.ok_or(ErrorCode::KeyNotFound)?;
+                let value = value.unwrap_or(&old.value);
+                self.op(&Op::Put {
+                    key,
+                    value,
+                    lifetime,
+                    previous,
+                })
+            }
+            Op::Select {
+                ref keys,
+                shape,
+                ref query,
+            } => self.select(keys, shape, query),
             Op::Increment { key, by } => {
                 let key = Bytes::copy_from_slice(key);
                 let number = match self.cell(&key) {
@@ -143,7 +177,11 @@ impl Scratch<'_> {
                 ref keys,
                 shape,
                 limit,
-            } => Ok(self.get(keys, shape, limit)),
+            } => {
+                let mut query = Query::default();
+                query.limit = limit;
+                self.select(keys, shape, &query)
+            }
             Op::Txn(encoded) => {
                 let txn = Txn::decode(encoded).expect("it was checked before it was proposed");
                 let (branch, results) = self.run(&txn)?;
@@ -152,23 +190,40 @@ impl Scratch<'_> {
         }
     }
 
-    fn get(&self, keys: &Keys<'_>, shape: Shape, limit: Option<u32>) -> OpResult {
-        let found = self.present(keys);
-        let count = found.len() as u64;
-        let shown = match shape {
-            Shape::CountOnly => 0,
-            Shape::Records | Shape::KeysOnly => limit.map_or(found.len(), |limit| limit as usize),
-        };
-        let kvs = found.into_iter().take(shown).map(|mut kv| {
-            if shape == Shape::KeysOnly {
-                kv.record.value = Bytes::new();
-            }
-            kv
-        });
-        OpResult::Got {
-            kvs: kvs.collect(),
-            count,
+    fn select(&self, keys: &Keys<'_>, shape: Shape, query: &Query) -> Result<OpResult, ErrorCode> {
+        let (kvs, count) = (Vec::new(), 0);
+        match query.at {
+            Some(Revision(at)) if at > self.model.revision => return Err(ErrorCode::FutureRevision),
+            Some(Revision(at)) if at < self.model.oldest_kept => return Err(ErrorCode::Compacted),
+            Some(_) => return Ok(without_records(OpResult::Got { kvs, count })),
+            None => {}
         }
+        let mut kvs = self.present(keys);
+        let count = kvs.len() as u64;
+        kvs.retain(|kv| {
+            let record = &kv.record;
+            query.created.contains(&record.create_revision) && query.modified.contains(&record.mod_revision)
+        });
+        if shape == Shape::KeysOnly {
+            kvs.iter_mut().for_each(|kv| kv.record.value = Bytes::new());
+        }
+        let rank = |kv: &KeyValue| match query.sort_by {
+            SortBy::Version => (kv.record.version, Bytes::new()),
+            SortBy::CreateRevision => (kv.record.create_revision.0, Bytes::new()),
+            SortBy::ModRevision => (kv.record.mod_revision.0, Bytes::new()),
+            SortBy::Value => (0, kv.record.value.clone()),
+            _ => (0, kv.key.clone()),
+        };
+        // The sort is stable, so equal ranks stay in the order of their keys.
+        match query.order {
+            Order::Ascending => kvs.sort_by_key(rank),
+            Order::Descending => kvs.sort_by_key(|kv| Reverse(rank(kv))),
+        }
+        kvs.truncate(match shape {
+            Shape::CountOnly => 0,
+            Shape::Records | Shape::KeysOnly => query.limit.map_or(usize::MAX, |limit| limit as usize),
+        });
+        Ok(OpResult::Got { kvs, count })
     }
 
     /// Returns the existing records of these keys, ascending.
@@ -219,14 +274,17 @@ impl Scratch<'_> {
             version: old.map_or(0, |old| old.version) + 1,
             lease,
         };
+        self.write(key.clone(), Some((record, deadline_us)))?;
         self.changed.push(key.clone());
-        self.write(key.clone(), Some((record, deadline_us)))
+        Ok(())
     }
 
     /// Puts or deletes one key, at most once per transaction.
     fn write(&mut self, key: Bytes, cell: Cell) -> Result<(), ErrorCode> {
         let known = self.written.get(&key);
         let is_free = match cell {
+            Some(_) if self.dialect == Dialect::Etcd => !self.changed.contains(&key),
+            None if self.dialect == Dialect::Etcd => known.is_none_or(Option::is_none),
             Some(_) => known.is_none() && !self.cleared.iter().any(|span| holds_key(span, &key)),
             None => known.is_none_or(Option::is_none) && self.deleted.insert(key.clone()),
         };

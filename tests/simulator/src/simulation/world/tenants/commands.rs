@@ -6,8 +6,8 @@ use std::cell::RefCell;
 use bytes::Bytes;
 use fastrand::Rng;
 use raftkv_protocol::{
-    CheckedCommand, Command, Compare, Condition, Keys, LeaseId, Lifetime, Limits, Op, Previous, Relation,
-    Revision, Shape, Test, Txn,
+    CheckedCommand, Command, Compare, Condition, Keys, LeaseId, Lifetime, Limits, Op, Order, Previous, Query,
+    Relation, Revision, Shape, SortBy, Test, Txn,
 };
 
 use crate::simulation::observer::Attempt;
@@ -15,8 +15,17 @@ use crate::simulation::observer::Attempt;
 /// First seed for the random ranges.
 const RANGES: u64 = 1 << 32;
 
+/// First seed for the operations that only the dialect of etcd has.
+const ETCD: u64 = 2 << 32;
+
 /// Lease id that no tenant is granted. The same holds for the ids above it, up to those chosen by the server.
 const NO_LEASE: u64 = 1 << 40;
+
+/// The keys of all tenants.
+const ALL_KEYS: Keys<'_> = Keys::Range {
+    from: b"number",
+    to: Some(b"texu"),
+};
 
 /// Data for commands, apart from the random draws.
 pub(super) struct Material<'a> {
@@ -116,8 +125,11 @@ impl Material<'_> {
     }
 
     /// Returns a transaction with comparisons and operations over several keys, some of them with a nested
-    /// transaction. With `may_import`, a few are imports, about half of which skip revisions.
-    pub(super) fn transact(&self, draw: u32, may_import: bool) -> CheckedCommand {
+    /// transaction. With `may_import`, a few are imports, about half of which skip revisions. With
+    /// `has_version_2`, a third are in the dialect of etcd.
+    pub(super) fn transact(&self, draw: u32, may_import: bool, has_version_2: bool) -> CheckedCommand {
+        let mut etcd = Rng::with_seed(ETCD + u64::from(draw));
+        let etcd = (has_version_2 && etcd.u32(..3) == 0).then_some(RefCell::new(etcd));
         let rng = &mut Rng::with_seed(u64::from(draw));
         // A separate random stream for ranges keeps the other draws independent of them.
         let ranges = RefCell::new(Rng::with_seed(RANGES + u64::from(draw)));
@@ -130,10 +142,14 @@ impl Material<'_> {
             value: &value,
             material: self,
             ranges,
+            etcd,
         };
         let inner = from.txn(rng, None).encode();
-        let inner = (rng.u32(..5) == 0).then_some(&inner[..]);
+        let inner = (rng.u32(..5) == 0 || (from.etcd.is_some() && rng.bool())).then_some(&inner[..]);
         let txn = from.txn(rng, inner);
+        if from.etcd.is_some() {
+            return checked(&Command::EtcdTxn(txn));
+        }
         if may_import && rng.u32(..8) == 0 {
             let floor = Revision((self.revision + rng.u64(..200)).saturating_sub(100));
             return checked(&Command::Import { floor, txn });
@@ -149,6 +165,8 @@ struct Source<'a> {
     value: &'a Bytes,
     material: &'a Material<'a>,
     ranges: RefCell<Rng>,
+    /// Random stream for the dialect of etcd; `None`: the transaction is native.
+    etcd: Option<RefCell<Rng>>,
 }
 
 impl<'a> Source<'a> {
@@ -218,6 +236,54 @@ impl<'a> Source<'a> {
     }
 
     fn op(&self, rng: &mut Rng) -> Op<'a> {
+        let op = self.native_op(rng);
+        let Some(etcd) = &self.etcd else { return op };
+        let rng = &mut *etcd.borrow_mut();
+        match op {
+            Op::Put {
+                key,
+                value,
+                lifetime,
+                previous,
+            } if rng.u32(..3) == 0 => Op::Update {
+                key,
+                value: rng.bool().then_some(value),
+                lifetime,
+                previous,
+            },
+            Op::Get { keys, shape, .. } if rng.u32(..4) != 0 => Op::Select {
+                keys: [keys, ALL_KEYS][rng.usize(..2)],
+                shape,
+                query: Box::new(self.query(rng)),
+            },
+            op => op,
+        }
+    }
+
+    fn query(&self, rng: &mut Rng) -> Query {
+        let near = |rng: &mut Rng| Revision((self.material.revision + 5).saturating_sub(rng.u64(..40)));
+        let filter = |rng: &mut Rng| match rng.u32(..6) {
+            0 => near(rng)..=*Query::ANY.end(),
+            1 => Revision(0)..=near(rng),
+            _ => Query::ANY,
+        };
+        let attributes = [
+            SortBy::Key,
+            SortBy::Version,
+            SortBy::CreateRevision,
+            SortBy::ModRevision,
+            SortBy::Value,
+        ];
+        let mut query = Query::default();
+        query.at = (rng.u32(..8) == 0).then(|| near(rng));
+        (query.created, query.modified) = (filter(rng), filter(rng));
+        query.sort_by = attributes[rng.usize(..attributes.len())];
+        query.order = [Order::Ascending, Order::Descending][rng.usize(..2)];
+        query.limit = [None, Some(0), Some(1), Some(2)][rng.usize(..4)];
+        query
+    }
+
+    fn native_op(&self, rng: &mut Rng) -> Op<'a> {
         let previous = match rng.bool() {
             true => Previous::Wanted,
             false => Previous::Unwanted,

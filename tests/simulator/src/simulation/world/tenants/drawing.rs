@@ -28,7 +28,7 @@ impl World {
         let plan = &self.scenario.plan;
         let may_import = plan.upgrade_pause_us == 0 && plan.seed % 4 == 3;
         let command = match call {
-            Call::Transact { draw } => material.transact(draw, may_import),
+            Call::Transact { draw } => material.transact(draw, may_import, plan.upgrade_pause_us == 0),
             Call::Increment { key } => material.increment(key),
             Call::Put { key } => material.put(key),
             Call::Delete { key } => material.delete(key),
