@@ -1,6 +1,6 @@
 // Sign-in, and the rights of the user. They only decide which actions are offered; the server enforces them.
 
-import { get, session, setToken, token } from './api.js';
+import { get, logIn, session, setToken, token } from './api.js';
 import { fromText } from './bytes.js';
 import { button, dialog, fill, go, h, input, labelled, sentence } from './dom.js';
 
@@ -33,20 +33,28 @@ function signOut() {
 
 const isSigningIn = () => document.querySelector('dialog input[type=password]');
 
+function typedToken(text) {
+  if (!/^\s*[!-~]+\s*$/.test(text)) throw new Error('This is not a token. Enter the user for a password.');
+  return text.trim();
+}
+
 export function signIn(reason) {
   if (isSigningIn()) return;
-  const text = input({ type: 'password', required: true, pattern: '\\s*[!-~]+\\s*' });
+  const user = input({ autocomplete: 'username', autocapitalize: 'none' });
+  const secret = input({ type: 'password', required: true, autocomplete: 'current-password' });
   const isEditing = document.querySelector('dialog');
   dialog({
     heading: 'Sign in',
     content: [
       reason && h('div.notice.warn', sentence(reason)),
-      labelled('Token', text),
-      h('p.hint', 'An administrator creates tokens with kvctl token. This tab keeps yours until it is closed.'),
+      labelled('User', user),
+      labelled('Password or token', secret),
+      h('p.hint', 'A token needs no user. This tab stays signed in until it is closed.'),
     ],
     action: 'Sign in',
     async submit() {
-      setToken(text.value.trim());
+      setToken(null);
+      setToken(user.value ? await logIn(user.value, secret.value) : typedToken(secret.value));
       await identify();
       // Reloading the view would close an editor with unsaved text.
       if (!isEditing) go();

@@ -51,6 +51,16 @@ export const send = (method, target, body, timeoutMs = WRITE_TIMEOUT_MS) =>
   json(target, { method, body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) },
     'The node did not answer. The change may or may not have been applied.');
 
+/** Exchanges a password for a token. The page does not keep the password. */
+export async function logIn(name, password) {
+  const options = { method: 'POST', body: JSON.stringify({ name, password }), signal: AbortSignal.timeout(READ_TIMEOUT_MS) };
+  try {
+    return (await json('v3/auth/authenticate', options, 'The node does not answer.')).token;
+  } catch (error) {
+    throw new ApiError({ error: error.message.replace(/^etcdserver: /, ''), code: error.code });
+  }
+}
+
 /** Follows cursors until the list `name` has `limit` items or ends. A page can be short, or empty. */
 export async function collect(path, name, parameters) {
   let page = await get(path, parameters);

@@ -28,7 +28,7 @@ export default () => {
     for (const key of ['app/a', 'shared/b', 'secret']) await node.set(key, 'stored');
     const ui = await open(test, node, 'keys');
     async function enter(token) {
-      await ui.page.getByLabel('Token').fill(token);
+      await ui.page.getByLabel('Password or token').fill(token);
       await ui.page.keyboard.press('Enter');
     }
     await enter(newToken());
@@ -60,5 +60,46 @@ export default () => {
     await ui.role('dialog', 'Sign in').waitFor();
     assert.equal(await ui.page.evaluate(() => sessionStorage.length), 0);
     await ui.lists('.value', []);
+  });
+
+  it('a password gives the rights of its user until it is changed', async test => {
+    const [node] = await startNodes(1);
+    const auth = (path, body = {}) => node.call('POST', `/v3/auth/${path}`, body);
+    for (const key of ['app/a', 'secret']) await node.set(key, 'stored');
+    await auth('role/add', { name: 'app' });
+    await auth('role/grant', { name: 'app', perm: { permType: 'READWRITE', key: btoa('app/'), range_end: btoa('app0') } });
+    for (const [user, role] of [['root', 'root'], ['alice', 'app']]) {
+      await auth('user/add', { name: user, password: `${user}'s pässword ` });
+      await auth('user/grant', { user, role });
+    }
+    await auth('enable');
+    const { token } = await auth('authenticate', { name: 'root', password: "root's pässword " });
+    node.headers = { Authorization: `Bearer ${token}` };
+
+    const ui = await open(test, node, 'keys');
+    async function enter(user, password) {
+      await ui.type('User', user);
+      await ui.page.getByLabel('Password or token').fill(password);
+      await ui.page.keyboard.press('Enter');
+    }
+    await enter('', "alice's pässword ");
+    await ui.sees('Enter the user', ui.dialog.getByRole('alert'));
+    await enter('alice', 'wrong');
+    await ui.sees(/authentication failed/i, ui.dialog.getByRole('alert'));
+    await ui.isAccessible();
+    await enter('alice', "alice's pässword ");
+    await ui.sees('alice', ui.page.locator('#account'));
+    assert.doesNotMatch(await ui.page.evaluate(() => JSON.stringify([sessionStorage, localStorage])), /ssword/);
+
+    await ui.visit('keys?key=secret');
+    await ui.sees(/alice/i, ui.role('region', 'Selected key').getByRole('alert'));
+    await ui.visit('keys?key=app/a');
+    await ui.click('Edit');
+    await ui.type('Value', 'unsaved text');
+    await auth('user/changepw', { name: 'alice', password: 'new' });
+    await enter('alice', 'new');
+    await ui.role('dialog', 'Sign in').waitFor({ state: 'detached' });
+    await ui.confirm('Save');
+    await ui.sees(/by alice.*unsaved text/, ui.role('region', 'History'));
   });
 };
