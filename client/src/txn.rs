@@ -241,8 +241,9 @@ impl Operation {
 /// Transaction: conditions, and operations that run at one revision. A transaction can put each key only
 /// once. If it is rejected, nothing is changed.
 ///
-/// All its ranges together can contain at most [`MAX_TXN_KEYS`](crate::MAX_TXN_KEYS) keys, whichever branch
-/// runs; otherwise it is rejected with `too_large`.
+/// Conditions and reads can cover ranges of any size. At cluster version 1, all its ranges together can contain
+/// at most [`MAX_TXN_KEYS`](crate::MAX_TXN_KEYS) keys, whichever branch runs; otherwise it is rejected with
+/// `too_large`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transaction {
     checks: Vec<Check>,

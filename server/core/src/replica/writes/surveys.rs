@@ -122,7 +122,7 @@ impl Writes {
                 range: survey.range.clone(),
                 direction: Direction::Ascending,
                 shape: Shape::CountOnly,
-                // A write that depends on more keys is refused.
+                // With more keys, the read of the entry is long whether or not it meets tombstones.
                 max_keys: MAX_TXN_KEYS as u32,
                 max_bytes: u32::MAX,
                 at: PageAt::Held,
