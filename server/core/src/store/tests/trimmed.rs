@@ -4,7 +4,7 @@ use raftkv_protocol::{Command, Condition, ErrorCode, KeySpan, Lifetime, Op, Prev
 
 use super::rig::{Applier, delete};
 use crate::store::base::{Base, BaseView};
-use crate::store::{TrimmedChanges, rows};
+use crate::store::{TrimmedChanges, flush_metadata_in, rewrite_flush_metadata, rows};
 
 fn raised() -> Applier {
     let mut a = Applier::new();
@@ -159,6 +159,25 @@ fn no_watch_resumes_from_before_an_import() {
         [99, 100].map(|from| resumed(&a, &KeySpan::one(b"q"), from)),
         [None, Some(102)]
     );
+}
+
+#[test]
+fn no_watch_resumes_from_before_a_restore() {
+    let mut a = raised();
+    a.put(0, "k", None);
+    flush(&mut a);
+    let mut metadata = flush_metadata_in(&a.base().view().unwrap()).unwrap().unwrap();
+    (metadata.memtable, metadata.revision) = (metadata.memtable.next(), Revision(100));
+    a.history().leap(metadata.memtable, metadata.revision).unwrap();
+    rewrite_flush_metadata(a.base(), &metadata).unwrap();
+    a.restart();
+    a.put(0, "other", None);
+    trim(&mut a);
+    for _ in 0..2 {
+        let resumes = |from| resumed(&a, &KeySpan::one(b"k"), from).is_some();
+        assert_eq!([3, 100, 101].map(resumes), [false, false, true]);
+        flush(&mut a);
+    }
 }
 
 #[test]

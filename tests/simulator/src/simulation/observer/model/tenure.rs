@@ -204,7 +204,11 @@ impl Model {
     }
 
     pub(super) fn grant_lease(&mut self, id: Option<LeaseId>, ttl_ms: u64) -> Outcome {
-        let id = id.unwrap_or(LeaseId(LeaseId::FIRST_OF_SERVER.0 + self.fresh_name()));
+        let next = |name: &u64| Some((name + 0x278d_de6e_5fd2_9f05) % (1 << 62));
+        let names = std::iter::successors(Some(self.fresh_name()), next);
+        let mut own = names.map(|name| LeaseId(LeaseId::FIRST_OF_SERVER.0 + name));
+        let id = id.or_else(|| own.find(|id| self.leases.now(id).is_none()));
+        let id = id.expect("the candidates never end");
         if self.leases.now(&id).is_some() {
             return Err(ErrorCode::LeaseExists);
         }

@@ -339,8 +339,8 @@ fn passes(record: Option<&Record>, test: &Test<'_>) -> bool {
             relation.holds(&number(|record| record.mod_revision.0), &revision.0)
         }
         Test::Lease(relation, lease) => relation.holds(
-            &number(|record| record.lease.map_or(0, |lease| lease.0)),
-            &lease.map_or(0, |lease| lease.0),
+            &number(|record| record.lease.map_or(0, |lease| lease.0)).cast_signed(),
+            &lease.map_or(0, |lease| lease.0).cast_signed(),
         ),
     }
 }

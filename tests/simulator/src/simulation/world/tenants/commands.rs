@@ -125,7 +125,8 @@ impl Material<'_> {
     }
 
     /// Returns a transaction with comparisons and operations over several keys, some of them with a nested
-    /// transaction. With `may_import`, a few are imports, about half of which skip revisions. With
+    /// transaction. With `may_import`, a few are imports, about half of which skip revisions, or
+    /// compactions. With
     /// `has_version_2`, a third are in the dialect of etcd.
     pub(super) fn transact(&self, draw: u32, may_import: bool, has_version_2: bool) -> CheckedCommand {
         let mut etcd = Rng::with_seed(ETCD + u64::from(draw));
@@ -153,6 +154,10 @@ impl Material<'_> {
         if may_import && rng.u32(..8) == 0 {
             let floor = Revision((self.revision + rng.u64(..200)).saturating_sub(100));
             return checked(&Command::Import { floor, txn });
+        }
+        if may_import && rng.u32(..16) == 0 {
+            let oldest = Revision((self.revision + 10).saturating_sub(rng.u64(..100)));
+            return checked(&Command::Compact { oldest });
         }
         checked(&Command::Txn(txn))
     }

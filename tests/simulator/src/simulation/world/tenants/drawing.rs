@@ -35,7 +35,12 @@ impl World {
             Call::Named { name, key } => material.named(name, key),
             Call::Hang { key } => material.hang(key)?,
             Call::Grant { ttl_ms, id } => checked(&Command::GrantLease {
-                id: id.map(|id| LeaseId(u64::from(id))),
+                id: id.map(|id| match id {
+                    // At cluster version 2: a negative id, and one that the store may soon choose itself.
+                    2 if may_import => LeaseId(u64::MAX - 1),
+                    3 if may_import => LeaseId(LeaseId::FIRST_OF_SERVER.0 + floor.index + 2 + attempt.0 % 8),
+                    _ => LeaseId(u64::from(id)),
+                }),
                 ttl_ms,
             }),
             Call::Renew => material.renew()?,
