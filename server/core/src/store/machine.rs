@@ -102,6 +102,8 @@ pub struct Store {
     /// Log time of the first event that was not taken yet.
     events_since_us: Option<u64>,
     pub(super) effects: EffectsHash,
+    /// The hash before the last entry that has begun.
+    effects_before: EffectsHash,
     names_from: u64,
     pub(super) events: EventBuffer,
     pub(super) deleted: DeletedBytes,
@@ -143,6 +145,7 @@ impl Store {
             authors: None,
             events_since_us: None,
             effects: EffectsHash::EMPTY,
+            effects_before: EffectsHash::EMPTY,
             names_from: 0,
             events: EventBuffer::default(),
             deleted: DeletedBytes::default(),
@@ -266,6 +269,7 @@ impl Store {
     }
 
     fn begin(&mut self, entry: &Entry) {
+        self.effects_before = self.effects;
         self.log_time_us = self.log_time_of(entry);
         self.wall_clock.applied(entry, self.log_time_us);
         self.effects
@@ -352,7 +356,10 @@ impl Store {
     /// Chained hash of the effects of all applied entries (divergence check, I7).
     #[must_use]
     pub fn state_hash(&self) -> u64 {
-        self.effects.value()
+        match self.is_within_entry() {
+            true => self.effects_before.value(),
+            false => self.effects.value(),
+        }
     }
 
     /// Changes the hash, to simulate a defect in memory or in the program.
