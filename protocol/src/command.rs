@@ -9,8 +9,8 @@ use crate::auth::is_guarded;
 use crate::owner::OWNED_KEY_BYTES;
 use crate::wire::append;
 use crate::{
-    AuthCommand, Author, ClusterVersion, ErrorCode, Failure, Guard, LeaseId, Limits, MAX_TXN_KEYS, Once, Op,
-    Owner, Revision, SessionId, Txn, split_guard,
+    AuthCommand, Author, ClusterVersion, ErrorCode, Failure, Guard, LeaseId, Limits, MAX_REPLAYED_REVISION,
+    MAX_TXN_KEYS, Once, Op, Owner, Replay, Revision, SessionId, Txn, split_guard,
 };
 
 /// Maximum length of an `Idempotency-Key`, in bytes.
@@ -18,9 +18,6 @@ pub const MAX_IDEMPOTENCY_KEY_BYTES: usize = 255;
 
 /// Maximum time to live, in milliseconds: 100 years, so that adding it to a clock value cannot overflow.
 pub const MAX_TTL_MS: u64 = 100 * 365 * 86_400_000;
-
-/// Highest revision that an import can ask for: half the range of exact JSON numbers.
-const MAX_IMPORT_FLOOR: Revision = Revision(1 << 52);
 
 /// Upper bound of a command's encoded size without its key and value, in bytes.
 const COMMAND_OVERHEAD_BYTES: usize = 48;
@@ -165,6 +162,8 @@ pub enum Command<'a> {
     },
     /// A transaction by the rules of [`Dialect::Etcd`](crate::Dialect::Etcd).
     EtcdTxn(#[serde(borrow)] Txn<'a>),
+    /// A step of a replay of another store. Reserved for administrators.
+    Replay(#[serde(borrow)] Replay<'a>),
 }
 
 impl Command<'_> {
@@ -187,6 +186,7 @@ impl Command<'_> {
             | Command::Scrub { .. }
             | Command::OpenSessionAs { .. } => ClusterVersion::V1,
             Command::Auth(_) | Command::Compact { .. } => ClusterVersion::V2,
+            Command::Replay(_) => ClusterVersion::V2,
             Command::Once { command, .. } => {
                 decode_command(command).map_or(ClusterVersion::V1, |inner| inner.cluster_version())
             }
@@ -454,6 +454,7 @@ fn grows(command: &Command<'_>) -> bool {
         | Command::OpenSessionAs { .. } => true,
         Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => txn.has_puts(),
         Command::Auth(change) => change.grows(),
+        Command::Replay(step) => matches!(step, Replay::Changes { .. }),
         Command::Once { command, .. } => decode_command(command).is_ok_and(|command| grows(&command)),
         Command::Delete { .. }
         | Command::Tick
@@ -485,12 +486,13 @@ fn check(command: &Command<'_>, limits: &Limits) -> Result<(), Failure> {
             refused("only the leader can record times and authors")
         }
         Command::Auth(_) => refused("users cannot be changed in a session or under an idempotency key"),
+        Command::Replay(step) => step.check(limits),
         Command::Tick => refused("only the leader can advance log time"),
         Command::KeepHistoryFrom { .. } => {
             refused("history cannot be trimmed in a session or under an idempotency key")
         }
         Command::Scrub { .. } => refused("only the leader can compare replicas"),
-        Command::Import { floor, .. } if *floor > MAX_IMPORT_FLOOR => {
+        Command::Import { floor, .. } if *floor > MAX_REPLAYED_REVISION => {
             refused("an import cannot raise the revision above 2^52")
         }
         Command::Txn(txn) | Command::Import { txn, .. } => txn.check(limits),

@@ -56,6 +56,7 @@ mod owner;
 mod peer;
 mod query;
 mod range;
+mod replay;
 mod request;
 mod roster;
 mod scrub;
@@ -109,6 +110,7 @@ pub use peer::{
 };
 pub use query::{Query, SortBy};
 pub use range::{At, Cursor, MAX_PAGE_BYTES, MAX_PAGE_KEYS, Order, RangePage, RangeRequest};
+pub use replay::{Hold, MAX_REPLAYED_REVISION, Replay, ReplayedChange, ReplayedRecord};
 pub use request::{
     Answer, Consistency, Failure, Header, LeaderHint, LeaseQuery, LeaseState, MAX_PAGE_LEASES, Member,
     ReadBasis, Record, Request, Response, RoleName, Status, WatchControl,

@@ -18,7 +18,10 @@
 //! in history the gap is a memtable without events. Its size depends on the id of the new cluster: two
 //! clusters restored from one backup assign different revisions and ids.
 
-use raftkv_protocol::{ClusterId, ClusterVersion, Member, NodeId, NodeName, Revision};
+mod loading;
+
+use bytes::Bytes;
+use raftkv_protocol::{ClusterId, Member, NodeId, NodeName, Revision};
 use raftkv_raft::simulation::mutant;
 use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Index, Stamp, Term, Write, WriteNumber};
 use thiserror::Error;
@@ -31,9 +34,10 @@ use crate::replica::Restored;
 use crate::store::base::Base;
 use crate::store::history::History;
 use crate::store::{
-    Applied, BaseRecords, FlushMetadata, Store, StoreConfig, StoreError, StoredConfiguration, flush_memtable,
-    flush_metadata_in, rewrite_flush_metadata,
+    Applied, BaseRecords, FlushMetadata, Outcome, Store, StoreConfig, StoreError, StoredConfiguration,
+    flush_memtable, flush_metadata_in, rewrite_flush_metadata,
 };
+pub use loading::Loader;
 
 /// Minimum gap of revisions and ids. It exceeds the length of any log that continued without this node: at a
 /// million entries per second it lasts for twelve days.
@@ -207,15 +211,17 @@ pub fn fold_log_into_base<B: Base, D: Disk>(
     Ok(last.get().saturating_sub(from.get()))
 }
 
-fn apply<B: Base>(store: &mut Store, entry: &Entry, base: &B) -> Result<(), StoreError> {
-    while store.apply(entry) == Applied::Waits {
+fn apply<B: Base>(store: &mut Store, entry: &Entry, base: &B) -> Result<Option<Outcome>, StoreError> {
+    loop {
+        if let Applied::Done(outcome) = store.apply(entry) {
+            return Ok(outcome);
+        }
         let missing = store.missing(std::iter::once(entry));
         let through = missing.through.unwrap_or(entry.id.index);
         let keys: Vec<_> = missing.keys.into_iter().collect();
         let found = BaseRecords::read(&base.view()?, &keys, missing.ranges)?;
         store.gathered(through, found);
     }
-    Ok(())
 }
 
 fn flush_now<B: Base, D: Disk>(
@@ -249,13 +255,14 @@ pub fn begin_anew<B: Base, D: Disk>(
         .last()
         .ok_or(RecoveryError::Nothing)?;
     let version = cluster_version_in(&latest.payload);
-    let latest = Membership::decode(&latest.payload)?;
-    let membership = if latest.cluster == successor.cluster {
-        latest
+    let (latest, payload) = (Membership::decode(&latest.payload)?, latest.payload.clone());
+    let (membership, payload) = if latest.cluster == successor.cluster {
+        (latest, payload)
     } else {
         let membership = alone(&latest, name, successor).ok_or(RecoveryError::Nothing)?;
         leap(&mut flush_metadata, history, leap_into(successor.cluster))?;
-        membership
+        let payload = membership.encode_at(version);
+        (membership, payload)
     };
     log::discard(disk)?;
     identity::replace(disk, name, membership.members[0].identity)?;
@@ -263,10 +270,10 @@ pub fn begin_anew<B: Base, D: Disk>(
         true => place(1, 2),
         false => flush_metadata.applied,
     };
-    make_log((disk, log), &membership, version, starts_after)?;
+    make_log((disk, log), &membership, &payload, starts_after)?;
     let bootstrap = StoredConfiguration {
         id: place(1, 1),
-        payload: membership.encode_at(version),
+        payload,
     };
     let (revision, names_from) = (flush_metadata.revision, flush_metadata.names_from);
     let flush_metadata = FlushMetadata {
@@ -328,7 +335,7 @@ fn alone(old: &Membership, name: &NodeName, successor: Successor) -> Option<Memb
 fn make_log<D: Disk>(
     (disk, config): (&D, LogConfig),
     membership: &Membership,
-    version: ClusterVersion,
+    payload: &Bytes,
     base: EntryId,
 ) -> Result<(), RecoveryError> {
     let owner = LogOwner {
@@ -336,7 +343,7 @@ fn make_log<D: Disk>(
         node: membership.members[0].identity,
     };
     let configuration = |id| Entry {
-        payload: membership.encode_at(version),
+        payload: payload.clone(),
         ..configuration_at(id, membership)
     };
     let bootstrap = configuration(place(1, 1));

@@ -165,6 +165,7 @@ impl Grants {
             | Command::Authors { .. }
             | Command::KeepHistoryFrom { .. }
             | Command::Compact { .. }
+            | Command::Replay(_)
             | Command::Import { .. }
             | Command::Scrub { .. } => Err(self.refusal("send this command")),
         }

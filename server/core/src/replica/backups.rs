@@ -350,6 +350,12 @@ fn encode_place(snapshot: SnapshotNumber, position: &Position) -> Bytes {
     place.freeze()
 }
 
+/// Turns the place of a backup's next piece into that of an empty last piece, for a reader that needs no history.
+#[must_use]
+pub fn place_after_history(place: &[u8]) -> Bytes {
+    decode_place(place).map_or_else(Bytes::new, |(snapshot, _)| encode_place(snapshot, &Position::End))
+}
+
 fn decode_place(place: &[u8]) -> Option<(SnapshotNumber, Position)> {
     let (snapshot, position) = place.split_first_chunk()?;
     Some((

@@ -44,6 +44,7 @@ use super::peers::Peers;
 use super::ranges::Ranges;
 use super::reads::Reads;
 use super::receiving::{NewState, Receiving};
+use super::releasing::Releasing;
 use super::sending::Sendings;
 use super::watches::Watches;
 use super::writes::Writes;
@@ -68,6 +69,7 @@ pub(super) struct Formed {
     integrity: Integrity,
     flushes: FlushCycle,
     attention: Attention,
+    releasing: Releasing,
     /// Committed entries that are not applied yet.
     unapplied: VecDeque<Entry>,
 }
@@ -96,6 +98,7 @@ impl Formed {
             integrity: Integrity::new(now, &core.config.scrub),
             flushes: FlushCycle::new(&core, base, now),
             attention: Attention::starting(now),
+            releasing: Releasing::default(),
             unapplied: VecDeque::new(),
             core,
         })
@@ -308,6 +311,7 @@ impl Formed {
         loop {
             self.core.propose_wall_time(now);
             self.flushes.propose(&mut self.core, now);
+            self.releasing.propose(&mut self.core, now);
             let flush = self.flushes.rate_in_progress();
             for (to, request) in self.writes.submit(&mut self.core, now, flush, out) {
                 self.forwards.send(to, request, out);

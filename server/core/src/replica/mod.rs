@@ -70,6 +70,7 @@
 //! peers/follow_ups.rs  automatic membership changes
 //! peers/presence.rs  addresses and incarnations of the members
 //! peers/handing_over.rs  planned transfers of leadership
+//! releasing.rs       the end of the hold after an import, when enough members have the data
 //! peers/relief.rs    transfers of leadership because of disk trouble
 //!
 //! Requests
@@ -144,6 +145,7 @@ mod planted;
 mod ranges;
 mod reads;
 mod receiving;
+mod releasing;
 mod sending;
 mod space;
 mod statistics;
@@ -155,6 +157,7 @@ mod translate;
 mod watches;
 mod writes;
 
+pub use backups::place_after_history;
 pub use config::{NodeConfig, Restored, RestoredLog, RestoredState, RetentionConfig};
 pub use event::{
     Effect, Event, ForwardOutcome, Hop, LookupNumber, PartTaken, ReceivedState, SnapshotNumber, Token,

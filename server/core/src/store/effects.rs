@@ -27,6 +27,7 @@ pub(super) mod kind {
     pub(in super::super) const COMPACTED: u64 = 30;
     /// A row of the users, roles and tokens was changed.
     pub(in super::super) const AUTH_ROW: u64 = 40;
+    pub(in super::super) const HOLD: u64 = 50;
 }
 
 /// A hash over a chain of effects.

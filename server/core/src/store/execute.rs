@@ -13,7 +13,7 @@ use super::lookup::Truth;
 use super::machine::Store;
 use super::memtable::{Beneath, Put};
 use super::outcome::Outcome;
-use super::record::{Slot, SlotRef};
+use super::record::{Lineage, Slot, SlotRef};
 use super::scrub::ScrubWanted;
 use super::sweep::Later;
 use super::txn::Change;
@@ -50,6 +50,7 @@ impl Store {
             Command::CloseSession { session } => Some(self.close_session(session)),
             // `Store::apply` records times and authors.
             Command::Tick | Command::WallTime { .. } | Command::Authors { .. } => None,
+            Command::Replay(ref step) => Some(self.replay(step)),
             Command::Compact { oldest } => Some(self.compact(oldest)),
             Command::KeepHistoryFrom { oldest } => {
                 self.keep_history_from(oldest);
@@ -134,7 +135,7 @@ impl Store {
         for (key, change) in &plan.changes {
             let next = self.next_revision();
             if next < floor {
-                self.events.skip_from(next);
+                self.events.skip(next, floor);
                 self.revision = floor;
             }
             self.effects.add(kind::TXN, self.revision.0);
@@ -193,6 +194,11 @@ impl Store {
 
     /// Writes a new record for a key.
     pub(super) fn write(&mut self, key: &[u8], put: Put<'_>) {
+        self.write_as(key, put, None);
+    }
+
+    /// Like [`Store::write`]. A `given` lineage replaces the one that follows from the old record.
+    pub(super) fn write_as(&mut self, key: &[u8], put: Put<'_>, given: Option<Lineage>) {
         self.forget_deadline(key);
         self.tables.leases.detach(key);
         self.empty.put(key, put.revision);
@@ -203,6 +209,10 @@ impl Store {
                 self.memtables.active_mut().put_first(key, put, beneath)
             }
         };
+        if let Some(given) = given {
+            self.memtables.active_mut().resolve(key, given);
+        }
+        let lineage = given.unwrap_or(lineage);
         if let Some(deadline_us) = put.deadline_us {
             self.tables.deadlines.add(deadline_us, key.into());
         }

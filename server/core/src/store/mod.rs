@@ -61,6 +61,7 @@
 //! compactions.rs   table of the compactions and imports of clients
 //! auth.rs          table of users, roles and tokens
 //! shares.rs        quotas: the part of these tables that one client can use
+//! replay.rs        replay of another store, and the hold that keeps clients from writing
 //! tables.rs        the interface and the list of these tables
 //! rules.rs         rules and limits of each cluster version
 //! memtables.rs     all memtables
@@ -129,6 +130,7 @@ mod prefetch;
 mod pressure;
 mod ranges;
 mod record;
+mod replay;
 mod rows;
 mod rules;
 mod scan;

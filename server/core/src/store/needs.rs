@@ -28,6 +28,7 @@ pub(super) fn tell_needs<'a>(command: &Command<'a>, tell: &mut dyn FnMut(Keys<'a
         | Command::Authors { .. }
         | Command::KeepHistoryFrom { .. }
         | Command::Compact { .. }
+        | Command::Replay(_)
         | Command::GrantLease { .. }
         | Command::RenewLeases { .. }
         | Command::RevokeLease { .. }

@@ -6,7 +6,7 @@ use raftkv_raft::Index;
 
 use super::key::Key;
 
-const RECORDS: u8 = 1;
+pub(super) const RECORDS: u8 = 1;
 pub(super) const DEADLINES: u8 = 2;
 pub(super) const LEASES: u8 = 4;
 pub(super) const ATTACHED: u8 = 5;
@@ -14,6 +14,7 @@ pub(super) const SESSIONS: u8 = 6;
 pub(super) const REMEMBERED: u8 = 7;
 pub(super) const TRIMMED: u8 = 8;
 pub(super) const AUTH: u8 = 9;
+pub(super) const HOLD: u8 = 10;
 
 /// LSM key of the last compaction and import.
 pub(super) const COMPACTIONS_ROW: &[u8] = &[TRIMMED, 0];

@@ -17,6 +17,7 @@ use super::key::Key;
 use super::leases::Leases;
 use super::once::OnceTable;
 use super::outcome::Outcome;
+use super::replay::HoldTable;
 use super::sessions::Sessions;
 use super::state::damaged;
 use super::{flush_metadata, rows};
@@ -83,6 +84,7 @@ tables! {
     once: OnceTable,
     compactions: Compactions,
     auth: AuthTable,
+    hold: HoldTable,
 }
 
 impl Tables {
@@ -99,6 +101,15 @@ impl Tables {
         };
         assert_eq!(self.changed_bytes(), 0, "a freeze takes all changes");
         changed
+    }
+
+    /// Adds a stored row to its table. Rows arrive in ascending order.
+    pub(super) fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        let table = self.each().find(|table| table.key_spaces().contains(&key[0]));
+        table
+            .ok_or("a row belongs to an unknown table; if a newer version of raftkv wrote it, start that version")
+            .and_then(|table| table.restore(key, value))
+            .map_err(damaged)
     }
 
     /// Deadlines of keys, ascending.
@@ -142,11 +153,7 @@ pub fn tables_in(view: &impl BaseView) -> Result<Tables, StoreError> {
         if key == flush_metadata::ROW_KEY {
             continue;
         }
-        let table = tables.each().find(|table| table.key_spaces().contains(&key[0]));
-        table
-            .ok_or("a row belongs to an unknown table; if a newer version of raftkv wrote it, start that version")
-            .and_then(|table| table.restore(&key, &value))
-            .map_err(damaged)?;
+        tables.restore(&key, &value)?;
     }
     assert_eq!(tables.changed_bytes(), 0, "restored rows are no changes");
     Ok(tables)

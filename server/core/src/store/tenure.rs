@@ -1,8 +1,8 @@
 //! Commands for leases, sessions and idempotency keys, and writes within a session.
 
 use raftkv_protocol::{
-    Answer, Command, ErrorCode, Failure, LeaseId, LeaseState, MAX_PAGE_LEASES, MAX_TXN_ANSWER_BYTES, Once,
-    Owner, SessionId, decode_command,
+    Answer, Command, ErrorCode, Failure, LeaseId, LeaseState, MAX_PAGE_LEASES, MAX_TTL_MS,
+    MAX_TXN_ANSWER_BYTES, Once, Owner, SessionId, decode_command,
 };
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{Entry, Index, Stamp};
@@ -27,7 +27,10 @@ impl Store {
     /// Executes an entry's command, within the session named by its stamp, if any.
     pub(super) fn execute_entry(&mut self, entry: &Entry, command: &Command<'_>) -> Option<Outcome> {
         // A session must not store this refusal: the retry is admitted anew.
-        if let Err(refusal) = self.check_guard(entry, command) {
+        if let Err(refusal) = self
+            .check_guard(entry, command)
+            .and_then(|()| self.check_hold(command))
+        {
             return Some(Err(refusal));
         }
         let Some(once) = once_of(&entry.stamp) else {
@@ -117,8 +120,9 @@ impl Store {
         Ok(Answer::LeasesRenewed(renewed))
     }
 
-    fn set_lease(&mut self, id: LeaseId, ttl_ms: u64) {
-        let deadline_us = self.deadline_after(ttl_ms);
+    /// Creates or renews a lease. No lease expires during a hold.
+    pub(super) fn set_lease(&mut self, id: LeaseId, ttl_ms: u64) {
+        let deadline_us = self.deadline_after(self.hold().map_or(ttl_ms, |_| MAX_TTL_MS));
         self.tables.leases.set(id, StoredLease { ttl_ms, deadline_us });
         self.effects.add(kind::LEASE_SET, id.0);
         self.effects.add(ttl_ms, deadline_us);
@@ -250,7 +254,10 @@ impl Store {
         LeaseState {
             id,
             ttl_ms: lease.ttl_ms,
-            remaining_ms: lease.deadline_us.saturating_sub(now_us) / 1000,
+            remaining_ms: match self.hold() {
+                Some(_) => lease.ttl_ms,
+                None => lease.deadline_us.saturating_sub(now_us) / 1000,
+            },
             key_count: self.tables.leases.key_count(id) as u64,
             keys: Vec::new(),
         }

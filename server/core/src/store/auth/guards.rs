@@ -1,7 +1,9 @@
 //! Guards: a node admits a request by the rules that it has applied, which can be outdated. The guard names
 //! those rules, and is checked again where the request takes effect.
 
-use raftkv_protocol::{Command, ErrorCode, Failure, Guard, KeySpan, LeaseId, Owner, Permission, split_guard};
+use raftkv_protocol::{
+    Command, ErrorCode, Failure, Guard, Hold, KeySpan, LeaseId, Owner, Permission, Replay, split_guard,
+};
 use raftkv_raft::Entry;
 
 use super::super::machine::Store;
@@ -129,5 +131,6 @@ fn needs_guard(command: &Command<'_>) -> bool {
             | Command::Authors { .. }
             | Command::KeepHistoryFrom { .. }
             | Command::Scrub { .. }
+            | Command::Replay(Replay::Release(Hold::Members))
     )
 }

@@ -20,6 +20,7 @@
 //! 8 0                      the last compaction and import (`compactions.rs`)
 //! 8 1                      the summary of changes, which differs between members (`trimmed.rs`)
 //! 9 kind name              a user, role or token, or the settings of authentication (`auth.rs`)
+//! 10                       the reason why clients cannot write (`replay.rs`)
 //! ```
 //!
 //! # Files

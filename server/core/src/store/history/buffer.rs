@@ -87,9 +87,9 @@ impl EventBuffer {
         );
     }
 
-    /// Lets the block cover the unused revisions from `first` up to the next event, which must follow at once.
-    pub(in crate::store) fn skip_from(&mut self, first: Revision) {
-        self.revisions.get_or_insert((first, first));
+    /// Lets the block cover the revisions from `first` to `last`, which need no events.
+    pub(in crate::store) fn skip(&mut self, first: Revision, last: Revision) {
+        self.revisions.get_or_insert((first, last)).1 = last;
     }
 
     /// Sets the author of the following events of this block; empty: none.
@@ -122,10 +122,10 @@ impl EventBuffer {
         self.pointers.len()
     }
 
-    /// Returns whether the buffer has no events.
+    /// Returns whether the buffer has no events, and no skipped revisions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.pointers.is_empty()
+        self.revisions.is_none()
     }
 
     /// Returns the events as one block of memtable `memtable` and clears the buffer; `None` if there are no

@@ -18,9 +18,11 @@
 //! receiver.rs   the receiver's side: fills a new store without touching the current one
 //! part.rs       encoding of parts and positions
 //! backup.rs     backup files
+//! contents.rs   reads the state in a snapshot, for its conversion to another format
 //! ```
 
 mod backup;
+mod contents;
 mod part;
 mod receiver;
 mod source;
@@ -28,6 +30,7 @@ mod source;
 mod tests;
 
 pub use backup::{BackupError, BackupFile, backup_title, backup_title_at};
+pub use contents::Contents;
 pub use part::{Position, positions_of};
 pub use receiver::{BATCH_BYTES, Received, Receiver, Taken, remove_history_of};
 pub use source::Source;

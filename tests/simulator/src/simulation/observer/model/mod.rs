@@ -234,6 +234,7 @@ impl Model {
                 return None;
             }
             Command::Auth(_)
+            | Command::Replay(_)
             | Command::Tick
             | Command::WallTime { .. }
             | Command::Authors { .. }

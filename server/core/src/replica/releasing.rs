@@ -1,0 +1,45 @@
+//! Ends the hold of a cluster that began with the data of one member. Until a majority of all members has the
+//! data, a write would be lost with a single disk.
+
+use raftkv_protocol::{CheckedCommand, Command, Hold, Limits, Promotion, Replay};
+use raftkv_raft::{RoleName, Term, Time};
+
+use super::core::Core;
+
+/// The term in which this node has proposed the release.
+#[derive(Debug, Default)]
+pub(super) struct Releasing(Option<Term>);
+
+impl Releasing {
+    /// Proposes the release, if this node leads and it is due.
+    pub(super) fn propose(&mut self, core: &mut Core, now: Time) {
+        if core.store.hold() != Some(Hold::Members) {
+            self.0 = None;
+            return;
+        }
+        let term = Some(core.raft.term());
+        let Some(applied) = core.store.applied() else {
+            return;
+        };
+        if core.raft.role() != RoleName::Leader || self.0 == term {
+            return;
+        }
+        let list = core
+            .members
+            .roster_as_of(applied)
+            .list(core.members.as_of(applied));
+        let voters = list.members.iter().filter(|listed| listed.member.voter).count();
+        let learners = list.members.iter().filter(|listed| !listed.member.voter);
+        let reserved = list.reservations.iter().map(|reservation| reservation.promotion);
+        let future = learners.map(|listed| listed.promotion).chain(reserved);
+        if voters
+            > future
+                .filter(|promotion| *promotion == Promotion::CaughtUp)
+                .count()
+        {
+            let release = Command::Replay(Replay::Release(Hold::Members));
+            let release = CheckedCommand::new(&release, &Limits::default()).expect("it has no arguments");
+            self.0 = core.propose_own(now, &release).ok().and(term);
+        }
+    }
+}
