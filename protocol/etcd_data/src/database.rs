@@ -1,0 +1,179 @@
+//! Reads etcd's database: the file `member/snap/db`, or a snapshot, which is that file with its SHA-256.
+
+use std::io::{self, Read, Seek, SeekFrom};
+
+use bytes::Bytes;
+use prost::Message;
+use raftkv_protocol::{AuthImport, LeaseId, MAX_TTL_MS, Revision};
+use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use serde::Deserialize;
+
+use crate::bolt::{Reader, Rows};
+use crate::damaged;
+use crate::schema::{self, LeaseRow, RoleRow, UserRow};
+
+/// A database consists of whole sectors of this size, so a remainder is the checksum of a snapshot.
+const SECTOR_BYTES: u64 = 512;
+
+/// An open database. It is only read.
+#[derive(Debug)]
+pub struct Database<R> {
+    reader: Reader<R>,
+}
+
+/// A member of an etcd cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Member {
+    /// Its id.
+    pub id: u64,
+    /// Its name; empty if etcd has not recorded it.
+    #[serde(default)]
+    pub name: String,
+    /// The addresses for other members.
+    #[serde(rename = "peerURLs")]
+    pub peer_urls: Vec<String>,
+    /// True if it has no vote.
+    #[serde(default, rename = "isLearner")]
+    pub is_learner: bool,
+}
+
+impl<R: Read + Seek> Database<R> {
+    /// Opens a database or a snapshot, and verifies the checksum of a snapshot.
+    ///
+    /// # Errors
+    /// If the file cannot be read, is damaged, or is not of etcd.
+    pub fn open(mut file: R) -> io::Result<Database<R>> {
+        let length = file.seek(SeekFrom::End(0))?;
+        match length % SECTOR_BYTES {
+            0 => {}
+            rest if rest == SHA256_OUTPUT_LEN as u64 => verify(&mut file, length - rest)?,
+            _ => return Err(damaged(format!("it ends within a page, after {length} bytes"))),
+        }
+        let mut reader = Reader::open(file)?;
+        if reader.bucket(schema::KEYS)?.is_none() {
+            return Err(damaged("it is a file of bbolt, but has no keys of etcd"));
+        }
+        Ok(Database { reader })
+    }
+
+    pub(crate) fn key_rows(&mut self) -> io::Result<Rows<'_, R>> {
+        self.reader.rows(schema::KEYS)
+    }
+
+    /// Index of the last log entry that the database contains.
+    ///
+    /// # Errors
+    /// If the file cannot be read or is damaged.
+    pub fn applied_index(&mut self) -> io::Result<u64> {
+        self.number(schema::META, schema::APPLIED_INDEX)
+    }
+
+    /// The revision of the last compaction; 0 if there was none.
+    ///
+    /// # Errors
+    /// If the file cannot be read or is damaged.
+    pub fn compacted(&mut self) -> io::Result<Revision> {
+        let [finished, begun] = schema::COMPACTIONS.map(|name| self.number(schema::META, name));
+        Ok(Revision(finished?.max(begun?)))
+    }
+
+    /// All leases, with their times to live in milliseconds.
+    ///
+    /// # Errors
+    /// If the file cannot be read or is damaged.
+    pub fn leases(&mut self) -> io::Result<Vec<(LeaseId, u64)>> {
+        self.decoded(schema::LEASES, |value| {
+            let row = LeaseRow::decode(value).ok().filter(|row| row.id != 0)?;
+            let ttl_ms = row.ttl_seconds.max(1).cast_unsigned().saturating_mul(1000);
+            Some((LeaseId(row.id.cast_unsigned()), ttl_ms.min(MAX_TTL_MS)))
+        })
+    }
+
+    /// All users and roles.
+    ///
+    /// # Errors
+    /// If the file cannot be read or is damaged.
+    pub fn users(&mut self) -> io::Result<AuthImport> {
+        let mut import = AuthImport::default();
+        import.roles = self.decoded(schema::ROLES, |value| {
+            Some(RoleRow::decode(value).ok()?.into_role())
+        })?;
+        import.users = self.decoded(schema::USERS, |value| {
+            Some(UserRow::decode(value).ok()?.into_user())
+        })?;
+        Ok(import)
+    }
+
+    /// The auth revision, if authentication is enabled.
+    ///
+    /// # Errors
+    /// If the file cannot be read or is damaged.
+    pub fn enabled_auth(&mut self) -> io::Result<Option<u64>> {
+        match self.value(schema::AUTH, schema::AUTH_ENABLED)?.as_deref() {
+            None | Some([0]) => Ok(None),
+            Some([1]) => self.number(schema::AUTH, schema::AUTH_REVISION).map(Some),
+            Some(_) => Err(damaged("the switch for authentication is neither on nor off")),
+        }
+    }
+
+    /// The members of the cluster.
+    ///
+    /// # Errors
+    /// If the file cannot be read or is damaged.
+    pub fn members(&mut self) -> io::Result<Vec<Member>> {
+        self.decoded(schema::MEMBERS, |value| serde_json::from_slice(&value).ok())
+    }
+
+    /// Returns whether an alarm is raised. etcd then refuses some or all writes.
+    ///
+    /// # Errors
+    /// If the file cannot be read or is damaged.
+    pub fn has_alarm(&mut self) -> io::Result<bool> {
+        Ok(self.reader.rows(schema::ALARMS)?.next()?.is_some())
+    }
+
+    fn value(&mut self, bucket: &str, name: &str) -> io::Result<Option<Bytes>> {
+        self.reader.rows(bucket)?.find(name.as_bytes())
+    }
+
+    /// The number at the start of a value; 0 if the row is missing.
+    fn number(&mut self, bucket: &str, name: &str) -> io::Result<u64> {
+        let Some(value) = self.value(bucket, name)? else {
+            return Ok(0);
+        };
+        let number = value.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
+        number.ok_or_else(|| damaged(format!("{name} is not a number")))
+    }
+
+    fn decoded<T>(&mut self, bucket: &str, decode: impl Fn(Bytes) -> Option<T>) -> io::Result<Vec<T>> {
+        let mut rows = self.reader.rows(bucket)?;
+        let mut all = Vec::new();
+        while let Some((_, value)) = rows.next()? {
+            // A copy, so that the result does not keep the page in memory.
+            let row = decode(Bytes::copy_from_slice(&value));
+            all.push(row.ok_or_else(|| damaged(format!("a row of the bucket {bucket} is invalid")))?);
+        }
+        Ok(all)
+    }
+}
+
+/// Compares the first `length` bytes with the checksum that follows them.
+fn verify(file: &mut (impl Read + Seek), length: u64) -> io::Result<()> {
+    file.rewind()?;
+    let mut hash = Context::new(&SHA256);
+    let mut buffer = vec![0; length.min(1 << 20) as usize];
+    let mut left = length;
+    while left > 0 {
+        let chunk = &mut buffer[..left.min(1 << 20) as usize];
+        file.read_exact(chunk)?;
+        hash.update(chunk);
+        left -= chunk.len() as u64;
+    }
+    let mut stored = [0; SHA256_OUTPUT_LEN];
+    file.read_exact(&mut stored)?;
+    match hash.finish().as_ref() == stored {
+        true => Ok(()),
+        false => Err(damaged("its SHA-256 does not match its content")),
+    }
+}

@@ -1,0 +1,33 @@
+//! The files of etcd 3.4 to 3.6: what do they contain, and how does it become the state of raftkv?
+//!
+//! ```text
+//! bolt/         bbolt, the format of etcd's database: pages and trees
+//! schema.rs     etcd's buckets and rows
+//! database.rs   reads a database or a snapshot
+//! commands.rs   turns a database into commands of raftkv
+//! log.rs        reads the write-ahead log, which can be ahead of the database
+//! snapshot.rs   writes a snapshot
+//! ```
+//! Damage is reported as [`io::ErrorKind::InvalidData`], with its cause.
+#![forbid(unsafe_code)]
+
+mod bolt;
+mod commands;
+mod database;
+mod log;
+mod schema;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+
+pub use bolt::is_database;
+pub use commands::{ChangeBatch, Changes, Summary};
+pub use database::{Database, Member};
+pub use log::{Log, LogEntry, LogPosition, Operation};
+pub use snapshot::{SnapshotContent, SnapshotRecords};
+
+fn damaged(cause: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("it is damaged: {cause}"))
+}

@@ -1,0 +1,368 @@
+//! Reads etcd's write-ahead log, the files `member/wal/SEQUENCE-INDEX.wal`.
+//!
+//! ```text
+//! frame     length u64 (little-endian; the top byte holds the padding), a record in protobuf, padding
+//! record    kind, CRC-32C of the data of all records so far, data
+//! ```
+//! etcd acknowledges a write when it is in the log, and commits its database up to 100 ms later.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use prost::Message;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+use raftkv_etcd::messages::{
+    CompactionRequest, DeleteRangeRequest, Lease, LeaseGrantRequest, PutRequest, TxnRequest,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::damaged;
+
+/// Maximum size of one record, and of all entries that the database lacks.
+const MAX_BYTES: usize = 128 << 20;
+
+/// A write that a crash has cut leaves sectors of this size empty.
+const SECTOR_BYTES: u64 = 512;
+
+const METADATA: i64 = 1;
+const ENTRY: i64 = 2;
+const CHECKSUM: i64 = 4;
+const SNAPSHOT: i64 = 5;
+
+/// The end of a log. Of two members, the one with the higher position has all entries that were committed at the
+/// other.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LogPosition {
+    /// Term of the last entry.
+    pub term: u64,
+    /// Index of the last entry.
+    pub index: u64,
+}
+
+/// The log of a member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Log {
+    /// Id of the cluster.
+    pub cluster: u64,
+    /// Id of the member.
+    pub member: u64,
+    /// The end of the log.
+    pub position: LogPosition,
+    /// The entries that the database lacks, without those that change nothing. `None`: the log lacks some of
+    /// them too, or they are too many.
+    pub unapplied: Option<Vec<LogEntry>>,
+}
+
+/// An entry of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogEntry {
+    /// Its index.
+    pub index: u64,
+    /// The user that has sent it, whose rights etcd checks when it applies the entry.
+    pub user: String,
+    /// The auth revision at which that user was identified.
+    pub auth_revision: u64,
+    /// The request.
+    pub operation: Operation,
+}
+
+/// The request in a log entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Operation {
+    /// A put.
+    Put(PutRequest),
+    /// A delete.
+    Delete(DeleteRangeRequest),
+    /// A transaction.
+    Txn(TxnRequest),
+    /// A compaction.
+    Compact(CompactionRequest),
+    /// The creation of a lease, with its id.
+    GrantLease(LeaseGrantRequest),
+    /// The revocation or expiry of a lease.
+    RevokeLease(Lease),
+    /// The addition of the member with this id.
+    AddMember(u64),
+    /// A change of something else, such as users, alarms or members.
+    Other,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+struct Record {
+    #[prost(int64, tag = 1)]
+    kind: i64,
+    #[prost(uint32, tag = 2)]
+    checksum: u32,
+    #[prost(bytes = "bytes", tag = 3)]
+    data: Bytes,
+}
+
+/// The ids of member and cluster, or index and term of a snapshot.
+#[derive(Clone, PartialEq, Eq, Message)]
+struct Pair {
+    #[prost(uint64, tag = 1)]
+    first: u64,
+    #[prost(uint64, tag = 2)]
+    second: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+struct Entry {
+    /// 0: a request; otherwise a change of members.
+    #[prost(int32, tag = 1)]
+    kind: i32,
+    #[prost(uint64, tag = 2)]
+    term: u64,
+    #[prost(uint64, tag = 3)]
+    index: u64,
+    #[prost(bytes = "bytes", tag = 4)]
+    data: Bytes,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+struct MemberChange {
+    /// 0: a voter is added.
+    #[prost(int32, tag = 2)]
+    kind: i32,
+    #[prost(uint64, tag = 3)]
+    member: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+struct Sender {
+    #[prost(string, tag = 2)]
+    user: String,
+    #[prost(uint64, tag = 3)]
+    auth_revision: u64,
+}
+
+impl Log {
+    /// Reads the log in `directory`, for a database that contains the entries up to `applied`.
+    ///
+    /// # Errors
+    /// If a file cannot be read or is damaged.
+    pub fn read(directory: &Path, applied: u64) -> io::Result<Log> {
+        let files = files_in(directory)?;
+        let first = files.iter().rposition(|(_, index, _)| *index <= applied);
+        let files = &files[first.unwrap_or(0)..];
+        if files.is_empty() || files.windows(2).any(|pair| pair[0].0 + 1 != pair[1].0) {
+            return Err(damaged("a file of the log is missing"));
+        }
+        let files = files
+            .iter()
+            .map(|(_, _, path)| File::open(path).map(BufReader::new));
+        Log::read_files(files.collect::<io::Result<_>>()?, applied)
+    }
+
+    /// Like [`Log::read`], for consecutive files.
+    ///
+    /// # Errors
+    /// If a file cannot be read or is damaged.
+    pub fn read_files(files: Vec<impl Read>, applied: u64) -> io::Result<Log> {
+        let mut scan = Scan {
+            applied,
+            ..Scan::default()
+        };
+        let mut checksum = None;
+        let count = files.len();
+        for (number, file) in files.into_iter().enumerate() {
+            let mut frames = Frames { file, offset: 0 };
+            while let Some(record) = frames.next(&mut checksum, number + 1 == count)? {
+                scan.add(record)
+                    .map_err(|_| damaged("a record of the log is invalid"))?;
+            }
+        }
+        scan.finish()
+    }
+}
+
+/// Sequence number, first index and path of each file, in order.
+fn files_in(directory: &Path) -> io::Result<Vec<(u64, u64, PathBuf)>> {
+    let numbers = |path: &Path| {
+        let (sequence, index) = path
+            .file_name()?
+            .to_str()?
+            .strip_suffix(".wal")?
+            .split_once('-')?;
+        Some((
+            u64::from_str_radix(sequence, 16).ok()?,
+            u64::from_str_radix(index, 16).ok()?,
+        ))
+    };
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        files.extend(numbers(&path).map(|(sequence, index)| (sequence, index, path)));
+    }
+    files.sort();
+    Ok(files)
+}
+
+struct Frames<R> {
+    file: R,
+    offset: u64,
+}
+
+impl<R: Read> Frames<R> {
+    /// The next record. The last file can end with a record that was written in part, and never acknowledged.
+    fn next(&mut self, checksum: &mut Option<u32>, is_last_file: bool) -> io::Result<Option<Record>> {
+        let header = self
+            .take(8)?
+            .first_chunk()
+            .map(|bytes| u64::from_le_bytes(*bytes));
+        let Some(header) = header.filter(|header| *header != 0) else {
+            return Ok(None);
+        };
+        let start = self.offset;
+        let invalid = || {
+            damaged(format!(
+                "the record at offset {start} of a file of the log is invalid"
+            ))
+        };
+        let length = usize::try_from(header & (u64::MAX >> 8))
+            .ok()
+            .filter(|length| *length <= MAX_BYTES);
+        let length = length.ok_or_else(invalid)?;
+        let padded = length + (header >> 56 & 7) as usize;
+        let bytes = self.take(padded)?;
+        let record = (bytes.len() == padded).then(|| Record::decode(bytes.slice(..length)).ok());
+        if let Some(record) = record.flatten() {
+            let expected = match (record.kind, *checksum) {
+                (CHECKSUM, before) => before.unwrap_or(record.checksum),
+                (_, before) => crc32c::crc32c_append(before.unwrap_or(0), &record.data),
+            };
+            if record.kind > 0 && record.checksum == expected {
+                *checksum = Some(expected);
+                return Ok(Some(record));
+            }
+        }
+        let (first, rest) = bytes.split_at(bytes.len().min((SECTOR_BYTES - start % SECTOR_BYTES) as usize));
+        let mut sectors = std::iter::once(first).chain(rest.chunks(SECTOR_BYTES as usize));
+        let is_cut = bytes.len() < padded || sectors.any(|sector| sector.iter().all(|byte| *byte == 0));
+        (is_last_file && is_cut).then_some(None).ok_or_else(invalid)
+    }
+
+    /// The next bytes; fewer at the end of the file.
+    fn take(&mut self, count: usize) -> io::Result<Bytes> {
+        let mut bytes = Vec::with_capacity(count.min(1 << 20));
+        self.offset += self.file.by_ref().take(count as u64).read_to_end(&mut bytes)? as u64;
+        Ok(bytes.into())
+    }
+}
+
+#[derive(Default)]
+struct Scan {
+    applied: u64,
+    log: Log,
+    last_entry: LogPosition,
+    snapshot: LogPosition,
+    /// The entries after `applied`, as far as they fit into memory.
+    tail: Vec<Entry>,
+    tail_bytes: usize,
+}
+
+impl Scan {
+    fn add(&mut self, record: Record) -> Result<(), prost::DecodeError> {
+        match record.kind {
+            METADATA => {
+                let ids = Pair::decode(record.data)?;
+                (self.log.member, self.log.cluster) = (ids.first, ids.second);
+            }
+            SNAPSHOT => {
+                let Pair { first, second } = Pair::decode(record.data)?;
+                self.snapshot = self.snapshot.max(LogPosition {
+                    term: second,
+                    index: first,
+                });
+            }
+            ENTRY => {
+                let entry = Entry::decode(record.data)?;
+                self.last_entry = LogPosition {
+                    term: entry.term,
+                    index: entry.index,
+                };
+                // A new leader overwrites entries that were not committed.
+                while let Some(replaced) = self.tail.pop_if(|last| last.index >= entry.index) {
+                    self.tail_bytes -= replaced.data.len() + size_of::<Entry>();
+                }
+                if entry.index > self.applied && self.tail_bytes < MAX_BYTES {
+                    self.tail_bytes += entry.data.len() + size_of::<Entry>();
+                    self.tail.push(entry);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> io::Result<Log> {
+        if self.log.member == 0 {
+            return Err(damaged("the log names no member"));
+        }
+        // A snapshot from the leader replaces the entries of older terms after it.
+        let snapshot = self.snapshot;
+        self.tail
+            .retain(|entry| entry.index <= snapshot.index || entry.term >= snapshot.term);
+        self.log.position = self.last_entry.max(snapshot);
+        let Some(missing) = self.log.position.index.checked_sub(self.applied) else {
+            return Err(damaged("the log ends before the last entry of the database"));
+        };
+        if self.tail.len() as u64 == missing {
+            let entries = self
+                .tail
+                .into_iter()
+                .filter_map(|entry| decode_entry(&entry).transpose());
+            let entries = entries.collect::<Result<_, _>>();
+            self.log.unapplied = Some(entries.map_err(|_| damaged("an entry of the log is invalid"))?);
+        }
+        Ok(self.log)
+    }
+}
+
+/// `None`: the entry changes nothing that raftkv keeps.
+fn decode_entry(entry: &Entry) -> Result<Option<LogEntry>, prost::DecodeError> {
+    let (mut sender, mut operation) = (Sender::default(), None);
+    let mut rest = entry.data.clone();
+    if entry.kind != 0 {
+        operation = Some(match MemberChange::decode(std::mem::take(&mut rest)) {
+            Ok(MemberChange { kind: 0, member }) if entry.kind == 1 => Operation::AddMember(member),
+            _ => Operation::Other,
+        });
+    }
+    // The fields of etcd's `InternalRaftRequest`.
+    while !rest.is_empty() {
+        let (tag, wire_type) = decode_key(&mut rest)?;
+        let field = rest.clone();
+        skip_field(wire_type, tag, &mut rest, DecodeContext::default())?;
+        operation = Some(match tag {
+            // The API v2, by which members also publish their names.
+            2 => return Ok(None),
+            4 => Operation::Put(Message::decode_length_delimited(field)?),
+            5 => Operation::Delete(Message::decode_length_delimited(field)?),
+            6 => Operation::Txn(Message::decode_length_delimited(field)?),
+            7 => Operation::Compact(Message::decode_length_delimited(field)?),
+            8 => Operation::GrantLease(Message::decode_length_delimited(field)?),
+            9 => Operation::RevokeLease(Message::decode_length_delimited(field)?),
+            // An alarm is read with the action 0.
+            10 if Pair::decode_length_delimited(field.clone())?.first == 0 => continue,
+            100 => {
+                sender = Sender::decode_length_delimited(field)?;
+                continue;
+            }
+            // An id, reads, logins, remaining times of leases, and versions and names of members.
+            1 | 3 | 11 | 1012 | 1013 | 1102 | 1106 | 1107 | 1202 | 1300..=1302 => continue,
+            _ => Operation::Other,
+        });
+    }
+    Ok(operation.map(|operation| LogEntry {
+        index: entry.index,
+        user: sender.user,
+        auth_revision: sender.auth_revision,
+        operation,
+    }))
+}
