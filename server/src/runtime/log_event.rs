@@ -96,7 +96,9 @@ impl LogEventWriter {
             ),
             LogEvent::WaitingFor { peers } => info!(
                 peers = list(peers),
-                "waiting for peers that have not answered yet{}; the cluster is bootstrapped once all have",
+                "waiting for peers that have not answered yet{}; the cluster is bootstrapped once all have. A \
+                 majority is not enough, because an absent node may hold the data of this cluster. If they have \
+                 never run, you can also list only the present nodes, and add the others later",
                 self.reasons(peers.iter().map(|(_, address)| address))
             ),
             LogEvent::NoAnswerToJoin { at } => info!(
@@ -120,7 +122,8 @@ impl LogEventWriter {
             ),
             LogEvent::WaitingForAdmission { cluster, command } => info!(
                 %cluster,
-                "waiting for admission to the cluster; to admit this node, run: {command}"
+                "waiting for admission to the cluster, which is automatic if the etcd API has added a member with this \
+                 node's advertised address; otherwise, to admit this node, run: {command}"
             ),
             LogEvent::MembersChanged(membership) => {
                 self.know(membership);

@@ -105,7 +105,7 @@ pub(super) struct Bootstrapping {
 /// State of a node that is to join a running cluster, and therefore never bootstraps one.
 #[derive(Debug)]
 struct Joining {
-    /// Address of the member that receives the join requests.
+    /// Addresses of the members that receive the join requests, separated by commas.
     at: Option<Address>,
     /// Answer of that cluster.
     heard: Option<JoinAnswer>,
@@ -208,7 +208,9 @@ impl Bootstrapping {
             self.next_introduction = now.after(jittered);
             match &self.joining.at {
                 Some(at) => {
-                    self.request_to_join(at, out);
+                    for member in at.0.split(',') {
+                        self.request_to_join(&Address::from(member), out);
+                    }
                     self.say_that_nobody_answers(now, out);
                 }
                 None => {
@@ -300,7 +302,8 @@ impl Bootstrapping {
             .map(|(name, address)| format!("{name} ({address})"))
             .collect();
         format!(
-            "the cluster is not formed yet: waiting for {}; start them with the same --peers list",
+            "the cluster is not formed yet: waiting for {}; start them with the same --peers list. A majority is not \
+             enough, because an absent node may hold the data of this cluster",
             missing.join(", ")
         )
     }

@@ -275,6 +275,10 @@ impl Cluster {
         self.machines[machine].holds_creation = holds;
     }
 
+    pub(super) fn advertise(&mut self, machine: usize, urls: raftkv_protocol::Urls) {
+        self.machines[machine].node.as_mut().unwrap().advertise(urls);
+    }
+
     pub(super) fn shut_down(&mut self, machine: usize) {
         self.handle(machine, Event::Shutdown);
     }
