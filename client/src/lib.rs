@@ -107,6 +107,7 @@ mod per_runtime;
 mod range;
 mod range_page;
 mod request;
+mod reservations;
 mod retry;
 mod session;
 mod set;
@@ -135,10 +136,10 @@ pub use raftkv_protocol::{
     Address, At, AuthError, AuthImport, AuthStatus, Branch, Change, CheckedFiles, ClusterId, ClusterVersion,
     Consistency, DiffPage, Difference, DifferingMember, ErrorCode, EventFilter, Failure, Force, HistoryEpoch,
     HistoryPage, Identity, ImportedUser, KeySpan, KeyValue, LeaderHint, LeaseId, LeaseState, LoginMethod,
-    MAX_TXN_KEYS, Member, MemberCommand, NodeInfo, NodeName, OpResult, Order, Password, PasswordHash,
-    Permission, PermissionKind, Promotion, ReadBasis, Record, Relation, Revision, Role, RoleName, RuleSource,
-    ScrubPass, ScrubState, Shape, Status, StoredToken, TokenInfo, TxnResult, UndoAction, UserInfo,
-    WatchEvent, WhenSlow,
+    MAX_TXN_KEYS, Member, MemberCommand, MemberId, NodeInfo, NodeName, OpResult, Order, Password,
+    PasswordHash, Permission, PermissionKind, Promotion, ReadBasis, Record, Relation, Reservation, Revision,
+    Role, RoleName, RuleSource, ScrubPass, ScrubState, Shape, Status, StoredToken, TokenInfo, TxnResult,
+    UndoAction, UserInfo, WatchEvent, WhenSlow,
 };
 pub use raftkv_tls::token::{Token, TokenError};
 pub use raftkv_tls::{TlsError, TlsFiles};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use raftkv_client::{Address, Client, Force, Member, MemberCommand, NodeName, Promotion};
+use raftkv_client::{Address, Client, Force, Member, MemberCommand, NodeName, Promotion, Reservation};
 use serde_json::json;
 
 use crate::arguments::{Format, Options};
@@ -31,7 +31,7 @@ pub(crate) struct MemberArguments {
 /// Membership commands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Action {
-    /// Print the members
+    /// Print the members, and the reservations that were added through the etcd API
     List,
     /// Add a new node that was started with --join; it becomes a voter once it has caught up
     Add {
@@ -52,9 +52,9 @@ pub(crate) enum Action {
         #[arg(long)]
         force: bool,
     },
-    /// Remove a member permanently
+    /// Remove a member permanently, or a reservation
     Remove {
-        /// Name of the member
+        /// Name of the member, or id of the reservation
         name: String,
         /// Remove it even if the remaining members have no live majority
         #[arg(long)]
@@ -78,8 +78,21 @@ pub(crate) enum Action {
 impl MemberArguments {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
         let client = options.client()?;
+        if let Action::Remove { name, .. } = &self.action
+            && let Some(reservation) = reservation_named(&client, name).await?
+        {
+            client.remove_reservation(reservation.id).await?;
+            let (members, mut reservations) = (client.members().await?, client.reservations().await?);
+            // The node that answers may not have applied the removal yet.
+            reservations.retain(|other| other.id != reservation.id);
+            output::write_change(&printed(options.output, &members, &reservations))?;
+            return Ok(Outcome::Done);
+        }
         match self.action.command() {
-            None => output::write(&printed(options.output, &client.members().await?))?,
+            None => {
+                let (members, reservations) = (client.members().await?, client.reservations().await?);
+                output::write(&printed(options.output, &members, &reservations))?;
+            }
             Some(command @ MemberCommand::TransferLeader { .. }) => {
                 let before = client.status().await?.leader;
                 let members = client.change_members(command).await?;
@@ -88,7 +101,7 @@ impl MemberArguments {
             }
             Some(command) => {
                 let members = client.change_members(command).await?;
-                output::write_change(&printed(options.output, &members))?;
+                output::write_change(&printed(options.output, &members, &[]))?;
             }
         }
         Ok(Outcome::Done)
@@ -133,6 +146,17 @@ impl Action {
     }
 }
 
+/// Returns the reservation whose id is `text`.
+async fn reservation_named(client: &Client, text: &str) -> Result<Option<Reservation>, Trouble> {
+    let Ok(id) = u64::from_str_radix(text, 16) else {
+        return Ok(None);
+    };
+    let reservations = client.reservations().await?;
+    Ok(reservations
+        .into_iter()
+        .find(|reservation| reservation.id.0 == id))
+}
+
 /// Returns the new leader, or `None` if the node that is asked still does not know it. It may learn of the
 /// change a moment after the old leader has answered.
 async fn leader_after(client: &Client, before: Option<NodeName>) -> Option<NodeName> {
@@ -167,7 +191,7 @@ fn forced(force: bool) -> Force {
     }
 }
 
-fn printed(format: Format, members: &[Member]) -> Vec<u8> {
+fn printed(format: Format, members: &[Member], reservations: &[Reservation]) -> Vec<u8> {
     let http = |member: &Member| member.http.as_ref().map_or("-".to_owned(), ToString::to_string);
     let row = |member: &Member| {
         vec![
@@ -177,7 +201,14 @@ fn printed(format: Format, members: &[Member]) -> Vec<u8> {
             http(member),
         ]
     };
-    let rows = members.iter().map(row);
+    let reserved_row = |reservation: &Reservation| {
+        let (id, urls) = (reservation.id.to_string(), reservation.peer_urls.join(","));
+        vec![id, "reserved".to_owned(), urls, "-".to_owned()]
+    };
+    let rows = members
+        .iter()
+        .map(row)
+        .chain(reservations.iter().map(reserved_row));
     match format {
         Format::Text => columns(&rows.collect::<Vec<_>>()).into_bytes(),
         Format::Table => {
@@ -187,7 +218,19 @@ fn printed(format: Format, members: &[Member]) -> Vec<u8> {
         }
         Format::Json => {
             let members: Vec<_> = members.iter().map(member_json).collect();
-            output::document(&json!({ "members": members }))
+            let mut document = json!({ "members": members });
+            if !reservations.is_empty() {
+                document["reservations"] = reservations.iter().map(reservation_json).collect();
+            }
+            output::document(&document)
         }
     }
+}
+
+fn reservation_json(reservation: &Reservation) -> serde_json::Value {
+    json!({
+        "id": reservation.id.to_string(),
+        "peer_urls": reservation.peer_urls,
+        "learner": reservation.promotion == Promotion::Asked,
+    })
 }

@@ -1,0 +1,40 @@
+//! Reservations: members that were added through the etcd API, and whose nodes have not joined yet.
+
+use raftkv_protocol::{
+    Answer, ErrorCode, Failure, MemberId, Request, Reservation, RosterChange, RosterRequest,
+};
+
+use crate::client::{Client, unexpected};
+use crate::error::{Applied, Error};
+
+const EXPECTED: &str = "the members and reservations";
+
+impl Client {
+    /// Returns the reservations that the first reachable endpoint knows. A node of raftkv 0.1 or 0.2 has none.
+    ///
+    /// # Errors
+    /// If no endpoint answers in time.
+    pub async fn reservations(&self) -> Result<Vec<Reservation>, Error> {
+        match self.execute(Request::Roster(RosterRequest::List.into())).await {
+            Ok(Answer::Roster(list)) => Ok(list.map(|list| list.reservations).unwrap_or_default()),
+            Ok(other) => Err(unexpected(EXPECTED, &other, Applied::No)),
+            // The request has no arguments, so only a node that does not know it refuses it.
+            Err(Error::Rejected(failure)) if failure.code == ErrorCode::BadRequest => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Removes a reservation. If a node has used it meanwhile, that member is removed.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] if the id is unknown, or the removal of the member would lose the majority.
+    pub async fn remove_reservation(&self, id: MemberId) -> Result<(), Error> {
+        let request = RosterRequest::Change(RosterChange::Remove(id));
+        match self.execute(Request::Roster(request.into())).await? {
+            Answer::Roster(outcome) => outcome.map(drop).map_err(|error| {
+                Error::Rejected(Failure::new(ErrorCode::MembershipRefused, error.to_string()))
+            }),
+            other => Err(unexpected(EXPECTED, &other, Applied::Unknown)),
+        }
+    }
+}
