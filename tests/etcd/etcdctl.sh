@@ -88,6 +88,21 @@ members_and_endpoints() {
     prints '' ctl alarm list
 }
 
+member_changes() {
+    local first second id
+    free_port first
+    free_port second
+    ctl member add new --learner --peer-urls "http://127.0.0.1:$first" >"$work/added"
+    prints "*new=http://127.0.0.1:$first*" grep ETCD_INITIAL_CLUSTER= "$work/added"
+    id=$(awk '$1 == "Member" { print $2 }' "$work/added")
+    refuses 'Peer URLs already exists' ctl member add other --peer-urls "http://127.0.0.1:$first"
+    refuses 'in sync with leader' ctl member promote "$id"
+    prints "Member *$id updated in cluster *" ctl member update "$id" --peer-urls "http://127.0.0.1:$second"
+    eventually prints "*$id, unstarted, , http://127.0.0.1:$second, , true*" ctl member list
+    prints "Member *$id removed from cluster *" ctl member remove "$id"
+    refuses 'member not found' ctl member remove "$id"
+}
+
 # mirror FROM TO PREFIX: existing keys and later changes arrive.
 mirror() {
     local from=("${etcdctl[0]}" --endpoints "$1") to=("${etcdctl[0]}" --endpoints "$2")
@@ -127,6 +142,7 @@ for program in "$cache/etcdctl-3.4/usr/bin/etcdctl" "$etcd_bin/etcdctl"; do
     start_cluster
     etcdctl=("$program" --endpoints "$endpoints" --dial-timeout 30s --command-timeout 30s)
     check put_get_del txn watch lease lock elect members_and_endpoints make_mirror_{to,from}_etcd compaction_and_defrag
+    check member_changes
     if [ "${CHECK_PERF:-1}" != 0 ]; then check check_perf; fi
     for name in "${!pid[@]}"; do stop "$name"; done
     rm -rf "${work:?}"/*

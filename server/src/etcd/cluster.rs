@@ -1,4 +1,4 @@
-//! The services `Cluster`, `Maintenance` and `Health`.
+//! The services `Maintenance` and `Health`.
 
 use std::time::Duration;
 
@@ -7,45 +7,17 @@ use prost::Message;
 use raftkv_etcd::Code;
 use raftkv_etcd::messages::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, Done, Empty, HashKvRequest,
-    HashKvResponse, HashResponse, HealthCheckResponse, Member, MemberListRequest, MemberListResponse,
-    MoveLeaderRequest, ServingStatus, StatusResponse,
+    HashKvResponse, HashResponse, HealthCheckResponse, MoveLeaderRequest, ServingStatus, StatusResponse,
 };
-use raftkv_protocol::{self as native, Address, At, KeySpan, MemberCommand, Request, RoleName};
+use raftkv_protocol::{self as native, At, KeySpan, MemberCommand, Request, RoleName};
 
 use super::range::Pages;
 use super::session::Session;
-use super::{CLUSTER_VERSION, Result, VERSION, errors, records};
+use super::{CLUSTER_VERSION, Result, VERSION, errors, members, records};
 use crate::metrics::Statistics;
 
 /// Interval at which a health watch checks the node.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
-
-pub(super) async fn members(session: &Session, request: MemberListRequest) -> Result<MemberListResponse> {
-    session.check_named()?;
-    if request.linearizable {
-        session.service.catch_up().await?;
-    }
-    let (header, status) = session.service.status().await?;
-    // Clients would replace their endpoints by an empty list.
-    header.cluster.ok_or(errors::NO_LEADER)?;
-    let scheme = if session.service.settings.has_tls {
-        "https"
-    } else {
-        "http"
-    };
-    let url = |address: &Address| format!("{scheme}://{address}");
-    let member = |member: &native::Member| Member {
-        id: member.identity.0,
-        name: member.name.to_string(),
-        peer_urls: vec![url(&member.address)],
-        client_urls: member.http.iter().map(url).collect(),
-        is_learner: !member.voter,
-    };
-    Ok(MemberListResponse {
-        header: records::header(&header),
-        members: status.members.iter().map(member).collect(),
-    })
-}
 
 /// The alarms of this node, with their names.
 pub(super) fn alarms(statistics: &Statistics) -> impl Iterator<Item = (AlarmType, &'static str)> {
@@ -62,10 +34,7 @@ pub(super) async fn status(session: &Session, _: Empty) -> Result<StatusResponse
     session.check_named()?;
     let (header, status) = session.service.status().await?;
     let statistics = session.service.statistics().await?;
-    let leader = status
-        .members
-        .iter()
-        .find(|member| member.voter && Some(&member.name) == status.leader.as_ref());
+    let leader = members::known(&session.service).await?.1.leader;
     let no_leader = leader.is_none().then(|| errors::NO_LEADER.to_string());
     let alarms = alarms(&statistics).map(|(_, name)| format!("memberID:{} alarm:{name}", header.node.0));
     let size = statistics.data_bytes().cast_signed();
@@ -73,7 +42,7 @@ pub(super) async fn status(session: &Session, _: Empty) -> Result<StatusResponse
         header: records::header(&header),
         version: VERSION.to_owned(),
         db_size: size,
-        leader: leader.map_or(0, |leader| leader.identity.0),
+        leader: leader.map_or(0, |leader| leader.0),
         raft_index: status.commit_index,
         raft_term: status.term,
         raft_applied_index: status.applied_index,
@@ -157,11 +126,9 @@ pub(super) async fn move_leader(session: &Session, request: MoveLeaderRequest) -
         return Err(errors::NOT_LEADER);
     }
     if request.target_id != header.node.0 {
-        let target = status
-            .members
-            .into_iter()
-            .find(|member| member.voter && member.identity.0 == request.target_id);
-        let to = Some(target.ok_or(errors::BAD_TRANSFEREE)?.name);
+        let mut members = members::known(&session.service).await?.1.members.into_iter();
+        let target = members.find(|listed| listed.member.voter && listed.id.0 == request.target_id);
+        let to = Some(target.ok_or(errors::BAD_TRANSFEREE)?.member.name);
         (header, _) = session
             .ask(Request::Member(MemberCommand::TransferLeader { to }))
             .await?;

@@ -13,8 +13,8 @@ use super::pages::Page;
 use super::reply::Encoding;
 use super::requests::RequestBody;
 use super::{
-    Service, auth, cluster, compaction, concurrency, delete, errors, gzip, kv, lease, range, txn, watch,
-    websocket,
+    Service, auth, cluster, compaction, concurrency, delete, errors, gzip, kv, lease, members, range, txn,
+    watch, websocket,
 };
 use crate::access::{Caller, Login};
 use crate::metrics::MethodName;
@@ -58,7 +58,11 @@ methods! {
         LeaseLeases ["lease/leases", "kv/lease/leases"] unary lease::list;
     }
     "etcdserverpb.Cluster" {
-        MemberList ["cluster/member/list"] unary cluster::members;
+        MemberList ["cluster/member/list"] unary members::list;
+        MemberAdd ["cluster/member/add"] unary members::add;
+        MemberPromote ["cluster/member/promote"] unary members::promote;
+        MemberRemove ["cluster/member/remove"] unary members::remove;
+        MemberUpdate ["cluster/member/update"] unary members::update;
     }
     "etcdserverpb.Maintenance" {
         Status ["maintenance/status"] unary cluster::status;
@@ -105,15 +109,11 @@ methods! {
 }
 
 /// Advice for methods that are not served, by a word in their path.
-const REPLACEMENTS: [(&str, &str); 3] = [
+const REPLACEMENTS: [(&str, &str); 2] = [
     ("snapshot", "use `kvctl backup FILE`"),
     (
         "downgrade",
         "restart the nodes one by one with the former version, and check `kvctl status`",
-    ),
-    (
-        "member",
-        "use `kvctl member add`, `remove`, `promote` or `replace`",
     ),
 ];
 

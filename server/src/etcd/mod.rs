@@ -11,10 +11,10 @@
 //! key_counts.rs   sizes of ranges being listed       records.rs  keys, records and headers
 //! kv.rs           Put                                txn/        Txn
 //! watch/          streams of watches                 lease.rs    leases
-//! cluster.rs      members and status                 pages.rs    /version, /health, /livez
+//! cluster.rs      status and alarms                  pages.rs    /version, /health, /livez
 //! concurrency.rs  locks and elections                ending.rs   deadlines, and the stop of the node
 //! compaction.rs   Compact                            delete.rs   DeleteRange
-//! auth.rs         users, roles and logins
+//! auth.rs         users, roles and logins            members.rs  the list of members, and its changes
 //! ```
 //! gRPC and the JSON gateway differ mainly in `requests.rs` and `reply.rs`. All of it runs on the HTTP thread.
 
@@ -30,6 +30,7 @@ mod gzip;
 mod key_counts;
 mod kv;
 mod lease;
+mod members;
 mod methods;
 mod pages;
 mod range;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, ErrorCode, Failure, Header,
-    LeaseId, Limits, Request, Revision, RuleSource, Status,
+    LeaseId, Limits, NodeId, Request, Revision, RuleSource, Status,
 };
 use tokio::sync::Semaphore;
 
@@ -78,7 +78,17 @@ impl Service {
             .call(request, self.settings.request_timeout)
             .await
             .map_err(translate)?;
-        Ok((response.header, response.outcome.map_err(translate)?))
+        Ok((self.public(response.header), response.outcome.map_err(translate)?))
+    }
+
+    /// Replaces the node's identity in a header by its public id.
+    fn public(&self, header: Header) -> Header {
+        let node = self
+            .node
+            .state()
+            .member_id()
+            .map_or(header.node, |id| NodeId(id.0));
+        Header { node, ..header }
     }
 
     /// Waits until the node has applied all acknowledged writes.
@@ -207,6 +217,7 @@ impl Session {
             .node
             .with_timeout(self.service.settings.request_timeout);
         let served = self.login.manage(&node, request).await;
+        let served = served.map(|(header, answer)| (self.service.public(header), answer));
         served.map_err(|failure| match failure.code {
             ErrorCode::Overloaded => errors::TOO_MANY_REQUESTS,
             _ => self.refusal(failure),

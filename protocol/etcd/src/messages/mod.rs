@@ -8,6 +8,7 @@ mod cluster;
 mod concurrency;
 mod kv;
 mod lease;
+mod members;
 mod watch;
 
 pub use auth::*;
@@ -15,6 +16,7 @@ pub use cluster::*;
 pub use concurrency::*;
 pub use kv::*;
 pub use lease::*;
+pub use members::*;
 pub use watch::*;
 
 messages! {

@@ -47,7 +47,14 @@ pub(super) fn stream(
         unsent: VecDeque::new(),
     });
     stream::try_unfold(watches, |mut watches| async move {
-        Ok(Some((watches.next().await?, watches)))
+        let mut response = watches.next().await?;
+        if let (Some(header), Some(id)) = (
+            &mut response.header,
+            watches.session.service.node.state().member_id(),
+        ) {
+            header.member_id = id.0;
+        }
+        Ok(Some((response, watches)))
     })
 }
 
