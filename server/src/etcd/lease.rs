@@ -35,6 +35,7 @@ fn granted_seconds(ttl_ms: u64) -> i64 {
 }
 
 pub(super) async fn grant(session: &Session, request: LeaseGrantRequest) -> Result<LeaseResponse> {
+    session.check_named()?;
     if request.ttl > MAX_TTL {
         return Err(errors::TTL_TOO_LARGE);
     }
