@@ -135,6 +135,7 @@ impl Reply {
             Err(status) => return self.refuse(&status),
         };
         self.count.code = Code::OK;
+        self.count.sent(held.bytes());
         self.encoding.response(match self.encoding {
             Encoding::Grpc => {
                 let mut data = BytesMut::new();
@@ -238,6 +239,7 @@ impl<R: Message, S: Stream<Item = Result<(R, Reservation)>> + Unpin> HttpBody fo
                 (line + "}\n").into()
             }
         };
+        self.reply.count.sent(data.len());
         let data = held.until_sent(data, &self.reply.client);
         Poll::Ready(Some(Ok(Frame::data(data))))
     }

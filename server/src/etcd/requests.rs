@@ -16,6 +16,7 @@ use super::gzip::{self, Inflater};
 use super::reply::Encoding;
 use super::session::{Session, Settings};
 use super::{Result, errors};
+use crate::metrics::CallCounts;
 use crate::runtime::{Reservation, Transfer};
 
 /// Size by which a received message can exceed `--max-request-bytes`, as in etcd.
@@ -47,6 +48,7 @@ pub(super) struct Unread {
     encoding: Encoding,
     inflater: Inflater,
     is_http2: bool,
+    calls: CallCounts,
     held: Reservation,
 }
 
@@ -64,6 +66,7 @@ impl Unread {
                 max_bytes: max_message_bytes(&session.service.settings),
             },
             is_http2: request.version() == Version::HTTP_2,
+            calls: session.service.calls.clone(),
             held: session.service.settings.memory.request(client),
             body: request.into_body(),
         }
@@ -77,13 +80,14 @@ impl Unread {
     }
 
     async fn data(&mut self) -> Result<Option<Bytes>> {
-        match &mut self.body {
+        let data = match &mut self.body {
             RequestBody::Http(body) => {
                 let frame = body.frame().await.transpose().map_err(|_| incomplete())?;
-                Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+                frame.map(|frame| frame.into_data().unwrap_or_default())
             }
-            RequestBody::Socket(messages) => Ok(messages.recv().await),
-        }
+            RequestBody::Socket(messages) => messages.recv().await,
+        };
+        Ok(data.inspect(|data| self.calls.received(data.len())))
     }
 
     /// Reads the whole body of a gateway call, or the first message of its WebSocket.
@@ -92,6 +96,7 @@ impl Unread {
             RequestBody::Http(_) => self.collect(session).await?,
             RequestBody::Socket(messages) => {
                 let text = messages.recv().await.ok_or_else(incomplete)?;
+                self.calls.received(text.len());
                 check_permitted(session, text.len())?;
                 // The socket has waited for this room, and now releases it.
                 self.held.set(text.len());

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use raftkv_etcd::Code;
 use raftkv_protocol::{ErrorCode, RoleName};
 
 use super::writer::Writer;
-use super::{RequestKind, Statistics};
+use super::{Durations, RequestKind, Statistics};
 
 /// The labels of a gRPC method.
 #[derive(Debug, PartialEq, Eq)]
@@ -21,9 +22,19 @@ pub(crate) struct MethodName {
 /// The values of the label `client_api_version`. Clients send any text, so all others count as the first.
 const CLIENT_VERSIONS: [&str; 9] = ["unknown", "3.0", "3.1", "3.2", "3.3", "3.4", "3.5", "3.6", "3.7"];
 
+impl MethodName {
+    fn labels(&self) -> Vec<(&'static str, &'static str)> {
+        vec![
+            ("grpc_type", self.kind),
+            ("grpc_service", self.service),
+            ("grpc_method", self.method),
+        ]
+    }
+}
+
 /// The number of calls of a method that have ended with a code; without a code, of those that have started.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct CallCount {
+struct CallCount {
     method: &'static MethodName,
     code: Option<Code>,
     /// Version of the clients that have started the calls.
@@ -31,9 +42,18 @@ pub(crate) struct CallCount {
     calls: u64,
 }
 
+/// Counters and durations of all calls.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CallStatistics {
+    counts: Vec<CallCount>,
+    durations: Vec<(&'static MethodName, Durations)>,
+    received_bytes: u64,
+    sent_bytes: u64,
+}
+
 /// Counters of the calls of the etcd API, shared by all clones. Only the HTTP thread locks them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct CallCounts(Arc<Mutex<Vec<CallCount>>>);
+pub(crate) struct CallCounts(Arc<Mutex<CallStatistics>>);
 
 impl CallCounts {
     /// Counts the start of a call with this value of the header field `client-api-version`.
@@ -46,15 +66,21 @@ impl CallCounts {
             counts: self.clone(),
             method,
             code: Code::Canceled,
+            began: Instant::now(),
         }
     }
 
-    pub(crate) fn values(&self) -> Vec<CallCount> {
+    pub(crate) fn values(&self) -> CallStatistics {
         self.lock().clone()
     }
 
+    /// Counts the size of a request.
+    pub(crate) fn received(&self, bytes: usize) {
+        self.lock().received_bytes += bytes as u64;
+    }
+
     fn count(&self, method: &'static MethodName, code: Option<Code>, version: Option<&'static str>) {
-        let mut counts = self.lock();
+        let counts = &mut self.lock().counts;
         match counts.iter_mut().find(|count| {
             std::ptr::eq(count.method, method) && (count.code, count.version) == (code, version)
         }) {
@@ -68,7 +94,7 @@ impl CallCounts {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<CallCount>> {
+    fn lock(&self) -> MutexGuard<'_, CallStatistics> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -79,11 +105,28 @@ pub(crate) struct CountedCall {
     counts: CallCounts,
     pub(crate) method: &'static MethodName,
     pub(crate) code: Code,
+    began: Instant,
+}
+
+impl CountedCall {
+    /// Counts the size of responses.
+    pub(crate) fn sent(&self, bytes: usize) {
+        self.counts.lock().sent_bytes += bytes as u64;
+    }
 }
 
 impl Drop for CountedCall {
     fn drop(&mut self) {
         self.counts.count(self.method, Some(self.code), None);
+        let durations = &mut self.counts.lock().durations;
+        let known = durations
+            .iter()
+            .position(|(method, _)| std::ptr::eq(*method, self.method));
+        let place = known.unwrap_or_else(|| {
+            durations.push((self.method, Durations::default()));
+            durations.len() - 1
+        });
+        durations[place].1.record(self.began.elapsed());
     }
 }
 
@@ -109,7 +152,7 @@ impl Statistics {
 }
 
 impl Writer<'_> {
-    pub(super) fn etcd(&mut self, statistics: &Statistics, calls: &[CallCount]) -> fmt::Result {
+    pub(super) fn etcd(&mut self, statistics: &Statistics, calls: &CallStatistics) -> fmt::Result {
         let status = &statistics.node.status;
         let last = statistics
             .node
@@ -191,21 +234,40 @@ impl Writer<'_> {
             "Write and sync of one batch of log entries.",
             &statistics.work.log_writes,
         )?;
+        self.histogram(
+            "etcd_disk_backend_commit_duration_seconds",
+            "Last write and sync of a flush to the LSM store.",
+            &statistics.work.flush_ends,
+        )?;
+        self.peers(&statistics.peers)?;
+        self.calls(calls)
+    }
+
+    fn calls(&mut self, calls: &CallStatistics) -> fmt::Result {
+        self.counter(
+            "etcd_network_client_grpc_received_bytes_total",
+            "Size of the requests of the etcd API.",
+            calls.received_bytes,
+        )?;
+        self.counter(
+            "etcd_network_client_grpc_sent_bytes_total",
+            "Size of the responses of the etcd API.",
+            calls.sent_bytes,
+        )?;
+        self.histograms(
+            "grpc_server_handling_seconds",
+            "Duration of the calls of the etcd API that have ended.",
+            calls
+                .durations
+                .iter()
+                .map(|(method, durations)| (method.labels(), durations)),
+        )?;
         let labelled = |count: &CallCount| {
-            let MethodName {
-                service,
-                method,
-                kind,
-            } = *count.method;
-            let mut labels = vec![
-                ("grpc_type", kind),
-                ("grpc_service", service),
-                ("grpc_method", method),
-            ];
+            let mut labels = count.method.labels();
             labels.extend(count.code.map(|code| ("grpc_code", code.name())));
             (labels, count.calls)
         };
-        let (ended, started): (Vec<_>, Vec<_>) = calls.iter().partition(|count| count.code.is_some());
+        let (ended, started): (Vec<_>, Vec<_>) = calls.counts.iter().partition(|count| count.code.is_some());
         let by_client = |count: &CallCount| {
             let kind = if count.method.kind == "unary" {
                 "unary"

@@ -2,9 +2,10 @@
 
 use std::time::SystemTime;
 
-use raftkv_protocol::NodeInfo;
+use raftkv_protocol::{MemberId, NodeInfo};
 
-use super::etcd::CallCount;
+use super::etcd::CallStatistics;
+use super::peers::PeerCounts;
 use super::{Durations, EventCounts, Requests};
 use crate::access::Problems;
 use crate::replica::NodeStatistics;
@@ -30,6 +31,8 @@ pub(crate) struct Statistics {
     pub(crate) native_clients: usize,
     /// Number of active watches.
     pub(crate) watches: usize,
+    /// Counters of the messages to and from each other member.
+    pub(crate) peers: Vec<(MemberId, PeerCounts)>,
 }
 
 /// Statistics of the HTTP thread.
@@ -45,8 +48,8 @@ pub(crate) struct HttpStatistics {
     pub(crate) refused: u64,
     /// Number of responses by status.
     pub(crate) answers: Vec<(u16, u64)>,
-    /// Number of calls of the etcd API.
-    pub(crate) etcd_calls: Vec<CallCount>,
+    /// Calls of the etcd API.
+    pub(crate) etcd_calls: CallStatistics,
 }
 
 /// Statistics of TLS on both ports.
@@ -82,6 +85,8 @@ pub(crate) struct WorkStatistics {
     pub(crate) log_writes: Durations,
     /// Flushes of memtables, including pauses.
     pub(crate) flushes: Durations,
+    /// The end of each flush, which writes its last rows and syncs its files.
+    pub(crate) flush_ends: Durations,
     /// Steps of compaction.
     pub(crate) compactions: Durations,
 }

@@ -118,6 +118,7 @@ fn leader() -> Statistics {
         },
         native_clients: 14,
         watches: 15,
+        peers: Vec::new(),
     }
 }
 
@@ -131,7 +132,7 @@ fn http() -> HttpStatistics {
         connections: 16,
         refused: 19,
         answers: vec![(200, 17), (404, 18)],
-        etcd_calls: Vec::new(),
+        etcd_calls: Default::default(),
     }
 }
 

@@ -77,7 +77,12 @@ async fn serve_candidate(
 async fn read_messages(stream: &Stream, mut incoming: Incoming, shared: &ListenerContext) -> io::Result<()> {
     loop {
         while let Some(frame) = incoming.next_frame()? {
+            let bytes = frame.len();
             let message = decode_peer(frame).map_err(handshake::invalid)?;
+            shared
+                .peers
+                .traffic()
+                .received(&message, bytes, std::time::Instant::now);
             if let Some((identity, address)) = speaker(&message) {
                 shared.context.note_peer(identity, address);
                 // The peer is running, so this node's own connection to it need not wait for its next

@@ -67,6 +67,8 @@ pub(crate) struct Bundle {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
     FlushMemtable,
+    /// The part of a flush after its last pause.
+    FlushEnd,
     Compaction,
 }
 

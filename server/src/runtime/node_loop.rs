@@ -222,6 +222,7 @@ impl NodeLoop {
                     self.events.push(Event::Persisted(last));
                 }
                 LoopEvent::Took(Work::FlushMemtable, took) => self.work.flushes.record(took),
+                LoopEvent::Took(Work::FlushEnd, took) => self.work.flush_ends.record(took),
                 LoopEvent::Took(Work::Compaction, took) => self.work.compactions.record(took),
                 // The receiver may be gone; then the answer is dropped.
                 LoopEvent::Statistics(answer) => drop(answer.send(Box::new(self.statistics()))),

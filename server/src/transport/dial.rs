@@ -13,6 +13,7 @@ use super::names::Names;
 use super::node_context::NodeContext;
 use super::socket;
 use super::tls::Trust;
+use crate::metrics::PeerTraffic;
 
 /// Timeouts of one attempt to connect.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +45,8 @@ pub(crate) struct Dialer {
     context: Rc<NodeContext>,
     names: Names,
     last_refusal: RefCell<Option<Instant>>,
+    /// Counters that all connections to peers share.
+    pub(super) traffic: Rc<RefCell<PeerTraffic>>,
 }
 
 /// A connection after its handshake.
@@ -65,6 +68,7 @@ impl Dialer {
             context,
             names: Names::new(),
             last_refusal: RefCell::default(),
+            traffic: Rc::default(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Outgoing connections to other nodes: one per address, opened when there is a message to send.
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
@@ -17,6 +17,7 @@ use super::dial::{Dialer, Dialled};
 use super::handshake;
 use super::peer_queue::PeerQueue;
 use super::socket::{self, Read, ReadBuffer};
+use crate::metrics::PeerTraffic;
 use crate::queues::LocalEvents;
 use crate::replica::Event;
 
@@ -88,6 +89,11 @@ impl PeerLinks {
             .collect()
     }
 
+    /// Counters of the messages to and from peers.
+    pub(crate) fn traffic(&self) -> RefMut<'_, PeerTraffic> {
+        self.dialer.traffic.borrow_mut()
+    }
+
     fn link(&self, to: &Address) -> Option<Rc<PeerLink>> {
         let mut links = self.links.borrow_mut();
         if let Some(link) = links.get(to) {
@@ -96,7 +102,11 @@ impl PeerLinks {
         if links.len() >= MAX_LINKS {
             return None;
         }
-        let link = Rc::new(PeerLink::new(to.clone(), self.max_unsent_bytes));
+        let link = Rc::new(PeerLink::new(
+            to.clone(),
+            self.max_unsent_bytes,
+            self.dialer.traffic.clone(),
+        ));
         links.insert(to.clone(), link.clone());
         tokio::task::spawn_local(link.clone().run(self.dialer.clone(), self.queue.clone()));
         Some(link)
@@ -127,10 +137,11 @@ struct State {
     failed: Option<io::Error>,
     /// Why the last attempt to connect failed.
     failure: Option<String>,
+    traffic: Rc<RefCell<PeerTraffic>>,
 }
 
 impl PeerLink {
-    fn new(address: Address, max_unsent_bytes: usize) -> PeerLink {
+    fn new(address: Address, max_unsent_bytes: usize, traffic: Rc<RefCell<PeerTraffic>>) -> PeerLink {
         PeerLink {
             address,
             state: RefCell::new(State {
@@ -141,6 +152,7 @@ impl PeerLink {
                 is_listed: false,
                 failed: None,
                 failure: None,
+                traffic,
             }),
             wanted: Notify::new(),
             nudge: Notify::new(),
@@ -152,12 +164,15 @@ impl PeerLink {
     fn push(&self, message: PeerMessage) -> bool {
         let state = &mut *self.state.borrow_mut();
         if state.stream.is_none() {
+            if state.failure.is_some() {
+                state.traffic.borrow_mut().failed(&message);
+            }
             state.queue.push(message);
             self.wanted.notify_one();
             return false;
         }
         if state.queue.is_empty() && state.unsent.len() < ENCODED_BYTES {
-            encode(&mut state.unsent, state.features, &message);
+            state.encode(&message);
         } else {
             state.queue.push(message);
         }
@@ -253,16 +268,16 @@ impl PeerLink {
 
 impl State {
     fn write(&mut self) -> io::Result<Flushed> {
-        let Some(stream) = &self.stream else {
+        let Some(stream) = self.stream.clone() else {
             return Ok(Flushed::All);
         };
         loop {
             while self.unsent.len() < ENCODED_BYTES
                 && let Some(message) = self.queue.pop()
             {
-                encode(&mut self.unsent, self.features, &message);
+                self.encode(&message);
             }
-            let flushed = socket::flush(stream, &mut self.unsent)?;
+            let flushed = socket::flush(&stream, &mut self.unsent)?;
             if flushed == Flushed::Part || self.queue.is_empty() {
                 return Ok(flushed);
             }
@@ -275,12 +290,16 @@ impl State {
         self.unsent = BytesMut::new();
         self.queue.clear();
     }
-}
 
-/// Appends a message, unless the other side lacks a feature that the message requires.
-fn encode(unsent: &mut BytesMut, features: u64, message: &PeerMessage) {
-    if message.features() & !features == 0 {
-        encode_peer(unsent, message);
+    /// Appends a message, unless the other side lacks a feature that the message requires.
+    fn encode(&mut self, message: &PeerMessage) {
+        if message.features() & !self.features == 0 {
+            let before = self.unsent.len();
+            encode_peer(&mut self.unsent, message);
+            self.traffic
+                .borrow_mut()
+                .sent(message, self.unsent.len() - before, Instant::now);
+        }
     }
 }
 

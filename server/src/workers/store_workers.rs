@@ -335,6 +335,7 @@ impl Flusher {
             since = Instant::now();
         };
         let report = flush_memtable(immutable, &self.files.base, images, &mut rest)?;
+        event_queue.send(LoopEvent::Took(Work::FlushEnd, since.elapsed()));
         tracing::debug!(
             memtable = immutable.number().0,
             rows = report.rows,

@@ -1,5 +1,7 @@
 //! `GET /metrics` of whole servers: the metrics show the operations performed.
 
+mod mixin;
+
 use raftkv_harness::{Cluster, Deadline, PATIENCE, agent, delete, eventually, get, post};
 
 use crate::{start_nodes, start_nodes_with};

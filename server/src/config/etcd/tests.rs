@@ -107,7 +107,7 @@ fn each_flag_changes_a_setting_or_is_reported_or_refused() {
     for others in ["", tls] {
         let without = outcome(others);
         for flag in table::flags() {
-            let value = if flag.is_switch { "true" } else { "9000000000" };
+            let value = if flag.is_switch { "true" } else { "9000" };
             assert_ne!(
                 outcome(&format!("{others} --{}={value}", flag.name)),
                 without,

@@ -50,6 +50,10 @@ impl NodeLoop {
             events: self.event_counts,
             native_clients: self.clients.count(),
             watches: self.watches.watch_sender().watching(),
+            peers: self
+                .peers
+                .traffic()
+                .of_members(&self.node.member_list().members, self.context.identity),
         }
     }
 
