@@ -260,7 +260,9 @@ impl Grants {
                 format!("all requested keys from \"{}\"", from.escape_ascii())
             }
         };
-        Err(self.refusal(&format!("{verb} {what}{}", alternatives(granted))))
+        // A role can also grant single keys and ranges, so a list of prefixes would mislead.
+        let named = if self.is_user() { &[][..] } else { granted };
+        Err(self.refusal(&format!("{verb} {what}{}", alternatives(named))))
     }
 
     /// Returns whether the client may renew this lease and attach keys to it. For a lease that is not its

@@ -160,7 +160,7 @@ impl Challenge {
 pub(super) fn complete(response: Response, login: Login, challenge: Challenge) -> Response {
     if response.status() == StatusCode::FORBIDDEN && login.name().is_none() && login.caller().has_tokens() {
         let reason = match login.rules() {
-            RuleSource::Users => format!("this request needs a password (Basic) or a token: {USAGE}"),
+            RuleSource::Users => "this request needs a login: send a name and password with Basic, or `Authorization: Bearer TOKEN`".to_owned(),
             _ => format!("this request needs a token: {USAGE}"),
         };
         return challenge.refuse(Refusal::Unauthenticated(reason));

@@ -3,7 +3,7 @@
 mod site;
 
 use bytes::BytesMut;
-use raftkv_harness::{Exit, Node, block_on, eventually};
+use raftkv_harness::{Exit, Node, PATIENCE, block_on, eventually};
 use raftkv_protocol::{
     ClusterId, Force, FormedIn, Introduction, MemberCommand, NodeId, PeerMessage, Promotion, Speaker,
     encode_peer,
@@ -56,6 +56,56 @@ fn is_heard(site: &Site, name: &str, node: &Node) -> bool {
             .any(|text| node.output().contains(text))
     });
     node.output().contains("visitor")
+}
+
+#[test]
+fn common_names_identify_users_and_no_user_passes_for_a_node() {
+    let site = Site::new("bob admin");
+    site.issue(
+        &site.authority("ca.pem", "ca"),
+        "host1 host2 ops root alice bob",
+        BOTH,
+    );
+    let nodes = site.start_cluster(2, ONE_AUTHORITY);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let forwarder = runtime
+        .block_on(site.greet("bob", &nodes[0], Speaker::Forwarder))
+        .expect("an administrator");
+    for (call, body) in [
+        ("role/add", r#"{"name":"app"}"#),
+        (
+            "role/grant",
+            r#"{"name":"app","perm":{"permType":"READWRITE","key":"YXBw"}}"#,
+        ),
+        ("user/add", r#"{"name":"alice","options":{"no_password":true}}"#),
+        ("user/grant", r#"{"user":"alice","role":"app"}"#),
+        ("user/add", r#"{"name":"root","options":{"no_password":true}}"#),
+        ("user/grant", r#"{"user":"root","role":"root"}"#),
+        ("enable", "{}"),
+    ] {
+        assert_eq!(
+            site.https("ops", &nodes[0], &format!("POST /v3/auth/{call}"), body),
+            Ok(200),
+            "{call}"
+        );
+    }
+    let read = runtime
+        .block_on(async { tokio::time::timeout(PATIENCE, forwarder.read(&mut BytesMut::new())).await });
+    assert!(matches!(read, Ok(Ok(0) | Err(_))), "{read:?}");
+    for node in &nodes {
+        // The answer to this call shows that the node has applied the change.
+        assert_eq!(site.https("root", node, "POST /v3/auth/user/list", "{}"), Ok(200));
+        assert!(site.reads_secret("root", node));
+        assert!(matches!(
+            site.https("alice", node, "PUT /v1/kv/app", "1"),
+            Ok(200 | 201)
+        ));
+        assert_only_a_client(&site, "alice", node);
+        assert!(!site.reads_secret("ops", node) && !site.speaks_as("ops", node, Speaker::Forwarder));
+    }
 }
 
 #[test]

@@ -6,6 +6,8 @@
 //! | read | when its answer is ready, so a linearizable one meets all acknowledged changes of users |
 //! | change of members, and the like | after a read that precedes it, if this node can lag |
 
+use std::sync::Arc;
+
 use raftkv_protocol::{
     CheckedCommand, Command, ErrorCode, Failure, Guard, Limits, Owner, Request, ScrubCommand, decode_command,
 };
@@ -53,7 +55,7 @@ pub(super) fn refuse_guard(request: &Request) -> Result<(), Failure> {
 
 impl Admitted {
     /// Prepares a request for the node. Afterwards `guard` is the one to check before the answer is returned.
-    pub(crate) fn guarded(mut self, users: &Users) -> Admitted {
+    pub(crate) fn guarded(mut self, users: &Arc<Users>) -> Admitted {
         let Some(guard) = self.guard.take() else {
             return self;
         };
@@ -73,7 +75,7 @@ impl Admitted {
             _ => (true, false),
         };
         if must_catch_up {
-            return self.after_barrier(guard);
+            return self.after_barrier(guard, is_read.then(|| Arc::clone(users)));
         }
         self.guard = is_read.then_some(guard);
         self

@@ -13,7 +13,9 @@ use raftkv_etcd::messages::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, ResponseOp, TxnRequest,
     TxnResponse,
 };
-use raftkv_protocol::{Answer, ClusterVersion, Command, Dialect, Revision, Txn, TxnResult, WRITTEN_TWICE};
+use raftkv_protocol::{
+    Answer, ClusterVersion, Command, Dialect, Request, Revision, Txn, TxnResult, WRITTEN_TWICE,
+};
 
 use super::session::Session;
 use super::{Result, errors, records};
@@ -42,10 +44,37 @@ impl Operation<'_> {
 
 pub(super) async fn txn(session: &Session, request: TxnRequest) -> Result<TxnResponse> {
     check::txn(&request, &session.service.settings.flags)?;
+    if session.has_users() {
+        check_reads(session, &request)?;
+    }
     match can_write(&request) {
         true => write(session, &request).await,
-        false => Box::pin(read::read(session, &request)).await,
+        false => {
+            let response = Box::pin(read::read(session, &request)).await?;
+            // The read may have waited for a change of rights. After this error the call is admitted anew.
+            match session.login.is_outdated() {
+                true => Err(errors::STOPPED),
+                false => Ok(response),
+            }
+        }
     }
+}
+
+/// Checks that a user may read all keys of the conditions and ranges. The native rule is weaker: it lets the
+/// writer of a key see everything but the value.
+fn check_reads(session: &Session, txn: &TxnRequest) -> Result<()> {
+    let check = |key: &[u8], range_end: &[u8]| {
+        let range = raftkv_protocol::RangeRequest::new(records::span(key, range_end));
+        session.admit(Request::Range(range)).map(drop)
+    };
+    for compare in &txn.compare {
+        check(&compare.key, &compare.range_end)?;
+    }
+    operations(txn).try_for_each(|op| match op {
+        Operation::Range(read) => check(&read.key, &read.range_end),
+        Operation::Txn(nested) => check_reads(session, nested),
+        Operation::Put(_) | Operation::Delete(_) => Ok(()),
+    })
 }
 
 /// Runs a checked put or delete as a transaction. Returns the header of the call, and the response.

@@ -203,10 +203,51 @@ fn a_node_that_missed_a_revocation_lets_nothing_through() {
             alice.call::<Done>("KV/Put", put("k")),
             alice.call::<Done>("KV/Range", filled()),
         );
-        let (write, read, ()) = tokio::join!(write, read, resume);
-        assert!(write.is_err() && read.is_err(), "{write:?} {read:?}");
+        let only_reads = message!(TxnRequest {
+            success: vec![message!(RequestOp {
+                request_range: filled()
+            })]
+        });
+        let txn = alice.call::<Done>("KV/Txn", only_reads);
+        let (write, read, txn, ()) = tokio::join!(write, read, txn, resume);
+        assert!(
+            write.is_err() && read.is_err() && txn.is_err(),
+            "{write:?} {read:?} {txn:?}"
+        );
         watch.next::<WatchResponse>().await.unwrap_err();
         assert_eq!(root.range(filled()).await.kvs[0].value, "secret");
+    });
+}
+
+#[test]
+fn a_condition_needs_the_right_to_read_and_a_new_right_holds_at_once() {
+    let cluster = start_nodes_with(3, &[]);
+    block_on(async {
+        let root = enable(&cluster, 0).await.as_user("root").await;
+        let alice = Etcd::of(&cluster, 1).await.as_user("alice").await;
+        let txn = message!(TxnRequest {
+            compare: vec![message!(Compare { key: "w" })]
+        });
+        for kind in [PermissionType::Write, PermissionType::ReadWrite] {
+            let perm = message!(Permission {
+                perm_type: kind as i32,
+                key: "w"
+            });
+            root.auth(
+                "RoleGrantPermission",
+                message!(AuthRoleGrantPermissionRequest {
+                    name: "app",
+                    perm: perm
+                }),
+            )
+            .await;
+            alice.put("w", "v").await;
+            let refused = alice.call::<Done>("KV/Txn", txn.clone()).await.err();
+            assert_eq!(
+                refused.map(|status| status.to_string()),
+                (kind == PermissionType::Write).then(|| DENIED.to_owned())
+            );
+        }
     });
 }
 
