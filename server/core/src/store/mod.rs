@@ -46,6 +46,7 @@
 //! machine.rs       Store: applies entries in order, keeps the numbers of the whole state
 //! execute.rs       execution of commands
 //! txn.rs           transactions, planned before anything changes
+//! txn/             what a plan reads: memory, or a snapshot view on the lookup thread
 //! written.rs       keys and ranges written so far by a transaction
 //! expiry.rs        expiry of keys, leases, sessions and idempotency keys
 //! sweep.rs         deletes of many keys, applied in steps
