@@ -116,11 +116,11 @@ fn each_list_of_a_transaction_has_up_to_10_000_operations() {
                 key: format!("k{number:05}")
             })
         };
-        let mut txn = message!(TxnRequest {
+        let mut txn = TxnRequest {
             compare: Vec::from_iter((0..10_000).map(absent)),
             success: puts(0..10_000),
             failure: puts(0..10_000),
-        });
+        };
         let done: TxnResponse = etcd.call("KV/Txn", txn.clone()).await.unwrap();
         assert_eq!((done.succeeded, done.responses.len()), (true, 10_000));
         let stored = etcd.range(filled()).await;
@@ -163,7 +163,7 @@ fn download(cluster: &Cluster, node: usize, path: &str) -> Vec<u8> {
 /// The value exceeds the frames of the default limits. With `FULL_SIZE` it is as large as any setting permits.
 #[test]
 fn nodes_with_the_default_limits_store_and_serve_what_another_one_admits() {
-    let bytes = std::env::var_os("FULL_SIZE").map_or(9 << 20, |_| MAX_VALUE_BYTES - 8);
+    let bytes = std::env::var_os("FULL_SIZE").map_or(9 << 20, |_| MAX_VALUE_BYTES - 10);
     let values = [b'a', b'b'].map(|byte| Bytes::from(vec![byte; bytes]));
     let mut cluster = start_nodes_with(
         3,
@@ -171,6 +171,16 @@ fn nodes_with_the_default_limits_store_and_serve_what_another_one_admits() {
     );
     let leader = cluster.wait_for_leader(Deadline::seconds(60));
     let (generous, absent) = ((leader + 1) % 3, (leader + 2) % 3);
+    let refused = block_on(async {
+        client(&cluster, leader)
+            .set("k", values[0].clone())
+            .await
+            .unwrap_err()
+    });
+    assert!(
+        refused.to_string().contains("the limit is 8388608 bytes"),
+        "{refused}"
+    );
     cluster.stop(generous);
     let mut command = Command::new(&Binaries::get().server);
     command.env("RAFTKV_MAX_REQUEST_BYTES", MAX_VALUE_BYTES.to_string());
@@ -189,11 +199,6 @@ fn nodes_with_the_default_limits_store_and_serve_what_another_one_admits() {
         assert!(replaced.prev_kv.unwrap().value == values[0]);
 
         let native = client(&cluster, leader);
-        let refused = native.set("k", values[0].clone()).await.unwrap_err();
-        assert!(
-            refused.to_string().contains("the limit is 8388608 bytes"),
-            "{refused}"
-        );
         assert!(native.get("k").await.unwrap().unwrap().value == values[1]);
         let read = native
             .transact(Transaction::new().then([Operation::get("k")]))

@@ -83,7 +83,7 @@ fn the_parts_of_a_stream_add_up_to_the_range() {
             let joined = join(begin(&etcd, &request).await.unwrap()).await.unwrap();
             assert!(joined == etcd.range(request.clone()).await, "{request:?}");
         }
-        etcd.call::<Done>("KV/Compact", message!(CompactionRequest { revision: full }))
+        etcd.call::<Done>("KV/Compact", CompactionRequest { revision: full })
             .await
             .unwrap();
         let compacted = async {
