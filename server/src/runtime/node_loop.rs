@@ -153,7 +153,12 @@ impl NodeLoop {
                 () = &mut self.alarm.sleep => {}
             }
             self.batch(shutdown_timeout)?;
-            if self.reports.take_users_changed() {
+            // The next step of a large delete can be ready at once, so the loop would serve no socket until its end.
+            let is_within_entry = self
+                .node
+                .store()
+                .is_some_and(crate::store::Store::is_within_entry);
+            if self.reports.take_users_changed() || is_within_entry {
                 // Connections whose rights have ended stop their watches before the next batch.
                 tokio::task::yield_now().await;
             }
