@@ -1,12 +1,14 @@
-//! `DeleteRange`.
+//! `DeleteRange`: one transaction. At cluster version 1, a range beyond its limits is deleted in portions.
 
 use bytes::Bytes;
-use raftkv_etcd::messages::{DeleteRangeRequest, DeleteRangeResponse};
-use raftkv_protocol::{self as native, Command, KeySpan, Keys, MAX_TXN_KEYS, Op, OpResult, Txn};
+use raftkv_etcd::messages::{DeleteRangeRequest, DeleteRangeResponse, RequestOp};
+use raftkv_protocol::{
+    self as native, ClusterVersion, Command, KeySpan, Keys, MAX_TXN_KEYS, Op, OpResult, Txn,
+};
 
 use super::range::Pages;
 use super::session::{RETRY_PAUSE, Session};
-use super::txn::{check, execute};
+use super::txn::{check, execute, write_one};
 use super::{Result, errors, records};
 
 /// Keys in one portion of a large delete. Other clients may add as many again before it is applied.
@@ -21,6 +23,19 @@ pub(super) async fn delete_range(
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse> {
     check::key(&request.key)?;
+    if session.service.node.state().cluster_version() == ClusterVersion::V1 {
+        return Box::pin(delete_at_version_1(session, request)).await;
+    }
+    let op = RequestOp {
+        request_delete_range: Some(request),
+        ..RequestOp::default()
+    };
+    let (header, response) = write_one(session, op).await?;
+    let deleted = response.response_delete_range.ok_or_else(errors::defect)?;
+    Ok(DeleteRangeResponse { header, ..deleted })
+}
+
+async fn delete_at_version_1(session: &Session, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
     let mut response = DeleteRangeResponse::default();
     let keys = records::keys(&request.key, &request.range_end);
     match delete(session, keys, &request, &mut response).await {

@@ -4,6 +4,7 @@
 mod availability;
 mod compaction;
 mod connections;
+mod deletes;
 mod gateway;
 mod gzip;
 mod health;

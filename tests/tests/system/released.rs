@@ -266,3 +266,37 @@ fn a_migration_into_an_upgraded_cluster_needs_the_raise() {
     ok(migrate());
     assert_eq!(ok(kvctl(&node).run(&["get", "moved/a"])), "1\n");
 }
+
+#[test]
+fn a_large_delete_needs_portions_until_the_raise() {
+    let released = Released::unpack(WITH_AUTHORS);
+    let node = released.serve("node");
+    let run = |line: &str| kvctl(&node).run(&Vec::from_iter(line.split(' ').chain(["--timeout", "60s"])));
+    let fill = |keys| {
+        for number in 0..keys {
+            let set = ["set", &format!("large/{number}"), "--timeout", "60s"];
+            ok(kvctl(&node).run_with_input(&set, &vec![b'v'; 2 << 20]));
+        }
+    };
+    // Deletes `large/` with `prev_kv` through the etcd API, and returns the number of revisions that this takes.
+    let revisions_of_delete = |keys: usize| {
+        let before = write(&node).expect("a revision") + 1;
+        let request = r#"{"key":"bGFyZ2Uv","range_end":"bGFyZ2Uw","prev_kv":true}"#;
+        let answer = ureq::post(url(&node, "/v3/kv/deleterange")).send(request);
+        let answer: Value =
+            serde_json::from_reader(answer.expect("an answer").into_body().into_reader()).expect("JSON");
+        assert_eq!(answer["prev_kvs"].as_array().map(Vec::len), Some(keys));
+        write(&node).expect("a revision") - 1 - before
+    };
+    fill(17);
+    let refused = run("delete -p large/");
+    assert!(refused.stderr.contains("--in-portions"), "{}", refused.stderr);
+    assert!(ok(run("delete -p large/ --in-portions")).starts_with("deleted 17 keys"));
+    fill(3);
+    assert!(revisions_of_delete(3) > 1);
+    ok(run("cluster-version raise"));
+    fill(3);
+    assert_eq!(revisions_of_delete(3), 1);
+    fill(17);
+    assert!(ok(run("delete -p large/")).starts_with("deleted 17 keys"));
+}

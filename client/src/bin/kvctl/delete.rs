@@ -18,7 +18,7 @@ use crate::{confirm, output, progress};
 ///
 /// Prints the revision of the deletion. Several keys are deleted at one revision; missing ones are reported,
 /// and the exit code is 1 only if none existed. With --prefix, --from or --to all keys of the range are deleted
-/// at one revision, 10,000 keys at most; --in-portions deletes more.
+/// at one revision, 4,000,000 keys at most (10,000 at cluster version 1); --in-portions deletes more.
 ///
 /// Example: kvctl delete --prefix session/
 #[derive(Args, Debug)]

@@ -109,19 +109,6 @@ fn get_prints_the_remaining_time_to_live() {
 }
 
 #[test]
-fn portions_shrink_for_large_values() {
-    let (_cluster, kvctl) = start();
-    for number in 0..17 {
-        ok(kvctl.run_with_input(
-            &["set", &format!("k/{number}"), "--timeout", "60s"],
-            &vec![b'v'; 2 << 20],
-        ));
-    }
-    assert_fails(&run(&kvctl, "delete -p k/ --timeout 60s"), 2, "--in-portions");
-    assert!(ok(run(&kvctl, "delete -p k/ --in-portions --timeout 60s")).starts_with("deleted 17 keys"));
-}
-
-#[test]
 fn edit_keeps_the_lifetime_and_loses_no_change() {
     let (cluster, kvctl) = start();
     let files = tempfile::tempdir().expect("a directory");

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, CheckedCommand, Command, ErrorCode, LeaseId, Lifetime, Limits, Op, Previous, Revision, Txn,
+    Answer, CheckedCommand, Command, ErrorCode, Keys, LeaseId, Lifetime, Limits, MAX_TXN_KEYS, Op, OpResult,
+    Previous, Revision, Txn,
 };
 use raftkv_raft::EntryKind;
 
@@ -173,4 +174,85 @@ fn a_full_lease_takes_updates_of_its_keys_and_names_the_limit_for_others() {
     for _ in 0..2 {
         assert_eq!(attach(&"e".repeat(18), leased), None);
     }
+}
+
+fn delete<'a>(from: &'a str, to: &'a str) -> Op<'a> {
+    Op::Delete {
+        keys: Keys::Range {
+            from: from.as_bytes(),
+            to: Some(to.as_bytes()),
+        },
+        previous: Previous::Unwanted,
+    }
+}
+
+/// The numbers of keys that the operations of a transaction have deleted.
+fn deleted_counts(answer: Option<Answer>) -> Vec<u64> {
+    let Some(Answer::Txn(result)) = answer else {
+        panic!("{answer:?}");
+    };
+    let counts = result.results.iter().filter_map(|result| match result {
+        OpResult::Deleted { count, .. } => Some(*count),
+        _ => None,
+    });
+    counts.collect()
+}
+
+#[test]
+fn large_ranges_are_deleted_in_the_order_of_the_operations_wherever_their_keys_are() {
+    let (large, small) = (keys("large", MAX_TXN_KEYS + 2), keys("small", 3));
+    let hashes = [0, 1 << 30].map(|memtables_bytes| {
+        let mut a = Applier::with_memtables(memtables_bytes);
+        a.raise_version();
+        grant(&mut a, LEASE, 1000);
+        put_all(&mut a, &large[..6000], Lifetime::Ttl { ttl_ms: 1000 });
+        a.freeze();
+        a.flush_memtable();
+        put_all(&mut a, &large[6000..], Lifetime::Lease(LEASE));
+        put_all(&mut a, &small, Lifetime::Unlimited);
+        a.put(0, "large_due", Some(10));
+        let before = a.store.revision();
+        let ops = vec![
+            put("first", Lifetime::Unlimited),
+            delete(&large[7], &large[8]),
+            delete("large", "m"),
+            put("middle", Lifetime::Unlimited),
+            delete("small", "t"),
+            delete("large", "m"),
+        ];
+        let counts = deleted_counts(a.apply(10, &then(ops)));
+        assert_eq!(counts, [1, large.len() as u64 - 1, 3, 0]);
+        let first = ["first".into(), large[7].clone()];
+        let changed = [&first, &large[..7], &large[8..], &["middle".into()], &small].concat();
+        let expected = [at(1, vec!["large_due".into()]), at(2, changed)];
+        assert!(events_after(&a, before) == expected.concat());
+        assert_eq!(a.keys(), [&b"first"[..], b"middle"]);
+        assert_eq!(a.store.lease(LEASE, 0).map(|lease| lease.key_count), Some(0));
+        assert!(a.store.tables.deadlines.is_empty());
+        a.store.state_hash()
+    });
+    assert_eq!(hashes[0], hashes[1]);
+}
+
+#[test]
+fn a_delete_beyond_a_limit_names_it_and_changes_nothing() {
+    const SMALL: Rules = Rules {
+        max_swept_keys: 3,
+        max_swept_bytes: 20,
+        ..Rules::V2
+    };
+    let mut a = Applier::new();
+    a.store.rules = &SMALL;
+    let keys = ["a", "b", "c", "d", &"e".repeat(20)].map(String::from);
+    put_all(&mut a, &keys, Lifetime::Unlimited);
+    for (ops, limit) in [
+        (vec![delete("a", "c"), delete("c", "e")], "at most 3 keys"),
+        (vec![delete("d", "f")], "at most 20 bytes"),
+    ] {
+        let refusal = a.execute(0, &then(ops)).unwrap().unwrap_err();
+        assert!(refusal.message.contains(limit), "{refusal:?}");
+        assert_eq!(a.keys().len(), 5);
+    }
+    assert_eq!(deleted_counts(a.apply(0, &then(vec![delete("a", "d")]))), [3]);
+    assert_eq!(deleted_counts(a.apply(0, &then(vec![delete("e", "f")]))), [1]);
 }

@@ -1,0 +1,203 @@
+//! Deletes of more keys than one step of a node deletes.
+//!
+//! `DELETED_KEYS=1000000` runs them at full size on three nodes. They then also check the term, and print the
+//! memory of each node. `DELETED_VALUE_BYTES` sets the size of the values.
+
+use raftkv_etcd::messages::*;
+use raftkv_harness::{Cluster, Deadline, Node, wait_for};
+
+use super::{Etcd, filled, message, next};
+use crate::start_nodes_with;
+
+const LEASE: i64 = 7;
+
+fn setting(name: &str) -> Option<usize> {
+    std::env::var(name)
+        .ok()
+        .map(|number| number.parse().expect("a number"))
+}
+
+/// Runs a future, without a time limit in a run of full size.
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    if setting("DELETED_KEYS").is_none() {
+        return raftkv_harness::block_on(future);
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime").block_on(future)
+}
+
+fn key(number: usize) -> String {
+    format!("k/registry/objects/{number:013}")
+}
+
+/// A cluster with many keys.
+struct Filled {
+    cluster: Cluster,
+    keys: usize,
+}
+
+impl Filled {
+    fn start(lease: i64) -> Filled {
+        let flags = ["--max-txn-ops", "2000", "--request-timeout-ms", "600000"];
+        let (nodes, keys) = setting("DELETED_KEYS").map_or((1, 10_100), |keys| (3, keys));
+        let cluster = start_nodes_with(nodes, &flags);
+        let value = bytes::Bytes::from(vec![b'v'; setting("DELETED_VALUE_BYTES").unwrap_or(100)]);
+        block_on(async {
+            let etcd = Etcd::of(&cluster, 0).await;
+            let grant = LeaseGrantRequest { ttl: 3600, id: LEASE };
+            etcd.call::<LeaseResponse>("Lease/LeaseGrant", grant)
+                .await
+                .unwrap();
+            let put = |number| {
+                message!(RequestOp {
+                    request_put: message!(PutRequest {
+                        key: key(number),
+                        value: value.clone(),
+                        lease: lease
+                    })
+                })
+            };
+            for first in (0..keys).step_by(1000) {
+                let puts = Vec::from_iter((first..keys.min(first + 1000)).map(put));
+                etcd.call::<Done>("KV/Txn", message!(TxnRequest { success: puts }))
+                    .await
+                    .unwrap();
+            }
+        });
+        Filled { cluster, keys }
+    }
+
+    /// Checks that `delete` removes all keys at one revision for a reader, for a watch and after a crash.
+    fn assert_atomic(mut self, delete: impl AsyncFnOnce(&Etcd) -> Option<ResponseHeader>) {
+        let revision = block_on(async {
+            let etcd = Etcd::of(&self.cluster, 0).await;
+            let before = etcd
+                .range(message!(RangeRequest { key: "k" }))
+                .await
+                .header
+                .unwrap();
+            let mut watch = etcd
+                .watch(message!(WatchCreateRequest {
+                    key: "k",
+                    range_end: "l",
+                    fragment: true
+                }))
+                .await;
+            self.report_memory("before");
+            let (after, ()) = tokio::join!(delete(&etcd), self.read_until_deleted(before.revision));
+            assert_eq!(after.unwrap().revision, before.revision + 1);
+            self.report_memory("deleted");
+            let mut seen = 0;
+            while seen < self.keys {
+                let part = next(&mut watch).await;
+                for kv in part.events.into_iter().map(|event| event.kv.unwrap()) {
+                    assert_eq!((kv.key, kv.mod_revision), (key(seen).into(), before.revision + 1));
+                    seen += 1;
+                }
+                assert_eq!(part.fragment, seen < self.keys);
+            }
+            let last = etcd.range(filled()).await.header.unwrap();
+            if setting("DELETED_KEYS").is_some() {
+                println!("term before {}, after {}", before.raft_term, last.raft_term);
+                assert_eq!(before.raft_term, last.raft_term);
+            }
+            last.revision
+        });
+        self.report_memory("watched");
+        self.cluster.kill9_all();
+        self.cluster.start_all();
+        block_on(self.assert_counts(revision));
+    }
+
+    /// Reads the first and the last key at the last node, until they are gone.
+    async fn read_until_deleted(&self, before: i64) {
+        let etcd = Etcd::of(&self.cluster, self.cluster.nodes().len() - 1).await;
+        etcd.range(message!(RangeRequest { key: "k" })).await;
+        for number in [0, self.keys - 1].into_iter().cycle() {
+            let read = etcd
+                .range(message!(RangeRequest {
+                    key: key(number),
+                    serializable: true
+                }))
+                .await;
+            let is_before = read.header.unwrap().revision == before;
+            assert_eq!(read.count, i64::from(is_before), "key {number}");
+            if !is_before {
+                return;
+            }
+        }
+    }
+
+    async fn assert_counts(&self, deleted_at: i64) {
+        let is_ready = || self.cluster.nodes().iter().try_for_each(Node::ready);
+        wait_for(
+            "the nodes have repeated the delete",
+            Deadline::seconds(600),
+            is_ready,
+        );
+        let etcd = Etcd::of(&self.cluster, 0).await;
+        let last_keys = message!(RangeRequest {
+            key: key(self.keys - 100),
+            range_end: "l",
+            revision: deleted_at - 1
+        });
+        assert_eq!(etcd.range(last_keys).await.count, 100);
+        assert_eq!(etcd.range(filled()).await.count, 0);
+    }
+
+    /// Prints the memory of each node and its peak since the last call, in a run of full size on Linux.
+    fn report_memory(&self, when: &str) {
+        for node in self
+            .cluster
+            .nodes()
+            .iter()
+            .filter(|_| setting("DELETED_KEYS").is_some())
+        {
+            let process = format!("/proc/{}", node.process_id().expect("the node runs"));
+            let status = std::fs::read_to_string(format!("{process}/status")).unwrap_or_default();
+            let sizes = status
+                .lines()
+                .filter(|line| line.starts_with("VmRSS") || line.starts_with("VmHWM"));
+            println!("{when}: {} {}", node.name(), Vec::from_iter(sizes).join(" "));
+            let _ = std::fs::write(format!("{process}/clear_refs"), "5");
+        }
+    }
+}
+
+#[test]
+fn a_large_range_is_deleted_at_one_revision() {
+    let filled = Filled::start(0);
+    let keys = filled.keys as i64;
+    filled.assert_atomic(async |etcd| {
+        let delete = message!(DeleteRangeRequest {
+            key: "k",
+            range_end: "l"
+        });
+        let response: DeleteRangeResponse = etcd.call("KV/DeleteRange", delete).await.unwrap();
+        assert_eq!(response.deleted, keys);
+        response.header
+    });
+}
+
+#[test]
+fn a_large_lease_lists_all_its_keys_and_ends_at_one_revision() {
+    let filled = Filled::start(LEASE);
+    block_on(async {
+        let etcd = Etcd::of(&filled.cluster, 0).await;
+        let update = message!(PutRequest {
+            key: key(0),
+            lease: LEASE
+        });
+        etcd.call::<Done>("KV/Put", update).await.unwrap();
+        for (keys, count) in [(false, 0), (true, filled.keys)] {
+            let request = LeaseTimeToLiveRequest { id: LEASE, keys };
+            let lease: LeaseTimeToLiveResponse = etcd.call("Lease/LeaseTimeToLive", request).await.unwrap();
+            assert_eq!(lease.granted_ttl, 3600);
+            assert!(lease.keys.into_iter().eq((0..count).map(key)));
+        }
+    });
+    filled.assert_atomic(async |etcd| {
+        let revoked = etcd.call::<Done>("Lease/LeaseRevoke", Lease { id: LEASE }).await;
+        revoked.unwrap().header
+    });
+}
