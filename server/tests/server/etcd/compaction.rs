@@ -53,7 +53,7 @@ fn resumes(cluster: &Cluster, prefix: &'static str, revision: i64) -> bool {
                 next(&mut stream).await.events[0]
                     .kv
                     .as_ref()
-                    .unwrap()
+                    .expect("a record")
                     .mod_revision,
                 put
             );

@@ -57,10 +57,10 @@ fn every_id_survives_a_crash_and_compares_as_a_signed_number() {
                 }
             }
         }
-        let lock = message!(LockRequest {
-            name: "L",
-            lease: -175
-        });
+        let lock = LockRequest {
+            name: "L".into(),
+            lease: -175,
+        };
         let held: LockResponse = etcd.0.call("/v3lockpb.Lock/Lock", &lock).await.unwrap();
         assert_eq!(held.key, "L/-af");
     });
