@@ -28,6 +28,7 @@ use raftkv_tls::{ClientCertificates, TlsFiles};
 pub use address::{HostPort, InvalidAddress};
 use endpoints::{Endpoint, Endpoints, first_tcp};
 pub use error::ConfigError;
+pub(crate) use etcd::SUBDIRECTORY as ETCD_SUBDIRECTORY;
 pub use etcd::{EtcdSettings, InvalidEtcdSetting};
 pub use flags::{
     AskClients, Command, DevFlags, Flags, LogFlags, LogFormat, LogLevel, RecoverFlags, RestoreFlags,

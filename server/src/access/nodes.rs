@@ -70,6 +70,11 @@ impl KnownNodes {
         }
     }
 
+    /// Adds the further addresses of `--join`.
+    pub(crate) fn add_join_addresses(&mut self, addresses: impl Iterator<Item = Address>) {
+        self.configured.extend(addresses.map(|address| (None, address)));
+    }
+
     pub(crate) fn set_members(&mut self, membership: &Membership) {
         self.members = membership.everyone().cloned().collect();
         self.removed = membership.removed.iter().map(|gone| gone.identity).collect();

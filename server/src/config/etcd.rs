@@ -28,7 +28,7 @@ use super::{Settings, Variables};
 pub(super) const NAME: &str = "etcd";
 
 /// The subdirectory of etcd's data directory that holds the files of raftkv.
-const SUBDIRECTORY: &str = "raftkv";
+pub(crate) const SUBDIRECTORY: &str = "raftkv";
 
 const ABOUT: &str = "Run a node with the flags, ETCD_* variables and YAML file of etcd 3.5 or 3.6";
 
@@ -98,9 +98,6 @@ pub(super) fn grammar() -> Command {
         raftkv_etcd::VERSION,
         env!("CARGO_PKG_VERSION")
     );
-    let command = Command::new(NAME)
-        .display_name(NAME)
-        .about(ABOUT)
-        .max_term_width(100);
+    let command = Command::new(NAME).about(ABOUT).max_term_width(100);
     command.version(&*version.leak()).args(flags)
 }

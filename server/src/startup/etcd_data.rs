@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::config::ETCD_SUBDIRECTORY;
 use crate::disk::DataDirectoryError;
 
 const MIGRATION: &str = "run etcd on this data, start raftkv with an empty --data-dir, and copy the keys with \
@@ -31,6 +32,23 @@ pub(crate) fn check_directory(directory: &Path) -> Result<(), DataDirectoryError
         action: "opening the data directory",
         path: directory.to_owned(),
         source: io::Error::other(format!("{problem}. Nothing was changed")),
+    })
+}
+
+/// Refuses a data directory of `server etcd`, whose node is in a subdirectory.
+pub(super) fn check_subdirectory(directory: &Path) -> Result<(), DataDirectoryError> {
+    let own = directory.join(ETCD_SUBDIRECTORY);
+    if has_file(directory, "raftlog") || !has_file(&own, "raftlog") {
+        return Ok(());
+    }
+    let problem = format!(
+        "it holds a node of `server etcd`: set --data-dir {}",
+        own.display()
+    );
+    Err(DataDirectoryError::Io {
+        action: "opening the data directory",
+        path: directory.to_owned(),
+        source: io::Error::other(problem),
     })
 }
 

@@ -107,6 +107,8 @@ impl Server {
         }
         if let Some(tls) = &tls.nodes {
             tls.warn_of_names([&identity.address]);
+            tls.known()
+                .add_join_addresses(more.endpoints.join.iter().skip(1).map(Address::from));
         }
         if let Some(tls) = &tls.clients {
             tls.warn_of_names(&identity.http);

@@ -38,6 +38,7 @@ pub(crate) struct Storage {
 
 /// Opens the data directory, and creates it if it is missing.
 pub(crate) fn open(config: &Config) -> Result<Storage, ServerError> {
+    etcd_data::check_subdirectory(&config.data_dir)?;
     etcd_data::check_directory(&config.data_dir)?;
     let disk = RealDisk::open(&config.data_dir)?;
     if let Some(mark) = recovery_mark::read(&disk)? {

@@ -216,6 +216,24 @@ fn a_start_that_would_form_a_wrong_cluster_is_refused() {
 }
 
 #[test]
+fn the_flags_of_raftkv_do_not_start_an_empty_node_beside_the_data() {
+    let site = Site::with_one_authority();
+    let mut node = site.etcd(&kubeadm(&site, 0, 1));
+    wait_until_ready(site.port(2));
+    node.kill9();
+    let mut node = site.server(&format!(
+        "--id cp0 --listen 127.0.0.1:{} --data-dir data0",
+        site.port(1)
+    ));
+    assert_eq!(node.wait_for_exit(), Exit::Code(1));
+    assert!(
+        node.output().contains("set --data-dir data0/raftkv"),
+        "{}",
+        node.output()
+    );
+}
+
+#[test]
 fn the_name_etcd_prints_the_version_that_installers_parse() {
     let directory = tempfile::tempdir().unwrap();
     let (server, etcd) = (env!("CARGO_BIN_EXE_server"), directory.path().join("etcd"));
