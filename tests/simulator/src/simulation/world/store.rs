@@ -402,7 +402,8 @@ impl World {
         let store = machine
             .process_of(id.life)
             .filter(|process| process.node.store_number() == Some(process.store))
-            .and_then(|process| process.node.store());
+            .and_then(|process| process.node.store())
+            .filter(|store| !store.is_within_entry());
         let Some(store) = store else { return };
         self.observer.check_whole_state(id.slot, store, &base);
     }
