@@ -22,6 +22,8 @@ use raftkv_etcd::messages::{EventType, KeyValue};
 use raftkv_etcd::{COMPACTED, Status};
 use thiserror::Error;
 
+use raftkv_client::RuleSource;
+
 use crate::arguments::Options;
 use crate::outcome::{Outcome, Trouble};
 use crate::{output, progress};
@@ -130,7 +132,7 @@ impl Migrate {
             Some(revision) => revision,
             None => migration.copy().await?,
         };
-        self.warn_about_permissions(options)?;
+        self.warn_about_permissions(options).await?;
         if self.finish {
             migration.finish(revision, self.quiet_for).await?;
         } else {
@@ -142,19 +144,21 @@ impl Migrate {
         Ok(Outcome::Done)
     }
 
-    /// Warns if etcd has checked its clients. This cluster has accepted the credentials in `options`.
-    fn warn_about_permissions(&self, options: &Options) -> Result<(), Trouble> {
+    /// Warns if etcd has checked its clients.
+    async fn warn_about_permissions(&self, options: &Options) -> Result<(), Trouble> {
         if !self.source.has_credentials() {
             return Ok(());
         }
-        let has_certificate = options
-            .tls
-            .environment()
-            .any(|(name, _)| name == "KVCTL_TLS_CERT");
-        let advice = if has_certificate || options.tls.token()?.is_some() {
-            "check that all nodes run with --access, and that its file lists each client"
-        } else {
-            "this cluster serves the keys WITHOUT authentication; start its nodes with --access"
+        let identity = options.client()?.auth().whoami().await;
+        let advice = match identity.map(|identity| identity.rules) {
+            Ok(RuleSource::None) => {
+                "this cluster serves the keys WITHOUT authentication; add its users with `kvctl user` and \
+                 `kvctl role`, or with etcdctl, and run `kvctl auth enable`"
+            }
+            Ok(RuleSource::Users) => "check that `kvctl user list` shows each client",
+            _ => {
+                "check that each client is a user of this cluster, or is in the file of --access on all nodes"
+            }
         };
         eprintln!("kvctl: warning: the users and roles of etcd are not copied: {advice}");
         Ok(())

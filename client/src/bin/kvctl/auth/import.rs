@@ -128,7 +128,7 @@ fn translate(bytes: &[u8], now: SystemTime) -> Result<(AuthImport, Vec<String>),
                     .any(|read| written.starts_with(read))
             }) {
                 warnings.push(format!(
-                    "{} can write keys without reading them; as a user it needs read for conditions on such keys",
+                    "{} can write keys without reading them; as a user it needs read to compare them in the etcd API",
                     format::name(&name)
                 ));
             }
