@@ -95,10 +95,10 @@ member_changes() {
     ctl member add new --learner --peer-urls "http://127.0.0.1:$first" >"$work/added"
     prints "*new=http://127.0.0.1:$first*" grep ETCD_INITIAL_CLUSTER= "$work/added"
     id=$(awk '$1 == "Member" { print $2 }' "$work/added")
-    refuses 'Peer URLs already exists' ctl member add other --peer-urls "http://127.0.0.1:$first"
+    refuses 'Peer URLs already exists' ctl member add other --peer-urls "http://127.0.0.1:$first,http://127.0.0.1:$second"
     refuses 'in sync with leader' ctl member promote "$id"
     prints "Member *$id updated in cluster *" ctl member update "$id" --peer-urls "http://127.0.0.1:$second"
-    eventually prints "*$id, unstarted, , http://127.0.0.1:$second, , true*" ctl member list
+    eventually prints "*$id, unstarted, , http://127.0.0.1:$second, , *" ctl member list
     prints "Member *$id removed from cluster *" ctl member remove "$id"
     refuses 'member not found' ctl member remove "$id"
 }

@@ -42,7 +42,7 @@ fn errors_name_the_cause_or_the_command_to_use() {
         ),
         ("/v3/kv/put", "", 400, "etcdserver: key is not provided"),
         ("/v3/maintenance/snapshot", "{}", 501, "kvctl backup"),
-        ("/v3/cluster/member/add", "{}", 501, "kvctl member add"),
+        ("/v3/cluster/member/add", "{}", 400, "member URLs are invalid"),
         ("/v3/auth/user/add", "{}", 400, "etcdserver: user name is empty"),
     ] {
         let reply = post(&cluster.url(0, path), body);
