@@ -1,5 +1,7 @@
 //! Permissions, disk space, leadership, and the locks and elections that the node runs for its clients.
 
+mod members;
+
 use raftkv_etcd::Code;
 use raftkv_etcd::messages::*;
 use raftkv_harness::{Deadline, block_on};
