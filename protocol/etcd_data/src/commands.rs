@@ -199,7 +199,7 @@ impl<R: Read + Seek> Changes<'_, R> {
             (false, false) => {
                 kv.mod_revision == mod_revision
                     && (1..=mod_revision).contains(&kv.create_revision)
-                    && kv.version > 0
+                    && (1..=MAX_REPLAYED_REVISION.0).contains(&kv.version.cast_unsigned())
             }
         };
         is_valid

@@ -168,6 +168,17 @@ impl Applied {
     }
 }
 
+impl Grants {
+    /// Permissions of a user in this state.
+    pub(crate) fn of_user(state: &AuthState, name: &str) -> Arc<Grants> {
+        let applied = Applied {
+            state: state.clone(),
+            ..Applied::default()
+        };
+        applied.grants(Some(name), None)
+    }
+}
+
 fn spans<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Vec<KeySpan> {
     KeySpan::joined(permissions.map(Permission::span).collect())
 }

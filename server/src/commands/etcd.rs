@@ -1,12 +1,16 @@
 //! `server etcd`: a node with the settings and the data directory of etcd.
 
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use raftkv_protocol::Address;
 
+use super::etcd_import::EtcdFiles;
 use crate::config::{Config, EtcdSettings, HostPort, InvalidEtcdSetting, Invocation, other_nodes};
 use crate::error::ServerError;
 use crate::startup::{MoreFlags, etcd_data, run_with};
+use crate::transport::PortTls;
 
 /// Failure of `server etcd`.
 #[derive(Debug, thiserror::Error)]
@@ -15,6 +19,14 @@ pub enum EtcdError {
     /// A setting does not suit a node without data.
     #[error(transparent)]
     Setting(#[from] InvalidEtcdSetting),
+    /// The data of etcd cannot be taken over.
+    #[error("{} cannot be imported: {source}", file.display())]
+    Import {
+        /// A file or directory of etcd.
+        file: PathBuf,
+        /// The cause, and its cure.
+        source: io::Error,
+    },
     /// The server has not started, or has failed.
     #[error(transparent)]
     Server(#[from] ServerError),
@@ -38,7 +50,7 @@ pub fn run_etcd(invocation: &Invocation, etcd: &EtcdSettings, config: Config) ->
     }
     let more = MoreFlags::of(invocation, &config)?;
     let mut start = EtcdStart { etcd, config, more };
-    open_etcd_data(&mut start)?;
+    open_etcd_data(&mut start, invocation)?;
     if !has_log(&start.config.data_dir) && start.config.join.is_none() {
         start.use_initial_cluster()?;
     }
@@ -46,7 +58,7 @@ pub fn run_etcd(invocation: &Invocation, etcd: &EtcdSettings, config: Config) ->
 }
 
 /// Handles the files that are in etcd's directories. No port is bound yet.
-fn open_etcd_data(start: &mut EtcdStart<'_>) -> Result<(), EtcdError> {
+fn open_etcd_data(start: &mut EtcdStart<'_>, invocation: &Invocation) -> Result<(), EtcdError> {
     let (outer, own) = (&start.etcd.data_dir, &start.config.data_dir);
     if has_log(outer) {
         let (outer, own) = (outer.display(), own.display());
@@ -54,6 +66,17 @@ fn open_etcd_data(start: &mut EtcdStart<'_>) -> Result<(), EtcdError> {
             "{outer} holds a node that was started with the flags of raftkv: move its files to {own}"
         );
         return Err(InvalidEtcdSetting(problem).into());
+    }
+    if let Some(files) = EtcdFiles::find(outer, start.etcd.wal_dir.as_deref()) {
+        let tls = PortTls::new(&start.config, &invocation.node_trust, None, &Arc::default())?.nodes;
+        let member = files.take_over(&start.config, tls).map_err(|error| match error {
+            ServerError::Backup { file, source } => EtcdError::Import { file, source },
+            other => other.into(),
+        })?;
+        if let Some(member) = member {
+            start.join(vec![member]);
+        }
+        return Ok(());
     }
     for directory in [outer].into_iter().chain(&start.etcd.wal_dir) {
         etcd_data::check_directory(directory).map_err(ServerError::from)?;

@@ -12,6 +12,7 @@ mod describe;
 mod dev;
 mod dev_plan;
 mod etcd;
+mod etcd_import;
 pub(crate) mod recover;
 mod restore;
 

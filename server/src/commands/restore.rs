@@ -1,4 +1,4 @@
-//! `server restore`: creates a new cluster of one node from a backup.
+//! `server restore`: creates a new cluster of one node from a backup, or from a snapshot of etcd.
 //!
 //! All files are created in the given directory itself, which may be a mount point. The progress file
 //! (`startup/recovery_mark.rs`) prevents a server from starting with an incomplete directory after a crash; the
@@ -10,17 +10,20 @@ use std::io::{self, BufRead, BufReader};
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use raftkv_protocol::{ClusterId, NodeId, NodeName};
+use raftkv_protocol::{ClusterId, Member, NodeId};
 
+use super::etcd_import::{FOUND, Source};
 use super::recover::{random, server_error};
 use crate::config::{Config, RestoreFlags};
 use crate::disk::{LOCK_FILE, RealDisk};
 use crate::error::ServerError;
 use crate::logging::tell;
+use crate::membership::Roster;
 use crate::recovery::{self, BegunAnew, Successor};
 use crate::startup::etcd_data;
 use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::store::base::LsmBase;
+use crate::store::history::History;
 use crate::store::snapshot::{BackupError, BackupFile, Receiver};
 use crate::store::{StoreNumber, make_current};
 use crate::workers::base_directory;
@@ -34,13 +37,16 @@ pub(super) fn run_restore(flags: &RestoreFlags) -> Result<(), ServerError> {
         Some(directory) => directory.clone(),
         None => Config::default_data_dir(&flags.id),
     };
-    let begun = restore(&flags.file, &flags.id, &directory)?;
+    let (begun, is_of_etcd) = restore(&flags.file, &flags.id, &directory)?;
     let BegunAnew {
         membership, revision, ..
     } = &begun;
+    let which = match is_of_etcd {
+        true => "as in etcd. Restart the clients that have seen a later revision",
+        false => "higher than any revision the old cluster can have reached",
+    };
     tell(format_args!(
-        "{} is now the only member of the new cluster {}, history epoch {}, at revision {revision}, higher \
-         than any revision the old cluster can have reached.",
+        "{} is now the only member of the new cluster {}, history epoch {}, at revision {revision}, {which}.",
         flags.id, membership.cluster, membership.epoch
     ));
     tell(format_args!(
@@ -52,12 +58,66 @@ pub(super) fn run_restore(flags: &RestoreFlags) -> Result<(), ServerError> {
     Ok(())
 }
 
-fn restore(file: &Path, id: &str, directory: &Path) -> Result<BegunAnew, ServerError> {
+/// Returns the new cluster, and whether the file is a snapshot of etcd.
+fn restore(file: &Path, id: &str, directory: &Path) -> Result<(BegunAnew, bool), ServerError> {
     let unreadable = |source| ServerError::Backup {
         file: file.to_owned(),
         source,
     };
-    let backup = open_backup(file).map_err(unreadable)?;
+    let config = Config::local(id, directory.to_owned());
+    let mut input = open(file).map_err(unreadable)?;
+    if raftkv_etcd_data::is_database(input.fill_buf().map_err(unreadable)?) {
+        let source = Source::open(file, seekable(input).map_err(unreadable)?)?;
+        let begun = create(&config, |new| {
+            source.load(new, (new.member(), &Roster::default()))
+        })?;
+        return Ok((begun, true));
+    }
+    let backup = BackupFile::open(input).map_err(unreadable)?;
+    let begun = create(&config, |new| {
+        let receiver = Receiver::begin(
+            new.base.clone(),
+            new.disk.clone(),
+            StoreNumber::FIRST,
+            backup.last(),
+        )?;
+        let received = backup.read_into(receiver).map_err(|error| match error {
+            BackupError::File(source) => unreadable(source),
+            BackupError::Store(source) => source.into(),
+        })?;
+        Ok(received.history)
+    })?;
+    Ok((begun, false))
+}
+
+/// The empty files of a new cluster.
+pub(super) struct NewFiles<'a> {
+    pub(super) config: &'a Config,
+    pub(super) disk: &'a RealDisk,
+    pub(super) base: LsmBase,
+    pub(super) successor: Successor,
+}
+
+impl NewFiles<'_> {
+    /// The only member. It corrects its addresses when it starts.
+    pub(super) fn member(&self) -> Member {
+        let config = self.config;
+        Member {
+            name: config.name.clone(),
+            identity: self.successor.identity,
+            address: config.advertise.as_ref().unwrap_or(&config.listen).into(),
+            http: None,
+            voter: true,
+        }
+    }
+}
+
+/// Creates a cluster of one node in the data directory. `fill` writes its state, and returns its history.
+pub(super) fn create(
+    config: &Config,
+    fill: impl FnOnce(&NewFiles<'_>) -> Result<History<RealDisk>, ServerError>,
+) -> Result<BegunAnew, ServerError> {
+    let directory = &config.data_dir;
     etcd_data::check_directory(directory)?;
     let was_there = directory.exists();
     // Checked before the lock file is created: nothing is written to a directory with other data.
@@ -66,11 +126,10 @@ fn restore(file: &Path, id: &str, directory: &Path) -> Result<BegunAnew, ServerE
     }
     let disk = RealDisk::open(directory)?;
     let mark = begin(&disk, directory)?;
-    let restored =
-        fill(backup, &NodeName::from(id), (&disk, directory), mark, unreadable).and_then(|begun| {
-            recovery_mark::remove(&disk)?;
-            Ok(begun)
-        });
+    let restored = fill_and_begin(config, &disk, mark, fill).and_then(|begun| {
+        recovery_mark::remove(&disk)?;
+        Ok(begun)
+    });
     if restored.is_err() {
         // The error is reported, and an incomplete directory would only occupy disk space.
         let _ = clean_up(&disk, directory, was_there);
@@ -79,19 +138,26 @@ fn restore(file: &Path, id: &str, directory: &Path) -> Result<BegunAnew, ServerE
 }
 
 /// Opens a backup; `-` is standard input.
-fn open_backup(path: &Path) -> io::Result<BackupFile<BufReader<File>>> {
+fn open(path: &Path) -> io::Result<BufReader<File>> {
     let file = match path == Path::new("-") {
         true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
         false => File::open(path),
     };
-    let mut file = BufReader::new(file.map_err(|error| match error.kind() {
+    Ok(BufReader::new(file.map_err(|error| match error.kind() {
         io::ErrorKind::PermissionDenied => io::Error::other(format!(
             "{error}; pass the backup of another user on standard input: `restore - < FILE`"
         )),
         _ => error,
-    })?);
-    etcd_data::check_backup(file.fill_buf()?)?;
-    BackupFile::open(file)
+    })?))
+}
+
+/// The whole input as a file that can be read in any order. That of a pipe is copied to a temporary file.
+fn seekable(mut input: BufReader<File>) -> io::Result<File> {
+    if input.get_ref().metadata()?.is_file() {
+        return Ok(input.into_inner());
+    }
+    let mut copy = tempfile::tempfile()?;
+    io::copy(&mut input, &mut copy).map(|_| copy)
 }
 
 fn over_data(directory: &Path) -> ServerError {
@@ -100,7 +166,7 @@ fn over_data(directory: &Path) -> ServerError {
     }
 }
 
-/// Names in the directory, except the lock file and `lost+found`.
+/// Names in the directory, except the lock file, the record of etcd's files and `lost+found`.
 fn names_in(directory: &Path) -> Result<Vec<OsString>, ServerError> {
     let failed = |source| ServerError::RestoreDirectory {
         directory: directory.to_owned(),
@@ -112,7 +178,7 @@ fn names_in(directory: &Path) -> Result<Vec<OsString>, ServerError> {
     };
     let names = entries.map(|entry| entry.map(|entry| entry.file_name()));
     let names: Vec<OsString> = names.collect::<io::Result<_>>().map_err(failed)?;
-    let is_ours = |name: &OsString| name != LOCK_FILE && name != "lost+found";
+    let is_ours = |name: &OsString| name != LOCK_FILE && name != FOUND.name && name != "lost+found";
     Ok(names.into_iter().filter(is_ours).collect())
 }
 
@@ -175,28 +241,31 @@ fn clean_up(disk: &RealDisk, directory: &Path, was_there: bool) -> Result<(), Se
     })
 }
 
-fn fill<R: io::Read>(
-    backup: BackupFile<R>,
-    name: &NodeName,
-    (disk, directory): (&RealDisk, &Path),
+fn fill_and_begin(
+    config: &Config,
+    disk: &RealDisk,
     mark: RecoveryMark,
-    unreadable: impl Fn(io::Error) -> ServerError,
+    fill: impl FnOnce(&NewFiles<'_>) -> Result<History<RealDisk>, ServerError>,
 ) -> Result<BegunAnew, ServerError> {
-    let config = Config::local(&name.0, directory.to_owned());
-    let base = LsmBase::open(&directory.join(base_directory(StoreNumber::FIRST)), &config.base)?;
-    let receiver = Receiver::begin(base, disk.clone(), StoreNumber::FIRST, backup.last())?;
-    let received = backup.read_into(receiver).map_err(|error| match error {
-        BackupError::File(source) => unreadable(source),
-        BackupError::Store(source) => source.into(),
-    })?;
-    make_current(disk, received.store)?;
-    let successor = Successor {
-        cluster: mark.cluster,
-        identity: mark.identity,
+    let directory = &config.data_dir;
+    let new = NewFiles {
+        config,
+        disk,
+        base: LsmBase::open(&directory.join(base_directory(StoreNumber::FIRST)), &config.base)?,
+        successor: Successor {
+            cluster: mark.cluster,
+            identity: mark.identity,
+        },
     };
-    let state = (&received.base, &received.history);
-    recovery::begin_anew((disk, config.log), state, name, successor)
-        .map_err(|error| server_error(directory, error))
+    let history = fill(&new)?;
+    make_current(disk, StoreNumber::FIRST)?;
+    recovery::begin_anew(
+        (disk, config.log),
+        (&new.base, &history),
+        &config.name,
+        new.successor,
+    )
+    .map_err(|error| server_error(directory, error))
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use super::pages::Page;
 use super::reply::Encoding;
 use super::requests::RequestBody;
 use super::{
-    Service, auth, cluster, compaction, concurrency, delete, errors, gzip, kv, lease, members, range, txn,
-    watch, websocket,
+    Service, auth, cluster, compaction, concurrency, delete, errors, gzip, kv, lease, members, range,
+    snapshot, txn, watch, websocket,
 };
 use crate::access::{Caller, Login};
 use crate::metrics::MethodName;
@@ -70,6 +70,7 @@ methods! {
         Defragment ["maintenance/defragment"] unary cluster::defragment;
         Hash ["maintenance/hash"] unary cluster::hash_latest;
         HashKV ["maintenance/hashkv"] unary cluster::hash;
+        Snapshot ["maintenance/snapshot"] server_stream snapshot::stream;
         MoveLeader ["maintenance/transfer-leadership"] unary cluster::move_leader;
     }
     "etcdserverpb.Auth" {
@@ -109,13 +110,10 @@ methods! {
 }
 
 /// Advice for methods that are not served, by a word in their path.
-const REPLACEMENTS: [(&str, &str); 2] = [
-    ("snapshot", "use `kvctl backup FILE`"),
-    (
-        "downgrade",
-        "restart the nodes one by one with the former version, and check `kvctl status`",
-    ),
-];
+const REPLACEMENTS: [(&str, &str); 1] = [(
+    "downgrade",
+    "restart the nodes one by one with the former version, and check `kvctl status`",
+)];
 
 fn not_served(path: &str) -> Status {
     let lower_case = path.to_ascii_lowercase();

@@ -15,6 +15,7 @@
 //! concurrency.rs  locks and elections                ending.rs   deadlines, and the stop of the node
 //! compaction.rs   Compact                            delete.rs   DeleteRange
 //! auth.rs         users, roles and logins            members.rs  the list of members, and its changes
+//! snapshot.rs     Snapshot, in etcd's format
 //! ```
 //! gRPC and the JSON gateway differ mainly in `requests.rs` and `reply.rs`. All of it runs on the HTTP thread.
 
@@ -39,6 +40,7 @@ mod reply;
 mod requests;
 mod select;
 mod session;
+mod snapshot;
 mod txn;
 mod watch;
 mod websocket;
@@ -48,6 +50,7 @@ pub(crate) use methods::Route;
 use raftkv_etcd::VERSION;
 pub(crate) use reply::EndsWithClient;
 pub(crate) use session::{Service, Settings};
+pub(crate) use txn::encode_write;
 pub(crate) use websocket::{AfterUpgrade, is_upgrade};
 
 /// [`VERSION`] without its patch level.

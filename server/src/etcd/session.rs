@@ -16,7 +16,7 @@ use super::{Result, errors, lease};
 use crate::access::{Admitted, Login};
 use crate::config::LimitFlags;
 use crate::metrics::{CallCounts, Statistics};
-use crate::runtime::{Absence, MemoryBudget, NodeHandle, Stop};
+use crate::runtime::{Absence, MemoryBudget, NodeHandle, Scratch, Stop};
 
 /// Pages that are read at the same time: half of the node's limit. Further ones wait, where the node would
 /// refuse them.
@@ -24,6 +24,9 @@ const CONCURRENT_PAGES: usize = 32;
 
 /// Sorted or filtered responses to `RangeStream` that are sent at the same time.
 const CONCURRENT_LARGE_RANGES: usize = 4;
+
+/// Snapshots that are prepared or sent at the same time. Each has a copy of all records on disk.
+const CONCURRENT_SNAPSHOTS: usize = 2;
 
 /// Pause before a failed request is repeated.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -41,6 +44,7 @@ pub(crate) struct Settings {
     /// The step of the stop in which the node still serves.
     pub(crate) stop: Stop,
     pub(crate) memory: MemoryBudget,
+    pub(crate) scratch: Scratch,
 }
 
 /// The state that all calls share.
@@ -50,6 +54,7 @@ pub(crate) struct Service {
     pub(super) settings: Settings,
     pub(super) pages: Semaphore,
     pub(super) large_ranges: Arc<Semaphore>,
+    pub(super) snapshots: Arc<Semaphore>,
     pub(super) key_counts: KeyCounts,
     pub(super) calls: CallCounts,
 }
@@ -61,6 +66,7 @@ impl Service {
             settings,
             pages: Semaphore::new(CONCURRENT_PAGES),
             large_ranges: Semaphore::new(CONCURRENT_LARGE_RANGES).into(),
+            snapshots: Semaphore::new(CONCURRENT_SNAPSHOTS).into(),
             key_counts: KeyCounts::default(),
             calls,
         }

@@ -50,6 +50,7 @@ impl Services {
             endless_answers: api.watches.clone(),
             stop: stop.clone(),
             memory: memory.clone(),
+            scratch: api.undo_plans.scratch.clone(),
         };
         Services {
             etcd: Arc::new(etcd::Service::new(

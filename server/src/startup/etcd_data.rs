@@ -7,13 +7,6 @@ use std::path::{Path, PathBuf};
 use crate::config::ETCD_SUBDIRECTORY;
 use crate::disk::DataDirectoryError;
 
-const MIGRATION: &str = "run etcd on this data, start raftkv with an empty --data-dir, and copy the keys with \
-                         `kvctl migrate --from-etcd HOST:PORT`";
-
-/// Magic number of a bbolt file, which follows the header of its first page.
-const BOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
-const BOLT_PAGE_HEADER_BYTES: usize = 16;
-
 /// Refuses a directory with data of etcd. One that also has a log of raftkv causes only a warning, because
 /// versions before 0.3 started in such directories.
 pub(crate) fn check_directory(directory: &Path) -> Result<(), DataDirectoryError> {
@@ -21,7 +14,8 @@ pub(crate) fn check_directory(directory: &Path) -> Result<(), DataDirectoryError
         return Ok(());
     };
     let problem = format!(
-        "{} holds data of etcd, which raftkv can not read: {MIGRATION}",
+        "{} holds data of etcd: import it with `server etcd` and the flags of that etcd, or with `server restore` \
+         and a snapshot",
         found.display()
     );
     if has_file(directory, "raftlog") {
@@ -50,16 +44,6 @@ pub(super) fn check_subdirectory(directory: &Path) -> Result<(), DataDirectoryEr
         path: directory.to_owned(),
         source: io::Error::other(problem),
     })
-}
-
-/// Refuses a backup that begins like a snapshot of etcd.
-pub(crate) fn check_backup(beginning: &[u8]) -> io::Result<()> {
-    match beginning.get(BOLT_PAGE_HEADER_BYTES..) {
-        Some(rest) if rest.starts_with(&BOLT_MAGIC) => Err(io::Error::other(format!(
-            "it is a snapshot of etcd: unpack it with `etcdutl snapshot restore`, {MIGRATION}"
-        ))),
-        _ => Ok(()),
-    }
 }
 
 /// Finds etcd's directory `member` at, in or two levels below `directory` (Debian uses `default/member`).

@@ -62,7 +62,7 @@ fn address_of(listener: Option<&TcpListener>) -> Result<Option<SocketAddr>, Serv
     address.map_err(ServerError::Threads)
 }
 
-pub(super) fn bind(flag: &'static str, address: &HostPort) -> Result<TcpListener, ServerError> {
+pub(crate) fn bind(flag: &'static str, address: &HostPort) -> Result<TcpListener, ServerError> {
     listen(address).map_err(|source| {
         let address = address.clone();
         match source.kind() {

@@ -13,7 +13,7 @@
 //! ```
 
 pub(crate) mod etcd_data;
-mod listeners;
+pub(crate) mod listeners;
 mod more_listeners;
 mod node_thread;
 pub(crate) mod recovery_mark;

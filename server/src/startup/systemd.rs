@@ -50,6 +50,15 @@ pub(super) async fn report(node: EventQueue) {
     }
 }
 
+/// Reports a step of a long start, and asks for another minute.
+pub(crate) fn report_progress(step: &str) {
+    // The start does not depend on this message.
+    let _ = sd_notify::notify(&[
+        NotifyState::Status(step),
+        NotifyState::ExtendTimeoutUsec(60_000_000),
+    ]);
+}
+
 /// Reports the beginning of a graceful stop.
 pub(super) fn report_stop() {
     // The stop does not depend on this message.

@@ -2,25 +2,30 @@
 
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::{
     Availability, Foreign, FrameDecoder, FrameError, HandshakeReply, Hello, KNOWN_FEATURES, Listener, NodeId,
     PROTOCOL_VERSIONS, Proof, ProtocolError, Rejection, RejectionCode, RuleSource, Speaker, Welcome,
-    decode_handshake_reply, decode_hello, encode_handshake_reply, encode_hello, negotiate,
+    decode_handshake_reply, decode_hello, encode_handshake_reply, encode_hello, negotiate, write_frame,
 };
 use raftkv_tls::Stream;
 use thiserror::Error;
+use tokio::net::TcpStream;
 use tokio_util::codec::Decoder;
 
-use super::inquire;
 use super::node_context::{NodeContext, Open};
 use super::socket::{Read, ReadBuffer};
+use super::{Tls, inquire};
 use crate::access::{Caller, Login, NodeAccess, Standing};
 
 /// Additional bytes allowed in a client's frame beside the command. So a command slightly over the limit is
 /// still decoded, and refused with an answer instead of a closed connection.
 const FRAME_SLACK_BYTES: usize = 4 << 10;
+
+/// The refusal of [`refuse_while_importing`].
+pub(super) const IMPORTING: RejectionCode = RejectionCode::Other(8);
 
 /// Failures of a handshake.
 #[derive(Debug, Error)]
@@ -207,14 +212,48 @@ pub(super) async fn send_hello(
     hello: &Hello,
     max_frame_bytes: usize,
 ) -> Result<(Welcome, Incoming), HandshakeError> {
+    match exchange(stream, hello, max_frame_bytes).await? {
+        (HandshakeReply::Welcome(welcome), incoming) => Ok((welcome, incoming)),
+        (HandshakeReply::Rejection(rejection), _) => Err(rejection.into()),
+    }
+}
+
+/// Sends the hello, and returns the reply.
+pub(super) async fn exchange(
+    stream: &Stream,
+    hello: &Hello,
+    max_frame_bytes: usize,
+) -> Result<(HandshakeReply, Incoming), HandshakeError> {
     let mut frame = BytesMut::new();
     encode_hello(&mut frame, hello);
     stream.write_all(&frame).await?;
     let mut incoming = Incoming::new(max_frame_bytes);
-    match decode_handshake_reply(&incoming.first_frame(stream).await?)? {
-        HandshakeReply::Welcome(welcome) => Ok((welcome, incoming)),
-        HandshakeReply::Rejection(rejection) => Err(rejection.into()),
-    }
+    Ok((
+        decode_handshake_reply(&incoming.first_frame(stream).await?)?,
+        incoming,
+    ))
+}
+
+/// Handshake of a node that waits for the import of etcd's data: refuses the hello, and sends `report` in a
+/// further frame.
+pub(crate) async fn refuse_while_importing(
+    tcp: TcpStream,
+    tls: Option<Arc<Tls>>,
+    report: Bytes,
+) -> Result<(), HandshakeError> {
+    let stream = match tls {
+        None => Stream::from(tcp),
+        Some(tls) => tls.node().accept(tcp).await?,
+    };
+    decode_hello(&Incoming::new(0).first_frame(&stream).await?)?;
+    let rejection = Rejection {
+        code: IMPORTING,
+        message: "this node waits for the other members of its etcd cluster; its log names them".to_owned(),
+    };
+    let mut reply = BytesMut::new();
+    encode_handshake_reply(&mut reply, &HandshakeReply::Rejection(rejection));
+    write_frame(&mut reply, |body| body.extend_from_slice(&report));
+    Ok(stream.write_all(&reply).await?)
 }
 
 /// Does the other side speak HTTP?

@@ -5,15 +5,15 @@
 
 use std::io;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use raftkv_protocol::{
-    Address, Answer, ClusterId, ConnectionContext, Hello, Member, NodeId, Request, RequestId, Speaker,
-    Status, decode_response, encode_request,
+    Address, Answer, ClusterId, ConnectionContext, HandshakeReply, Hello, Member, NodeId, Request, RequestId,
+    Speaker, Status, Welcome, decode_response, encode_request,
 };
 use raftkv_tls::{Addresses, Stream};
 use tokio::net::TcpStream;
 
-use super::handshake::{self, closed, invalid};
+use super::handshake::{self, Incoming, closed, invalid};
 use super::socket::{self, Read};
 use super::tls::Tls;
 
@@ -50,18 +50,51 @@ pub(super) async fn status_at(
     // Not as a peer: the end of a peer's connection means that its process has ended.
     let hello = Hello::new(Speaker::Client, cluster, None);
     let greeted = handshake::send_hello(&stream, &hello, MAX_ANSWER_BYTES).await;
-    let (welcome, mut incoming) = greeted.map_err(io::Error::other)?;
+    status_on(&stream, greeted.map_err(io::Error::other)?).await
+}
+
+/// The answer of a node that may be waiting for the import of etcd's data.
+pub(crate) enum Greeting {
+    Status(Box<Status>),
+    /// The report that it has passed to [`handshake::refuse_while_importing`].
+    Importing(Bytes),
+}
+
+/// Asks the node at an address for its status, or for its report. The caller limits the time.
+pub(crate) async fn greet(address: &Address, tls: Option<&Tls>) -> io::Result<Greeting> {
+    let stream = connect(address, tls).await?;
+    let hello = Hello::new(Speaker::Client, None, None);
+    let replied = handshake::exchange(&stream, &hello, MAX_ANSWER_BYTES).await;
+    match replied.map_err(io::Error::other)? {
+        (HandshakeReply::Welcome(welcome), incoming) => {
+            Ok(Greeting::Status(status_on(&stream, (welcome, incoming)).await?.1))
+        }
+        (HandshakeReply::Rejection(rejection), mut incoming) if rejection.code == handshake::IMPORTING => {
+            Ok(Greeting::Importing(next_frame(&stream, &mut incoming).await?))
+        }
+        (HandshakeReply::Rejection(rejection), _) => Err(io::Error::other(rejection)),
+    }
+}
+
+async fn next_frame(stream: &Stream, incoming: &mut Incoming) -> io::Result<Bytes> {
+    loop {
+        if let Some(frame) = incoming.next_frame()? {
+            return Ok(frame);
+        }
+        if let Read::End = incoming.buffer.fill(stream).await? {
+            return Err(closed());
+        }
+    }
+}
+
+async fn status_on(
+    stream: &Stream,
+    (welcome, mut incoming): (Welcome, Incoming),
+) -> io::Result<(NodeId, Box<Status>)> {
     let mut request = BytesMut::new();
     encode_request(&mut request, RequestId(1), STATUS_TIMEOUT_MS, &Request::Status);
     stream.write_all(&request).await?;
-    let frame = loop {
-        if let Some(frame) = incoming.next_frame()? {
-            break frame;
-        }
-        if let Read::End = incoming.buffer.fill(&stream).await? {
-            return Err(closed());
-        }
-    };
+    let frame = next_frame(stream, &mut incoming).await?;
     let (_, response) = decode_response(frame, &ConnectionContext::from(&welcome)).map_err(invalid)?;
     match response.outcome.map_err(io::Error::other)? {
         Answer::Status(status) => Ok((welcome.node, status)),

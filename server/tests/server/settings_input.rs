@@ -80,7 +80,7 @@ fn no_command_uses_a_directory_of_etcd() {
                 &directory,
                 &format!("./raftkv {command} --data-dir etcd"),
                 1,
-                "kvctl migrate",
+                "import it with `raftkv etcd`",
             );
             assert_eq!(fs::read_dir(&data).expect("a directory").count(), 1);
         }
@@ -102,7 +102,7 @@ fn own_data_beside_that_of_etcd_opens_with_a_warning() {
 }
 
 #[test]
-fn a_restore_reads_standard_input_and_names_a_snapshot_of_etcd() {
+fn a_restore_reads_standard_input_and_names_a_cut_snapshot_of_etcd() {
     let directory = installation();
     write(
         directory.path(),
@@ -113,7 +113,7 @@ fn a_restore_reads_standard_input_and_names_a_snapshot_of_etcd() {
         &directory,
         "./raftkv restore etcd.db --id n1",
         1,
-        "snapshot of etcd",
+        "it ends within a page",
     );
     write(directory.path(), "backup", backup());
     assert_runs(

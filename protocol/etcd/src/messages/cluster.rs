@@ -76,6 +76,12 @@ messages! {
         int64 compact_revision = 3;
         int64 hash_revision = 4;
     }
+    /// A part of a snapshot. The last one has its checksum.
+    SnapshotResponse {
+        uint64 remaining_bytes = 2;
+        bytes blob = 3;
+        string version = 4;
+    }
     /// Transfers leadership.
     MoveLeaderRequest {
         uint64 target_id = 1 as "targetID";

@@ -80,7 +80,11 @@ fn a_backup_is_restored_into_whatever_is_an_empty_directory() {
 fn two_restores_of_one_backup_begin_two_histories() {
     let (elsewhere, place) = two_directories();
     let file = backup(elsewhere.path());
-    let restored = |name: &str| restore(&file, "r1", &place.path().join(name)).expect("a whole backup");
+    let restored = |name: &str| {
+        restore(&file, "r1", &place.path().join(name))
+            .expect("a whole backup")
+            .0
+    };
     let (one, other) = (restored("one"), restored("other"));
     assert_ne!(one.membership.epoch, other.membership.epoch);
     assert_ne!(

@@ -8,6 +8,7 @@ mod omitted;
 mod read;
 mod responses;
 
+use bytes::Bytes;
 use raftkv_etcd::Code;
 use raftkv_etcd::messages::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, ResponseOp, TxnRequest,
@@ -116,6 +117,15 @@ async fn write(session: &Session, request: &TxnRequest) -> Result<TxnResponse> {
         header,
         ..responses.of(request, result).await?
     })
+}
+
+/// Translates a write that etcd has checked into the transaction of a `Command::EtcdTxn`.
+pub(crate) fn encode_write(op: RequestOp) -> Option<Bytes> {
+    let request = TxnRequest {
+        success: vec![op],
+        ..TxnRequest::default()
+    };
+    Encoder::new(Dialect::Etcd).txn(&request).ok()
 }
 
 /// Runs a native transaction.

@@ -16,20 +16,18 @@ use raftkv_protocol::{
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
+use crate::runtime::Scratch;
+
 /// Maximum number of plans of a node.
 const MAX_PLANS: usize = 8;
 
 /// Time after which an unused plan is deleted.
 const MAX_IDLE: Duration = Duration::from_secs(600);
 
-/// Free space that a plan leaves above the reserve of the disk, in bytes. It exceeds the largest page.
-const MARGIN_BYTES: u64 = 16 << 20;
-
 /// All plans of a node.
 #[derive(Debug)]
 pub(crate) struct UndoPlans {
-    directory: PathBuf,
-    reserve_bytes: u64,
+    pub(crate) scratch: Scratch,
     places: Arc<Semaphore>,
     complete: Mutex<Vec<Arc<Plan>>>,
 }
@@ -59,8 +57,10 @@ impl UndoPlans {
     /// Plans are stored in `directory`, and leave `reserve_bytes` of its disk free.
     pub(crate) fn new(directory: PathBuf, reserve_bytes: u64) -> Arc<UndoPlans> {
         Arc::new(UndoPlans {
-            directory,
-            reserve_bytes,
+            scratch: Scratch {
+                directory,
+                reserve_bytes,
+            },
             places: Arc::new(Semaphore::new(MAX_PLANS)),
             complete: Mutex::default(),
         })
@@ -76,8 +76,8 @@ impl UndoPlans {
             );
             Failure::new(ErrorCode::Overloaded, message)
         })?;
-        let (directory, span) = (self.directory.clone(), subject.span.clone());
-        let pages = blocking(move || UndoPlan::open(tempfile::tempfile_in(directory)?, None, &span)).await?;
+        let (scratch, span) = (self.scratch.clone(), subject.span.clone());
+        let pages = blocking(move || UndoPlan::open(scratch.create()?, None, &span)).await?;
         Ok(Plan {
             subject,
             epoch,
@@ -102,13 +102,9 @@ impl UndoPlans {
         for newer in page.differences.iter_mut().flat_map(|one| &mut one.change.record) {
             newer.value.clear();
         }
-        let needed_bytes = self.reserve_bytes.saturating_add(MARGIN_BYTES);
+        let scratch = self.scratch.clone();
         blocking(move || {
-            let disk = rustix::fs::fstatvfs(lock(&plan.pages).storage())?;
-            // A file system without blocks has no limit of its own.
-            if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < needed_bytes {
-                return Err(io::Error::other("its disk is nearly full"));
-            }
+            scratch.check_room()?;
             lock(&plan.pages).push(&page, plan.age_ms())?;
             Ok(plan)
         })

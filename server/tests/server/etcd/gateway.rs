@@ -41,7 +41,6 @@ fn errors_name_the_cause_or_the_command_to_use() {
             "key: expected bytes in base64",
         ),
         ("/v3/kv/put", "", 400, "etcdserver: key is not provided"),
-        ("/v3/maintenance/snapshot", "{}", 501, "kvctl backup"),
         ("/v3/cluster/member/add", "{}", 400, "member URLs are invalid"),
         ("/v3/auth/user/add", "{}", 400, "etcdserver: user name is empty"),
     ] {

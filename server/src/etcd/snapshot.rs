@@ -1,0 +1,197 @@
+//! `Snapshot`: a backup of the node, converted to the format of etcd.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufWriter, Write};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{self, Stream, TryStreamExt};
+use raftkv_etcd::Code;
+use raftkv_etcd::messages::{Empty, KeyValue, SnapshotResponse};
+use raftkv_etcd_data::{SnapshotContent, SnapshotRecords};
+use raftkv_protocol::{
+    self as native, Answer, BackupPiece, BackupRequest, ImportedUser, LeaseId, Request, Role,
+};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+
+use super::session::Session;
+use super::{CLUSTER_VERSION, Result, errors, records};
+use crate::replica::place_after_history;
+use crate::runtime::Scratch;
+use crate::store::snapshot::Contents;
+
+/// Time-out of a piece of the backup. The first one waits until the node has flushed its memory to disk.
+const PIECE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Maximum size of the data in a response.
+const BLOB_BYTES: usize = 256 << 10;
+
+pub(super) fn stream(session: Session, _: Empty) -> impl Stream<Item = Result<SnapshotResponse>> {
+    let begin = async move {
+        session.check_administrator()?;
+        let permit = session
+            .service
+            .snapshots
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| {
+                errors::own(
+                    Code::Unavailable,
+                    "this node sends as many snapshots as it can: retry later, or use another node",
+                )
+            })?;
+        let conversion = read_backup(&session).await?;
+        let (sender, responses) = mpsc::channel(2);
+        spawn_blocking(move || {
+            if let Err(error) = conversion.write(&sender) {
+                // Fails if the client has gone.
+                drop(sender.blocking_send(Err(failed(&error))));
+            }
+            drop(permit);
+        });
+        Result::Ok(stream::unfold(responses, |mut responses| async {
+            Some((responses.recv().await?, responses))
+        }))
+    };
+    stream::once(begin).try_flatten()
+}
+
+async fn read_backup(session: &Session) -> Result<Conversion> {
+    let mut next = piece(session, BackupRequest::Begin).await?.next;
+    let scratch = session.service.settings.scratch.clone();
+    let mut conversion = blocking(move || Conversion::new(scratch)).await?;
+    while let Some(place) = next {
+        if conversion.contents.is_complete() {
+            // The last piece closes the backup.
+            piece(session, BackupRequest::Continue(place_after_history(&place))).await?;
+            break;
+        }
+        let piece = piece(session, BackupRequest::Continue(place)).await?;
+        next = piece.next;
+        conversion = blocking(move || conversion.add(piece.bytes).map(|()| conversion)).await?;
+    }
+    Ok(conversion)
+}
+
+async fn piece(session: &Session, request: BackupRequest) -> Result<BackupPiece> {
+    let request = session.admit(Request::Backup(request))?;
+    let response = session.service.node.call(request, PIECE_TIMEOUT).await;
+    match response
+        .and_then(|response| response.outcome)
+        .map_err(errors::of_read)?
+    {
+        Answer::Backup(piece) => Ok(piece),
+        other => Err(errors::unexpected(&other)),
+    }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T> {
+    let done = spawn_blocking(work).await.map_err(|_| errors::defect())?;
+    done.map_err(|error| failed(&error))
+}
+
+fn failed(error: &io::Error) -> raftkv_etcd::Status {
+    let message = format!("this node cannot prepare a snapshot: {error}; use another node");
+    errors::own(Code::Unavailable, &message)
+}
+
+/// A backup that is being converted.
+struct Conversion {
+    scratch: Scratch,
+    contents: Contents,
+    records: SnapshotRecords,
+    /// In etcd a key expires only with a lease. These are the new leases, by the second of log time at which
+    /// their keys expire.
+    invented: BTreeMap<u64, LeaseId>,
+}
+
+impl Conversion {
+    fn new(scratch: Scratch) -> io::Result<Conversion> {
+        Ok(Conversion {
+            records: SnapshotRecords::new(scratch.create()?),
+            scratch,
+            contents: Contents::default(),
+            invented: BTreeMap::new(),
+        })
+    }
+
+    fn add(&mut self, part: Bytes) -> io::Result<()> {
+        self.scratch.check_room()?;
+        for (key, stored) in self.contents.read(part).map_err(io::Error::other)? {
+            let record = stored.record().expect("a flushed record is complete");
+            let invented = stored.deadline_us.map(|deadline_us| {
+                let lease = self.invented.entry(deadline_us.div_ceil(1_000_000));
+                *lease.or_insert_with(|| LeaseId(fastrand::u64(1..1 << 63)))
+            });
+            let kv = records::key_value(native::KeyValue { key, record });
+            self.records.add(&KeyValue {
+                lease: invented.map_or(kv.lease, |id| id.0.cast_signed()),
+                ..kv
+            })?;
+        }
+        Ok(())
+    }
+
+    fn write(self, sender: &mpsc::Sender<Result<SnapshotResponse>>) -> io::Result<()> {
+        let (state, tables) = self.contents.finish().map_err(io::Error::other)?;
+        let mut content = SnapshotContent::default();
+        content.revision = state.revision;
+        content.leases = tables.leases().map(|(id, ttl_ms, _)| (id, ttl_ms)).collect();
+        for (second, id) in self.invented {
+            let ttl_ms = (second * 1000).saturating_sub(state.log_time_us / 1000).max(1);
+            if content.leases.insert(id, ttl_ms).is_some() {
+                return Err(io::Error::other("a random lease id is in use"));
+            }
+        }
+        let auth = tables.auth();
+        (content.is_auth_enabled, content.auth_revision) = (auth.is_enabled(), auth.revision());
+        for (name, user) in auth.users() {
+            content.users.users.push(ImportedUser {
+                name: name.to_owned(),
+                password: user.password.clone(),
+                roles: user.roles.clone(),
+            });
+        }
+        let roles = auth
+            .roles()
+            .map(|(name, permissions)| Role::new(name.to_owned(), permissions.to_vec()));
+        content.users.roles = roles.collect();
+        self.records.write(&content, |remaining_bytes| {
+            BufWriter::with_capacity(
+                BLOB_BYTES,
+                Responses {
+                    sender,
+                    remaining_bytes,
+                },
+            )
+        })
+    }
+}
+
+/// Sends each write as a response, and waits while the client does not read.
+struct Responses<'a> {
+    sender: &'a mpsc::Sender<Result<SnapshotResponse>>,
+    remaining_bytes: u64,
+}
+
+impl Write for Responses<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let blob = Bytes::copy_from_slice(&bytes[..bytes.len().min(BLOB_BYTES)]);
+        let count = blob.len();
+        self.remaining_bytes = self.remaining_bytes.saturating_sub(count as u64);
+        let response = SnapshotResponse {
+            remaining_bytes: self.remaining_bytes,
+            blob,
+            version: CLUSTER_VERSION.to_owned(),
+        };
+        self.sender
+            .blocking_send(Ok(response))
+            .map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
