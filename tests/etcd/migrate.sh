@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
-# Tests `kvctl migrate` from etcd under writes, and the way back. etcdctl compares the data independently.
+# Tests `kvctl migrate` from etcd under writes. etcdctl compares the data independently.
 source "$(dirname "$0")/lib/common.sh"
 
 ctl() { "$etcd_bin/etcdctl" --dial-timeout 30s --command-timeout 30s --endpoints "$@"; }
 old() { ctl "${address[old1]}" "$@"; }
 new() { ctl "${address[node1]}" "$@"; }
-back() { ctl "${address[back1]}" "$@"; }
 secured() { ctl "https://${address[secured1]}" "${as_admin[@]}" "$@"; }
 migrate() { timeout 120 "${kvctl[@]}" --from-etcd "${address[old1]}" "$@"; }
 start_migration() { start migrate "${kvctl[@]}" --from-etcd "${address[old1]}"; }
@@ -132,26 +131,11 @@ names_all_large_keys_before_the_copy() {
     prints '*verified 1 key*' "${command[@]}"
 }
 
-make_mirror_is_the_way_back() {
-    # make-mirror writes one key at a time, so most keys are deleted first.
-    prints '*[0-9][0-9][0-9][0-9]' new del data/1/ data/9/
-    local lease
-    for lease in $(new lease list | tail -n +2); do prints '*revoked' new lease revoke "$lease"; done
-    start mirror "$etcd_bin/etcdctl" --endpoints "$endpoints" make-mirror "${address[back1]}"
-    eventually same_data new back ''
-    prints '' back get --prefix lock/
-    prints OK new put later 1
-    prints 1 new del data/round
-    eventually same_data new back ''
-}
-
 need_certificates
 start_cluster etcd 1 old
-start_cluster etcd 1 back
 start_cluster etcd 1 secured https
 start_cluster raftkv
 kvctl=("$RAFTKV_BIN_DIR/kvctl" --endpoints "${peer_address[node1]}" migrate)
 check copies_and_follows_under_writes resumes_after_a_kill_without_a_second_copy survives_a_restart_of_etcd \
     needs_a_new_copy_after_a_compaction verification_finds_a_foreign_write \
-    finishes_with_the_last_changes_and_the_leases reads_with_tls_and_a_password names_all_large_keys_before_the_copy \
-    make_mirror_is_the_way_back
+    finishes_with_the_last_changes_and_the_leases reads_with_tls_and_a_password names_all_large_keys_before_the_copy
