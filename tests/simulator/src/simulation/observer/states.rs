@@ -243,8 +243,8 @@ impl Observer {
         Ok(state)
     }
 
-    /// Checks leases with their attached keys, sessions with their answers, and idempotency keys, as of one
-    /// entry.
+    /// Checks leases with their attached keys, sessions with their answers, users and idempotency keys, as of
+    /// one entry.
     fn check_tenure(&self, index: u64, revision: u64, tables: &Tables) -> Result<(), String> {
         let leases = self.model.leases_at(index);
         let leases = leases.map(|(id, lease)| (*id, lease.ttl_ms, lease.deadline_us));
@@ -270,6 +270,12 @@ impl Observer {
             (id, deadline_us, reported.collect())
         });
         are_same("the sessions in the LSM store", found, sessions)?;
+        let users = [super::model::Listed::of(tables.auth())].into_iter();
+        are_same(
+            "the users in the LSM store",
+            users,
+            [self.model.users_at(index)].into_iter(),
+        )?;
         let names = self.model.names_at(index);
         let names = names.map(|(at, named)| (*at, named.name.clone(), named.outcome.clone()));
         let found = tables.remembered();

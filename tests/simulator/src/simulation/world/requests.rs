@@ -14,7 +14,7 @@ impl World {
         &mut self,
         to: usize,
         waiting: Waiting,
-        request: Request,
+        mut request: Request,
         patience_us: Micros,
     ) -> Option<()> {
         if self.machines[to].is_left_out {
@@ -28,6 +28,17 @@ impl World {
             | Waiting::Backup(_) => Hop::First,
             Waiting::Node { .. } => Hop::Last,
         };
+        let store = self.machines[to]
+            .process
+            .as_ref()
+            .and_then(|process| process.node.store());
+        if let Some(store) = store.filter(|_| hop == Hop::First) {
+            let call = match waiting {
+                Waiting::Tenant(call) => Some(call),
+                _ => None,
+            };
+            super::tenants::users::admit(&mut request, store.auth(), call);
+        }
         let local = self.machines[to].clock.local(self.now);
         let deadline = local.after(Duration::from_micros(patience_us));
         let id = self.machines[to].process_id()?;

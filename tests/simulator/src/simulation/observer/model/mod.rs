@@ -8,24 +8,28 @@
 //! txn.rs      transactions
 //! history.rs  compactions, and watches that must resume
 //! tenure.rs   leases, sessions and idempotency keys
+//! users.rs    users, roles, tokens and guards
 //! ```
 
 mod history;
 mod tenure;
 mod txn;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 use raftkv_protocol::{
     Answer, Command, Condition, Dialect, ErrorCode, KeySpan, LeaseId, Record, Revision, SessionId,
-    decode_command,
+    decode_command, split_guard,
 };
 use raftkv_raft::{Entry, EntryKind, Stamp};
 
 use self::history::Trims;
 use self::tenure::Versions;
 pub(super) use self::tenure::{Lease, Named, Session};
+pub(super) use self::users::Listed;
+use self::users::Users;
 use super::Attempt;
 use crate::simulation::queue::Micros;
 use crate::simulation::random::mix_bytes;
@@ -44,6 +48,8 @@ pub(crate) struct ProposalId {
 
 impl ProposalId {
     pub(crate) fn of(command: &[u8], stamp: &Stamp) -> ProposalId {
+        // Each node puts its own guard before the command.
+        let command = split_guard(command).map_or(command, |(_, command)| command);
         ProposalId {
             command: mix_bytes(0, command),
             session: stamp.session,
@@ -124,6 +130,7 @@ pub(super) struct Model {
     sessions: Versions<SessionId, Session>,
     /// Idempotency keys, by the index of the executed entry.
     names: Versions<u64, Named>,
+    users: Versions<(), Users>,
     done: HashMap<ProposalId, Vec<Done>>,
     /// Moment of the entry that is being applied.
     moment: Moment,
@@ -145,6 +152,7 @@ impl Model {
             leases: Versions::default(),
             sessions: Versions::default(),
             names: Versions::default(),
+            users: Versions::default(),
             done: HashMap::new(),
             moment: Moment {
                 term: 0,
@@ -218,6 +226,7 @@ impl Model {
                 idempotency_key,
                 command,
             } => return self.execute_named(idempotency_key, command),
+            Command::Auth(ref change) => self.change_users(change),
             Command::GrantLease { id, ttl_ms } => self.grant_lease(id, ttl_ms),
             Command::RenewLeases { ref ids } => self.renew_leases(ids),
             Command::RevokeLease { id } => self.revoke_lease(id),
@@ -233,8 +242,7 @@ impl Model {
                 self.oldest_kept = self.oldest_kept.max(oldest.0.min(self.revision));
                 return None;
             }
-            Command::Auth(_)
-            | Command::Replay(_)
+            Command::Replay(_)
             | Command::Tick
             | Command::WallTime { .. }
             | Command::Authors { .. }

@@ -146,6 +146,7 @@ impl Model {
 
     /// Executes the command of an entry as a write of the session in its stamp.
     pub(super) fn execute_entry(&mut self, entry: &Entry, command: &Command<'_>) -> Option<Outcome> {
+        self.passes_guard(entry, command).then_some(())?;
         let stamp = &entry.stamp;
         if stamp.session == 0 {
             return self.execute(command);

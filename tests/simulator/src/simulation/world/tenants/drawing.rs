@@ -5,7 +5,7 @@ use raftkv_protocol::{
 };
 
 use super::commands::{Material, checked, number_key, text_key};
-use super::{Attempt, Call, Sent, World};
+use super::{Attempt, Call, Sent, World, users};
 
 impl World {
     /// Builds the request of a call; `None` if the tenant has nothing to ask about.
@@ -27,7 +27,10 @@ impl World {
         // An import needs cluster version 2. Most runs have none, because it ends the history that they check.
         let plan = &self.scenario.plan;
         let may_import = plan.upgrade_pause_us == 0 && plan.seed % 4 == 3;
+        // Users need it as well. Writes under changing rights often fail, so most runs have none.
+        let has_users = plan.upgrade_pause_us == 0 && plan.seed % 4 == 1;
         let command = match call {
+            Call::Transact { draw } if has_users && draw % 3 > 0 => users::change(draw),
             Call::Transact { draw } => material.transact(draw, may_import, plan.upgrade_pause_us == 0),
             Call::Increment { key } => material.increment(key),
             Call::Put { key } => material.put(key),
@@ -91,7 +94,7 @@ impl World {
         let Some(session) = &mut self.tenants.tenants[tenant].session else {
             return command;
         };
-        if is_about_sessions {
+        if is_about_sessions || command.changes_users() {
             return command;
         }
         let sequence = session.next;

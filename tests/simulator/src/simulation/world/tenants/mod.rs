@@ -8,10 +8,12 @@
 //! ```text
 //! commands.rs  commands of the calls
 //! drawing.rs   requests built from the commands
+//! users.rs     changes of users, and guards
 //! ```
 
 mod commands;
 mod drawing;
+pub(super) mod users;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

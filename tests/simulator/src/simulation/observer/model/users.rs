@@ -1,0 +1,263 @@
+//! Rules for users, roles and tokens, and for the guards of writes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raftkv_core::store::AuthState;
+use raftkv_protocol::{
+    Answer, AuthAnswer, AuthCommand, AuthError, Command, Guard, Password, Permission, PermissionKind, ROOT,
+    split_guard,
+};
+use raftkv_raft::Entry;
+
+use super::{Model, Outcome};
+
+/// The part of the state that clients can read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in super::super) struct Listed {
+    is_enabled: bool,
+    changes: u64,
+    users: BTreeMap<String, (Password, BTreeSet<String>)>,
+    roles: BTreeMap<String, Vec<Permission>>,
+    /// The user of each token.
+    tokens: BTreeMap<String, String>,
+    public: Vec<Permission>,
+}
+
+impl Listed {
+    pub(in super::super) fn of(state: &AuthState) -> Listed {
+        let users = state.users().map(|(name, user)| {
+            let roles = user.roles.iter().cloned().collect();
+            (name.to_owned(), (user.password.clone(), roles))
+        });
+        Listed {
+            is_enabled: state.is_enabled(),
+            changes: state.revision() - 1,
+            users: users.collect(),
+            roles: state
+                .roles()
+                .map(|(name, role)| (name.to_owned(), role.to_vec()))
+                .collect(),
+            tokens: state
+                .tokens()
+                .map(|token| (token.name.clone(), token.user.clone()))
+                .collect(),
+            public: state.public().to_vec(),
+        }
+    }
+}
+
+/// The users, with the auth revisions at which guards end.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Users {
+    listed: Listed,
+    /// Last creation or loss of a right, for each user.
+    narrowed: BTreeMap<String, u64>,
+    token_added: BTreeMap<String, u64>,
+    public_set: u64,
+}
+
+impl Users {
+    /// Executes a command, and returns whether it takes an auth revision.
+    fn execute(&mut self, command: &AuthCommand) -> Result<bool, AuthError> {
+        let before = self.listed.clone();
+        let (listed, next) = (&mut self.listed, before.changes + 2);
+        let holders = |role: &String| {
+            let holders = before.users.iter().filter(|(_, (_, roles))| roles.contains(role));
+            holders.map(|(name, _)| (name.clone(), next)).collect::<Vec<_>>()
+        };
+        let keep_root = |is_root: bool| match is_root && before.is_enabled {
+            true => Err(AuthError::RootNeeded),
+            false => Ok(()),
+        };
+        match command {
+            AuthCommand::Enable(_) => {
+                let (_, roles) = listed.users.get(ROOT).ok_or(AuthError::RootUserMissing)?;
+                roles.get(ROOT).ok_or(AuthError::RootRoleMissing)?;
+                listed.is_enabled = true;
+                return Ok(false);
+            }
+            AuthCommand::Disable => listed.is_enabled = false,
+            AuthCommand::AddUser { name, password } => {
+                if listed
+                    .users
+                    .insert(name.clone(), (password.clone(), BTreeSet::new()))
+                    .is_some()
+                {
+                    return Err(AuthError::UserExists);
+                }
+                self.narrowed.insert(name.clone(), next);
+            }
+            AuthCommand::DeleteUser(name) => {
+                keep_root(name == ROOT)?;
+                listed.users.remove(name).ok_or(AuthError::UserNotFound)?;
+                listed.tokens.retain(|_, user| user != name);
+            }
+            AuthCommand::SetPassword { name, password } => {
+                listed.users.get_mut(name).ok_or(AuthError::UserNotFound)?.0 = password.clone();
+                self.narrowed.insert(name.clone(), next);
+                return Ok(true);
+            }
+            AuthCommand::GrantRole { user, role } => {
+                listed
+                    .users
+                    .get_mut(user)
+                    .ok_or(AuthError::UserNotFound)?
+                    .1
+                    .insert(role.clone());
+                if role != ROOT && !listed.roles.contains_key(role) {
+                    return Err(AuthError::RoleNotFound);
+                }
+            }
+            AuthCommand::RevokeRole { user, role } => {
+                keep_root(user == ROOT && role == ROOT)?;
+                let (_, roles) = listed.users.get_mut(user).ok_or(AuthError::UserNotFound)?;
+                roles.take(role).ok_or(AuthError::RoleNotGranted)?;
+                self.narrowed.insert(user.clone(), next);
+            }
+            AuthCommand::AddRole(name) => {
+                if listed.roles.insert(name.clone(), Vec::new()).is_some() {
+                    return Err(AuthError::RoleExists);
+                }
+            }
+            AuthCommand::DeleteRole(name) => {
+                keep_root(name == ROOT)?;
+                listed.roles.remove(name).ok_or(AuthError::RoleNotFound)?;
+                for (_, roles) in listed.users.values_mut() {
+                    roles.remove(name);
+                }
+                self.narrowed.extend(holders(name));
+            }
+            AuthCommand::GrantPermission { role, permission } => {
+                let permissions = listed.roles.get_mut(role).ok_or(AuthError::RoleNotFound)?;
+                let loses =
+                    |old: &Permission| ![old.kind, PermissionKind::ReadWrite].contains(&permission.kind);
+                if permissions
+                    .iter()
+                    .any(|old| old.key == permission.key && loses(old))
+                {
+                    self.narrowed.extend(holders(role));
+                }
+                // The tenants draw one range for each first key.
+                permissions.retain(|old| old.key != permission.key);
+                permissions.push(permission.clone());
+                permissions.sort_by(|one, other| one.key.cmp(&other.key));
+                return Ok(true);
+            }
+            AuthCommand::RevokePermission { role, key, .. } => {
+                let permissions = listed.roles.get_mut(role).ok_or(AuthError::RoleNotFound)?;
+                let place = permissions.iter().position(|old| old.key == key);
+                permissions.remove(place.ok_or(AuthError::PermissionNotGranted)?);
+                self.narrowed.extend(holders(role));
+            }
+            AuthCommand::AddToken(token) => {
+                listed.users.get(&token.user).ok_or(AuthError::UserNotFound)?;
+                if listed
+                    .tokens
+                    .insert(token.name.clone(), token.user.clone())
+                    .is_some()
+                {
+                    return Err(AuthError::TokenExists);
+                }
+                self.token_added.insert(token.name.clone(), next);
+            }
+            AuthCommand::RevokeToken(name) => {
+                drop(listed.tokens.remove(name).ok_or(AuthError::TokenNotFound)?)
+            }
+            AuthCommand::SetPublic(public) if *public == before.public => {}
+            AuthCommand::SetPublic(public) => (listed.public, self.public_set) = (public.clone(), next),
+            // The tenants import only users without passwords.
+            AuthCommand::Import(import) => {
+                for imported in &import.users {
+                    let (name, password) = (imported.name.clone(), imported.password.clone());
+                    if !before.users.contains_key(&name) {
+                        self.execute(&AuthCommand::AddUser { name, password })?;
+                    }
+                    for role in imported.roles.iter().cloned() {
+                        let user = imported.name.clone();
+                        self.execute(&AuthCommand::GrantRole { user, role })?;
+                    }
+                }
+            }
+            _ => unreachable!("the tenants do not draw {command:?}"),
+        }
+        Ok(self.listed != before)
+    }
+
+    fn holds(&self, guard: &Guard) -> bool {
+        match guard {
+            Guard::Local | Guard::File { .. } => false,
+            Guard::Node => true,
+            Guard::Public { since } => *since >= self.public_set,
+            Guard::User {
+                name,
+                since,
+                token,
+                token_since,
+            } => {
+                self.listed.users.contains_key(&**name)
+                    && *since >= self.narrowed[&**name].max(self.public_set)
+                    && token.as_deref().is_none_or(|token| {
+                        self.listed.tokens.contains_key(token) && *token_since >= self.token_added[token]
+                    })
+            }
+        }
+    }
+
+    fn may_write(&self, name: &str, key: &[u8]) -> bool {
+        self.listed.users[name].1.iter().any(|role| {
+            let mut permissions = self.listed.roles.get(role).into_iter().flatten();
+            role == ROOT || permissions.any(|one| one.writes() && one.span().contains(key))
+        })
+    }
+}
+
+impl Model {
+    pub(in super::super) fn users_at(&self, index: u64) -> Listed {
+        self.users
+            .at_of(index, &())
+            .map(|users| users.listed.clone())
+            .unwrap_or_default()
+    }
+
+    pub(super) fn change_users(&mut self, command: &AuthCommand) -> Outcome {
+        let mut users = self.users.now(&()).cloned().unwrap_or_default();
+        let answer = match users.execute(command) {
+            Err(error) => AuthAnswer::Refused(error),
+            Ok(takes_revision) => {
+                users.listed.changes += u64::from(takes_revision);
+                let revision = users.listed.changes + 1;
+                self.users.set(self.index(), &(), Some(users));
+                AuthAnswer::Changed { revision }
+            }
+        };
+        Ok(Answer::Auth(Box::new(answer)))
+    }
+
+    /// Returns whether the guard of an entry lets its command run. Otherwise the client learns that it failed.
+    pub(super) fn passes_guard(&self, entry: &Entry, command: &Command<'_>) -> bool {
+        let Some(users) = self.users.now(&()).filter(|users| users.listed.is_enabled) else {
+            return true;
+        };
+        let (guard, _) = split_guard(&entry.payload).expect("the command was decoded");
+        let is_of_leader = matches!(
+            command,
+            Command::Tick
+                | Command::WallTime { .. }
+                | Command::Authors { .. }
+                | Command::KeepHistoryFrom { .. }
+                | Command::Scrub { .. }
+        );
+        let guard = guard.unwrap_or(if is_of_leader { Guard::Node } else { Guard::Local });
+        if !users.holds(&guard) {
+            return false;
+        }
+        let Guard::User { name, .. } = guard else {
+            return true;
+        };
+        let mut keys = command
+            .used_leases()
+            .into_iter()
+            .flat_map(|id| self.keys_on(id, self.revision));
+        keys.all(|key| users.may_write(&name, &key))
+    }
+}
