@@ -47,7 +47,7 @@ impl Filled {
             let grant = LeaseGrantRequest { ttl: 3600, id: LEASE };
             etcd.call::<LeaseResponse>("Lease/LeaseGrant", grant)
                 .await
-                .unwrap();
+                .expect("a lease");
             let put = |number| {
                 message!(RequestOp {
                     request_put: message!(PutRequest {
@@ -61,7 +61,7 @@ impl Filled {
                 let puts = Vec::from_iter((first..keys.min(first + 1000)).map(put));
                 etcd.call::<Done>("KV/Txn", message!(TxnRequest { success: puts }))
                     .await
-                    .unwrap();
+                    .expect("puts");
             }
         });
         Filled { cluster, keys }
@@ -75,7 +75,7 @@ impl Filled {
                 .range(message!(RangeRequest { key: "k" }))
                 .await
                 .header
-                .unwrap();
+                .expect("a header");
             let mut watch = etcd
                 .watch(message!(WatchCreateRequest {
                     key: "k",
@@ -85,18 +85,18 @@ impl Filled {
                 .await;
             self.report_memory("before");
             let (after, ()) = tokio::join!(delete(&etcd), self.read_until_deleted(before.revision));
-            assert_eq!(after.unwrap().revision, before.revision + 1);
+            assert_eq!(after.expect("a header").revision, before.revision + 1);
             self.report_memory("deleted");
             let mut seen = 0;
             while seen < self.keys {
                 let part = next(&mut watch).await;
-                for kv in part.events.into_iter().map(|event| event.kv.unwrap()) {
+                for kv in part.events.into_iter().map(|event| event.kv.expect("a record")) {
                     assert_eq!((kv.key, kv.mod_revision), (key(seen).into(), before.revision + 1));
                     seen += 1;
                 }
                 assert_eq!(part.fragment, seen < self.keys);
             }
-            let last = etcd.range(filled()).await.header.unwrap();
+            let last = etcd.range(filled()).await.header.expect("a header");
             if setting("DELETED_KEYS").is_some() {
                 println!("term before {}, after {}", before.raft_term, last.raft_term);
                 assert_eq!(before.raft_term, last.raft_term);
@@ -120,7 +120,7 @@ impl Filled {
                     serializable: true
                 }))
                 .await;
-            let is_before = read.header.unwrap().revision == before;
+            let is_before = read.header.expect("a header").revision == before;
             assert_eq!(read.count, i64::from(is_before), "key {number}");
             if !is_before {
                 return;
