@@ -1,5 +1,6 @@
 //! Applies the rules of the table. It reads no file, variable or clock.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -133,11 +134,11 @@ impl Translator {
         self.take(flag).filter(|value| value.text == "true")
     }
 
-    fn set(&mut self, name: &str, text: impl ToString, from: &Value) {
+    fn set(&mut self, name: &str, text: impl Display, from: &Value) {
         self.settings.push(setting(name, &text, &from.origin));
     }
 
-    fn set_default(&mut self, name: &str, text: impl ToString) {
+    fn set_default(&mut self, name: &str, text: impl Display) {
         self.defaults.push(setting(name, &text, "the default of etcd"));
     }
 

@@ -35,13 +35,22 @@ const POSITIVE: [(&str, &str); 17] = [
 
 /// Sum of the series of a node with this name and these labels; `None`: there is none.
 fn sum(cluster: &Cluster, node: usize, name: &str, labels: &str) -> Option<f64> {
-    let mut response = agent().get(cluster.url(node, "/metrics")).call().unwrap();
-    let text = response.body_mut().read_to_string().unwrap();
+    let mut response = agent()
+        .get(cluster.url(node, "/metrics"))
+        .call()
+        .expect("an answer");
+    let text = response.body_mut().read_to_string().expect("text");
     let lines = text
         .lines()
         .filter(|line| line.split(['{', ' ']).next() == Some(name) && line.contains(labels));
     lines
-        .map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap())
+        .map(|line| {
+            line.rsplit(' ')
+                .next()
+                .expect("a value")
+                .parse::<f64>()
+                .expect("a number")
+        })
         .reduce(|sum, value| sum + value)
 }
 
