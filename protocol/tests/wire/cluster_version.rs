@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, CLUSTER_VERSIONS, CheckedCommand, ClusterVersion, Command, ErrorCode, Limits, MembershipMessage,
-    NodeId, NodeInfo, PeerMessage, Request, Revision, Txn, VersionMessage, decode_peer, decode_response,
-    encode_peer,
+    Answer, CLUSTER_VERSIONS, CheckedCommand, ClusterVersion, Command, ErrorCode, Keys, Lifetime, Limits,
+    MembershipMessage, NodeId, NodeInfo, Op, PeerMessage, Previous, Query, Request, Revision, Shape, SortBy,
+    Txn, VersionMessage, decode_peer, decode_response, encode_peer,
 };
 
 use crate::body;
@@ -68,6 +68,37 @@ fn an_import_keeps_its_bytes() {
     let import = CheckedCommand::new(&import, &Limits::default()).unwrap();
     assert_eq!(import.encoded(), &[16, 0xac, 2, 0, 0, 0][..]);
     assert_eq!(import.cluster_version(), ClusterVersion::V2);
+}
+
+#[test]
+fn a_transaction_of_etcd_keeps_its_bytes() {
+    let update = Op::Update {
+        key: b"k",
+        value: None,
+        lifetime: Lifetime::Kept,
+        previous: Previous::Wanted,
+    };
+    let mut query = Box::new(Query::default());
+    (query.created, query.modified) = (Revision(1)..=Revision(2), Revision(3)..=Revision(4));
+    (query.at, query.sort_by, query.limit) = (Some(Revision(9)), SortBy::Value, Some(7));
+    let select = Op::Select {
+        keys: Keys::One(b"s"),
+        shape: Shape::KeysOnly,
+        query,
+    };
+    let txn = Txn {
+        compare: Vec::new(),
+        then: vec![update],
+        otherwise: vec![select],
+    };
+    let command = CheckedCommand::new(&Command::EtcdTxn(txn), &Limits::default()).unwrap();
+    let golden = [
+        &[19, 0][..],
+        &[1, 5, 1, b'k', 0, 3, 1],
+        &[1, 6, 0, 1, b's', 1, 1, 9, 1, 2, 3, 4, 4, 0, 1, 7],
+    ];
+    assert_eq!(command.encoded(), &golden.concat());
+    assert_eq!(command.cluster_version(), ClusterVersion::V2);
 }
 
 /// A released client ends its connection at any other code. A new one needs a feature bit, and a known code in

@@ -1,8 +1,11 @@
 //! Transactions: the rules of etcd, ranges of any size, and reads without a log entry.
 
+use std::process::Command;
+
 use raftkv_etcd::messages::*;
-use raftkv_etcd::{COMPACTED, Code, Status};
-use raftkv_harness::block_on;
+use raftkv_etcd::{COMPACTED, Channel, Code, Status};
+use raftkv_harness::{Binaries, Deadline, Node, NodeFlags, PortBlock, block_on};
+use tokio::net::TcpStream;
 
 use super::{Etcd, filled, message};
 use crate::start_nodes;
@@ -329,62 +332,67 @@ fn records_beyond_the_limit_of_the_store_are_read_from_history() {
     });
 }
 
-/// `tests/released/upgrade.sh` selects its tests by the name of this module.
-mod upgrade {
-    use std::path::PathBuf;
-    use std::process::Command;
-
-    use raftkv_harness::{Binaries, Cluster, Links};
-
-    use super::*;
-
-    #[test]
-    #[ignore = "needs the released programs"]
-    fn version_1_serves_what_a_native_transaction_can_express() {
-        Binaries::use_server(env!("CARGO_BIN_EXE_server"));
-        let released = std::env::var_os("RELEASED_BINARIES").expect("run tests/released/upgrade.sh");
-        let mut cluster = Cluster::prepare_with(1, Links::Direct, &["--log-segment-mib=1"]);
-        cluster
-            .node_mut(0)
-            .start_with(Command::new(PathBuf::from(released).join("server")));
-        cluster.wait_until_ready();
-        cluster.stop(0);
-        cluster.start_node(0);
-        cluster.wait_until_ready();
-        block_on(async {
-            let etcd = Etcd::of(&cluster, 0).await;
-            let old = etcd.put("a", "old").await;
-            let touch = message!(PutRequest {
-                key: "a",
-                ignore_value: true
-            });
-            etcd.call::<Done>("KV/Put", touch.clone()).await.unwrap();
-            let guarded = |key| {
-                nested(message!(TxnRequest {
-                    compare: [version(key, "", 0)]
-                }))
-            };
-            for ops in [vec![put(touch)], vec![set("a", ""), guarded("a")]] {
-                let status = etcd.transact(then(ops)).await.unwrap_err();
-                assert!(
-                    status.code == Code::InvalidArgument
-                        && status.message.contains("kvctl cluster-version raise")
-                );
-            }
-            let past = read(RangeRequest {
-                revision: old,
-                ..get("a")
-            });
-            let ops = [
-                set("a", "new"),
-                guarded("b"),
-                delete("b", ""),
-                delete("b", ""),
-                past,
-                read(get("a")),
-            ];
-            let found = ranges(etcd.transact(then(ops)).await.unwrap());
-            assert_eq!((found[0].kvs[0].version, found[1].kvs[0].version), (1, 3));
+#[test]
+fn version_1_serves_what_a_native_transaction_can_express() {
+    Binaries::use_server(env!("CARGO_BIN_EXE_server"));
+    let (directory, ports) = (tempfile::tempdir().unwrap(), PortBlock::take().unwrap());
+    // The data of a release has cluster version 1.
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released/5f48e0e.tar.gz");
+    let unpacked = Command::new("tar")
+        .args(["xzf", archive])
+        .current_dir(directory.path())
+        .status();
+    assert!(unpacked.unwrap().success());
+    let (native_port, http_port) = (ports.port(0), ports.port(1));
+    let flags =
+        format!("--id n1 --listen 127.0.0.1:{native_port} --http 127.0.0.1:{http_port} --data-dir node");
+    let flags = NodeFlags {
+        name: "n1".to_owned(),
+        arguments: flags.split(' ').map(str::to_owned).collect(),
+        http_port,
+        native_port,
+    };
+    let mut node = Node::new(flags, directory.path());
+    node.start();
+    node.wait_until_ready(Deadline::seconds(60));
+    block_on(async {
+        let tcp = TcpStream::connect(("127.0.0.1", http_port)).await.unwrap();
+        let etcd = Etcd(
+            Channel::new(tcp, format!("http://127.0.0.1:{http_port}"))
+                .await
+                .unwrap(),
+        );
+        let old = etcd.put("a", "old").await;
+        let touch = message!(PutRequest {
+            key: "a",
+            ignore_value: true
         });
-    }
+        etcd.call::<Done>("KV/Put", touch.clone()).await.unwrap();
+        let guarded = |key| {
+            nested(message!(TxnRequest {
+                compare: [version(key, "", 0)]
+            }))
+        };
+        for ops in [vec![put(touch)], vec![set("a", ""), guarded("a")]] {
+            let status = etcd.transact(then(ops)).await.unwrap_err();
+            assert!(
+                status.code == Code::InvalidArgument
+                    && status.message.contains("kvctl cluster-version raise")
+            );
+        }
+        let past = read(RangeRequest {
+            revision: old,
+            ..get("a")
+        });
+        let ops = [
+            set("a", "new"),
+            guarded("b"),
+            delete("b", ""),
+            delete("b", ""),
+            past,
+            read(get("a")),
+        ];
+        let found = ranges(etcd.transact(then(ops)).await.unwrap());
+        assert_eq!((found[0].kvs[0].version, found[1].kvs[0].version), (1, 3));
+    });
 }
