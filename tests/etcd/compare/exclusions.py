@@ -1,9 +1,15 @@
 """All cases in which the answers may differ. docs/etcd.md describes the intended differences."""
 
+from copy import deepcopy
+
 from aetcd.rpc import rpc_pb2 as pb
 
-UNIMPLEMENTED, OUT_OF_RANGE = 12, 11
+from transport import as_json
+
 DUPLICATE = "etcdserver: duplicate key given in txn request"
+DENIED, INVALID_TOKEN = "etcdserver: permission denied", "etcdserver: invalid auth token"
+COMPACTED = "etcdserver: mvcc: required revision has been compacted"
+INVALID_ARGUMENT = 3
 WRITES = (pb.PutRequest, pb.DeleteRangeRequest)
 
 
@@ -35,18 +41,6 @@ def in_sequence(request, first_kind, second_kind):
                 earlier += parts(operation, first_kind)
 
 
-def nested_compare_of_a_written_key(request):
-    pairs = in_sequence(request, WRITES, pb.TxnRequest)
-    return any(
-        contains(write, compare.key) or contains(compare, write.key) for write, txn in pairs for compare in txn.compare
-    )
-
-
-def ignore_value_or_lease_in_a_transaction(request):
-    puts = parts(request, pb.PutRequest)
-    return isinstance(request, pb.TxnRequest) and any(put.ignore_value or put.ignore_lease for put in puts)
-
-
 def put_within_an_open_ended_delete(request):
     """etcd misses this duplicate, because its check takes the range end 0x00 literally."""
     pairs = [*in_sequence(request, *WRITES), *map(reversed, in_sequence(request, *reversed(WRITES)))]
@@ -63,54 +57,82 @@ def put_and_later_delete_in_separate_nested_transactions(request):
     )
 
 
-def faults(request, etcd):
-    """Returns the errors that parts of a request deserve in the current state of etcd."""
-    found = {etcd.call(read).get("error") for read in parts(request, pb.RangeRequest)} - {None}
-    for put in parts(request, pb.PutRequest):
-        if put.lease and etcd.call(pb.LeaseTimeToLiveRequest(ID=put.lease))["TTL"] == "-1":
-            found.add("etcdserver: requested lease not found")
-        if (put.ignore_value or put.ignore_lease) and "kvs" not in etcd.call(pb.RangeRequest(key=put.key)):
-            found.add("etcdserver: key not found")
-    return found
-
-
-def refusal(request, answer, etcd):
+def refusal(request, answer, ask_etcd):
     """Names the reason for which raftkv alone may refuse a request. The refusal must still change nothing."""
-    rules = []
-    if answer.get("code") == UNIMPLEMENTED:
-        rules = [nested_compare_of_a_written_key, ignore_value_or_lease_in_a_transaction]
-    elif answer.get("error") == DUPLICATE:
-        rules = [put_within_an_open_ended_delete, put_and_later_delete_in_separate_nested_transactions]
-    elif answer.get("code") == OUT_OF_RANGE and any(parts(request, WRITES)) and answer["error"] in faults(request, etcd):
-        return "unreadable_revision_in_a_transaction_that_can_write"
+    if answer.get("error") != DUPLICATE:
+        return None
+    # etcd also checks a branch that does not run.
+    if ask_etcd(pb.TxnRequest(failure=[{"request_txn": request}])).get("error") == DUPLICATE:
+        return None
+    rules = [put_within_an_open_ended_delete, put_and_later_delete_in_separate_nested_transactions]
     return next((rule.__name__ for rule in rules if rule(request)), None)
 
 
-def choice_among_several_faults(request, answers, etcd):
-    """Both stores refuse the request, for different reasons that both hold."""
-    errors = {answer.get("error") for answer in answers}
-    return len(errors) == 2 and errors <= faults(request, etcd)
+def negative_revision_in_a_transaction(request, error):
+    """etcd takes it for a compacted revision, although it means the present, as outside a transaction."""
+    if isinstance(request, pb.TxnRequest) and error == COMPACTED:
+        for read in parts(request, pb.RangeRequest):
+            read.revision = max(read.revision, 0)
 
 
-def negative_revision_in_a_transaction(request):
-    """etcd reports a compacted revision, although it reads the current state outside a transaction."""
-    return isinstance(request, pb.TxnRequest) and any(read.revision < 0 for read in parts(request, pb.RangeRequest))
+def permission_for_a_reversed_range(request, error):
+    """An empty range needs the permission of its key. If its end is lower, etcd's interval tree can miss that."""
+    compares = [compare for txn in parts(request, pb.TxnRequest) for compare in txn.compare]
+    for span in [*parts(request, (pb.RangeRequest, pb.DeleteRangeRequest, pb.WatchCreateRequest)), *compares]:
+        if DENIED in error and b"\0" < span.range_end < span.key:
+            span.range_end = span.key
 
 
-def limit_and_sort_target_without_order(request):
-    """etcd applies the limit before it sorts."""
-    return any(read.limit > 0 and read.sort_target and not read.sort_order for read in parts(request, pb.RangeRequest))
+def equivalent(request, answer_of_etcd):
+    """If a defect of etcd may have refused a request, returns its name and an equivalent request that avoids it."""
+    for rule in [negative_revision_in_a_transaction, permission_for_a_reversed_range]:
+        rewritten = deepcopy(request)
+        rule(rewritten, answer_of_etcd.get("error") or answer_of_etcd.get("cancel_reason", ""))
+        if rewritten != request:
+            return rule.__name__, rewritten
+    return None, request
 
 
-def watch_from_a_negative_revision(request):
-    """etcd 3.5.30 refuses it at creation, as raftkv does. Older references differ."""
-    return isinstance(request, pb.WatchCreateRequest) and request.start_revision < 0
+def drop_keys_limited_before_sorting(request, answer):
+    """With a sort target but no order, etcd sorts only the first `limit` + 1 keys, and so misses the lowest ones."""
+    if isinstance(request, pb.TxnRequest):
+        branch = request.success if answer.get("succeeded") else request.failure
+        for operation, response in zip(operations(branch), answer.get("responses", [])):
+            drop_keys_limited_before_sorting(operation, *response.values())
+    elif isinstance(request, pb.RangeRequest) and request.sort_target and not request.sort_order:
+        if 0 < request.limit < int(answer.get("count", 0)) - 1 and "kvs" in answer:
+            answer["kvs"] = len(answer["kvs"])
 
 
-def defect_of_etcd(request):
-    """Names the reason for which a request is not sent."""
-    rules = [negative_revision_in_a_transaction, limit_and_sort_target_without_order, watch_from_a_negative_revision]
-    return next((rule.__name__ for rule in rules if rule(request)), None)
+def grant_that_etcd_would_store_twice(request, ask_etcd):
+    """etcd replaces a permission only if it is the first with its key. Otherwise the old rights stay in force."""
+    if not isinstance(request, pb.AuthRoleGrantPermissionRequest):
+        return False
+    wanted = as_json(request.perm)
+    stored = ask_etcd(pb.AuthRoleGetRequest(role=request.name)).get("perm", [])
+    ends = [permission.get("range_end") for permission in stored if permission.get("key") == wanted.get("key")]
+    return wanted.get("range_end") in ends[1:]
+
+
+def refused_watch(request, ask_etcd):
+    """Names the reason for which only raftkv gets this watch, and the error with which it must refuse it."""
+    reads = [pb.RangeRequest(key=request.key or b"\0", range_end=end) for end in (b"", request.range_end)]
+    errors = [ask_etcd(read).get("error") for read in reads]
+    if errors[0] == INVALID_TOKEN:
+        # etcd opens the stream and cancels each watch. raftkv refuses the stream, like any other call.
+        return "watch_with_an_invalid_token", INVALID_TOKEN
+    if request.range_end == b"\0" and errors == [None, DENIED] and request.start_revision >= 0:
+        # etcd 3.5.30 checks only the first key of such a watch. etcd 3.6.14 refuses it too.
+        return "open_ended_watch_without_permission", DENIED
+    return None, None
+
+
+def invalid_request_with_an_invalid_token(answers, ask_etcd):
+    """Both stores refuse it. raftkv checks the token first, because it reads no request of an unknown client."""
+    of_etcd, of_raftkv = answers
+    if of_etcd.get("code") != INVALID_ARGUMENT or of_raftkv.get("error") != INVALID_TOKEN:
+        return False
+    return ask_etcd(pb.RangeRequest(key=b"key")).get("error") == INVALID_TOKEN
 
 
 def free_id_of_compacted_watch(etcd_stream, watch):
@@ -126,10 +148,12 @@ def comparable(answer):
     if not isinstance(answer, dict):
         return answer
     answer = {name: comparable(value) for name, value in answer.items()}
-    for identity in answer.keys() & {"cluster_id", "member_id", "raft_term"}:
+    for identity in answer.keys() & {"cluster_id", "member_id", "raft_term", "token"}:
         answer[identity] = "present"
     for unordered in answer.keys() & {"keys", "leases"}:
         answer[unordered].sort(key=str)
+    if "perm" in answer:
+        answer["perm"].sort(key=lambda permission: sorted(permission.items()))
     if "grantedTTL" in answer and 0 <= int(answer["grantedTTL"]) - int(answer.get("TTL", 0)) < 300:
         answer["TTL"] = "nearly all"
     if "response_txn" in answer:

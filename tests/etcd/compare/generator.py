@@ -6,6 +6,7 @@ from aetcd.rpc import rpc_pb2 as pb
 
 KEYS = [b"\0", b"/", b"/a", b"/a\0", b"/a/b", b"/a/c", b"/a0", b"/b", b"a", b"a\xff", b"b", "é".encode(), b"\xff", b"\xff\xff"]
 VALUES = [b"", b"\0", b"1", b"10", b"2", b"value", b"\xfb\xff\xfe", b"x" * 70]
+LEASES = [1, 1 << 40, (1 << 61) - 1, 1 << 62, (1 << 63) - 1, -2, -(1 << 63)]
 # The sort of etcd is stable for up to six keys. With more, the order of ties is arbitrary.
 STABLE_SORT = 6
 MAX_OPERATIONS = 128
@@ -16,7 +17,7 @@ class Generator(random.Random):
     def __init__(self, seed):
         super().__init__(seed)
         self.keys = self.sample(KEYS, self.choice([3, STABLE_SORT, STABLE_SORT, len(KEYS)]))
-        self.leases = [1, 1 << 40, (1 << 61) - 1]
+        self.leases = self.sample(LEASES, 3)
         # The state of the stores, which the caller keeps current.
         self.revision = self.compacted = 0
 

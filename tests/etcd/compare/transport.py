@@ -25,6 +25,22 @@ ROUTES = {
     "LeaseLeasesRequest": (stubs.LeaseStub, "LeaseLeases", "lease/leases"),
     "AlarmRequest": (stubs.MaintenanceStub, "Alarm", "maintenance/alarm"),
     "AuthenticateRequest": (stubs.AuthStub, "Authenticate", "auth/authenticate"),
+    "AuthEnableRequest": (stubs.AuthStub, "AuthEnable", "auth/enable"),
+    "AuthDisableRequest": (stubs.AuthStub, "AuthDisable", "auth/disable"),
+    "AuthStatusRequest": (stubs.AuthStub, "AuthStatus", "auth/status"),
+    "AuthUserAddRequest": (stubs.AuthStub, "UserAdd", "auth/user/add"),
+    "AuthUserGetRequest": (stubs.AuthStub, "UserGet", "auth/user/get"),
+    "AuthUserListRequest": (stubs.AuthStub, "UserList", "auth/user/list"),
+    "AuthUserDeleteRequest": (stubs.AuthStub, "UserDelete", "auth/user/delete"),
+    "AuthUserChangePasswordRequest": (stubs.AuthStub, "UserChangePassword", "auth/user/changepw"),
+    "AuthUserGrantRoleRequest": (stubs.AuthStub, "UserGrantRole", "auth/user/grant"),
+    "AuthUserRevokeRoleRequest": (stubs.AuthStub, "UserRevokeRole", "auth/user/revoke"),
+    "AuthRoleAddRequest": (stubs.AuthStub, "RoleAdd", "auth/role/add"),
+    "AuthRoleGetRequest": (stubs.AuthStub, "RoleGet", "auth/role/get"),
+    "AuthRoleListRequest": (stubs.AuthStub, "RoleList", "auth/role/list"),
+    "AuthRoleDeleteRequest": (stubs.AuthStub, "RoleDelete", "auth/role/delete"),
+    "AuthRoleGrantPermissionRequest": (stubs.AuthStub, "RoleGrantPermission", "auth/role/grant"),
+    "AuthRoleRevokePermissionRequest": (stubs.AuthStub, "RoleRevokePermission", "auth/role/revoke"),
 }
 
 
@@ -36,23 +52,27 @@ def as_error(error):
     return {"code": error.code().value[0], "error": error.details()}
 
 
+def metadata(token):
+    return [("token", token)] if token else []
+
+
 class Grpc:
     def __init__(self, address):
         self.channel = grpc.insecure_channel(address)
 
-    def call(self, request):
+    def call(self, request, token):
         service, name, _ = ROUTES[type(request).__name__]
         method = getattr(service(self.channel), name)
         try:
             if name == "LeaseKeepAlive":
-                [answer] = method(iter([request]), timeout=TIMEOUT)
+                [answer] = method(iter([request]), timeout=TIMEOUT, metadata=metadata(token))
                 return {"result": as_json(answer)}
-            return as_json(method(request, timeout=TIMEOUT))
+            return as_json(method(request, timeout=TIMEOUT, metadata=metadata(token)))
         except grpc.RpcError as error:
             return as_error(error)
 
-    def watch_stream(self):
-        return GrpcStream(self.channel)
+    def watch_stream(self, token):
+        return GrpcStream(self.channel, token)
 
     def close(self):
         self.channel.close()
@@ -61,9 +81,9 @@ class Grpc:
 class GrpcStream:
     """A stream with any number of watches."""
 
-    def __init__(self, channel):
+    def __init__(self, channel, token):
         self.requests, self.answers = queue.Queue(), queue.Queue()
-        self.call = stubs.WatchStub(channel).Watch(iter(self.requests.get, None))
+        self.call = stubs.WatchStub(channel).Watch(iter(self.requests.get, None), metadata=metadata(token))
         threading.Thread(target=self.read, daemon=True).start()
 
     def read(self):
@@ -94,17 +114,17 @@ class Gateway:
         self.address, self.other_spelling = address, other_spelling
         self.connection = http.client.HTTPConnection(address, timeout=TIMEOUT)
 
-    def post(self, path, request):
+    def post(self, path, request, token):
         body = MessageToDict(request, use_integers_for_enums=True) if self.other_spelling else as_json(request)
-        self.connection.request("POST", f"/v3/{path}", json.dumps(body).encode())
+        self.connection.request("POST", f"/v3/{path}", json.dumps(body).encode(), {"Authorization": token} if token else {})
         return self.connection.getresponse()
 
-    def call(self, request):
-        response = self.post(ROUTES[type(request).__name__][2], request)
+    def call(self, request, token):
+        response = self.post(ROUTES[type(request).__name__][2], request, token)
         return {"http_status": response.status, **json.load(response)}
 
-    def watch_stream(self):
-        return GatewayStream(self.address, self.other_spelling)
+    def watch_stream(self, token):
+        return GatewayStream(self.address, self.other_spelling, token)
 
     def close(self):
         self.connection.close()
@@ -113,16 +133,21 @@ class Gateway:
 class EtcdGateway(Gateway):
     """Some builds of etcd repeat `message` as `error`, and raftkv must do so. That of Debian does not."""
 
-    def call(self, request):
-        answer = super().call(request)
+    def call(self, request, token):
+        answer = super().call(request, token)
         return {"error": answer["message"], **answer} if "message" in answer else answer
 
 
 class GatewayStream(Gateway):
     """A stream with one watch."""
 
+    def __init__(self, address, other_spelling, token):
+        super().__init__(address, other_spelling)
+        self.token = token
+
     def send(self, request):
-        self.response = self.post("watch", request)
+        self.connection.close()
+        self.response = self.post("watch", request, self.token)
 
     def receive(self):
         try:

@@ -157,6 +157,7 @@ start_node() {
         peers+=${peers:+,}$node=${peer_address[$node]}
         [ "${scheme[$node]}" = http ] || tls=(--trusted-ca-file "$ca" --cert-file "$own.pem" --key-file "$own.key")
         start "$node" "$etcd_bin/etcd" --name "$node" --data-dir "$work/$node" --log-level warn "${tls[@]}" \
+            --bcrypt-cost 4 \
             --{listen,initial-advertise}-peer-urls="http://${peer_address[$node]}" \
             --{listen,advertise}-client-urls="${scheme[$node]}://${address[$node]}" --initial-cluster "${peers//=/=http://}"
     fi
