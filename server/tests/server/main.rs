@@ -30,6 +30,7 @@ mod tokens;
 mod txn_http;
 mod undo;
 mod upgrade;
+mod users_library;
 mod watch;
 mod watch_http;
 
