@@ -63,7 +63,9 @@ pub(crate) enum Greeting {
 /// Asks the node at an address for its status, or for its report. The caller limits the time.
 pub(crate) async fn greet(address: &Address, tls: Option<&Tls>) -> io::Result<Greeting> {
     let stream = connect(address, tls).await?;
-    let hello = Hello::new(Speaker::Client, None, None);
+    // A port without TLS refuses clients if those of the HTTP port need certificates. With TLS, this node may not
+    // count as one before it joins.
+    let hello = Hello::new(tls.map_or(Speaker::Forwarder, |_| Speaker::Client), None, None);
     let replied = handshake::exchange(&stream, &hello, MAX_ANSWER_BYTES).await;
     match replied.map_err(io::Error::other)? {
         (HandshakeReply::Welcome(welcome), incoming) => {
