@@ -55,6 +55,13 @@ fn mutated_messages_keep_the_properties_of_their_parsers() {
 }
 
 #[test]
+fn mutated_files_of_etcd_are_read_or_refused() {
+    for name in ["etcd-database", "etcd-log"] {
+        check(name, 500);
+    }
+}
+
+#[test]
 fn a_mutated_backup_is_restored_or_refused() {
     check("backup", 100);
 }

@@ -7,6 +7,7 @@ mod authority;
 use bytes::{Bytes, BytesMut};
 use raftkv_etcd::messages::{TxnRequest, WatchRequest};
 use raftkv_etcd::{Decoded, Documents, Frames, Message};
+use raftkv_etcd_data::{Database, Log};
 use raftkv_protocol::{
     self as native, ConnectionContext, FRAME_HEADER_BYTES, FrameDecoder, HistoryEpoch, Limits, NodeId,
 };
@@ -45,6 +46,8 @@ pub(crate) fn named(name: &str) -> Target {
         "authority" => (authority_filter, vec![HTTP2.into()]),
         "access" => (access_file, vec![ACCESS.into()]),
         "backup" => (backup, vec![include_bytes!("../seeds/backup").into()]),
+        "etcd-database" => (etcd_database, vec![include_bytes!("../seeds/etcd.db").into()]),
+        "etcd-log" => (etcd_log, vec![include_bytes!("../seeds/etcd.wal").into()]),
         _ => panic!("no target is named {name}"),
     };
     Target { check, seeds }
@@ -196,6 +199,36 @@ fn access_file(input: &[u8]) -> bool {
         Err((line, _)) => assert!(*line <= input.split(|byte| *byte == b'\n').count()),
     }
     parsed.is_ok()
+}
+
+fn etcd_database(input: &[u8]) -> bool {
+    let read = || {
+        let mut database = Database::open(std::io::Cursor::new(input))?;
+        database.check()?;
+        let mut changes = database.changes()?;
+        while let Some(batch) = changes.next_batch()? {
+            native::CheckedCommand::new(&native::Command::Replay(batch.replay()), &Limits::default())
+                .expect("a checked database has only valid changes");
+        }
+        database.leases()?;
+        database.users()?;
+        database.members()?;
+        database.enabled_auth()
+    };
+    read().is_ok()
+}
+
+fn etcd_log(input: &[u8]) -> bool {
+    let log = Log::read_files(vec![input], 1);
+    log.inspect(|log| {
+        assert!(
+            log.unapplied
+                .iter()
+                .flatten()
+                .is_sorted_by(|one, next| one.index < next.index)
+        )
+    })
+    .is_ok()
 }
 
 fn backup(input: &[u8]) -> bool {
