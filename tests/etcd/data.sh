@@ -297,8 +297,18 @@ the_cluster_outlasts_the_loss_of_each_member() {
     done
 }
 
+members_meet_without_tls_while_their_clients_need_certificates() {
+    need_certificates
+    start_cluster etcd 2 secured https
+    prints '*' gateway secured1 kv/put '{"key":"YQ==","value":"MQ=="}'
+    for node in "${nodes[@]}"; do stop "$node" TERM; done
+    swap "${nodes[@]}"
+    for node in "${nodes[@]}"; do eventually prints '*"value":"MQ=="*' gateway "$node" kv/range '{"key":"YQ=="}'; done
+}
+
 check a_snapshot_of_etcd_is_restored_with_history_leases_and_users a_damaged_snapshot_is_refused_and_leaves_nothing \
     etcd_serves_a_snapshot_of_raftkv a_key_with_a_time_to_live_gets_a_lease \
     a_directory_that_etcdutl_has_restored_opens_with_its_bump the_log_supplies_what_the_database_lacks \
     raftkv_does_not_start_while_or_after_etcd_runs entries_of_users_are_applied_only_if_their_effect_is_certain \
-    three_members_continue_from_the_newest the_cluster_outlasts_the_loss_of_each_member
+    three_members_continue_from_the_newest the_cluster_outlasts_the_loss_of_each_member \
+    members_meet_without_tls_while_their_clients_need_certificates

@@ -6,18 +6,6 @@ source "$(dirname "$0")/lib/common.sh"
 source tests/etcd/kubernetes/common.sh
 source tests/etcd/kubernetes/go.sh
 
-state() {
-    kubectl get configmaps \
-        -o go-template='{{range .items}}{{println .metadata.name .data.value .metadata.resourceVersion}}{{end}}'
-}
-informer_is_exact() { state | diff - "$work/informed"; }
-has_pods() { [ "$(kubectl get pods -o name | wc -l)" -eq "$1" ]; }
-
-scales_to() {
-    prints '*scaled' kubectl scale deployment web --replicas "$1"
-    eventually has_pods "$1"
-}
-
 # call METHOD SUFFIX [JSON]: one request without retries, so that each failure shows.
 call() {
     curl -sS --fail-with-body --max-time 60 --cacert "$work/certificates/apiserver.crt" --oauth2-bearer "$token" \
@@ -57,13 +45,7 @@ all_writes_have_arrived() {
 the_control_plane_runs_on_etcd() {
     start_cluster etcd 1 old
     start_apiserver
-    # The process ends if it loses its leadership, which must outlast the switch on a slow machine.
-    start controllers "$kubernetes_bin/kube-controller-manager" --kubeconfig "$work/kubeconfig" --secure-port 0 \
-        --controllers deployment,replicaset,serviceaccount,namespace,garbagecollector \
-        --leader-elect-lease-duration 310s --leader-elect-renew-deadline 300s
-    start informer "$work/informer" "https://127.0.0.1:$api_port" "$work/certificates/apiserver.crt" "$token" "$work/informed"
-    prints '*created' kubectl create namespace test
-    prints '*created' kubectl create deployment web --image web
+    start_clients
     write create 1
     names | sed 's/$/ 1/' >"$work/expected"
     scales_to 5
@@ -117,6 +99,6 @@ the_informer_is_exact_and_the_deployment_scales() {
 }
 
 need_raftkv
-GOGC=400 go build -gcflags 'all=-dwarf=false -l' -o "$work/informer" ./tests/etcd/kubernetes/informer
+build_informer
 check the_control_plane_runs_on_etcd it_moves_to_three_nodes the_running_clients_see_new_changes \
     a_rolling_restart_fails_no_write the_informer_is_exact_and_the_deployment_scales

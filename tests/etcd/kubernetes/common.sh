@@ -29,9 +29,10 @@ client=("$kubernetes_bin/kubectl" --kubeconfig "$work/kubeconfig" --cache-dir "$
 kubectl() { "${client[@]}" "$@"; }
 path=/api/v1/namespaces/test/configmaps
 
-# start_apiserver [FLAG...]: uses the cluster that was started last.
+# start_apiserver [FLAG...]: uses `etcd_urls`, or else the cluster that was started last.
 start_apiserver() {
-    start apiserver "$kubernetes_bin/kube-apiserver" --etcd-servers "http://${endpoints//,/,http://}" --secure-port "$api_port" \
+    start apiserver "$kubernetes_bin/kube-apiserver" --secure-port "$api_port" \
+        --etcd-servers "${etcd_urls:-http://${endpoints//,/,http://}}" \
         --{bind,advertise}-address=127.0.0.1 --endpoint-reconciler-type none --service-cluster-ip-range 10.0.0.0/24 \
         --cert-dir "$work/certificates" --token-auth-file "$work/tokens.csv" --authorization-mode RBAC \
         --service-account-{,signing-}key-file="$work/accounts.key" --service-account-issuer https://localhost "$@"
@@ -47,3 +48,29 @@ write() {
 }
 
 resource_version() { kubectl get --raw "$path?limit=1" | grep -oP '"resourceVersion":"\K\d+' | sed -n 1p; }
+
+state() {
+    kubectl get configmaps \
+        -o go-template='{{range .items}}{{println .metadata.name .data.value .metadata.resourceVersion}}{{end}}'
+}
+informer_is_exact() { state | diff - "$work/informed"; }
+has_pods() { [ "$(kubectl get pods -o name | wc -l)" -eq "$1" ]; }
+
+scales_to() {
+    prints '*scaled' kubectl scale deployment web --replicas "$1"
+    eventually has_pods "$1"
+}
+
+# Needs go.sh.
+build_informer() { GOGC=400 go build -gcflags 'all=-dwarf=false -l' -o "$work/informer" ./tests/etcd/kubernetes/informer; }
+
+# Starts kube-controller-manager and the informer, and creates a Deployment.
+start_clients() {
+    # The process ends if it loses its leadership, which must outlast the switch on a slow machine.
+    start controllers "$kubernetes_bin/kube-controller-manager" --kubeconfig "$work/kubeconfig" --secure-port 0 \
+        --controllers deployment,replicaset,serviceaccount,namespace,garbagecollector \
+        --leader-elect-lease-duration 310s --leader-elect-renew-deadline 300s
+    start informer "$work/informer" "https://127.0.0.1:$api_port" "$work/certificates/apiserver.crt" "$token" "$work/informed"
+    prints '*created' kubectl create namespace test
+    prints '*created' kubectl create deployment web --image web
+}
