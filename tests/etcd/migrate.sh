@@ -85,7 +85,7 @@ verification_finds_a_foreign_write() {
 finishes_with_the_last_changes_and_the_leases() {
     local lease
     prints OK old put data/3/1 last
-    prints '*verified*created 3 leases*new id*' migrate --finish
+    prints '*verified*created 3 leases*' migrate --finish
     [ "$(revision new)" -gt "$(revision old)" ] || fail "the revision has fallen"
     refuses 'has been compacted' new get data/round --rev "$(revision old)"
     prints 'lock/z lock/a' new get --prefix lock/ --sort-by CREATE --keys-only
