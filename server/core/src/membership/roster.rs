@@ -128,3 +128,41 @@ impl Roster {
         self.reservations.is_empty() && self.profiles.is_empty()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raftkv_protocol::{ClusterId, ClusterVersion};
+
+    use super::*;
+
+    #[test]
+    fn the_roster_follows_the_members_and_its_bytes_never_change() {
+        let members = Membership::of(ClusterId(7), Vec::new());
+        let plain = members.encode_at(ClusterVersion::V2);
+        assert_eq!(members.encode_with(&Roster::default(), ClusterVersion::V2), plain);
+
+        let mut roster = Roster::default();
+        roster
+            .reservations
+            .push(Reservation::new(MemberId(9), vec!["r".into()], Promotion::Asked));
+        roster.describe(
+            NodeId(1),
+            MemberId(8),
+            Urls::new(vec!["p".into()], vec!["c".into()]),
+        );
+        let payload = members.encode_with(&roster, ClusterVersion::V2);
+        assert_eq!(
+            payload,
+            [
+                &plain[..],
+                b"\x01\x09\x01\x01r\x01",
+                b"\x01\x01\x08\x01\x01p\x01\x01c"
+            ]
+            .concat()
+        );
+        assert_eq!(Membership::decode_with_roster(&payload), Ok((members, roster)));
+        for length in plain.len() + 1..payload.len() {
+            assert!(Membership::decode(&payload[..length]).is_err(), "{length} bytes");
+        }
+    }
+}
