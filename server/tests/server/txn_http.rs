@@ -232,25 +232,26 @@ fn ranges_are_compared_read_and_deleted_in_one_transaction() {
 }
 
 #[test]
-fn a_prefix_is_deleted_at_once_as_far_as_a_transaction_goes() {
+fn a_prefix_of_any_size_is_deleted_at_once() {
     let cluster = start_nodes(3);
-    // Two requests, because the number of puts in a transaction is limited.
-    for half in 0..2 {
-        let puts: Vec<Value> = (0..5_001)
-            .map(|number| json!({"put": {"key": format!("p/{half}/{number:04}"), "value": "v"}}))
-            .collect();
-        txn(&cluster, &json!({ "then": puts }));
-    }
+    let fill = || {
+        for half in 0..2 {
+            let puts: Vec<Value> = (0..5_001)
+                .map(|number| json!({"put": {"key": format!("p/{half}/{number:04}"), "value": "v"}}))
+                .collect();
+            txn(&cluster, &json!({ "then": puts }));
+        }
+    };
     let url = |k, path: &str| cluster.url(k, path);
-    let refused = delete(&url(1, "/v1/kv?prefix=p/"));
+    fill();
+    let all = delete(&url(1, "/v1/kv?prefix=p/"));
     assert_eq!(
-        (refused.status, &refused.body["code"]),
-        (413, &json!("too_large")),
-        "{}",
-        refused.body
+        (all.status, &all.body),
+        (200, &json!({"deleted": 10_002, "revision": 4}))
     );
-    assert_eq!(count(&cluster, 0, "p/"), 10_002);
+    assert_eq!(count(&cluster, 0, "p/"), 0);
 
+    fill();
     let half = delete(&url(1, "/v1/kv?prefix=p/0/"));
     assert_eq!(
         (half.status, &half.body["deleted"]),
