@@ -61,8 +61,11 @@ fn snapshot(records: &[KeyValue]) -> Vec<u8> {
     file
 }
 
-/// Key, revision and version of each change, and the last revision.
-fn changes_in(file: &[u8]) -> io::Result<(Vec<(Vec<u8>, u64, u64)>, u64)> {
+/// Key, revision and version.
+type Change = (Vec<u8>, u64, u64);
+
+/// The changes, and the last revision.
+fn changes_in(file: &[u8]) -> io::Result<(Vec<Change>, u64)> {
     let mut database = Database::open(Cursor::new(file))?;
     let revision = database.check()?.revision;
     let (mut batches, mut all, mut reached) = (database.changes()?, Vec::new(), Revision(1));

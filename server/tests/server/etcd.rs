@@ -32,7 +32,12 @@ use tokio::net::TcpStream;
 /// Creates a message whose other fields have their default value.
 macro_rules! message {
     ($name:ident { $($field:ident: $value:expr),* $(,)? }) => {
-        $name { $($field: $value.into(),)* ..Default::default() }
+        {
+            // A test can name all fields of a short message.
+            #[allow(clippy::needless_update)]
+            let message = $name { $($field: $value.into(),)* ..Default::default() };
+            message
+        }
     };
 }
 use message;

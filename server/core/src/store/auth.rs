@@ -179,37 +179,40 @@ impl AuthState {
 
     /// Replaces or deletes a user, and returns the row. The next two functions do the same for other items.
     fn set_user(&mut self, name: &str, user: Option<User>) -> Row {
+        let user = user.map(Arc::new);
         let old = match &user {
             Some(user) => {
                 self.owners.insert(Owner::of(name), name.to_owned());
-                self.users.insert(name.to_owned(), Arc::new(user.clone()))
+                self.users.insert(name.to_owned(), Arc::clone(user))
             }
             None => {
                 self.owners.remove(&Owner::of(name));
                 self.users.remove(name)
             }
         };
-        self.counted(USER, name.as_bytes(), old.as_deref(), user.as_ref())
+        self.counted(USER, name.as_bytes(), old.as_deref(), user.as_deref())
     }
 
     fn set_role(&mut self, name: &str, role: Option<Vec<Permission>>) -> Row {
+        let role = role.map(Arc::new);
         let old = match &role {
-            Some(role) => self.roles.insert(name.to_owned(), Arc::new(role.clone())),
+            Some(role) => self.roles.insert(name.to_owned(), Arc::clone(role)),
             None => self.roles.remove(name),
         };
-        self.counted(ROLE, name.as_bytes(), old.as_deref(), role.as_ref())
+        self.counted(ROLE, name.as_bytes(), old.as_deref(), role.as_deref())
     }
 
     fn set_token(&mut self, hash: [u8; 32], token: Option<Token>) -> Row {
+        let token = token.map(Arc::new);
         let old = self.tokens.remove(&hash);
         if let Some(old) = &old {
             self.token_hashes.remove(&old.token.name);
         }
         if let Some(new) = &token {
             self.token_hashes.insert(new.token.name.clone(), hash);
-            self.tokens.insert(hash, Arc::new(new.clone()));
+            self.tokens.insert(hash, Arc::clone(new));
         }
-        self.counted(TOKEN, &hash, old.as_deref(), token.as_ref())
+        self.counted(TOKEN, &hash, old.as_deref(), token.as_deref())
     }
 
     /// Adjusts the size for a changed item, and returns its row.

@@ -64,7 +64,7 @@ fn join(cluster: &mut Cluster, via: usize) -> (usize, u64) {
         peer_urls: [url.clone()],
         is_learner: true
     });
-    let added: MemberAddResponse = call(cluster, via, "Cluster/MemberAdd", request).unwrap();
+    let added: MemberAddResponse = call(cluster, via, "Cluster/MemberAdd", request).expect("a new member");
     let id = id_at(&list(cluster, via), &url).expect("it is listed");
     let unstarted = message!(Member {
         id: id,
@@ -75,7 +75,7 @@ fn join(cluster: &mut Cluster, via: usize) -> (usize, u64) {
     assert_eq!(added.members, [before, vec![unstarted]].concat());
     assert_eq!(
         by_id(cluster, via, "Cluster/MemberPromote", id)
-            .unwrap_err()
+            .expect_err("a refusal")
             .message,
         LAGS
     );
@@ -103,7 +103,7 @@ fn join(cluster: &mut Cluster, via: usize) -> (usize, u64) {
         let status = status(cluster, node);
         status.errors.is_empty() && !status.is_learner
     });
-    assert_eq!(status(cluster, node).header.unwrap().member_id, id);
+    assert_eq!(status(cluster, node).header.expect("a header").member_id, id);
     (node, id)
 }
 

@@ -105,7 +105,7 @@ fn get(cluster: &Cluster, node: usize, path: &str, pair: &str) -> (u16, Value) {
 
 fn native(cluster: &Cluster, token: &str) -> Client {
     let builder = Client::builder().endpoints(cluster.endpoints()).timeout(PATIENCE);
-    builder.token(token.to_owned()).build().expect("a client")
+    builder.token(token).build().expect("a client")
 }
 
 fn put(key: &'static str) -> PutRequest {
