@@ -19,7 +19,7 @@ has_voters() { [ "$(ctl member list | grep -c ', started, .*false$')" -eq "$1" ]
 # initial_cluster NODE...
 initial_cluster() { for node; do echo "$node=https://${peer_address[$node]}"; done | paste -sd,; }
 
-# configure NODE STATE MEMBER...: lets kubeadm write the certificates and the command line. Only the ports differ from
+# configure NODE STATE MEMBER...: lets kubeadm write the certificates and the command line. Only the URLs differ from
 # its defaults.
 configure() {
     local node=$1 probes phase
@@ -28,7 +28,8 @@ configure() {
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 nodeRegistration: {name: $node, criSocket: "unix://$work/none"}
-localAPIEndpoint: {advertiseAddress: 127.0.0.1}
+# kubeadm refuses a loopback address. This one only appears in certificates.
+localAPIEndpoint: {advertiseAddress: 192.0.2.1}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
@@ -103,11 +104,11 @@ the_control_plane_runs_on_etcd() {
 }
 
 raftkv_takes_over_with_the_same_command_lines() {
-    local began=$SECONDS
     ctl member list | sort >"$work/members"
     for node in "${nodes[@]}"; do stop "$node" TERM; done
+    local began=$SECONDS
     run raftkv "${nodes[@]}"
-    echo "        outage of $((SECONDS - began)) s"
+    echo "        all members serve after $((SECONDS - began)) s"
     eventually has_voters 3
     ctl member list | sort | diff "$work/members" - || fail "the members have changed"
     continues 3
@@ -127,6 +128,10 @@ a_member_is_added_and_removed() {
 }
 
 etcd_takes_over_from_a_snapshot() {
+    # A snapshot has no history, so the watch of a waiter would end.
+    stop waiter INT
+    eventually prints "$(cut -d ' ' -f 1 "$work/queue")" queue
+    queue >"$work/queue"
     # Nothing may write after the snapshot.
     kill -STOP "${pid[apiserver]}"
     urls=https://${address[m1]} prints '*saved*' ctl snapshot save "$work/back.db"
