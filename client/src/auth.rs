@@ -250,6 +250,9 @@ impl Auth {
     }
 
     async fn change(&self, request: AuthRequest) -> Result<u64, AuthFailure> {
+        // An earlier change can have ended this client's connection. A read replaces it, whereas a change that is lost
+        // with it would have an unknown outcome.
+        self.ask(AuthRequest::Status).await?;
         match self.ask(request).await? {
             AuthAnswer::Changed { revision } => Ok(revision),
             other => Err(wrong("an auth revision", other, Applied::Unknown)),
