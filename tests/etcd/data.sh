@@ -12,7 +12,7 @@ export RAFTKV_LOG_SEGMENT_MIB=1
 swap() { for node; do etcd_bin=$work/bin start_node "$node"; done; }
 
 # ctl NODE ARGUMENT...: runs etcdctl, as `user` if that is set.
-ctl() { "$real_bin/etcdctl" --command-timeout 30s ${user:+--user "$user"} --endpoints "${address[$1]}" "${@:2}"; }
+ctl() { "$real_bin/etcdctl" --command-timeout 30s ${user:+--user "$user"} --endpoints "${scheme[$1]}://${address[$1]}" "${@:2}"; }
 quietly() { "$@" >/dev/null; }
 answers() { ctl "$1" --command-timeout 2s get a; }
 revision() { ctl "$1" get a -w fields | sed -n 's/^"Revision" : //p'; }
@@ -298,12 +298,18 @@ the_cluster_outlasts_the_loss_of_each_member() {
 }
 
 members_meet_without_tls_while_their_clients_need_certificates() {
+    local -x ETCDCTL_CACERT=${as_admin[1]} ETCDCTL_CERT=${as_admin[3]} ETCDCTL_KEY=${as_admin[5]}
     need_certificates
     start_cluster etcd 2 secured https
-    prints '*' gateway secured1 kv/put '{"key":"YQ==","value":"MQ=="}'
+    prints OK ctl secured1 put a 1
+    add_users secured1
+    local user=root:secret
+    # A read at each member, so that its database gets the users before the stop.
+    for node in "${nodes[@]}"; do eventually answers "$node"; done
     for node in "${nodes[@]}"; do stop "$node" TERM; done
     swap "${nodes[@]}"
-    for node in "${nodes[@]}"; do eventually prints '*"value":"MQ=="*' gateway "$node" kv/range '{"key":"YQ=="}'; done
+    user=app:word
+    for node in "${nodes[@]}"; do eventually prints 'a 1' ctl "$node" get a; done
 }
 
 check a_snapshot_of_etcd_is_restored_with_history_leases_and_users a_damaged_snapshot_is_refused_and_leaves_nothing \

@@ -194,11 +194,13 @@ impl Reader<'_> {
         }
     }
 
-    /// Accepts the request of a node. While authentication is enabled, it must be one that nodes forward.
+    /// Accepts the request of a node. While authentication is enabled, it must be one that nodes forward, or
+    /// ask for the status.
     fn forwarded(&self, request: Request) -> Result<Admitted, Failure> {
         let is_forwardable = matches!(
             request,
-            Request::Roster(_)
+            Request::Status
+                | Request::Roster(_)
                 | Request::Write(_)
                 | Request::Member(_)
                 | Request::RaiseClusterVersion
