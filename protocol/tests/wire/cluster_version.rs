@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, CLUSTER_VERSIONS, CheckedCommand, ClusterVersion, Command, ErrorCode, Keys, Lifetime, Limits,
-    MembershipMessage, NodeId, NodeInfo, Op, PeerMessage, Previous, Query, Request, Revision, Shape, SortBy,
-    Txn, VersionMessage, decode_peer, decode_response, encode_peer,
+    Answer, AuthCommand, CLUSTER_VERSIONS, CheckedCommand, ClusterVersion, Command, ErrorCode, Guard, Hold,
+    Keys, LeaseId, Lifetime, Limits, MembershipMessage, NodeId, NodeInfo, Op, PeerMessage, Previous, Query,
+    Replay, ReplayedChange, ReplayedRecord, Request, Revision, Shape, SortBy, Txn, VersionMessage,
+    decode_peer, decode_response, encode_peer,
 };
 
 use crate::body;
@@ -68,6 +69,53 @@ fn an_import_keeps_its_bytes() {
     let import = CheckedCommand::new(&import, &Limits::default()).unwrap();
     assert_eq!(import.encoded(), &[16, 0xac, 2, 0, 0, 0][..]);
     assert_eq!(import.cluster_version(), ClusterVersion::V2);
+}
+
+#[test]
+fn compactions_replays_and_changes_of_users_keep_their_bytes() {
+    let record = ReplayedRecord {
+        value: b"v",
+        create_revision: Revision(2),
+        version: 1,
+        lease: Some(LeaseId(7)),
+    };
+    let changes = Replay::Changes {
+        after: Revision(1),
+        through: Revision(300),
+        changes: vec![ReplayedChange {
+            key: b"k",
+            revision: Revision(2),
+            record: Some(record),
+        }],
+    };
+    for (command, bytes) in [
+        (
+            Command::Compact {
+                oldest: Revision(300),
+            },
+            &[18, 0xac, 2][..],
+        ),
+        (Command::Replay(Replay::Hold(Hold::Members)), &[20, 0, 1]),
+        (
+            Command::Replay(changes),
+            &[20, 1, 1, 0xac, 2, 1, 1, b'k', 2, 1, 1, b'v', 2, 1, 1, 7],
+        ),
+        (
+            Command::Replay(Replay::Leases(vec![(LeaseId(7), 5)])),
+            &[20, 2, 1, 7, 5],
+        ),
+        (Command::Replay(Replay::Release(Hold::Replay)), &[20, 3, 0]),
+    ] {
+        let checked = CheckedCommand::new(&command, &Limits::default()).unwrap();
+        assert_eq!(
+            (&checked.encoded()[..], checked.cluster_version()),
+            (bytes, ClusterVersion::V2)
+        );
+    }
+    let (user, role) = ("u".to_owned(), "r".to_owned());
+    let mut change = CheckedCommand::auth(AuthCommand::GrantRole { user, role });
+    change.set_guard(&Guard::Public { since: 9 });
+    assert_eq!(change.encoded(), &[127, 3, 9, 17, 5, 1, b'u', 1, b'r'][..]);
 }
 
 #[test]
