@@ -69,8 +69,10 @@ impl World {
             self.scenario.plan.store.memtables_bytes,
         );
         let batch = process.largest_batch;
+        // The size of a batch is known when its last entry is complete.
+        let is_batch_known = !process.node.store().is_some_and(|store| store.is_within_entry());
         // The active memtable and the one being flushed may each exceed the limit by one batch.
-        if held > limit + 2 * batch {
+        if is_batch_known && held > limit + 2 * batch {
             let what = format!(
                 "the memtables hold {held} bytes, their limit is {limit}, the largest batch was {batch}"
             );
