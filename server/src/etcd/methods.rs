@@ -11,7 +11,7 @@ use raftkv_etcd::{CONTENT_TYPE, Code, Status};
 use super::call::{Call, log_in};
 use super::pages::Page;
 use super::reply::Encoding;
-use super::requests::RequestBody;
+use super::requests::{RequestBody, discard_refused};
 use super::{
     Service, auth, cluster, compaction, concurrency, delete, errors, gzip, kv, lease, members, range,
     snapshot, txn, watch, websocket,
@@ -196,7 +196,13 @@ impl Route {
             Target::Socket(method) => websocket::accept(service, &method.name, request, |request| {
                 method.call(service, credentials, Encoding::Json, request)
             }),
-            Target::Refused(encoding, status) => encoding.refusal(&status),
+            Target::Refused(encoding, status) => {
+                let (service, mut request) = (service.clone(), request.map(RequestBody::Http));
+                return Box::pin(async move {
+                    discard_refused(&mut request, &service.settings).await;
+                    encoding.refusal(&status)
+                });
+            }
         };
         Box::pin(std::future::ready(response))
     }
@@ -208,7 +214,7 @@ impl Method {
         service: &Arc<Service>,
         credentials: &Caller,
         encoding: Encoding,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
     ) -> BoxFuture<'static, Response> {
         let login = log_in(credentials, &self.name, request.headers());
         if login.is_ok() {
@@ -219,6 +225,9 @@ impl Method {
         Box::pin(async move {
             let caught_up = service.catch_up_with_users().await;
             let login = caught_up.and_then(|()| log_in(&credentials, &self.name, request.headers()));
+            if login.is_err() {
+                discard_refused(&mut request, &service.settings).await;
+            }
             self.call_as(&service, login, encoding, request).await
         })
     }

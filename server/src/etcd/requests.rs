@@ -2,7 +2,7 @@
 
 mod stream;
 
-use axum::http::{Request, Version};
+use axum::http::{Request, Version, header};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -17,7 +17,7 @@ use super::reply::Encoding;
 use super::session::{Session, Settings};
 use super::{Result, errors};
 use crate::metrics::CallCounts;
-use crate::runtime::{Reservation, Transfer};
+use crate::runtime::{Reservation, Transfer, discard};
 
 /// Size by which a received message can exceed `--max-request-bytes`, as in etcd.
 const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
@@ -40,6 +40,16 @@ pub(super) enum RequestBody {
     Http(Incoming),
     /// The messages of a WebSocket.
     Socket(mpsc::Receiver<Bytes>),
+}
+
+/// Reads the body of a refused call of the gateway, because an unread one ends its connection. An open body has no
+/// end to wait for.
+pub(super) async fn discard_refused(request: &mut Request<RequestBody>, settings: &Settings) {
+    let fields = request.headers();
+    let is_coming = fields.contains_key(header::CONTENT_LENGTH) && !fields.contains_key(header::EXPECT);
+    if let (true, RequestBody::Http(body)) = (is_coming, request.body_mut()) {
+        discard(body, max_json_bytes(settings)).await;
+    }
 }
 
 /// The body of a call.

@@ -23,7 +23,7 @@ use super::query::Query;
 use crate::access::{AccessFile, Admitted, Grants};
 use crate::config::LimitFlags;
 use crate::metrics;
-use crate::runtime::NodeHandle;
+use crate::runtime::{NodeHandle, discard};
 use crate::transport::PortTls;
 
 /// The context of the handlers.
@@ -51,9 +51,6 @@ pub(super) type Outcome = Result<Response, HttpError>;
 /// Limit for the part of a refused body that is read and discarded, as a multiple of the size limit. A client
 /// that is still sending would otherwise see a reset connection instead of the refusal.
 const DISCARDED_LIMITS: usize = 4;
-
-/// Time limit for reading a refused body.
-const DISCARD_TIME: Duration = Duration::from_secs(5);
 
 /// The error for an answer of the wrong type: a defect of the server, which is reported instead of hidden.
 pub(super) fn unexpected(answer: &Answer) -> HttpError {
@@ -175,20 +172,4 @@ fn too_large(limit: usize) -> HttpError {
         ErrorCode::TooLarge,
         format!("the request is larger than {limit} bytes, the limit of this server"),
     )
-}
-
-/// Discards what a client still sends, so that it can read the answer.
-pub(super) async fn discard(body: &mut Body, at_most: usize) {
-    let read = async {
-        let mut left = at_most;
-        while let Some(Ok(frame)) = body.frame().await {
-            let size = frame.data_ref().map_or(0, Bytes::len);
-            match left.checked_sub(size) {
-                Some(rest) => left = rest,
-                None => break,
-            }
-        }
-    };
-    // The refusal is sent in any case.
-    let _ = tokio::time::timeout(DISCARD_TIME, read).await;
 }

@@ -7,7 +7,7 @@ use axum::http::{HeaderValue, Method, Uri, header};
 use axum::response::{IntoResponse, Response};
 use raftkv_protocol::{Answer, ErrorCode, Keys, Op, Previous, Request};
 
-use super::api::{Outcome, Shared, discard, unexpected};
+use super::api::{Outcome, Shared, unexpected};
 use super::documents::{Healthy, Set};
 use super::error::HttpError;
 use super::idempotency::IdempotencyKey;
@@ -19,6 +19,7 @@ use super::txn_body::lifetime;
 use super::write::Precondition;
 use super::{answer, calls, watch};
 use crate::metrics;
+use crate::runtime::discard;
 
 /// Limits for the discarded body of a request above the connection limit, in size and time: these connections
 /// are for health checks.

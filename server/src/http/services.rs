@@ -11,13 +11,13 @@ use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper_util::service::TowerToHyperService;
 
-use super::api::{Api, discard};
+use super::api::Api;
 use super::authentication::{self, Challenge, Refusal};
 use super::calls::{Served, router};
 use super::metered::Meter;
 use crate::access::{Caller, Grants, Login, Users};
 use crate::etcd;
-use crate::runtime::{MemoryBudget, Stop, Transfer};
+use crate::runtime::{MemoryBudget, Stop, Transfer, discard};
 
 /// Maximum number of clients whose routers are kept. Building a router costs more than a request.
 const KEPT_ROUTERS: usize = 256;

@@ -29,6 +29,7 @@
 //! log_event.rs       log lines about events of the node
 //! ```
 
+mod bodies;
 mod client_outbox;
 mod clients;
 mod inbox;
@@ -45,6 +46,7 @@ mod stop;
 mod watch_registry;
 mod watch_set;
 
+pub(crate) use bodies::discard;
 pub(crate) use client_outbox::ClientOutbox;
 pub(crate) use clients::Clients;
 pub(crate) use inbox::{Asked, Inbox};

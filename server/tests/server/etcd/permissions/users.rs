@@ -1,5 +1,7 @@
 //! The users of the cluster, in all interfaces. `tests/etcd` compares the service `Auth` with that of etcd.
 
+use std::io::{Read, Write};
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use raftkv_client::{Client, ErrorCode, KeySpan};
@@ -376,4 +378,32 @@ fn a_hash_of_etcd_stays_valid_and_a_long_password_is_refused() {
                 .contains("at most 72 bytes")
         );
     });
+}
+
+#[test]
+fn a_refused_call_of_the_gateway_leaves_its_connection_open() {
+    let cluster = start_nodes_with(1, &[]);
+    block_on(enable(&cluster, 0));
+    let mut stream = std::net::TcpStream::connect(("127.0.0.1", cluster.node(0).http_port())).unwrap();
+    // The body is too large to arrive together with its header.
+    let body = format!("{{}}{}", " ".repeat(1 << 20));
+    for (path, connection) in [
+        ("kv/range", "keep-alive"),
+        ("unknown", "keep-alive"),
+        ("kv/range", "close"),
+    ] {
+        let fields = format!("Host: a\r\nAuthorization: ended\r\nConnection: {connection}");
+        let length = body.len();
+        let request =
+            format!("POST /v3/{path} HTTP/1.1\r\n{fields}\r\nContent-Length: {length}\r\n\r\n{body}");
+        stream.write_all(request.as_bytes()).unwrap();
+    }
+    let mut answers = String::new();
+    stream.read_to_string(&mut answers).unwrap();
+    let statuses: Vec<_> = answers
+        .split("HTTP/1.1 ")
+        .skip(1)
+        .map(|answer| &answer[..3])
+        .collect();
+    assert_eq!(statuses, ["401", "501", "401"]);
 }
