@@ -100,7 +100,7 @@ impl Access {
         })
     }
 
-    /// What the file says about the name in a certificate.
+    /// The entry of a certificate's name in the file.
     pub(crate) fn listing(&self, name: Option<&str>) -> Listing {
         Listing {
             is_listed: self.lists(name),

@@ -38,7 +38,7 @@ pub(crate) enum Standing {
     Node,
 }
 
-/// What the rules for clients say about the name in a certificate.
+/// The entry of a certificate's name in the rules for clients.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Listing {
     /// The rules know the name.

@@ -30,7 +30,7 @@ pub(super) async fn pass_barrier(node: &impl NodeAccess) -> Result<Header, Failu
     response.outcome.map(|_| response.header)
 }
 
-/// What the node knows about the age of its users.
+/// Facts about the age of the node's users.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Freshness {
     /// The node has started, and may lack rules that it or others have enforced before.
@@ -127,7 +127,7 @@ impl Users {
 }
 
 impl Applied {
-    /// What the users say about the name in a certificate.
+    /// The entry of a certificate's name among the users.
     pub(crate) fn listing(&self, name: Option<&str>) -> Listing {
         let user = name.and_then(|name| self.state.user(name));
         Listing {

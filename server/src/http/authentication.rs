@@ -32,7 +32,7 @@ pub(super) enum Refusal {
     Undecided(Failure),
 }
 
-/// What a request offers as the proof of a name.
+/// The proof of a name in a request.
 enum Offered {
     Token(Option<Vec<u8>>),
     Password { name: String, password: Vec<u8> },

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::access::Users;
 use crate::store::Store;
 
-/// What the node knows of a leader.
+/// The node's knowledge of a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Leader {
     /// The event loop has not run yet.

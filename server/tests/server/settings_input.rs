@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::{start_nodes, start_nodes_with};
 
-/// Flags of a node that ends by itself, because it has no input.
+/// Flags of a node that ends at once, because it has no input.
 const NODE: &str = "--id n1 --listen 127.0.0.1:0 --log-segment-mib 1 --stop-with-input";
 
 /// A directory in which the server is `./raftkv`.

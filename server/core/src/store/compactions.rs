@@ -1,4 +1,4 @@
-//! What clients have done to history: compactions and imports. The leader's own trims are not recorded here.
+//! The compactions and imports of clients. The leader's own trims are not recorded here.
 
 use std::time::Duration;
 

@@ -73,7 +73,7 @@ pub(super) fn summary_row(
 #[derive(Debug, Default)]
 pub(crate) struct TrimmedChanges(Option<AfterFlush>);
 
-/// What is known while `memtable` is the last flushed one.
+/// The cached facts while `memtable` is the last flushed one.
 #[derive(Debug)]
 struct AfterFlush {
     memtable: Option<MemtableNumber>,

@@ -37,7 +37,7 @@ pub(super) struct Report {
     pub(super) position: LogPosition,
 }
 
-/// What a member does next.
+/// The next step of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// It has the newest data.

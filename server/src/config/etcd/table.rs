@@ -2,7 +2,7 @@
 
 use Rule::{Ignored, Missing, Refused, Renamed, Translated};
 
-/// What a flag does here.
+/// The effect of a flag.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Rule {
     /// The value is that of this setting of raftkv.

@@ -1,4 +1,4 @@
-//! Watches and the end of history, by `Compact` or by itself.
+//! Watches and the end of history, by `Compact` or by its limits.
 
 use raftkv_client::{ErrorCode, KeySpan, Revision};
 use raftkv_etcd::COMPACTED;

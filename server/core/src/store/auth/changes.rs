@@ -1,4 +1,4 @@
-//! What each command does to users, roles and tokens. The rules and their order are those of etcd.
+//! The effect of each command on users, roles and tokens. The rules and their order are those of etcd.
 
 use std::sync::Arc;
 

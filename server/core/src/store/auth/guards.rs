@@ -122,7 +122,7 @@ impl Store {
     }
 }
 
-/// Returns false for the commands that the leader proposes by itself.
+/// Returns false for the leader's own commands.
 fn needs_guard(command: &Command<'_>) -> bool {
     !matches!(
         command,

@@ -1,4 +1,4 @@
-//! Compactions of clients, and the watches that must resume after history has ended by itself.
+//! Compactions of clients, and the watches that must resume after the leader has trimmed history.
 
 use raftkv_core::membership::cluster_version_in;
 use raftkv_protocol::{
