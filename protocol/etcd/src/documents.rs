@@ -88,11 +88,11 @@ impl Documents {
 
     /// Drops what may stand between objects. Returns whether one begins.
     fn skip_to_object(&mut self) -> Result<bool, Status> {
-        let rest = self
-            .received
-            .strip_prefix(BYTE_ORDER_MARK)
-            .unwrap_or(&self.received);
-        let skipped = self.received.len() - rest.trim_ascii_start().len();
+        let mut rest = self.received.trim_ascii_start();
+        while let Some(after) = rest.strip_prefix(BYTE_ORDER_MARK) {
+            rest = after.trim_ascii_start();
+        }
+        let skipped = self.received.len() - rest.len();
         self.received.advance(skipped);
         match &self.received[..] {
             [b'{', ..] => Ok(true),
@@ -148,6 +148,19 @@ mod tests {
             let mut documents = Documents::new(6);
             documents.push(text.as_bytes());
             assert!(documents.pop().unwrap_err().message.contains(reason), "{text}");
+        }
+    }
+
+    #[test]
+    fn byte_order_marks_are_skipped_whatever_the_pieces_are() {
+        let body = " \u{feff}\u{feff} {}".as_bytes();
+        for size in 1..=body.len() {
+            let (mut documents, mut objects) = (Documents::new(100), Vec::new());
+            for piece in body.chunks(size) {
+                documents.push(piece);
+                objects.extend(documents.pop().unwrap());
+            }
+            assert_eq!(objects, ["{}"], "pieces of {size} bytes");
         }
     }
 }
