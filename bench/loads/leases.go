@@ -1,0 +1,50 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	pb "go.etcd.io/etcd/etcdserver/etcdserverpb"
+)
+
+func leases(c *cluster) {
+	const streams, perSecond = 200, 2000
+	c.empty()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	must(c.Grant(ctx, 3600))
+	m := c.measure("one idle lease of an hour", func(*cost) { time.Sleep(time.Duration(scaled(20)) * time.Second) })
+	m.report("syncs per minute", m.syncs/m.wall.Minutes())
+
+	ids := make([]int64, scaled(10000))
+	prepare(len(ids), func(i int) error {
+		ids[i] = int64(must(c.Grant(ctx, 600)).ID)
+		return nil
+	})
+	var open [streams]pb.Lease_LeaseKeepAliveClient
+	for i := range open {
+		open[i] = must(pb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(ctx))
+	}
+	renew := func(i int) error {
+		if err := open[i%streams].Send(&pb.LeaseKeepAliveRequest{ID: ids[i]}); err != nil {
+			return err
+		}
+		response, err := open[i%streams].Recv()
+		if err == nil && response.TTL <= 0 {
+			return fmt.Errorf("lease %d has ended", ids[i])
+		}
+		return err
+	}
+	m = c.measure("2,000 renewals per second on 200 streams", func(m *cost) {
+		began := time.Now()
+		new(series).each(len(ids), streams, func(i int) error {
+			time.Sleep(time.Until(began.Add(time.Duration(i) * time.Second / perSecond)))
+			m.calls.time(func() error { return renew(i) })
+			return nil
+		})
+	})
+	m.report("syncs per second", m.syncs/m.wall.Seconds())
+	m.report("median latency, ms", quantile(m.calls.latencies, 0.5))
+	m.reportCPU()
+}

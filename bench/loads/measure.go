@@ -1,0 +1,219 @@
+package main
+
+import (
+	"fmt"
+	"log"
+	"math"
+	"sort"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	writers = 64
+	kb      = 1e3
+	mb      = 1e6
+)
+
+// A series collects the outcomes of calls.
+type series struct {
+	lock      sync.Mutex
+	latencies []float64
+	failures  int
+	failure   error
+}
+
+func (s *series) time(call func() error) {
+	began := time.Now()
+	err := call()
+	took := time.Since(began)
+	s.lock.Lock()
+	defer s.lock.Unlock()
+	s.latencies = append(s.latencies, ms(took))
+	if err != nil {
+		s.failures, s.failure = s.failures+1, err
+	}
+}
+
+// each makes the calls 0 to n-1. Client c makes those with i % clients == c, in order.
+func (s *series) each(n, clients int, call func(i int) error) {
+	var group sync.WaitGroup
+	for client := 0; client < clients; client++ {
+		group.Add(1)
+		go func(i int) {
+			defer group.Done()
+			for ; i < n; i += clients {
+				s.time(func() error { return call(i) })
+			}
+		}(client)
+	}
+	group.Wait()
+}
+
+// repeat makes a call in the background, with pauses, until stop is called.
+func (s *series) repeat(pause time.Duration, call func(i int) error) (stop func()) {
+	var stopped atomic.Bool
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for i := 0; i == 0 || !stopped.Load(); i++ {
+			s.time(func() error { return call(i) })
+			time.Sleep(pause)
+		}
+	}()
+	return func() {
+		stopped.Store(true)
+		<-done
+	}
+}
+
+// prepare makes calls that are not measured and must succeed.
+func prepare(n int, call func(i int) error) {
+	var s series
+	s.each(n, writers, call)
+	check(s.failure)
+}
+
+func quantile(values []float64, q float64) float64 {
+	sort.Float64s(values)
+	return values[int(q*float64(len(values)-1)+0.5)]
+}
+
+func ms(d time.Duration) float64 { return d.Seconds() * 1e3 }
+
+// A cost is the outcome of a measurement. Its counters are sums over the nodes.
+type cost struct {
+	cluster *cluster
+	name    string
+	// The measured calls, and other ones that run beside them.
+	calls, beside series
+	wall, cpu     time.Duration
+	// CPU time of the leader's threads.
+	threads map[string]time.Duration
+	// Bytes to and from the device, syncs of the log, and the peak of memory without mapped files.
+	written, read, syncs, memory float64
+}
+
+func (c *cluster) sum(file func(*node) string, name string) (sum float64) {
+	for _, n := range c.nodes {
+		sum += field(file(n), name)
+	}
+	return sum
+}
+
+func (c *cluster) cpu() (sum time.Duration) {
+	for _, n := range c.nodes {
+		sum += n.cpu()
+	}
+	return sum
+}
+
+// settle waits for the end of background work, so that it counts for the load that caused it.
+func (c *cluster) settle() {
+	for attempt := 0; attempt < 300; attempt++ {
+		before := c.cpu()
+		time.Sleep(200 * time.Millisecond)
+		if c.cpu()-before < time.Duration(len(c.nodes))*4*time.Millisecond {
+			return
+		}
+	}
+}
+
+func (c *cluster) measure(name string, body func(*cost)) *cost {
+	io := func(n *node) string { return n.proc("io") }
+	status := func(n *node) string { return n.proc("status") }
+	syncs := func() float64 {
+		return c.sum(func(n *node) string { return n.page("/metrics") }, "etcd_disk_wal_fsync_duration_seconds_count ")
+	}
+	m := &cost{cluster: c, name: name}
+	c.settle()
+	m.syncs, m.written, m.read = -syncs(), -c.sum(io, "write_bytes:"), -c.sum(io, "read_bytes:")
+	cpu, threadsBefore := c.cpu(), c.leader.threadTimes()
+	stop := new(series).repeat(20*time.Millisecond, func(int) error {
+		m.memory = math.Max(m.memory, 1024*c.sum(status, "RssAnon:"))
+		return nil
+	})
+	began := time.Now()
+	body(m)
+	m.wall = time.Since(began)
+	c.settle()
+	stop()
+	m.cpu, m.threads = c.cpu()-cpu, c.leader.threadTimes()
+	for thread := range m.threads {
+		m.threads[thread] -= threadsBefore[thread]
+		if *threads && c.store == raftkv && m.threads[thread]*30 > m.cpu {
+			m.report("thread "+thread+", µs for each", m.each(ms(m.threads[thread])*1e3))
+		}
+	}
+	m.written += c.sum(io, "write_bytes:")
+	m.read += c.sum(io, "read_bytes:")
+	m.syncs += syncs()
+	for _, s := range []*series{&m.calls, &m.beside} {
+		if s.failures > 0 {
+			log.Printf("%s, %s: %d calls failed: %v", name, c.store, s.failures, s.failure)
+			m.report("FAILED calls", float64(s.failures))
+			if c.store == raftkv {
+				failedCalls += s.failures
+			}
+		}
+	}
+	return m
+}
+
+// measureCalls measures n calls by a number of clients.
+func (c *cluster) measureCalls(name string, n, clients int, call func(i int) error) *cost {
+	return c.measure(name, func(m *cost) { m.calls.each(n, clients, call) })
+}
+
+// each divides an amount by the number of calls.
+func (m *cost) each(amount float64) float64 {
+	return amount / math.Max(1, float64(len(m.calls.latencies)))
+}
+
+func (m *cost) reportRate() { m.report("per second", float64(len(m.calls.latencies))/m.wall.Seconds()) }
+
+func (m *cost) reportCPU() { m.report("CPU for each, µs", m.each(ms(m.cpu)*1e3)) }
+
+var (
+	failedCalls int
+	rows        []string
+	figures     = map[string]map[store][]float64{}
+)
+
+func (m *cost) report(figure string, value float64) {
+	m.cluster.report(m.name+": "+figure, value)
+}
+
+func (c *cluster) report(row string, value float64) {
+	if figures[row] == nil {
+		rows, figures[row] = append(rows, row), map[store][]float64{}
+	}
+	figures[row][c.store] = append(figures[row][c.store], value)
+	log.Printf("  %s: %s", row, format(value))
+}
+
+func format(value float64) string {
+	if value >= 10 || value == 0 {
+		return grouped(int(value + 0.5))
+	}
+	return fmt.Sprintf("%.2g", value)
+}
+
+func printTable() {
+	fmt.Printf("| median of %d, %s pods | raftkv | etcd | ratio |\n|---|---|---|---|\n", *rounds, grouped(*objects))
+	for _, row := range rows {
+		var cells [3]string
+		var medians [2]float64
+		for i, store := range []store{raftkv, etcd} {
+			if values := figures[row][store]; len(values) > 0 {
+				medians[i] = quantile(values, 0.5)
+				cells[i] = format(medians[i])
+			}
+		}
+		if cells[0] != "" && medians[1] > 0 {
+			cells[2] = format(medians[0] / medians[1])
+		}
+		fmt.Printf("| %s | %s | %s | %s |\n", row, cells[0], cells[1], cells[2])
+	}
+}
