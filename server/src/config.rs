@@ -5,6 +5,7 @@
 //! type instead.
 
 mod address;
+mod capacity_flags;
 pub(crate) mod endpoints;
 mod error;
 mod etcd;
@@ -26,6 +27,7 @@ use raftkv_raft as raft;
 use raftkv_tls::{ClientCertificates, TlsFiles};
 
 pub use address::{HostPort, InvalidAddress};
+pub use capacity_flags::CapacityFlags;
 use endpoints::{Endpoint, Endpoints, first_tcp};
 pub use error::ConfigError;
 pub(crate) use etcd::SUBDIRECTORY as ETCD_SUBDIRECTORY;
@@ -51,6 +53,9 @@ use crate::store::history::HistoryLimits;
 /// Lower limit of [`Bounds::node_silence`]: it leaves time for three TCP retransmissions, after 0.2, 0.6 and
 /// 1.4 s.
 const LEAST_NODE_SILENCE: Duration = Duration::from_secs(2);
+
+/// Default limit of the connections of a port. The limit of open files is nearly always reached first.
+const MOST_CONNECTIONS: usize = 1_000_000;
 
 const LEAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 const MOST_HEARTBEATS_IN_A_TIMEOUT: u32 = 20;
@@ -160,8 +165,8 @@ pub struct Bounds {
 impl Default for Bounds {
     fn default() -> Self {
         Bounds {
-            max_connections: 4096,
-            max_http_connections: 4096,
+            max_connections: MOST_CONNECTIONS,
+            max_http_connections: MOST_CONNECTIONS,
             max_probe_connections: 64,
             max_connection_requests: 4096,
             max_connection_unsent_bytes: 4 << 20,

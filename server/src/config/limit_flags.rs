@@ -4,7 +4,7 @@ use clap::builder::RangedU64ValueParser;
 use clap::{Args, FromArgMatches};
 use raftkv_protocol::MAX_VALUE_BYTES;
 
-use super::time_unit;
+use super::{CapacityFlags, time_unit};
 
 /// Limits of requests, with the names and meanings that they have in etcd.
 #[derive(Clone, Copy, Debug, Args)]
@@ -24,6 +24,10 @@ pub struct LimitFlags {
     /// Interval at which an idle etcd watch with progress_notify reports its revision, from 100ms to 24h.
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = time_unit::milliseconds(100..=86_400_000))]
     pub watch_progress_notify_interval: u64,
+
+    /// Numbers of threads and connections.
+    #[command(flatten)]
+    pub capacity: CapacityFlags,
 }
 
 fn up_to(most: usize) -> RangedU64ValueParser<usize> {

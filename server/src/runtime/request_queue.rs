@@ -18,8 +18,8 @@ use crate::access::Admitted;
 use crate::replica::Hop;
 
 /// Maximum number of queued requests. The node thread takes all of them at once, so a full queue means that
-/// the node is overloaded.
-pub(super) const MAX_WAITING: usize = 4096;
+/// the node is overloaded. Tens of thousands of connections can each send one during a single batch.
+pub(super) const MAX_WAITING: usize = 65_536;
 
 /// Number of queued requests at which the node thread is woken at once, so that it works while the callers'
 /// thread continues its turn.

@@ -115,10 +115,7 @@ impl Server {
         }
         let (answers, batches) = reply_batch();
         let files = file_budget(&config.bounds, &listeners);
-        let bounds = Bounds {
-            max_connections: files.share(config.bounds.max_connections),
-            ..config.bounds
-        };
+        let bounds = with_connections(config.bounds, more.limits.capacity.max_connections, &files);
         let ports = http_ports(&bounds, &files, listeners.http, listeners.probes);
         let memory = MemoryBudget::default();
         let limits = config.limits.for_values_of(more.limits.max_request_bytes);
@@ -415,6 +412,23 @@ fn file_budget(bounds: &Bounds, listeners: &AllListeners) -> FileBudget {
     FileBudget::of_process(native::RESERVED + of_http + of_probes)
 }
 
+/// Limits the connections of both ports by the flag and the open files.
+fn with_connections(bounds: Bounds, flag: Option<usize>, files: &FileBudget) -> Bounds {
+    if let Some(wanted) = flag.filter(|wanted| files.share(*wanted) < *wanted) {
+        tracing::warn!(
+            "--max-connections is {wanted}, but the limit of open files allows only {}; raise that limit to \
+             {} (ulimit -Hn, LimitNOFILE)",
+            files.share(wanted),
+            open_files::needed_for(wanted),
+        );
+    }
+    Bounds {
+        max_connections: files.share(flag.unwrap_or(bounds.max_connections)),
+        max_http_connections: files.share(flag.unwrap_or(bounds.max_http_connections)),
+        ..bounds
+    }
+}
+
 fn http_ports(
     bounds: &Bounds,
     files: &FileBudget,
@@ -424,7 +438,7 @@ fn http_ports(
     let http = (!http.is_empty()).then(|| HttpPort {
         sockets: http,
         served: Served::All,
-        max_connections: files.share(bounds.max_http_connections),
+        max_connections: bounds.max_http_connections,
         files: files.clone(),
     });
     let probes = (!probes.is_empty()).then(|| HttpPort {

@@ -14,6 +14,17 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Minimum number of clients' connections, even if the limit is lower than any node needs.
 const LEAST_FOR_CLIENTS: usize = 16;
 
+/// Upper limit of the connections that one port leaves to the others.
+const MOST_LEFT: usize = 1024;
+
+/// Upper limit of the fixed slots of all ports.
+const MOST_FIXED: usize = 256;
+
+/// Limit of open files with which a port can have this number of connections.
+pub(crate) fn needed_for(connections: usize) -> usize {
+    2 * (connections + MOST_LEFT + MOST_FIXED)
+}
+
 /// Raises the limit to the maximum that the system allows. Most systems start with 1024, which a thousand
 /// clients would exhaust.
 pub(crate) fn raise_limit() {
@@ -64,10 +75,10 @@ impl FileBudget {
         FileBudget(Arc::new(Shared { most, taken }))
     }
 
-    /// Connection limit of a port that requests `wanted`: at most three quarters of the budget, so that a
-    /// flood on one port leaves a quarter to the others.
+    /// Connection limit of a port that requests `wanted`: a flood on one port leaves a quarter of the budget to
+    /// the others, up to [`MOST_LEFT`].
     pub(crate) fn share(&self, wanted: usize) -> usize {
-        wanted.min(self.0.most - self.0.most / 4)
+        wanted.min(self.0.most - (self.0.most / 4).min(MOST_LEFT))
     }
 
     /// Is the budget exhausted?
@@ -106,6 +117,13 @@ mod tests {
         assert_eq!(most(1024, 128), 384);
         assert_eq!(most(100, 128), LEAST_FOR_CLIENTS);
         assert!(most(usize::MAX, 128) > 1 << 20);
+    }
+
+    #[test]
+    fn connections_follow_the_limit() {
+        let of_port = |limit| FileBudget::within(limit, MOST_FIXED).share(usize::MAX);
+        assert_eq!([1024, 65_536, 524_288].map(of_port), [192, 31_488, 260_864]);
+        assert_eq!(of_port(needed_for(20_000)), 20_000);
     }
 
     #[test]
