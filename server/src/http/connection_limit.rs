@@ -134,7 +134,8 @@ pub(super) struct Activity {
     stage: AtomicU8,
     /// The connection uses HTTP/2.
     is_multiplexed: AtomicBool,
-    /// Number of HTTP/2 requests under way.
+    /// Number of HTTP/2 requests under way. They do not change `stage`, because one can end on another thread
+    /// while the next one begins.
     streams: AtomicU64,
     /// Start of the stage, in milliseconds after the start of the connection. Not updated while a request is
     /// under way.
@@ -203,8 +204,9 @@ impl Activity {
     pub(super) fn asked(&self) {
         if self.is_multiplexed() {
             self.streams.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.stage.store(ASKED, Ordering::Relaxed);
         }
-        self.stage.store(ASKED, Ordering::Relaxed);
     }
 
     /// The answer is endless, or can take for ever: `client` is set when the client sends nothing more.
@@ -237,7 +239,7 @@ impl Activity {
         if !self.is_multiplexed() {
             self.stage.store(ANSWERED, Ordering::Relaxed);
         } else if self.streams.fetch_sub(1, Ordering::Relaxed) == 1 {
-            self.pass(ASKED, WAITING);
+            self.note_time();
         }
     }
 
@@ -248,16 +250,20 @@ impl Activity {
 
     fn pass(&self, from: u8, to: u8) {
         if self.stage.load(Ordering::Relaxed) == from {
-            let since_ms = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
-            self.since_ms.store(since_ms, Ordering::Relaxed);
+            self.note_time();
             self.stage.store(to, Ordering::Relaxed);
         }
+    }
+
+    fn note_time(&self) {
+        let since_ms = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.since_ms.store(since_ms, Ordering::Relaxed);
     }
 
     /// Idle time of the connection. `None`: a request is under way.
     fn waited(&self, now: Instant) -> Option<Duration> {
         let since = self.began + Duration::from_millis(self.since_ms.load(Ordering::Relaxed));
-        let waits = self.stage.load(Ordering::Relaxed) < ASKED;
+        let waits = self.stage.load(Ordering::Relaxed) < ASKED && self.streams.load(Ordering::Relaxed) == 0;
         waits.then(|| now.saturating_duration_since(since))
     }
 

@@ -1,13 +1,13 @@
-//! Metrics of the HTTP thread: connections, and answers by status.
+//! Metrics of the HTTP threads: connections, and answers by status.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::http::StatusCode;
 
 use crate::access::Problems;
-use crate::metrics::{CallCounts, HttpStatistics, TlsStatistics};
+use crate::metrics::{CallCounts, HttpStatistics, Sharded, TlsStatistics};
 
 /// Counters, shared by all clones.
 #[derive(Clone, Debug, Default)]
@@ -18,8 +18,7 @@ struct Shared {
     connections: AtomicUsize,
     refused: AtomicU64,
     etcd_calls: CallCounts,
-    /// Locked only by the HTTP thread, so there is no contention.
-    answers: Mutex<BTreeMap<StatusCode, u64>>,
+    answers: Sharded<BTreeMap<StatusCode, u64>>,
 }
 
 /// An open connection. Dropping it decrements the counter.
@@ -40,8 +39,7 @@ impl Counts {
 
     /// A request was answered.
     pub(super) fn answered(&self, status: StatusCode) {
-        let mut answers = self.0.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        *answers.entry(status).or_default() += 1;
+        *self.0.answers.own().entry(status).or_default() += 1;
     }
 
     /// The counters of the etcd API.
@@ -51,17 +49,19 @@ impl Counts {
 
     /// The current values.
     pub(super) fn statistics(&self, tls: Option<TlsStatistics>, access: Option<Problems>) -> HttpStatistics {
-        let answers = self.0.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut answers = BTreeMap::new();
+        for shard in self.0.answers.all() {
+            for (status, count) in &*shard {
+                *answers.entry(status.as_u16()).or_default() += count;
+            }
+        }
         HttpStatistics {
             tls,
             access,
             etcd_calls: self.0.etcd_calls.values(),
             connections: self.0.connections.load(Ordering::Relaxed),
             refused: self.0.refused.load(Ordering::Relaxed),
-            answers: answers
-                .iter()
-                .map(|(status, count)| (status.as_u16(), *count))
-                .collect(),
+            answers: answers.into_iter().collect(),
         }
     }
 }

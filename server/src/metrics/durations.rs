@@ -25,6 +25,14 @@ impl Durations {
         self.sum_us = self.sum_us.saturating_add(us);
     }
 
+    /// Adds all durations of another histogram.
+    pub(super) fn add(&mut self, other: &Durations) {
+        for (count, more) in self.counts.iter_mut().zip(other.counts) {
+            *count += more;
+        }
+        self.sum_us = self.sum_us.saturating_add(other.sum_us);
+    }
+
     /// Number of recorded durations.
     #[must_use]
     pub(crate) fn count(&self) -> u64 {

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use raftkv_etcd::Code;
 use raftkv_protocol::{ErrorCode, RoleName};
 
 use super::writer::Writer;
-use super::{Durations, RequestKind, Statistics};
+use super::{Durations, RequestKind, Sharded, Statistics};
 
 /// The labels of a gRPC method.
 #[derive(Debug, PartialEq, Eq)]
@@ -51,9 +51,33 @@ pub(crate) struct CallStatistics {
     sent_bytes: u64,
 }
 
-/// Counters of the calls of the etcd API, shared by all clones. Only the HTTP thread locks them.
+impl CallStatistics {
+    fn count(&mut self, more: CallCount) {
+        match self.counts.iter_mut().find(|count| {
+            std::ptr::eq(count.method, more.method)
+                && (count.code, count.version) == (more.code, more.version)
+        }) {
+            Some(count) => count.calls += more.calls,
+            None => self.counts.push(more),
+        }
+    }
+
+    fn durations_of(&mut self, method: &'static MethodName) -> &mut Durations {
+        let known = self
+            .durations
+            .iter()
+            .position(|(known, _)| std::ptr::eq(*known, method));
+        let place = known.unwrap_or_else(|| {
+            self.durations.push((method, Durations::default()));
+            self.durations.len() - 1
+        });
+        &mut self.durations[place].1
+    }
+}
+
+/// Counters of the calls of the etcd API, shared by all clones.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct CallCounts(Arc<Mutex<CallStatistics>>);
+pub(crate) struct CallCounts(Arc<Sharded<CallStatistics>>);
 
 impl CallCounts {
     /// Counts the start of a call with this value of the header field `client-api-version`.
@@ -61,7 +85,12 @@ impl CallCounts {
         let known = CLIENT_VERSIONS
             .into_iter()
             .find(|known| Some(known.as_bytes()) == version);
-        self.count(method, None, known.or(Some(CLIENT_VERSIONS[0])));
+        self.0.own().count(CallCount {
+            method,
+            code: None,
+            version: known.or(Some(CLIENT_VERSIONS[0])),
+            calls: 1,
+        });
         CountedCall {
             counts: self.clone(),
             method,
@@ -71,31 +100,21 @@ impl CallCounts {
     }
 
     pub(crate) fn values(&self) -> CallStatistics {
-        self.lock().clone()
+        let mut sum = CallStatistics::default();
+        for shard in self.0.all() {
+            shard.counts.iter().for_each(|count| sum.count(count.clone()));
+            for (method, durations) in &shard.durations {
+                sum.durations_of(method).add(durations);
+            }
+            sum.received_bytes += shard.received_bytes;
+            sum.sent_bytes += shard.sent_bytes;
+        }
+        sum
     }
 
     /// Counts the size of a request.
     pub(crate) fn received(&self, bytes: usize) {
-        self.lock().received_bytes += bytes as u64;
-    }
-
-    fn count(&self, method: &'static MethodName, code: Option<Code>, version: Option<&'static str>) {
-        let counts = &mut self.lock().counts;
-        match counts.iter_mut().find(|count| {
-            std::ptr::eq(count.method, method) && (count.code, count.version) == (code, version)
-        }) {
-            Some(count) => count.calls += 1,
-            None => counts.push(CallCount {
-                method,
-                code,
-                version,
-                calls: 1,
-            }),
-        }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, CallStatistics> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.own().received_bytes += bytes as u64;
     }
 }
 
@@ -111,22 +130,20 @@ pub(crate) struct CountedCall {
 impl CountedCall {
     /// Counts the size of responses.
     pub(crate) fn sent(&self, bytes: usize) {
-        self.counts.lock().sent_bytes += bytes as u64;
+        self.counts.0.own().sent_bytes += bytes as u64;
     }
 }
 
 impl Drop for CountedCall {
     fn drop(&mut self) {
-        self.counts.count(self.method, Some(self.code), None);
-        let durations = &mut self.counts.lock().durations;
-        let known = durations
-            .iter()
-            .position(|(method, _)| std::ptr::eq(*method, self.method));
-        let place = known.unwrap_or_else(|| {
-            durations.push((self.method, Durations::default()));
-            durations.len() - 1
+        let mut statistics = self.counts.0.own();
+        statistics.count(CallCount {
+            method: self.method,
+            code: Some(self.code),
+            version: None,
+            calls: 1,
         });
-        durations[place].1.record(self.began.elapsed());
+        statistics.durations_of(self.method).record(self.began.elapsed());
     }
 }
 

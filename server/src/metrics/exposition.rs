@@ -487,6 +487,11 @@ impl Writer<'_> {
             "User and system CPU time.",
             seconds(process.cpu),
         )?;
+        self.counters(
+            "raftkv_thread_cpu_seconds_total",
+            "User and system CPU time of the running threads with a name.",
+            (process.thread_cpu_s.iter()).map(|(name, time)| ([("thread", name.as_str())], *time)),
+        )?;
         let gauges = [
             (
                 "process_resident_memory_bytes",

@@ -4,7 +4,7 @@
 //! node thread:  durations.rs, requests.rs, events.rs   counters without locks; peers.rs has those of Raft messages
 //!   | one query for each scrape
 //!   v           statistics.rs                           all statistics of one moment, as data
-//! HTTP thread:  exposition.rs, writer.rs                text; process.rs adds statistics of the process
+//! HTTP threads: exposition.rs, writer.rs                text; process.rs adds statistics of the process
 //! ```
 //! Between scrapes, only the counters cost time.
 
@@ -15,6 +15,7 @@ mod exposition;
 mod peers;
 mod process;
 mod requests;
+mod sharded;
 mod statistics;
 #[cfg(test)]
 mod tests;
@@ -26,4 +27,5 @@ pub(crate) use events::EventCounts;
 pub(crate) use exposition::{CONTENT_TYPE, text};
 pub(crate) use peers::PeerTraffic;
 pub(crate) use requests::{Asking, RequestKind, Requests};
+pub(crate) use sharded::Sharded;
 pub(crate) use statistics::{HttpStatistics, Statistics, StoreStatistics, TlsStatistics, WorkStatistics};

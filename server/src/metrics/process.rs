@@ -1,14 +1,17 @@
 //! Statistics of this process from the operating system, under the standard names for all processes.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
 use crate::logging::dropped_log_lines;
 
 /// Statistics of this process. Values that the system does not provide are left out.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Process {
     pub(super) cpu: Duration,
+    /// CPU time of the running threads in seconds, by their names.
+    pub(super) thread_cpu_s: BTreeMap<String, f64>,
     pub(super) resident_bytes: Option<u64>,
     pub(super) threads: Option<u64>,
     pub(super) open_files: Option<u64>,
@@ -25,6 +28,7 @@ impl Process {
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
         Process {
             cpu: cpu_time(),
+            thread_cpu_s: thread_cpu_s(),
             resident_bytes: field(&status, "VmRSS:").map(|kib| kib * 1024),
             threads: field(&status, "Threads:"),
             open_files: fs::read_dir("/proc/self/fd")
@@ -46,6 +50,35 @@ fn started_s() -> Option<f64> {
     let (_, fields) = process.rsplit_once(')')?;
     let ticks: u64 = fields.split_whitespace().nth(22 - 3)?.parse().ok()?;
     Some(began as f64 + ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
+}
+
+fn thread_cpu_s() -> BTreeMap<String, f64> {
+    let mut sums = BTreeMap::<String, u64>::new();
+    for thread in fs::read_dir("/proc/self/task").into_iter().flatten().flatten() {
+        // The thread may have ended.
+        let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+        if let Some((name, ticks)) = name_and_ticks(&stat) {
+            *sums.entry(name).or_default() += ticks;
+        }
+    }
+    let per_second = rustix::param::clock_ticks_per_second() as f64;
+    sums.into_iter()
+        .map(|(name, ticks)| (name, ticks as f64 / per_second))
+        .collect()
+}
+
+/// Reads the name of a thread, and the sum of its user and system time.
+fn name_and_ticks(stat: &str) -> Option<(String, u64)> {
+    let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
+    let mut times = fields
+        .split_whitespace()
+        .skip(14 - 3)
+        .map(|time| time.parse::<u64>().ok());
+    // The main thread has the name of the program's file, and a label must not contain these characters.
+    Some((
+        name.replace(['"', '\\', '\n'], "_"),
+        times.next()?? + times.next()??,
+    ))
 }
 
 fn cpu_time() -> Duration {
@@ -96,6 +129,12 @@ mod tests {
         let age_s = SystemTime::UNIX_EPOCH.elapsed().expect("a clock").as_secs_f64()
             - after.started_s.expect("a start");
         assert!((-2.0..86_400.0).contains(&age_s), "{age_s}");
+    }
+
+    #[test]
+    fn a_thread_has_a_name_and_a_time() {
+        let stat = r#"71 (a) "b) S 1 71 71 0 -1 4194368 900 0 3 0 120 35 7 9 20 0 21"#;
+        assert_eq!(name_and_ticks(stat), Some(("a) _b".to_owned(), 155)));
     }
 
     #[test]

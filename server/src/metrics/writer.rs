@@ -57,11 +57,11 @@ impl Writer<'_> {
         metric.encode_counter::<NoLabelSet, _, u64>(&value, None)
     }
 
-    pub(super) fn counters<L: EncodeLabelSet>(
+    pub(super) fn counters<L: EncodeLabelSet, V: EncodeCounterValue>(
         &mut self,
         name: &str,
         help: &str,
-        mut values: impl Iterator<Item = (L, u64)>,
+        mut values: impl Iterator<Item = (L, V)>,
     ) -> fmt::Result {
         let mut metric = self
             .0
