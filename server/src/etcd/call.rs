@@ -14,7 +14,7 @@ use super::reply::{Encoding, Reply};
 pub(super) use super::requests::Requests;
 use super::requests::{RequestBody, Unread};
 use super::session::Session;
-use super::{Result, Service, errors};
+use super::{Result, Service, errors, gzip};
 use crate::access::{Caller, Login, LoginError};
 use crate::metrics::MethodName;
 use crate::runtime::Transfer;
@@ -51,6 +51,7 @@ impl Call {
             requires_leader: fields.get(has_leader).is_some_and(|value| value == "true"),
         };
         let client: Transfer = request.extensions().get().cloned().unwrap_or_default();
+        let is_whole = gzip::is_used(fields) || matches!(request.body(), RequestBody::Socket(_));
         Ok(Call {
             is_read: matches!(
                 method.method,
@@ -60,6 +61,7 @@ impl Call {
             body: Unread::new(&session, &client, encoding, request),
             reply: Reply {
                 encoding,
+                is_whole,
                 count,
                 client,
                 memory: service.settings.memory.clone(),

@@ -19,7 +19,7 @@ pub(super) struct KeyCount {
     pub(super) keys: u64,
 }
 
-/// The latest results. Only the HTTP thread locks them.
+/// The latest results.
 #[derive(Debug, Default)]
 pub(super) struct KeyCounts(Mutex<VecDeque<KeyCount>>);
 

@@ -15,9 +15,9 @@
 //! concurrency.rs  locks and elections                ending.rs   deadlines, and the stop of the node
 //! compaction.rs   Compact                            delete.rs   DeleteRange
 //! auth.rs         users, roles and logins            members.rs  the list of members, and its changes
-//! snapshot.rs     Snapshot, in etcd's format
+//! snapshot.rs     Snapshot, in etcd's format      pieces.rs   large responses
 //! ```
-//! gRPC and the JSON gateway differ mainly in `requests.rs` and `reply.rs`. All of it runs on the HTTP thread.
+//! gRPC and the JSON gateway differ mainly in `requests.rs` and `reply.rs`. All of it runs on the HTTP threads.
 
 mod auth;
 mod call;
@@ -34,6 +34,7 @@ mod lease;
 mod members;
 mod methods;
 mod pages;
+mod pieces;
 mod range;
 mod records;
 mod reply;

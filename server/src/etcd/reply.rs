@@ -17,12 +17,16 @@ use raftkv_etcd::{CONTENT_TYPE, Code, Message, Status, write_frame};
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::pieces::Pieces;
 use super::{Result, errors};
 use crate::metrics::CountedCall;
 use crate::runtime::{MemoryBudget, Reservation, Transfer};
 
 /// Size up to which responses of a gRPC stream that are ready together are sent in one piece.
 const BATCH_BYTES: usize = 32 << 10;
+
+/// Size from which a single response is encoded in pieces.
+const LARGE_BYTES: u32 = 128 << 10;
 
 /// Form of the messages of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +116,8 @@ fn http_status(code: Code) -> StatusCode {
 /// The answer that a call still has to get.
 pub(super) struct Reply {
     pub(super) encoding: Encoding,
+    /// Each piece of the body has to consist of whole messages, for gzip or a WebSocket.
+    pub(super) is_whole: bool,
     pub(super) count: CountedCall,
     pub(super) client: Transfer,
     pub(super) memory: MemoryBudget,
@@ -130,12 +136,18 @@ impl Reply {
     }
 
     pub(super) async fn one<R: Message>(mut self, outcome: Result<R>) -> Response {
-        let (response, held) = match outcome {
+        let (mut response, held) = match outcome {
             Ok(response) => with_room(response, self.memory.response()).await,
             Err(status) => return self.refuse(&status),
         };
         self.count.code = Code::OK;
         self.count.sent(held.bytes());
+        if let Ok(length @ LARGE_BYTES..) = held.bytes().try_into()
+            && let Some(pieces) = Pieces::of(&mut response, length, self.encoding)
+        {
+            // The rare case is boxed, because each call contains this future.
+            return Box::pin(self.in_pieces(pieces, held)).await;
+        }
         self.encoding.response(match self.encoding {
             Encoding::Grpc => {
                 let mut data = BytesMut::new();
@@ -150,6 +162,22 @@ impl Reply {
                 held.until_sent(text.into(), &self.client).into()
             }
         })
+    }
+
+    async fn in_pieces(self, pieces: Pieces, held: Reservation) -> Response {
+        let data: Box<dyn Iterator<Item = Bytes> + Send> = if self.is_whole {
+            let mut whole = Vec::new();
+            for piece in pieces {
+                whole.extend_from_slice(&piece);
+                tokio::task::yield_now().await;
+            }
+            Box::new(std::iter::once(held.until_sent(whole.into(), &self.client)))
+        } else {
+            Box::new(held.until_all_sent(pieces, &self.client))
+        };
+        let frames = data.map(Frame::data).chain(self.encoding.end(&Status::OK));
+        let body = StreamBody::new(stream::iter(frames.map(Ok::<_, Infallible>)));
+        self.encoding.response(Body::new(body))
     }
 
     /// Sends `responses` up to the first error. They are produced only as fast as the client reads.

@@ -28,6 +28,7 @@ use super::content;
 use super::counts::Counts;
 use super::error::HttpError;
 use super::foreign_page;
+use super::pacing::Pacing;
 use super::services::Services;
 use crate::access::Caller;
 use crate::etcd::{AfterUpgrade, EndsWithClient, is_upgrade, is_waiting_call};
@@ -181,6 +182,7 @@ fn noted(
             Ok(response.map(|body| NotedBody {
                 body,
                 ends_with,
+                pacing: Pacing::default(),
                 _open: open,
             }))
         }
@@ -321,6 +323,7 @@ struct NotedBody {
     body: Body,
     /// Ends a body that cannot notice the end of its client.
     ends_with: Option<ClientEnd>,
+    pacing: Pacing,
     _open: OpenRequest,
 }
 
@@ -335,7 +338,12 @@ impl HttpBody for NotedBody {
         if self.ends_with.as_ref().is_some_and(ClientEnd::has_come) {
             return Poll::Ready(None);
         }
-        Pin::new(&mut self.body).poll_frame(context)
+        ready!(self.pacing.poll_turn(context));
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        if let Some(Ok(frame)) = &frame {
+            self.pacing.sent(frame.data_ref().map_or(0, Bytes::len));
+        }
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {

@@ -62,6 +62,7 @@ mod listing;
 mod members;
 mod metered;
 mod number;
+mod pacing;
 mod parameter;
 mod query;
 mod read;

@@ -45,8 +45,8 @@ pub(crate) struct MemoryBudget {
 #[derive(Debug)]
 struct Half {
     ledger: Mutex<Ledger>,
-    /// Locked by the first of the waiting reservations.
-    queue: tokio::sync::Mutex<()>,
+    /// One permit, for the first of the waiting reservations. Unlike a lock, it can be tested without taking it.
+    queue: Semaphore,
     freed: Notify,
     waiting_streams: Semaphore,
 }
@@ -55,7 +55,7 @@ impl Default for Half {
     fn default() -> Half {
         Half {
             ledger: Mutex::default(),
-            queue: tokio::sync::Mutex::default(),
+            queue: Semaphore::new(1),
             freed: Notify::new(),
             waiting_streams: Semaphore::new(MAX_WAITING_STREAMS as usize),
         }
@@ -183,7 +183,7 @@ impl Reservation {
     }
 
     fn try_resize(&mut self, bytes: usize) -> bool {
-        let is_first = bytes <= UNCOUNTED_BYTES || self.half.queue.try_lock().is_ok();
+        let is_first = bytes <= UNCOUNTED_BYTES || self.half.queue.available_permits() > 0;
         self.claim(bytes, if is_first { Claim::First } else { Claim::Behind })
     }
 
@@ -216,7 +216,7 @@ impl Reservation {
 
     async fn wait(&mut self, bytes: usize) {
         let half = self.half.clone();
-        let _first = half.queue.lock().await;
+        let _first = half.queue.acquire().await;
         while !self.claim(bytes, Claim::First) {
             let _ = tokio::time::timeout(CHECK_INTERVAL, half.freed.notified()).await;
         }
@@ -250,6 +250,20 @@ impl Reservation {
         self.set(data.len());
         Bytes::from_owner(Unsent { data, _held: self })
     }
+
+    /// Like [`Reservation::until_sent`] for data in pieces. The present size counts until the last one is sent.
+    pub(crate) fn until_all_sent<I: Iterator<Item = Bytes>>(
+        mut self,
+        pieces: I,
+        client: &Transfer,
+    ) -> impl Iterator<Item = Bytes> + use<I> {
+        self.depend_on(Some(client));
+        let held = Arc::new(self);
+        pieces.map(move |data| {
+            let _held = held.clone();
+            Bytes::from_owner(Unsent { data, _held })
+        })
+    }
 }
 
 impl Drop for Reservation {
@@ -261,12 +275,12 @@ impl Drop for Reservation {
     }
 }
 
-struct Unsent {
+struct Unsent<H> {
     data: Bytes,
-    _held: Reservation,
+    _held: H,
 }
 
-impl AsRef<[u8]> for Unsent {
+impl<H> AsRef<[u8]> for Unsent<H> {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }

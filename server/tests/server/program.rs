@@ -13,7 +13,7 @@ pub(crate) struct Program {
     /// The log after the line with the ports.
     pub(crate) log: BufReader<ChildStderr>,
     pub(crate) native: SocketAddr,
-    http: SocketAddr,
+    pub(crate) http: SocketAddr,
     command: Command,
     dir: TempDir,
 }
