@@ -1,7 +1,9 @@
 //! One page of a key range, read from a snapshot view or from history.
 //!
-//! A page has limits for keys, bytes and tombstones. It returns the last key that it covers, so that the next
-//! page can continue after it. [`PageReader`] keeps the snapshot view of a listing between its pages if
+//! A page has limits for keys, bytes and tombstones, and for the bytes that it reads. It returns the last key
+//! that it covers, so that the next page can continue after it.
+//!
+//! [`PageReader`] keeps the snapshot view of a listing between its pages if
 //! memory allows. Otherwise the next page is a historical read of the same revision, which needs a lookup for
 //! each key changed since.
 
@@ -29,6 +31,12 @@ const RECORD_BYTES: usize = 64;
 /// Corresponds to a few tens of milliseconds, after which other pages get their turn. Lower in tests, which
 /// have few keys.
 const MOST_PASSED: u64 = if cfg!(test) { 5 } else { 1 << 16 };
+
+/// Amount of data that a page reads before other pages get their turn, in bytes, unless it may return more.
+const MOST_READ_BYTES: usize = 1 << 20;
+
+/// Minimum that each key counts towards [`MOST_READ_BYTES`], which gives at most 8,192 keys.
+const LEAST_READ_BYTES: usize = 128;
 
 /// Identifies a page read and the snapshot view kept after it. Never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -80,6 +88,8 @@ pub struct Page {
     pub kvs: Vec<KeyValue>,
     /// Log times at which the keys of `kvs` expire, in microseconds. `None`: the key has no time to live of its own.
     pub deadlines_us: Vec<Option<u64>>,
+    /// Lengths of the values of `kvs`, in bytes, if the page has only keys; otherwise empty.
+    pub value_lengths: Vec<u32>,
     /// Number of keys that the page covers.
     pub count: u64,
     /// The last key that was read, if more keys may follow. Also set for an empty page that covers only
@@ -239,14 +249,14 @@ pub fn read_page<V: BaseView, D: Disk>(
     }
     let past = Past::new(history, state.clone(), state.revision());
     if let Some(key) = wanted.range.only_key() {
-        let mut page = Gathering::new(at, wanted);
+        let mut page = Gathering::new(state, at, wanted);
         if let Some(stored) = past.stored_at(&key, at)? {
             page.add(key, &stored);
         }
         return Ok(page.page);
     }
     let mut records = past.range_at(&wanted.range, at, wanted.direction)?;
-    let mut page = Gathering::new(at, wanted);
+    let mut page = Gathering::new(state, at, wanted);
     while let Some(passed) = records.pass() {
         let is_full = match passed? {
             (key, Some(stored)) => page.add(Bytes::copy_from_slice(&key), &stored),
@@ -264,7 +274,7 @@ fn gather_present<V: BaseView>(
     at: Revision,
     wanted: &PageWanted,
 ) -> Result<Page, StoreError> {
-    let mut page = Gathering::new(at, wanted);
+    let mut page = Gathering::new(state, at, wanted);
     let mut finder = EmptyFinder::new(&wanted.range, wanted.direction);
     let mut end = None;
     for scanned in state.scan(&wanted.range, wanted.direction) {
@@ -310,24 +320,30 @@ struct Gathering<'w> {
     wanted: &'w PageWanted,
     page: Page,
     bytes: usize,
+    read_bytes: usize,
+    /// Last revision in the LSM store. Newer records are in memory.
+    flushed: Revision,
     /// Number of keys skipped: tombstones, and keys that did not exist at the page's revision.
     passed: u64,
     last: Bytes,
 }
 
 impl Gathering<'_> {
-    fn new(at: Revision, wanted: &PageWanted) -> Gathering<'_> {
+    fn new<'w, V: BaseView>(state: &State<V>, at: Revision, wanted: &'w PageWanted) -> Gathering<'w> {
         Gathering {
             wanted,
             page: Page {
                 at,
                 kvs: Vec::new(),
                 deadlines_us: Vec::new(),
+                value_lengths: Vec::new(),
                 count: 0,
                 last: None,
                 empty: Vec::new(),
             },
             bytes: 0,
+            read_bytes: 0,
+            flushed: state.flushed(),
             passed: 0,
             last: Bytes::new(),
         }
@@ -341,7 +357,14 @@ impl Gathering<'_> {
             Shape::CountOnly => 0,
         };
         let has_enough = self.page.count >= u64::from(self.wanted.max_keys);
-        if self.page.count > 0 && (has_enough || self.bytes > self.wanted.max_bytes as usize) {
+        let max_bytes = self.wanted.max_bytes as usize;
+        if self.wanted.shape != Shape::Records {
+            let is_on_disk = stored.mod_revision <= self.flushed;
+            let value_bytes = if is_on_disk { stored.value.len() } else { 0 };
+            self.read_bytes += LEAST_READ_BYTES.max(key.len() + value_bytes);
+        }
+        let is_large = self.bytes > max_bytes || self.read_bytes > max_bytes.max(MOST_READ_BYTES);
+        if self.page.count > 0 && (has_enough || is_large) {
             self.page.last = Some(std::mem::take(&mut self.last));
             return Full::Yes;
         }
@@ -359,6 +382,10 @@ impl Gathering<'_> {
             ),
             Shape::CountOnly => return Full::No,
         };
+        if self.wanted.shape == Shape::KeysOnly {
+            let length = u32::try_from(stored.value.len()).expect("values are far below 4 GiB");
+            self.page.value_lengths.push(length);
+        }
         self.page.kvs.push(KeyValue { key, record });
         self.page.deadlines_us.push(stored.deadline_us);
         Full::No

@@ -42,6 +42,8 @@ pub struct State<V> {
     /// Snapshots of the memtables, newest first.
     layers: Vec<Arc<Layer>>,
     view: V,
+    /// Last revision in `view`.
+    flushed: Revision,
     revision: Revision,
     empty: EmptyRanges,
 }
@@ -77,7 +79,8 @@ impl MemoryView {
     /// # Errors
     /// If the LSM store fails; the inner result is the outcome of the check.
     pub fn over<V: BaseView>(self, view: V) -> Result<Result<State<V>, Overtaken>, StoreError> {
-        let through = flush_metadata_in(&view)?.map(|flush_metadata| flush_metadata.memtable);
+        let flush_metadata = flush_metadata_in(&view)?;
+        let through = flush_metadata.as_ref().map(|metadata| metadata.memtable);
         let is_newer = through >= Some(self.active) && !mutant("scan_mixes_two_states");
         if is_newer || through < self.dropped {
             return Ok(Err(Overtaken));
@@ -85,6 +88,7 @@ impl MemoryView {
         Ok(Ok(State {
             layers: self.layers,
             view,
+            flushed: flush_metadata.map_or(Revision(1), |metadata| metadata.revision),
             revision: self.revision,
             empty: self.empty,
         }))
@@ -147,6 +151,11 @@ impl<V: BaseView> State<V> {
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.revision
+    }
+
+    /// Last revision in the LSM store.
+    pub(super) fn flushed(&self) -> Revision {
+        self.flushed
     }
 
     /// Record of a key, with a resolved lineage.

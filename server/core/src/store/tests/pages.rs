@@ -380,3 +380,39 @@ fn a_page_of_the_past_passes_a_limited_number_of_newer_keys() {
     let page = read(&wanted);
     assert_eq!((&page.kvs[0].key[..], page.last), (&b"old"[..], None));
 }
+
+/// The first page of all keys, with the limits of a client.
+fn first_page<B: Base>(applier: &Applier<B>, shape: Shape, at: PageAt) -> Page {
+    let wanted = PageWanted {
+        range: KeyRange::all(),
+        direction: Direction::Ascending,
+        shape,
+        max_keys: raftkv_protocol::MAX_PAGE_KEYS,
+        max_bytes: raftkv_protocol::MAX_PAGE_BYTES,
+        at,
+    };
+    read_page(&applier.hold(), applier.history(), &wanted).expect("the page is read")
+}
+
+#[test]
+fn a_page_without_values_ends_after_one_mebibyte_on_disk_or_many_keys() {
+    let mut applier = Applier::with_memtables(0);
+    let value = vec![7; 100_000];
+    for number in 0..30_u32 {
+        applier.apply(0, &put(&number.to_be_bytes(), &value, Condition::Always, None));
+    }
+    assert_eq!(first_page(&applier, Shape::CountOnly, PageAt::Held).count, 30);
+    applier.freeze();
+    applier.flush_memtable();
+    for at in [PageAt::Held, PageAt::Revision(Revision(21))] {
+        let counted = first_page(&applier, Shape::CountOnly, at);
+        assert_eq!((counted.count, counted.last.is_some()), (10, true));
+        let listed = first_page(&applier, Shape::KeysOnly, at);
+        assert_eq!(listed.value_lengths, [100_000; 10]);
+    }
+    let mut applier = Applier::new();
+    for number in 0..9000_u32 {
+        applier.apply(0, &put(&number.to_be_bytes(), b"", Condition::Always, None));
+    }
+    assert_eq!(first_page(&applier, Shape::CountOnly, PageAt::Held).count, 8192);
+}
