@@ -409,7 +409,7 @@ impl Ranges {
             deadlines_us,
             count,
             last,
-            empty: _,
+            ..
         } = found;
         let header = core.header();
         if last.is_none() && is_continued {
