@@ -45,9 +45,12 @@ pub const USERS: u64 = 64;
 /// [`MembershipMessage::Urls`](crate::MembershipMessage::Urls).
 pub const ROSTER: u64 = 256;
 
+/// Feature bit: the listener understands [`HistorySubject::Changes`](crate::HistorySubject::Changes).
+pub const FOLDERS: u64 = 1024;
+
 /// All features that this program supports.
 pub const KNOWN_FEATURES: u64 =
-    ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS | USERS | ROSTER;
+    ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS | USERS | ROSTER | FOLDERS;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.

@@ -37,6 +37,10 @@ pub enum HistorySubject {
         /// The older state.
         from: At,
     },
+    /// All changes of a range, in a [`DiffPage`] whose `from` is the oldest readable revision. Each has the record
+    /// that it replaced. The newest revision comes first, and its keys ascend. Only listeners with
+    /// [`FOLDERS`](crate::FOLDERS) know it.
+    Changes(KeySpan),
 }
 
 impl HistoryRequest {
@@ -61,6 +65,7 @@ impl HistoryRequest {
         let from = match &self.subject {
             HistorySubject::Key(key) => limits.check_key(key).map(|()| At::Latest)?,
             HistorySubject::Diff { span, from } => span.check(limits).map(|()| *from)?,
+            HistorySubject::Changes(span) => span.check(limits).map(|()| At::Latest)?,
         };
         let (from, to) = match self.cursor()? {
             Some(cursor) => (At::Revision(cursor.from), Some(cursor.to)),
@@ -106,7 +111,7 @@ pub struct HistoryCursor {
     pub from: Revision,
     /// Newest revision that the next page includes.
     pub to: Revision,
-    /// First key of the next page of a diff.
+    /// First key of the next page of a diff, or of the changes of a range at revision `to`.
     pub key: Bytes,
 }
 

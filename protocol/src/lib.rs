@@ -88,7 +88,7 @@ pub use frame::{
     FRAME_HEADER_BYTES, FrameDecoder, FrameError, HANDSHAKE_BYTES, RESERVE_STEP_BYTES, write_frame,
 };
 pub use handshake::{
-    AUTHORS, CLUSTER_VERSIONS, HISTORY, HandshakeReply, Hello, KNOWN_FEATURES, LIFETIMES, MAGIC,
+    AUTHORS, CLUSTER_VERSIONS, FOLDERS, HISTORY, HandshakeReply, Hello, KNOWN_FEATURES, LIFETIMES, MAGIC,
     PROTOCOL_VERSIONS, REQUIRED_FEATURES, ROOM_REPORTS, ROSTER, Rejection, RejectionCode, Speaker, USERS,
     Welcome,
 };

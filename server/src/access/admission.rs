@@ -52,7 +52,9 @@ impl Grants {
             Request::Range(range) => self.check(Right::Read, &keys(&range.span))?,
             Request::History(history) => match &history.subject {
                 HistorySubject::Key(key) => self.check(Right::Read, &Keys::One(key))?,
-                HistorySubject::Diff { span, .. } => self.check(Right::Read, &keys(span))?,
+                HistorySubject::Diff { span, .. } | HistorySubject::Changes(span) => {
+                    self.check(Right::Read, &keys(span))?
+                }
             },
             Request::Watch(watch) => self.check(Right::Read, &keys(&watch.span))?,
             Request::Lease(LeaseQuery::One(id)) if self.may_use_lease(*id) => {}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftkv_protocol::{
     Answer, At, Change, Consistency, DiffPage, Difference, Failure, HistoryCursor, HistoryPage,
-    HistoryRequest, HistorySubject, MAX_PAGE_CHANGES, Revision,
+    HistoryRequest, HistorySubject, KeySpan, MAX_PAGE_CHANGES, Revision,
 };
 use raftkv_raft::Time;
 
@@ -66,6 +66,14 @@ impl HistoryRead {
         };
         let query = match self.request.subject.clone() {
             HistorySubject::Key(key) => HistoryQuery::Key(key),
+            HistorySubject::Changes(KeySpan { from, to }) => HistoryQuery::Changes {
+                range: KeyRange { from, to },
+                first: self
+                    .request
+                    .cursor()?
+                    .map(|cursor| cursor.key)
+                    .unwrap_or_default(),
+            },
             HistorySubject::Diff { span, from } => {
                 let since = match from {
                     At::Latest => Since::Revision(current),
@@ -87,7 +95,7 @@ impl HistoryRead {
     /// Error for a page that needs revisions before `oldest`.
     pub(super) fn compacted(&self, oldest: Revision) -> Failure {
         let from = match self.request.subject {
-            HistorySubject::Key(_) => At::Latest,
+            HistorySubject::Key(_) | HistorySubject::Changes(_) => At::Latest,
             HistorySubject::Diff { from, .. } => from,
         };
         let target = match (from, self.request.to) {
@@ -128,7 +136,7 @@ impl HistoryRead {
                 oldest: from,
                 cursor,
             }),
-            HistorySubject::Diff { .. } => Answer::Diff(DiffPage {
+            HistorySubject::Diff { .. } | HistorySubject::Changes(_) => Answer::Diff(DiffPage {
                 from,
                 to: found.to,
                 differences: found.items.iter().map(difference).collect(),

@@ -1,8 +1,10 @@
-//! One page of the changes of a key, or of the differences between two revisions.
+//! One page of the changes of a key or a range, or of the differences between two revisions.
 //!
-//! Neither scans the LSM store. The changes of a key are found through the index of the events. A diff looks
+//! None scans the LSM store. The changes of a key are found through the index of the events. A diff looks
 //! up only keys that were written: it takes them from the events if these are few, and otherwise from the
 //! memtables and before-images of the interval, which are in key order.
+
+mod range_changes;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -48,6 +50,13 @@ pub enum HistoryQuery {
     Key(Bytes),
     /// The keys of a range that differ from an older state, ascending.
     Diff(KeyRange, Since),
+    /// The changes of a range, newest first.
+    Changes {
+        /// The range.
+        range: KeyRange,
+        /// First key to include in the newest revision.
+        first: Bytes,
+    },
 }
 
 /// Older state of a diff.
@@ -66,7 +75,7 @@ pub enum Since {
 pub struct Changed {
     /// The key.
     pub key: Bytes,
-    /// In a diff: the record at the older revision.
+    /// In a diff: the record at the older revision. In the changes of a range: the replaced record.
     pub before: Option<Stored>,
     /// State of the key after the change.
     pub after: Slot,
@@ -101,7 +110,7 @@ impl HistoryWanted {
         let oldest_kept = self.oldest_kept.max(past.view().oldest_kept());
         let at_time = |log_time_us| past.view().revision_at(log_time_us, self.to);
         let from = match self.query {
-            HistoryQuery::Key(_) => oldest_kept,
+            HistoryQuery::Key(_) | HistoryQuery::Changes { .. } => oldest_kept,
             HistoryQuery::Diff(_, Since::Revision(from)) => from,
             HistoryQuery::Diff(_, Since::LogTime(log_time_us)) => at_time(log_time_us)?,
             HistoryQuery::Diff(_, Since::UpToLogTime(log_time_us)) => match at_time(log_time_us)? {
@@ -122,6 +131,7 @@ impl HistoryWanted {
         };
         let next = match &self.query {
             HistoryQuery::Key(key) => page.changes(key)?.map(|to| (Bytes::new(), to)),
+            HistoryQuery::Changes { range, first } => page.range_changes(state, range, first)?,
             HistoryQuery::Diff(range, _) => {
                 let keys = written_keys(state, past.view(), range, (from, to))?;
                 page.differences(keys)?.map(|key| (key, to))

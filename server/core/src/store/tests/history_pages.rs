@@ -24,7 +24,7 @@ enum Step {
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         10 => (0..KEYS, 0..3u8).prop_map(|(key, value)| Step::Put(key, value)),
-        3 => (0..KEYS, 1..4u8).prop_map(|(from, keys)| Step::Delete { from, keys }),
+        3 => (0..KEYS, 1..7u8).prop_map(|(from, keys)| Step::Delete { from, keys }),
         2 => Just(Step::Freeze),
         2 => Just(Step::Flush),
         1 => Just(Step::Restart),
@@ -89,8 +89,10 @@ fn pages(applier: &Applier, query: HistoryQuery, to: u64) -> Result<Vec<HistoryF
             return Ok(pages);
         };
         wanted.to = to;
-        if let HistoryQuery::Diff(range, _) = &mut wanted.query {
-            range.from = key;
+        match &mut wanted.query {
+            HistoryQuery::Diff(range, _) => range.from = key,
+            HistoryQuery::Changes { first, .. } => *first = key,
+            HistoryQuery::Key(_) => {}
         }
     }
 }
@@ -144,6 +146,12 @@ proptest! {
             .collect();
         let range = KeyRange { from: vec![first_key].into(), to: Some(vec![KEYS - 1].into()) };
         prop_assert_eq!(read(diff(range.clone(), from)), expected);
+        let all = (oldest + 1..=to).rev().flat_map(|at| (first_key..KEYS - 1).map(move |key| (key, at)));
+        let expected: Vec<_> = all
+            .map(|(key, at)| (key, state(key, at - 1), at, state(key, at)))
+            .filter(|(_, before, _, after)| before != after)
+            .collect();
+        prop_assert_eq!(read(HistoryQuery::Changes { range: range.clone(), first: Bytes::new() }), expected);
         let refused = pages(&applier, diff(range, oldest - 1), to);
         prop_assert!(matches!(refused, Err(HistoryError::Compacted { .. })), "{:?}", refused);
     }

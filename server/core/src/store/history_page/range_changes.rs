@@ -1,0 +1,101 @@
+//! All changes of a range of keys: the newest revision first, and its keys in ascending order.
+//!
+//! Events can only be read forwards, so a page reads a window of revisions that ends at its newest one. A
+//! revision that is too large for a window is read in key order, like a diff.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use raftkv_protocol::Revision;
+
+use super::{Gathering, MOST_COMPARED, written_keys};
+use crate::disk::DiskFile;
+use crate::store::base::BaseView;
+use crate::store::history::{HistoryError, KeyRange};
+use crate::store::lookup::owned;
+use crate::store::state::State;
+
+/// Lengths of the windows that a page tries, in revisions. Shorter in tests, which have few events.
+const WINDOWS: &[u64] = if cfg!(test) { &[5, 2] } else { &[4096, 512, 64, 8] };
+
+/// Maximum number of events in a window, also of other keys.
+const WINDOW_EVENTS: usize = if cfg!(test) { 3 } else { 1 << 14 };
+
+/// Maximum size of these events, in bytes.
+const WINDOW_BYTES: usize = 4 << 20;
+
+/// Revisions and keys of changes, in the order of a page.
+type Written = BTreeSet<(Reverse<Revision>, Bytes)>;
+
+/// First key and newest revision of the next page.
+type Next = Option<(Bytes, Revision)>;
+
+impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
+    /// Adds the changes of a range. In the newest revision they begin at the key `first`.
+    pub(super) fn range_changes(
+        &mut self,
+        state: &State<V>,
+        range: &KeyRange,
+        first: &Bytes,
+    ) -> Result<Next, HistoryError> {
+        let (oldest, to) = self.interval;
+        let rest = |after: Revision| (after > oldest).then(|| (Bytes::new(), after));
+        if to == oldest {
+            return Ok(None);
+        }
+        for length in WINDOWS.iter().filter(|_| first.is_empty()) {
+            let after = Revision(to.0.saturating_sub(*length)).max(oldest);
+            let Some(written) = self.window(range, after)? else {
+                continue;
+            };
+            for (Reverse(revision), key) in written {
+                if !self.add_change_at(&key, revision)? {
+                    return Ok(Some((key, revision)));
+                }
+            }
+            return Ok(rest(after));
+        }
+        let range = KeyRange {
+            from: first.max(&range.from).clone(),
+            to: range.to.clone(),
+        };
+        let (past, before) = (self.past, Revision(to.0 - 1));
+        let mut keys = written_keys(state, past.view(), &range, (before, to))?;
+        for _ in 0..MOST_COMPARED {
+            let Some(key) = keys.next()? else { break };
+            if !self.add_change_at(&key, to)? {
+                return Ok(Some((key, to)));
+            }
+        }
+        Ok(keys.next()?.map(|key| (key, to)).or_else(|| rest(before)))
+    }
+
+    /// The changes of a range after a revision; `None` if there are too many events to read them all.
+    fn window(&self, range: &KeyRange, after: Revision) -> Result<Option<Written>, HistoryError> {
+        let view = self.past.view();
+        let events = view.events(Revision(after.0 + 1), self.interval.1, KeyRange::all())?;
+        let (mut written, mut bytes) = (Written::new(), 0);
+        for (count, event) in (1..).zip(events) {
+            let event = event?;
+            bytes += event.key.len() + event.slot.encoded_len();
+            if count > WINDOW_EVENTS || bytes > WINDOW_BYTES {
+                return Ok(None);
+            }
+            if range.contains(&event.key) {
+                written.insert((Reverse(event.revision), Bytes::copy_from_slice(&event.key)));
+            }
+        }
+        Ok(Some(written))
+    }
+
+    /// Adds the change of a key at this revision, if there is one. Returns false if it does not fit.
+    fn add_change_at(&mut self, key: &Bytes, revision: Revision) -> Result<bool, HistoryError> {
+        let change = self.last_change(key, revision)?;
+        let Some(change) = change.filter(|change| change.mod_revision() == revision) else {
+            return Ok(true);
+        };
+        let before = self.past.stored_at(key, Revision(revision.0 - 1))?;
+        Ok(self.add(key, before.as_ref().map(owned), change))
+    }
+}
