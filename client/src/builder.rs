@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::login::{Credentials, PasswordLogin};
 use crate::silence::Silence;
 use crate::token::{TokenSetting, TokenSource};
+use crate::url::{Url, is_host_and_port};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -67,6 +68,9 @@ impl ClientBuilder {
 
     /// Adds servers to connect to first, as `host:port`. One is enough, because the client learns the other
     /// members from it; more of them help if that one is down.
+    ///
+    /// An endpoint can also be the URL of an HTTP port: `http://host:port`, or `https://host:port` with
+    /// [TLS](ClientBuilder::tls). A client that has only URLs connects to no other address, so give it several.
     pub fn endpoints<S: Into<String>>(mut self, endpoints: impl IntoIterator<Item = S>) -> ClientBuilder {
         self.endpoints.extend(endpoints.into_iter().map(Into::into));
         self
@@ -157,13 +161,13 @@ impl ClientBuilder {
     /// Creates the client. It connects when it is first used.
     ///
     /// # Errors
-    /// If no endpoint was given, an endpoint is not `host:port`, or a certificate file or the token can not
+    /// If no endpoint was given, an endpoint is neither `host:port` nor a usable URL, or a certificate file or the token can not
     /// be used.
     pub fn build(self) -> Result<Client, Error> {
         let endpoints = self
             .endpoints
             .iter()
-            .map(|text| address(text))
+            .map(|text| address(text, self.tls.is_some()))
             .collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
             return Err(Error::NoEndpoints);
@@ -189,13 +193,9 @@ impl ClientBuilder {
     }
 }
 
-fn address(endpoint: &str) -> Result<Address, Error> {
+fn address(endpoint: &str, has_tls: bool) -> Result<Address, Error> {
     let text = &*complete_address(endpoint);
-    let is_host = |host: &str| !host.is_empty() && !host.contains(['/', ' ']);
-    let is_valid = text
-        .rsplit_once(':')
-        .is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok_and(|port| port != 0));
-    match is_valid {
+    match is_host_and_port(text) || Url::parse(text).is_some_and(|url| url.has_tls == has_tls) {
         true => Ok(Address::from(text)),
         false => Err(Error::InvalidEndpoint {
             endpoint: endpoint.to_owned(),
@@ -209,7 +209,14 @@ mod tests {
 
     #[test]
     fn endpoints_are_host_and_port() {
-        for valid in ["127.0.0.1:7001", "node1.example:1", "[::1]:7001"] {
+        assert!(address("http://host:80", true).is_err(), "never plain");
+        let address = |text| address(text, false);
+        for valid in [
+            "127.0.0.1:7001",
+            "node1.example:1",
+            "[::1]:7001",
+            "http://host:80/",
+        ] {
             assert_eq!(address(valid).ok(), Some(Address::from(valid)));
         }
         assert_eq!(address("node2").ok(), Some(Address::from("127.0.0.1:7002")));
@@ -221,8 +228,8 @@ mod tests {
             "host:",
             "host:0",
             "host:65536",
-            "http://host:80/",
-            "http://host:80",
+            "https://host:80",
+            "unix://host:80",
             "a:1 b:2",
         ] {
             assert!(

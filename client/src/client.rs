@@ -541,7 +541,7 @@ impl Client {
         self.timeout
     }
 
-    fn endpoints<T>(&self, action: impl FnOnce(&mut Endpoints) -> T) -> T {
+    pub(crate) fn endpoints<T>(&self, action: impl FnOnce(&mut Endpoints) -> T) -> T {
         // The endpoints only decide which server is asked, so a panic of
         // another task leaves no harmful state.
         action(

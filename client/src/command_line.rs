@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use raftkv_protocol::{DurationError, MAX_TTL_MS, complete_address};
+use raftkv_protocol::{Address, DurationError, MAX_TTL_MS, Member, complete_address};
 use raftkv_tls::token::Token;
 use raftkv_tls::{ClientTls, TlsError, TlsFiles};
 
@@ -17,6 +17,7 @@ pub use self::deleting::{delete_in_portions, delete_with_progress};
 pub use self::parsing::{parse, parse_line};
 pub use crate::text_input::without_mark;
 use crate::token::{TOKEN_FILE_VARIABLE, TOKEN_VARIABLE, TokenSetting, TokenSource};
+use crate::url::Url;
 use crate::{ClientBuilder, Error};
 
 /// Default server of `kvctl` and `kvbench`: node1 by the naming convention of nodes.
@@ -57,7 +58,28 @@ pub fn parse_endpoint(text: &str) -> Result<String, Infallible> {
 }
 
 fn trimmed(text: &str) -> String {
-    complete_address(text.trim())
+    let text = text.trim();
+    match Url::parse(text) {
+        Some(_) => text.trim_end_matches('/').to_owned(),
+        None => complete_address(text),
+    }
+}
+
+/// Returns the endpoint of a member, in the form of the given ones: the URL of its HTTP port if they are all URLs.
+/// A port that is open only to the member's own machine does not count.
+#[must_use]
+pub fn endpoint_of(member: &Member, given: &[String]) -> String {
+    let is_loopback = |address: &Address| match address.0.parse::<std::net::SocketAddr>() {
+        Ok(address) => address.ip().is_loopback(),
+        Err(_) => address.0.starts_with("localhost:"),
+    };
+    let urls: Option<Vec<Url<'_>>> = given.iter().map(|text| Url::parse(text)).collect();
+    match (urls.as_deref(), &member.http) {
+        (Some([url, ..]), Some(http)) if !is_loopback(http) || is_loopback(&member.address) => {
+            format!("{}://{http}", if url.has_tls { "https" } else { "http" })
+        }
+        _ => member.address.to_string(),
+    }
 }
 
 /// Environment variables that replace the TLS flags.

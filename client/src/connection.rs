@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_protocol::{
-    Address, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FRAME_HEADER_BYTES, Failure, FrameDecoder,
-    FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, LIFETIMES, LOGIN_TOKEN_PREFIX, Limits,
-    MAX_PAGE_BYTES, ProtocolError, ROSTER, RangeRequest, Rejection, RejectionCode, Request, RequestId,
-    Response, Speaker, USERS, decode_handshake_reply, decode_response, encode_hello, encode_request,
+    Address, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FOLDERS, FRAME_HEADER_BYTES, Failure,
+    FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, HistorySubject, LIFETIMES,
+    LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, ProtocolError, ROSTER, RangeRequest, Rejection,
+    RejectionCode, Request, RequestId, Response, Speaker, USERS, decode_handshake_reply, decode_response,
+    encode_hello, encode_request,
 };
 use raftkv_tls::token::{Token, is_loopback};
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
@@ -23,6 +24,8 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time;
 use tokio_util::codec::Decoder;
+
+use crate::url::{Url, host_and_port};
 
 /// Buffer space for each read: enough for some two hundred answers with values of 256 bytes.
 const READ_BYTES: usize = 64 << 10;
@@ -182,7 +185,7 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Connection, ConnectionError> {
         let opening = async {
-            let addresses = Addresses::resolve(&address.0).await;
+            let addresses = Addresses::resolve(&host_and_port(&address)).await;
             let addresses = addresses.map_err(|source| ConnectionError::Connect {
                 address: address.clone(),
                 source,
@@ -253,6 +256,15 @@ impl Connection {
             Request::History(_) if self.features & HISTORY == 0 => {
                 let message = format!(
                     "the server at {} is too old to list changes; upgrade all nodes",
+                    self.address
+                );
+                return Err(Failure::new(ErrorCode::BadRequest, message));
+            }
+            Request::History(history)
+                if matches!(history.subject, HistorySubject::Changes(_)) && self.features & FOLDERS == 0 =>
+            {
+                let message = format!(
+                    "the server at {} is too old to list the changes of a prefix; upgrade all nodes",
                     self.address
                 );
                 return Err(Failure::new(ErrorCode::BadRequest, message));
@@ -416,19 +428,30 @@ async fn handshake(
         address: address.clone(),
         source,
     };
+    let url = Url::parse(&address.0);
+    if let Some(url) = url.filter(|url| url.has_tls != tls.is_some()) {
+        return Err(connect(io::Error::other(format!(
+            "the URL {}",
+            url.tls_mismatch()
+        ))));
+    }
     let tcp = TcpStream::connect(socket).await.map_err(connect)?;
     // Requests are batched here, so Nagle's algorithm in the kernel would only add latency.
     tcp.set_nodelay(true).map_err(connect)?;
     let stream = match tls {
         None => Stream::from(tcp),
-        Some(tls) => tls
-            .dial(tcp, &address.0)
-            .await
-            .map_err(|source| ConnectionError::Tls {
-                address: address.clone(),
-                source,
-            })?,
+        Some(tls) => {
+            tls.dial(tcp, &host_and_port(&address))
+                .await
+                .map_err(|source| ConnectionError::Tls {
+                    address: address.clone(),
+                    source,
+                })?
+        }
     };
+    if let Some(url) = url {
+        url.upgrade(&stream).await.map_err(connect)?;
+    }
     let mut outgoing = BytesMut::new();
     encode_hello(&mut outgoing, &hello);
     let lost = |source| ConnectionError::Lost {

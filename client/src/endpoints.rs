@@ -8,6 +8,7 @@ use raftkv_protocol::{Address, Status};
 use tokio::time::Instant;
 
 use crate::endpoint::{Dialling, Endpoint};
+use crate::url::Url;
 
 /// Time for which an endpoint is avoided after a failure, while there are others. It doubles with each
 /// further failure up to [`AVOID_LONGEST`], because a server that hangs costs a time-out at every attempt.
@@ -49,6 +50,9 @@ pub(crate) enum Preference {
 pub(crate) struct Endpoints {
     known: Vec<Known>,
     given: usize,
+    /// True if all configured endpoints are URLs. They may lead through a proxy or a forwarded port, where the
+    /// addresses of the members mean nothing. So no others are used, and nodes forward to the leader.
+    is_fixed: bool,
     leader: Option<Address>,
     /// Highest term seen in an answer. Information from an older term does not change the leader.
     term: u64,
@@ -112,6 +116,7 @@ impl Endpoints {
                 .map(|address| Known::new(address.clone(), &dialling))
                 .collect(),
             given: given.len(),
+            is_fixed: given.iter().all(|address| Url::parse(&address.0).is_some()),
             leader: None,
             term: 0,
             asked: None,
@@ -148,6 +153,11 @@ impl Endpoints {
                 .expect("at least one endpoint is known, by construction")
                 .endpoint,
         )
+    }
+
+    /// Reports whether only the configured endpoints are used.
+    pub(crate) fn is_fixed(&self) -> bool {
+        self.is_fixed
     }
 
     /// Reports whether there is a server that did not fail recently.
@@ -198,6 +208,9 @@ impl Endpoints {
     /// the case if it failed recently: a leader that stops names itself until it has transferred leadership,
     /// and other nodes name a dead leader until they notice.
     pub(crate) fn leads(&mut self, address: Address, now: Instant) -> bool {
+        if self.is_fixed {
+            return false;
+        }
         match self.known(&address) {
             Some(known) if known.useless_at.is_some_and(|at| now - at < AVOID) => return false,
             Some(known) => known.avoid_until = None,
@@ -215,7 +228,7 @@ impl Endpoints {
         let is_old = self
             .learnt_at
             .is_none_or(|learnt_at| now - learnt_at >= MEMBERS_INTERVAL);
-        let ask = is_due && (self.leader.is_none() || is_old);
+        let ask = !self.is_fixed && is_due && (self.leader.is_none() || is_old);
         if ask {
             self.asked = Some((self.term, now));
         }
@@ -233,7 +246,7 @@ impl Endpoints {
     /// Updates the members and the leader from the status of a node.
     pub(crate) fn learn(&mut self, status: &Status, now: Instant) {
         // A node without members is not part of a cluster yet.
-        if status.term < self.term || status.members.is_empty() {
+        if self.is_fixed || status.term < self.term || status.members.is_empty() {
             return;
         }
         (self.term, self.learnt_at) = (status.term, Some(now));
@@ -319,6 +332,16 @@ mod tests {
         endpoints.learn(&status(2, "c:1", &["a:1", "b:1", "c:1"]), Instant::now());
         assert_eq!(chosen(&endpoints, Preference::Leader, now), "c:1");
         assert_eq!(chosen(&endpoints, Preference::AsGiven, now), "a:1");
+    }
+
+    #[test]
+    fn a_client_with_urls_uses_no_address_of_a_member() {
+        let (mut endpoints, now) = (endpoints(&["http://proxy:1"]), Instant::now());
+        endpoints.learn(&status(2, "b:1", &["a:1", "b:1"]), now);
+        assert!(!endpoints.leads(Address::from("b:1"), now));
+        assert!(!endpoints.should_ask(now));
+        endpoints.failed(&Address::from("http://proxy:1"), now);
+        assert_eq!(chosen(&endpoints, Preference::Leader, now), "http://proxy:1");
     }
 
     #[test]

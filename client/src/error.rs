@@ -9,6 +9,7 @@ use thiserror::Error;
 
 use crate::connection::ConnectionError;
 use crate::coordination::FencingToken;
+use crate::url::Url;
 
 /// Effect of a failed write. Errors of reads always have [`Applied::No`], because reads change nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,8 +26,8 @@ pub enum Error {
     /// The client was built without an endpoint.
     #[error("no endpoint was given: configure at least one server as host:port")]
     NoEndpoints,
-    /// An endpoint is not of the form `host:port`.
-    #[error("the endpoint {endpoint:?} is not of the form host:port, such as 127.0.0.1:7001{}", describe_url(.endpoint))]
+    /// An endpoint is neither `host:port` nor a URL whose scheme agrees with the setting of TLS.
+    #[error("the endpoint {endpoint:?} {}", describe_endpoint(.endpoint))]
     InvalidEndpoint {
         /// Configured endpoint.
         endpoint: String,
@@ -197,14 +198,12 @@ impl Error {
     }
 }
 
-fn describe_url(endpoint: &str) -> String {
-    match endpoint.split_once("://") {
-        Some((scheme, _)) => {
-            format!(
-                "; leave out {scheme}:// and use the port of the server's --listen, not that of its HTTP API"
-            )
+fn describe_endpoint(endpoint: &str) -> &'static str {
+    match Url::parse(endpoint) {
+        Some(url) => url.tls_mismatch(),
+        None => {
+            "is not of the form host:port, such as 127.0.0.1:7001, or a URL such as http://127.0.0.1:8080"
         }
-        None => String::new(),
     }
 }
 
@@ -227,13 +226,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_written_as_a_url_learns_what_is_too_much() {
+    fn an_invalid_endpoint_is_explained() {
         let message = |endpoint: &str| {
             let endpoint = endpoint.to_owned();
             Error::InvalidEndpoint { endpoint }.to_string()
         };
-        assert!(message("https://a:1").contains("leave out https://"));
-        assert!(message("a").ends_with("such as 127.0.0.1:7001"));
+        assert!(message("https://a:1").contains("--tls-ca FILE"));
+        assert!(message("a").contains("such as 127.0.0.1:7001"));
     }
 
     #[test]

@@ -144,7 +144,7 @@ impl Lane {
         };
         let resolving = async {
             sleep_until(not_before).await;
-            Addresses::resolve(&address.0).await
+            Addresses::resolve(&crate::url::host_and_port(&address)).await
         };
         let addresses = match self.meanwhile(resolving, unresolved).await? {
             Ok(addresses) => addresses,

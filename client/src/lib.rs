@@ -79,6 +79,7 @@ mod backoff;
 mod backup;
 mod builder;
 mod call;
+mod changes;
 mod client;
 mod cluster_version;
 #[cfg(feature = "cli")]
@@ -117,11 +118,13 @@ mod text_input;
 mod token;
 mod txn;
 mod typed;
+mod url;
 mod watch;
 
 pub use auth::{Auth, AuthFailure};
 pub use backup::Backup;
 pub use builder::{ClientBuilder, Writes};
+pub use changes::Changes;
 pub use client::Client;
 pub use coordination::{
     Election, FencingToken, Leader, Leaders, Leadership, Lock, LockGuard, Permit, Semaphore,

@@ -13,7 +13,8 @@ use crate::error::{Applied, Error};
 use crate::retry::Kind;
 
 impl Client {
-    /// Returns the members of the cluster, as its leader knows them.
+    /// Returns the members of the cluster, as its leader knows them. A client whose endpoints are all URLs gets
+    /// them from any ready node.
     ///
     /// # Errors
     /// [`Error::NoLeader`] if no leader is found in time. [`Client::status`] returns
@@ -34,7 +35,9 @@ impl Client {
             let Answer::Status(status) = answer else {
                 return Err(unexpected("a status", &answer, Applied::No));
             };
-            if status.role == RoleName::Leader && status.ready {
+            // A client with URLs may have no way to the leader. Any ready node answers it, as over HTTP.
+            let is_fixed = self.endpoints(|endpoints| endpoints.is_fixed());
+            if status.ready && (status.role == RoleName::Leader || is_fixed) {
                 return Ok(status.members);
             }
             let next = Instant::now() + backoff.next(fastrand::u32(..));
@@ -42,6 +45,9 @@ impl Client {
                 return Err(no_leader(&status));
             }
             reported = Some(no_leader(&status));
+            if is_fixed {
+                self.endpoints(|endpoints| endpoints.knows_no_leader(endpoint.address(), Instant::now()));
+            }
             if !self.learn_leader(&status, endpoint.address()) {
                 sleep_until(next).await;
             }

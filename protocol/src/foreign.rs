@@ -35,7 +35,7 @@ impl fmt::Display for Foreign {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Foreign::Http => {
-                "got HTTP: kvctl, the Rust library and nodes use the native port (7001 by default); HTTP and etcd clients use the port of `--http`"
+                "got HTTP: HOST:PORT names the native port (7001 by default); give kvctl the port of `--http` as http://HOST:PORT or https://HOST:PORT"
             }
             Foreign::Tls => "got TLS on a plain connection: one side is configured for TLS (`--tls-cert`, `--tls-ca`), the other is not",
             Foreign::Unrecognised => "got an unknown protocol: check the address and the port",

@@ -301,7 +301,7 @@ async fn watches_tell_a_state_and_its_changes() -> Result<(), Error> {
 #[tokio::test]
 async fn clients_are_built_and_ask_about_the_cluster() -> Result<(), Error> {
     let builder: ClientBuilder = Client::builder();
-    let refused = builder.endpoints(["http://127.0.0.1:1"]).build().unwrap_err();
+    let refused = builder.endpoints(["127.0.0.1:0"]).build().unwrap_err();
     assert_eq!(class_of(&refused), "configuration");
     let files = TlsFiles {
         certificate: None,

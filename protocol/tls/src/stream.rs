@@ -2,6 +2,7 @@
 //! wait for readiness, as for a plain socket.
 
 use std::io::{self, IoSlice, Write};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::BytesMut;
@@ -29,12 +30,18 @@ pub struct Stream {
     /// TLS session; `None`: the connection is plain. Locked only briefly and without contention, because a
     /// connection belongs to one task.
     session: Option<Box<Mutex<Session>>>,
+    /// Address of the other side of a [relayed](Stream::relayed) connection.
+    relayed_from: Option<SocketAddr>,
 }
 
 impl From<TcpStream> for Stream {
     /// Creates a plain connection.
     fn from(tcp: TcpStream) -> Stream {
-        Stream { tcp, session: None }
+        Stream {
+            tcp,
+            session: None,
+            relayed_from: None,
+        }
     }
 }
 
@@ -51,6 +58,27 @@ impl Stream {
     ) -> Result<Stream, HandshakeError> {
         let tls = ClientConnection::new(config, name)?;
         shake_hands(tcp, Session::new(tls.into())).await
+    }
+
+    /// Creates a connection from one end of a socket pair, whose other end relays the client at `from`. Reading,
+    /// writing and waiting are the same for all stream sockets; only the options of TCP cannot be set.
+    ///
+    /// # Errors
+    /// If the runtime cannot register the socket.
+    #[cfg(unix)]
+    pub fn relayed(socket: std::os::unix::net::UnixStream, from: Option<SocketAddr>) -> io::Result<Stream> {
+        socket.set_nonblocking(true)?;
+        Ok(Stream {
+            tcp: TcpStream::from_std(std::os::fd::OwnedFd::from(socket).into())?,
+            session: None,
+            relayed_from: from,
+        })
+    }
+
+    /// Address of the other side, if it is known.
+    #[must_use]
+    pub fn peer_address(&self) -> Option<SocketAddr> {
+        self.relayed_from.or_else(|| self.tcp.peer_addr().ok())
     }
 
     /// The socket, for changing its options.
@@ -199,7 +227,11 @@ async fn shake_hands(tcp: TcpStream, mut session: Session) -> Result<Stream, Han
         }
         if !session.is_handshaking() {
             let session = Some(Box::new(Mutex::new(session)));
-            return Ok(Stream { tcp, session });
+            return Ok(Stream {
+                tcp,
+                session,
+                relayed_from: None,
+            });
         }
         tcp.readable().await?;
         match session.receive(|arrived| receive(&tcp, arrived)) {

@@ -48,12 +48,13 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The constant of the opening handshake (RFC 6455).
 const HANDSHAKE_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// Returns whether a request opens a WebSocket.
+/// Returns whether a request opens a WebSocket, or a tunnel for the native protocol.
 pub(crate) fn is_upgrade<B>(request: &Request<B>) -> bool {
     let is_websocket = |protocol: &HeaderValue| protocol.as_bytes().eq_ignore_ascii_case(b"websocket");
     request.method() == Method::GET
         && request.version() == Version::HTTP_11
         && request.headers().get(header::UPGRADE).is_some_and(is_websocket)
+        || crate::transport::is_tunnel(request)
 }
 
 /// The work that continues a connection after its upgrade. The task of the connection runs it, so that all limits
@@ -62,6 +63,10 @@ pub(crate) fn is_upgrade<B>(request: &Request<B>) -> bool {
 pub(crate) struct AfterUpgrade(Arc<Mutex<Option<BoxFuture<'static, ()>>>>);
 
 impl AfterUpgrade {
+    pub(crate) fn put(&self, work: BoxFuture<'static, ()>) {
+        *lock(&self.0) = Some(work);
+    }
+
     pub(crate) fn take(&self) -> Option<BoxFuture<'static, ()>> {
         lock(&self.0).take()
     }
@@ -100,7 +105,7 @@ pub(super) fn accept(
     let held = service.settings.memory.request(&client);
     let (requests, received) = mpsc::channel(1);
     let answer = call(request.map(|_| RequestBody::Socket(received)));
-    *lock(&after.0) = Some(Box::pin(async move {
+    after.put(Box::pin(async move {
         let Ok(stream) = upgrade.await else { return };
         let socket = Socket::new(stream, max_bytes);
         tokio::select! {

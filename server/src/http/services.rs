@@ -1,5 +1,7 @@
 //! Passes each request to the etcd API, or to a router that has the permissions of its client.
 
+mod tunnel;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -18,6 +20,7 @@ use super::metered::Meter;
 use crate::access::{Caller, Grants, Login, Users};
 use crate::etcd;
 use crate::runtime::{MemoryBudget, Stop, Transfer, discard};
+use crate::transport::is_tunnel;
 
 /// Maximum number of clients whose routers are kept. Building a router costs more than a request.
 const KEPT_ROUTERS: usize = 256;
@@ -73,6 +76,9 @@ impl Services {
         client: &Transfer,
         mut request: Request<Incoming>,
     ) -> BoxFuture<'static, Response> {
+        if self.served == Served::All && is_tunnel(&request) {
+            return Box::pin(std::future::ready(tunnel::open(&self.api, credentials, request)));
+        }
         match etcd::Route::of(&request).filter(|route| self.served == Served::All || route.is_probe()) {
             Some(route) => {
                 request.extensions_mut().insert(client.clone());

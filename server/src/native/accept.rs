@@ -2,7 +2,9 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -16,8 +18,10 @@ use super::{client, peer};
 use crate::access::Standing;
 use crate::queues::LocalEvents;
 use crate::runtime::{Clients, Inbox, MemoryBudget, WatchRegistry};
-use crate::transport::handshake::{self, HandshakeError, Speaks};
-use crate::transport::{FileBudget, NodeContext, PeerLinks, Trust, bad_request, credentials, socket};
+use crate::transport::handshake::{self, HandshakeError, Port, Speaks};
+use crate::transport::{
+    FileBudget, FilePermit, NodeContext, PeerLinks, Trust, Tunnel, Tunnels, bad_request, credentials, socket,
+};
 
 /// Pause after a failed accept, which mostly means too many open files. An immediate retry would only use CPU
 /// time.
@@ -42,10 +46,21 @@ impl ListenerContext {
     }
 }
 
+/// A new connection.
+enum Arrival {
+    Socket(TcpStream),
+    Tunnel(Tunnel, FilePermit),
+}
+
 /// Accepts connections until the node's thread ends. Clients share the budget `files` with those of the other
 /// ports.
-pub(crate) async fn accept(mut listeners: Vec<TcpListener>, files: FileBudget, shared: Rc<ListenerContext>) {
-    let limit = ConnectionLimit::new(shared.context.bounds.max_connections, files);
+pub(crate) async fn accept(
+    mut listeners: Vec<TcpListener>,
+    tunnels: Arc<Tunnels>,
+    files: FileBudget,
+    shared: Rc<ListenerContext>,
+) {
+    let limit = ConnectionLimit::new(shared.context.bounds.max_connections, files.clone());
     loop {
         // The listeners take turns, so that a busy one does not starve the others.
         listeners.rotate_left(1);
@@ -53,8 +68,13 @@ pub(crate) async fn accept(mut listeners: Vec<TcpListener>, files: FileBudget, s
             let mut polls = listeners.iter().map(|listener| listener.poll_accept(context));
             polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
         });
-        let stream = match accepted.await {
-            Ok((stream, _)) => stream,
+        let accepted = tokio::select! {
+            accepted = accepted => accepted.map(|(stream, _)| Arrival::Socket(stream)),
+            // The permit is for the other end of the socket pair.
+            tunnel = tunnels.next() => Ok(Arrival::Tunnel(tunnel, files.take_over())),
+        };
+        let arrival = match accepted {
+            Ok(arrival) => arrival,
             Err(error) => {
                 tracing::warn!(%error, "failed to accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -68,9 +88,15 @@ pub(crate) async fn accept(mut listeners: Vec<TcpListener>, files: FileBudget, s
         let name = slot.name();
         let shared = shared.clone();
         let task = tokio::task::spawn_local(async move {
-            let from = stream.peer_addr();
-            if let Err(error) = serve(stream, &slot, &shared).await {
-                tracing::debug!(from = from.ok().map(tracing::field::display), %error, "connection closed");
+            let (from, ended) = match arrival {
+                Arrival::Socket(stream) => (stream.peer_addr().ok(), serve(stream, &slot, &shared).await),
+                Arrival::Tunnel(tunnel, _file) => {
+                    let from = tunnel.caller.address.map(|address| SocketAddr::new(address, 0));
+                    (from, serve_tunnel(tunnel, from, &slot, &shared).await)
+                }
+            };
+            if let Err(error) = ended {
+                tracing::debug!(from = from.map(tracing::field::display), %error, "connection closed");
             }
         });
         limit.served_by(name, task.abort_handle());
@@ -95,7 +121,7 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
         from,
     );
     let node = shared.node_calls(context.bounds.request_timeout);
-    let receiving = handshake::receive(&stream, context, slot.open(), &credentials, &node);
+    let receiving = handshake::receive((&stream, Port::Native), context, slot.open(), &credentials, &node);
     let received = tokio::time::timeout_at(deadline, receiving).await;
     let (speaks, incoming) = match received.unwrap_or(Err(HandshakeError::TooSlow)) {
         Ok(greeted) => greeted,
@@ -140,6 +166,25 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
         error = client_trust_lost => Err(error),
         () = demoted => Err(io::Error::other("the certificate no longer identifies a node")),
     }
+}
+
+/// Serves a client of the HTTP port. That port ends the connection if the client's certificate is revoked.
+async fn serve_tunnel(
+    tunnel: Tunnel,
+    from: Option<SocketAddr>,
+    slot: &Slot,
+    shared: &Rc<ListenerContext>,
+) -> io::Result<()> {
+    let (context, stream) = (&shared.context, Stream::relayed(tunnel.socket, from)?);
+    let node = shared.node_calls(context.bounds.request_timeout);
+    let receiving = handshake::receive((&stream, Port::Http), context, slot.open(), &tunnel.caller, &node);
+    let received = tokio::time::timeout(context.bounds.handshake_timeout, receiving).await;
+    let received = received.unwrap_or(Err(HandshakeError::TooSlow));
+    let (Speaks::Client(login), incoming) = received.map_err(handshake::invalid)? else {
+        unreachable!("the handshake admits only clients at the HTTP port");
+    };
+    slot.greeted();
+    client::serve(stream, incoming, Some(login), shared).await
 }
 
 /// Performs the TLS handshake if TLS is enabled.

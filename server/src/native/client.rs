@@ -43,7 +43,7 @@ pub(super) async fn serve(
         watches,
         &shared.memory,
     ));
-    let from = stream.tcp().peer_addr().ok();
+    let from = stream.peer_address();
     let watches_end = EndsWatches(shared, outbox.connection());
     shared.clients.add(&outbox);
     let login_ended = OptionFuture::from(login.clone().map(Login::ended));

@@ -124,8 +124,8 @@ impl ClientOutbox {
 
     /// Address of the client, with the name in its certificate if it has one.
     pub(crate) fn client(&self) -> String {
-        let address = self.stream.tcp().peer_addr();
-        let address = address.map_or_else(|_| "an unknown address".to_owned(), |address| address.to_string());
+        let address = self.stream.peer_address();
+        let address = address.map_or_else(|| "an unknown address".to_owned(), |address| address.to_string());
         let chain = self.stream.peer_certificates();
         match chain.and_then(|chain| common_name(chain.first()?)) {
             Some(name) => format!("{name} at {address}"),

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::access::Users;
 use crate::store::Store;
+use crate::transport::Tunnels;
 
 /// The node's knowledge of a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,6 +53,7 @@ impl Leader {
 pub(crate) struct NodeState {
     leader: watch::Sender<Leader>,
     pub(crate) users: Arc<Users>,
+    pub(crate) tunnels: Arc<Tunnels>,
     oldest_revision: AtomicU64,
     compacted: AtomicU64,
     cluster_version: AtomicU8,

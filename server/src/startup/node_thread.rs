@@ -181,8 +181,13 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         .map(register)
         .collect::<Result<_, _>>();
     let listeners = listeners.map_err(ServerError::Threads)?;
-    tokio::task::spawn_local(native::accept(listeners, setup.files, Rc::new(shared)));
     let state = setup.calls.state.clone();
+    tokio::task::spawn_local(native::accept(
+        listeners,
+        state.tunnels.clone(),
+        setup.files,
+        Rc::new(shared),
+    ));
     tokio::task::spawn_local(setup.calls.pass_to(inbox.clone()));
     let node_loop = NodeLoop::new(Parts {
         node,

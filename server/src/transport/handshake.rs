@@ -91,13 +91,21 @@ pub(crate) enum Speaks {
     Peer(NodeId),
 }
 
+/// Port at which a connection has arrived.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Port {
+    Native,
+    /// The HTTP port, which has checked the certificate by its own rules and serves only clients.
+    Http,
+}
+
 /// Handshake of the listener: reads the hello, then agrees or refuses.
 ///
 /// # Errors
 /// Anything that makes the connection unusable. The other side has received the reason if it understands the
 /// protocol.
 pub(crate) async fn receive(
-    stream: &Stream,
+    (stream, port): (&Stream, Port),
     context: &Rc<NodeContext>,
     open: Open,
     caller: &Caller,
@@ -115,7 +123,14 @@ pub(crate) async fn receive(
         Err(undecided) if undecided.code == RejectionCode::ShuttingDown => Err(undecided.clone()),
         _ => outcome.and_then(|welcome| login.clone().map(|_| welcome)),
     };
-    let outcome = outcome.and_then(|welcome| check_client(context, stream, hello.speaker).map(|()| welcome));
+    let outcome = outcome.and_then(|welcome| match (port, hello.speaker) {
+        (Port::Native, speaker) => check_client(context, stream, speaker).map(|()| welcome),
+        (Port::Http, Speaker::Client) => Ok(welcome),
+        (Port::Http, Speaker::Peer | Speaker::Forwarder) => Err(Rejection {
+            code: RejectionCode::Authentication,
+            message: "the HTTP port serves only clients: nodes connect to the port of --listen".to_owned(),
+        }),
+    });
     let mut reply = BytesMut::new();
     encode_handshake_reply(&mut reply, &HandshakeReply::from(outcome.clone()));
     stream.write_all(&reply).await?;

@@ -19,6 +19,7 @@
 //! credentials.rs   identity of a client         inquiry.rs         certificates of members
 //! plain_http.rs    answer to misdirected HTTP   survey.rs          status of other members
 //! port_tls.rs      the certificates of each port
+//! tunnels.rs       native connections that arrive at the HTTP port
 //! ```
 
 mod backoff;
@@ -37,6 +38,7 @@ mod port_tls;
 pub(crate) mod socket;
 pub(crate) mod survey;
 mod tls;
+mod tunnels;
 
 pub(crate) use credentials::credentials;
 pub(crate) use dial::Dialer;
@@ -48,3 +50,4 @@ pub(crate) use peer_link::PeerLinks;
 pub(crate) use plain_http::bad_request;
 pub(crate) use port_tls::PortTls;
 pub(crate) use tls::{LOOK_INTERVAL, Tls, Trust};
+pub(crate) use tunnels::{TUNNEL_PROTOCOL, Tunnel, Tunnels, is_tunnel};

@@ -5,6 +5,7 @@ mod client;
 mod cluster_version;
 mod console;
 mod crowded;
+mod daily;
 mod documentation;
 mod etcd;
 mod etcd_flags;

@@ -67,12 +67,12 @@ pub(crate) struct Arguments {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Options {
-    /// Servers to connect to first, separated by commas. One is enough: it reports the others. Default:
-    /// $KVCTL_ENDPOINTS, else 127.0.0.1:7001
+    /// Servers to connect to first, separated by commas. One is enough: it reports the others. With URLs of the
+    /// HTTP port, which begin with http:// or https://, only the given ones are used. Default: $KVCTL_ENDPOINTS, else 127.0.0.1:7001
     #[arg(long, global = true, value_name = "HOST[:PORT],...", value_delimiter = ',', value_parser = parse_endpoint)]
     endpoints: Vec<String>,
     /// Output format
-    #[arg(short, long, global = true, value_enum, default_value_t = Format::Text)]
+    #[arg(short, long, short_alias = 'w', alias = "write-out", global = true, value_enum, default_value_t = Format::Text)]
     pub(crate) output: Format,
     /// Maximum duration of a request, including retries, such as 500ms or 5s
     #[arg(long, global = true, value_name = "DURATION", value_parser = parse_duration, default_value = "5s")]
@@ -90,6 +90,7 @@ pub(crate) struct Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     /// Plain text, for people and simple scripts
+    #[value(alias = "simple")]
     Text,
     /// A JSON document
     Json,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
+use raftkv_client::command_line::endpoint_of;
 use raftkv_client::{Client, Error, Member};
 use tokio::task::JoinSet;
 
@@ -54,7 +55,7 @@ where
 {
     let names: BTreeMap<String, String> = members
         .iter()
-        .map(|member| (member.address.to_string(), member.name.to_string()))
+        .map(|member| (endpoint_of(member, &options.endpoints()), member.name.to_string()))
         .collect();
     let named = |(address, outcome)| MemberAnswer {
         name: names.get(&address).cloned().unwrap_or_default(),

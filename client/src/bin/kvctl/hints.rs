@@ -43,7 +43,7 @@ const HINTS: &[(&[&str], &str)] = &[
     (&["subscribe", "monitor"], "kvctl watch --prefix PREFIX"),
     (&["lease timetolive"], "kvctl lease get ID"),
     (&["version"], "kvctl --version"),
-    (&["-w", "--write-out", "-format"], "--output json"),
+    (&["-format"], "--output json"),
     (&["watch --rev"], "--from-revision REVISION"),
     (&["--rev"], "--at-revision REVISION"),
     (&["--print-value-only"], "kvctl get KEY"),

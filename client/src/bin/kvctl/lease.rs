@@ -28,8 +28,8 @@ pub(crate) struct LeaseArguments {
 pub(crate) enum Action {
     /// Create a lease and print its id
     Grant {
-        /// Time to live of the lease unless it is renewed, such as 30s; 36500d at most
-        #[arg(value_name = "TTL", value_parser = parse_duration)]
+        /// Time to live of the lease unless it is renewed, such as 30s, or a number of seconds; 36500d at most
+        #[arg(value_name = "TTL", value_parser = parse_ttl)]
         ttl: Duration,
     },
     /// Renew a lease: its time to live starts again
@@ -90,6 +90,14 @@ impl LeaseArguments {
             Action::List => list(&client, options.output).await,
             Action::KeepAlive { id } => keep_alive(&options.lasting_client()?, id, options.output).await,
         }
+    }
+}
+
+/// Parses a duration, or whole seconds without a unit, as etcdctl takes them.
+fn parse_ttl(text: &str) -> Result<Duration, String> {
+    match !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
+        true => parse_duration(&format!("{text}s")),
+        false => parse_duration(text),
     }
 }
 

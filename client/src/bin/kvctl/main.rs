@@ -30,6 +30,7 @@ mod migrate;
 mod outcome;
 mod output;
 mod password;
+mod prefix_switch;
 mod progress;
 mod records;
 mod running;
@@ -44,14 +45,12 @@ mod watch;
 
 use std::process::ExitCode;
 
-use raftkv_client::command_line;
-
 use crate::arguments::{Arguments, Command};
 use crate::outcome::{Outcome, Trouble};
 
 fn main() -> ExitCode {
     let line: Vec<_> = std::env::args_os().collect();
-    let parsed = command_line::parse_line(line.clone());
+    let parsed = prefix_switch::parse(&line);
     let arguments: Arguments = parsed.unwrap_or_else(|error| hints::with_hint(error, &line).exit());
     let outcome = run(&arguments);
     if let Err(trouble) = &outcome {

@@ -7,7 +7,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
-use raftkv_client::command_line::parse_duration;
+use raftkv_client::command_line::{endpoint_of, parse_duration};
 use raftkv_client::{ClusterId, Error, ErrorCode, Member, NodeInfo, RoleName, Status as NodeStatus};
 use serde_json::{Value, json};
 
@@ -100,7 +100,7 @@ impl Survey {
         };
         let mut found = ask(options, &options.endpoints(), limit).await?;
         let members = reported_or(&found, known);
-        found.extend(ask(options, &unasked(&found, &members), limit).await?);
+        found.extend(ask(options, &unasked(&found, &members, &options.endpoints()), limit).await?);
         let members = reported_or(&found, members);
         if let Some(refusal) = refusal(&found) {
             return Err(refusal);
@@ -192,7 +192,7 @@ fn members(found: &[Found]) -> BTreeMap<String, Member> {
 }
 
 /// Returns the addresses of members that have neither answered nor been asked.
-fn unasked(found: &[Found], members: &BTreeMap<String, Member>) -> Vec<String> {
+fn unasked(found: &[Found], members: &BTreeMap<String, Member>, given: &[String]) -> Vec<String> {
     let answered: BTreeSet<String> = found
         .iter()
         .filter_map(|found| found.outcome.as_ref().ok())
@@ -203,7 +203,7 @@ fn unasked(found: &[Found], members: &BTreeMap<String, Member>) -> Vec<String> {
         .values()
         .filter(|member| !answered.contains(&*member.name.0));
     unanswered
-        .map(|member| member.address.to_string())
+        .map(|member| endpoint_of(member, given))
         .filter(|address| !was_asked(address))
         .collect()
 }
@@ -266,7 +266,7 @@ fn knows_leader(nodes: &[Found]) -> bool {
 fn name_at<'a>(members: &'a BTreeMap<String, Member>, address: &str) -> Option<&'a str> {
     members
         .values()
-        .find(|member| &*member.address.0 == address)
+        .find(|member| endpoint_of(member, &[address.to_owned()]) == address)
         .map(|member| &*member.name.0)
 }
 

@@ -231,10 +231,9 @@ fn commands_of_other_stores_get_a_hint() {
         ("KEYS *", "kvctl ls"),
         ("GET a", "lower case"),
         ("defrag", "automatically"),
-        ("get a -w json", "--output json"),
         ("get a --rev=3", "--at-revision"),
         ("watch a --rev 3", "--from-revision"),
-        ("get a --prefix", "follows its flag"),
+        ("get --prefix", "follows its flag"),
         ("stauts", "'status'"),
     ] {
         assert_fails(&run(&kvctl, line), 2, hint);

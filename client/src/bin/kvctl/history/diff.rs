@@ -46,11 +46,11 @@ pub(super) struct Compared {
     #[arg(allow_negative_numbers = true)]
     pub(super) key: Option<OsString>,
     /// All keys with this prefix; "" selects all keys
-    #[arg(short, long, value_name = "PREFIX")]
+    #[arg(short, long, value_name = "PREFIX", requires = "older")]
     pub(super) prefix: Option<OsString>,
     /// Instead of the older revision: the state of this long ago, such as 10m
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    ago: Option<Duration>,
+    pub(super) ago: Option<Duration>,
     /// In text output, print one line per key without its values
     #[arg(long)]
     pub(super) keys_only: bool,

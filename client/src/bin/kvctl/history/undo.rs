@@ -8,7 +8,9 @@ use std::path::PathBuf;
 use std::pin::pin;
 
 use clap::{ArgGroup, Args};
-use raftkv_client::{Applied, Client, Difference, ErrorCode, KeySpan, Lifetime, UndoAction, UndoPage};
+use raftkv_client::{
+    Applied, Client, Difference, ErrorCode, KeySpan, Lifetime, Revision, UndoAction, UndoPage,
+};
 use serde_json::json;
 
 use super::diff::Compared;
@@ -25,6 +27,8 @@ use totals::Totals;
 
 /// Put keys back to their state at an earlier revision
 ///
+/// For a single key without --to and --ago, this takes back its last change.
+///
 /// Without --apply this is a dry run: it prints the changes that it would make, and the command that makes
 /// them. Keys that have changed again after --until are skipped, and the exit code is 4. Keys of leases and
 /// values whose time to live has passed are always skipped.
@@ -35,7 +39,7 @@ use totals::Totals;
 ///
 /// Example: kvctl undo --prefix app/ --to 41
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("older").args(["to", "ago"]).required(true)))]
+#[command(group(ArgGroup::new("older").args(["to", "ago"])))]
 pub(crate) struct Undo {
     #[command(flatten)]
     compared: Compared,
@@ -64,6 +68,8 @@ pub(crate) struct Undo {
 struct Run<'a> {
     arguments: &'a Undo,
     client: &'a Client,
+    /// Revisions of `--to` and `--until`.
+    revisions: (Option<u64>, Option<u64>),
     format: Format,
     report: Report,
     totals: Totals,
@@ -76,9 +82,13 @@ impl Undo {
             true => options.lasting_client()?,
             false => options.client()?,
         };
+        let Some(revisions) = self.revisions(&client).await? else {
+            return Ok(Outcome::NotFound);
+        };
         let mut run = Run {
             arguments: self,
             client: &client,
+            revisions,
             format: options.output,
             report: Report::new(options.output, "keys", &["KEY", "ACTION", "VALUE"]),
             totals: Totals::default(),
@@ -88,6 +98,27 @@ impl Undo {
             false => run.preview().await?,
         }
         run.finish().await
+    }
+
+    /// Returns the revisions of the flags, or those around the last change of the key; `None` if history has none.
+    async fn revisions(&self, client: &Client) -> Result<Option<(Option<u64>, Option<u64>)>, Trouble> {
+        let (Some(key), None, None) = (&self.compared.key, self.to, self.compared.ago) else {
+            return Ok(Some((self.to, self.until)));
+        };
+        let mut history = client.history(self.compared.span()?.from).page_size(1);
+        if let Some(until) = self.until {
+            history = history.until(Revision(until));
+        }
+        let page = history.next_page().await?.expect("a history has a first page");
+        let last = page.changes.first().map(|change| change.revision);
+        let last = last.filter(|last| *last > page.oldest);
+        if last.is_none() {
+            eprintln!(
+                "kvctl: the key {key:?} has not changed since revision {}, where history begins",
+                page.oldest
+            );
+        }
+        Ok(last.map(|last| (Some(last.0 - 1), Some(last.0))))
     }
 
     /// The command for the same keys with these revisions and further flags.
@@ -120,7 +151,7 @@ impl<'a> Run<'a> {
     }
 
     async fn preview(&mut self) -> Result<(), Trouble> {
-        let mut undo = self.dry_run((self.arguments.to, self.arguments.until))?;
+        let mut undo = self.dry_run(self.revisions)?;
         let bar = progress::keys(None);
         let shows_values = self.format == Format::Text && !self.arguments.compared.keys_only;
         while let Some(page) = undo.next_page().await? {
@@ -164,20 +195,15 @@ impl<'a> Run<'a> {
     /// Asks before an undo of all keys. Returns the revisions for which the answer holds.
     async fn confirm(&self) -> Result<(Option<u64>, Option<u64>), Trouble> {
         let Undo {
-            compared,
-            to,
-            until,
-            all,
-            plan,
-            ..
+            compared, all, plan, ..
         } = self.arguments;
         let is_continued = plan
             .as_ref()
             .is_some_and(|plan| plan.metadata().is_ok_and(|file| file.len() > 0));
         if *all || is_continued || !compared.span()?.from.is_empty() {
-            return Ok((*to, *until));
+            return Ok(self.revisions);
         }
-        let (mut undo, mut totals) = (self.dry_run((*to, *until))?, Totals::default());
+        let (mut undo, mut totals) = (self.dry_run(self.revisions)?, Totals::default());
         let bar = progress::keys(None);
         while let Some(page) = undo.next_page().await? {
             totals.add(&page);
