@@ -105,6 +105,7 @@ fn config() -> NodeConfig {
         raft: Config::default(),
         limits: Limits::default(),
         max_pending_requests: 2 * BATCH,
+        page_readers: 4,
         join: None,
         leader_wait: Duration::from_secs(1),
         store: StoreConfig {

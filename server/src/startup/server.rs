@@ -383,6 +383,7 @@ fn node_config(config: &Config, more: &MoreFlags, identity: &Identity) -> NodeCo
         raft: config.raft.clone(),
         limits: config.limits,
         max_pending_requests: config.bounds.max_pending_requests,
+        page_readers: crate::workers::page_readers(),
         leader_wait: config.bounds.leader_wait,
         store: config.store,
         retention: config.retention,

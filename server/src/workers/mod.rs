@@ -3,20 +3,24 @@
 //!
 //! ```text
 //! log_workers.rs       write, read and create the Raft log
-//! store_workers.rs     flush memtables, look up records, record history, verify files
+//! store_workers.rs     flush memtables, record history, verify files
+//! lookup_workers.rs    look up records
 //! range_workers.rs     read pages and historical states, scrub
 //! compactor.rs         merges tables of the LSM store
 //! snapshot_workers.rs  send and receive snapshots
 //! watch_worker.rs      finds and encodes the events of each watch; watch_sender.rs is its queue
 //! watch_trims.rs       delays trims of history for watches that lag
+//! pool.rs              threads that share a queue
 //! periodic.rs          repeats work in an interval
 //! panic_guard.rs       reports the panic of a thread
 //! ```
 
 mod compactor;
 mod log_workers;
+mod lookup_workers;
 mod panic_guard;
 mod periodic;
+mod pool;
 mod range_workers;
 mod snapshot_workers;
 mod store_workers;
@@ -26,6 +30,7 @@ pub(crate) mod watch_worker;
 
 pub(crate) use log_workers::{LogSetup, LogWorkers};
 pub(crate) use periodic::Periodic;
+pub(crate) use range_workers::page_readers;
 pub(crate) use snapshot_workers::{Place, SnapshotWorkers, base_directory};
 pub(crate) use store_workers::{StoreFiles, StoreWorkers};
 pub(crate) use watch_sender::{Beginning, Delivery, Sink, WatchKey, WatchSender};

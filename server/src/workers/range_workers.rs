@@ -1,16 +1,18 @@
-//! Threads that read pages of ranges, and keep states between the pages of a listing. They are separate from
-//! the lookup thread, so that a long listing delays no read of a key, and from each other, so that it delays
-//! no historical read. The thread for listings also reads the chunks of the scrub, which are no larger than
-//! pages.
+//! Threads that read pages of ranges and chunks of the scrub, and keep states between the pages of a listing.
+//! They are separate from the lookup threads, so that a long listing delays no read of a key.
+//!
+//! The node decides whose turn it is and limits the jobs in progress (`replica/ranges.rs`). The pool has a thread
+//! for each of them.
 
-use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::JoinHandle;
 
-use super::store_workers::{StoreFiles, worker};
+use super::pool::Pool;
+use super::store_workers::StoreFiles;
 use crate::error::ServerError;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::Event;
-use crate::store::{PageContent, PageJob, PageNumber, PageReader, PageSource, ScrubJob, StoreError};
+use crate::store::base::LsmView;
+use crate::store::{PageJob, PageNumber, PageReader, ScrubJob, StoreError};
 
 enum RangeJob {
     Read(Box<PageJob>),
@@ -18,82 +20,57 @@ enum RangeJob {
     Release(PageNumber),
 }
 
-/// Queues of the threads, which end when this is dropped.
-pub(crate) struct RangeWorkers {
-    listings: Sender<RangeJob>,
-    /// Queue for single keys, which need no kept state.
-    keys: Sender<RangeJob>,
+/// Number of pages of listings that are read at the same time. With few cores it still lets a short listing pass
+/// some that wait for the disk.
+pub(crate) fn page_readers() -> usize {
+    std::thread::available_parallelism()
+        .map_or(1, usize::from)
+        .clamp(4, 16)
 }
+
+/// Queue of the threads, which end when this is dropped.
+pub(crate) struct RangeWorkers(Pool<RangeJob>);
 
 impl RangeWorkers {
     /// Starts the threads with an open store.
     pub(super) fn start(
         files: &StoreFiles,
         event_queue: &EventQueue,
-    ) -> Result<(RangeWorkers, [JoinHandle<()>; 2]), ServerError> {
-        let start = |name| -> Result<_, ServerError> {
-            let (jobs, queue) = mpsc::channel();
-            let files = files.clone();
-            let thread = worker(name, event_queue, move |event_queue| {
-                read_pages(&files, &queue, event_queue)
-            })?;
-            Ok((jobs, thread))
-        };
-        let (listings, lister) = start("range")?;
-        let (keys, looker) = start("past")?;
-        Ok((RangeWorkers { listings, keys }, [lister, looker]))
+    ) -> Result<(RangeWorkers, JoinHandle<()>), ServerError> {
+        let (files, reader) = (files.clone(), PageReader::default());
+        // Listings, single keys and the scrub.
+        let most_threads = 2 * page_readers() + 1;
+        let (pool, thread) = Pool::start("range", most_threads, event_queue, move |job, _, event_queue| {
+            match job {
+                RangeJob::Read(job) => event_queue.send(LoopEvent::Event(read_page(&files, &reader, *job)?)),
+                RangeJob::Scrub(job) => event_queue.send(LoopEvent::Event(scrubbed(&files, *job)?)),
+                RangeJob::Release(number) => reader.release(number),
+            }
+            Ok(())
+        })?;
+        Ok((RangeWorkers(pool), thread))
     }
 
     pub(crate) fn read(&self, job: Box<PageJob>) {
-        let is_of_one_key =
-            matches!(&job.wanted, PageContent::Records(wanted) if wanted.range.only_key().is_some());
-        let jobs = match job.source {
-            PageSource::Memory(_) if is_of_one_key => &self.keys,
-            PageSource::Memory(_) | PageSource::Kept(_) => &self.listings,
-        };
-        // If the thread has ended, it has reported the reason.
-        let _ = jobs.send(RangeJob::Read(job));
+        self.0.push(RangeJob::Read(job));
     }
 
     pub(crate) fn scrub(&self, job: Box<ScrubJob>) {
-        let _ = self.listings.send(RangeJob::Scrub(job));
+        self.0.push(RangeJob::Scrub(job));
     }
 
     pub(crate) fn release(&self, number: PageNumber) {
-        let _ = self.listings.send(RangeJob::Release(number));
+        self.0.push(RangeJob::Release(number));
     }
 }
 
-fn read_pages(
-    files: &StoreFiles,
-    jobs: &Receiver<RangeJob>,
-    event_queue: &EventQueue,
-) -> Result<(), StoreError> {
-    let mut reader = PageReader::default();
-    for job in jobs {
-        let PageJob {
-            page,
-            source,
-            wanted,
-            keep,
-        } = match job {
-            RangeJob::Read(job) => *job,
-            RangeJob::Scrub(job) => {
-                event_queue.send(LoopEvent::Event(scrubbed(files, *job)?));
-                continue;
-            }
-            RangeJob::Release(number) => {
-                reader.release(number);
-                continue;
-            }
-        };
-        let outcome = match reader.open(&files.base, source)? {
-            Ok(state) => reader.read(&files.history, state, (page, keep), &wanted)?,
-            Err(outcome) => outcome,
-        };
-        event_queue.send(LoopEvent::Event(Event::PageRead { page, outcome }));
-    }
-    Ok(())
+fn read_page(files: &StoreFiles, reader: &PageReader<LsmView>, job: PageJob) -> Result<Event, StoreError> {
+    let page = job.page;
+    let outcome = match reader.open(&files.base, job.source)? {
+        Ok(state) => reader.read(&files.history, state, (page, job.keep), &job.wanted)?,
+        Err(outcome) => outcome,
+    };
+    Ok(Event::PageRead { page, outcome })
 }
 
 fn scrubbed(files: &StoreFiles, job: ScrubJob) -> Result<Event, StoreError> {

@@ -5,9 +5,8 @@
 //! drain     flushes immutable memtables to the LSM store, at a limited rate
 //! release   frees the memory of flushed memtables at once, while the next one is flushed
 //! compact   compacts the LSM store after flushes (`compactor.rs`)
-//! lookup    reads records that are not in memory
-//! range     reads pages of ranges (`range_workers.rs`)
-//! past      performs historical reads of single keys
+//! lookup    a pool that reads records which are not in memory (`lookup_workers.rs`)
+//! range     a pool that reads pages of ranges and past states (`range_workers.rs`)
 //! check     verifies the checksums of log and history
 //! ```
 
@@ -21,6 +20,7 @@ use bytes::Bytes;
 use raftkv_protocol::Revision;
 
 use super::compactor::Compactor;
+use super::lookup_workers::LookupWorkers;
 use super::panic_guard::PanicGuard;
 use super::range_workers::RangeWorkers;
 use crate::cold_files::check_cold_files;
@@ -30,11 +30,10 @@ use crate::log::LogReader;
 use crate::metrics::StoreStatistics;
 use crate::queues::{EventQueue, LoopEvent, Work};
 use crate::replica::{Event, LookupNumber};
-use crate::store::base::{Base, LsmBase};
+use crate::store::base::{Base, LsmBase, LsmView};
 use crate::store::history::{EventBlock, History};
 use crate::store::{
-    BaseRecords, ImmutableMemtable, MemtableNumber, Pressure, ScanWanted, StoreError, StoreNumber,
-    flush_memtable,
+    ImmutableMemtable, MemtableNumber, Pressure, ScanWanted, StoreError, StoreNumber, flush_memtable,
 };
 
 /// Size of the queued events at which they are written. They are only synced at the end of their memtable.
@@ -68,12 +67,6 @@ struct FlushJob {
     most_image_bytes: Option<u64>,
 }
 
-struct LookupJob {
-    lookup: LookupNumber,
-    keys: Vec<Bytes>,
-    ranges: Option<Box<ScanWanted>>,
-}
-
 /// Files of one store.
 #[derive(Clone)]
 pub(crate) struct StoreFiles {
@@ -88,7 +81,7 @@ pub(crate) struct StoreWorkers {
     history_jobs: Arc<Sender<HistoryJob>>,
     flush_jobs: Sender<FlushJob>,
     released: Sender<Vec<Arc<ImmutableMemtable>>>,
-    lookup_jobs: Sender<LookupJob>,
+    lookups: LookupWorkers<LsmView>,
     ranges: RangeWorkers,
     checks: Sender<LogReader<RealDisk>>,
     pressure: Pressure,
@@ -103,7 +96,6 @@ impl StoreWorkers {
         tell_tombstones(&files.base, event_queue);
         let (history_jobs, history_queue) = mpsc::channel();
         let (flush_jobs, flush_queue) = mpsc::channel();
-        let (lookup_jobs, lookup_queue) = mpsc::channel();
         let (compact_wakeup, compact_rings) = mpsc::channel();
         let pressure = Pressure::default();
         let kept = files.clone();
@@ -128,25 +120,21 @@ impl StoreWorkers {
         let compactor = worker("compact", event_queue, move |event_queue| {
             compactor.run(&compact_rings, event_queue)
         })?;
-        let read = files.base.clone();
-        let reader = worker("lookup", event_queue, move |event_queue| {
-            look_up(&read, &lookup_queue, event_queue)
-        })?;
-        let (ranges, range_readers) = RangeWorkers::start(&files, event_queue)?;
+        let (lookups, reader) = LookupWorkers::start(files.base.clone(), event_queue)?;
+        let (ranges, lister) = RangeWorkers::start(&files, event_queue)?;
         let (checks, wanted_checks) = mpsc::channel();
         let checked = files.clone();
         let checker = worker("check", event_queue, move |event_queue| {
             check_files(&checked, &wanted_checks, event_queue);
             Ok(())
         })?;
-        let mut threads = vec![writer, flusher, releaser, compactor, reader, checker];
-        threads.extend(range_readers);
+        let threads = vec![writer, flusher, releaser, compactor, reader, lister, checker];
         Ok(StoreWorkers {
             files,
             history_jobs: Arc::new(history_jobs),
             flush_jobs,
             released,
-            lookup_jobs,
+            lookups,
             ranges,
             checks,
             pressure,
@@ -205,7 +193,7 @@ impl StoreWorkers {
     }
 
     pub(crate) fn look_up(&self, lookup: LookupNumber, keys: Vec<Bytes>, ranges: Option<Box<ScanWanted>>) {
-        let _ = self.lookup_jobs.send(LookupJob { lookup, keys, ranges });
+        self.lookups.look_up(lookup, keys, ranges);
     }
 
     /// Threads that read pages of ranges.
@@ -235,7 +223,7 @@ impl StoreWorkers {
             history_jobs,
             flush_jobs,
             released,
-            lookup_jobs,
+            lookups,
             ranges,
             checks,
             owner,
@@ -245,15 +233,7 @@ impl StoreWorkers {
         } = self;
         // The flush in progress is no longer slowed down.
         pressure.set(1, 1);
-        drop((
-            history_jobs,
-            flush_jobs,
-            released,
-            lookup_jobs,
-            ranges,
-            checks,
-            owner,
-        ));
+        drop((history_jobs, flush_jobs, released, lookups, ranges, checks, owner));
         for thread in threads {
             // A panic was reported by the thread's guard.
             let _ = thread.join();
@@ -370,14 +350,6 @@ impl Flusher {
 pub(super) fn tell_tombstones(base: &LsmBase, event_queue: &EventQueue) {
     let rows = base.tombstones();
     event_queue.send(LoopEvent::Event(Event::Tombstones { rows }));
-}
-
-fn look_up(base: &LsmBase, jobs: &Receiver<LookupJob>, event_queue: &EventQueue) -> Result<(), StoreError> {
-    for LookupJob { lookup, keys, ranges } in jobs {
-        let found = BaseRecords::read(&base.view()?, &keys, ranges)?;
-        event_queue.send(LoopEvent::Event(Event::LookedUp { lookup, found }));
-    }
-    Ok(())
 }
 
 fn check_files(files: &StoreFiles, jobs: &Receiver<LogReader<RealDisk>>, event_queue: &EventQueue) {

@@ -25,6 +25,9 @@ pub struct NodeConfig {
     pub limits: raftkv_protocol::Limits,
     /// Maximum number of pending requests. Further ones are refused as `Overloaded`.
     pub max_pending_requests: usize,
+    /// Maximum number of listing pages that are read at the same time, and also of past records. Each holds the
+    /// memtables of the moment when its read started.
+    pub page_readers: usize,
     /// Maximum time that a request waits for a leader.
     pub leader_wait: std::time::Duration,
     /// Memory limits of the store.

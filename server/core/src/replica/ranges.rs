@@ -39,10 +39,6 @@ pub(super) use requests::AskedPage;
 /// 1 MiB.
 pub(super) const MAX_RANGE_READS: usize = 64;
 
-/// Maximum number of listing pages that are read at the same time, and also of single keys. Each holds the
-/// memtables of the moment when its read started.
-const MAX_READING: usize = 4;
-
 /// Kind of page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -110,11 +106,11 @@ impl Ranges {
 
     /// Removes the first read that may start now. Single keys may overtake listings, because they have a
     /// limit of their own.
-    fn next_for_disk(&mut self) -> Option<PendingRead> {
+    fn next_for_disk(&mut self, readers: usize) -> Option<PendingRead> {
         let kinds = [Kind::Listing, Kind::Key];
         let has_room = kinds.map(|kind| {
             let of_kind = self.reading.values().filter(|reading| reading.kind == kind);
-            of_kind.count() < MAX_READING
+            of_kind.count() < readers
         });
         let may_go = |read: &PendingRead| has_room[kind_of(read) as usize];
         let at = self.gathering.iter().position(may_go)?;
@@ -175,7 +171,7 @@ impl Ranges {
         }
         self.kept.poll(now, out);
         while !core.store.is_within_entry()
-            && let Some(read) = self.next_for_disk()
+            && let Some(read) = self.next_for_disk(core.config.page_readers)
         {
             self.submit_page(core, now, read, out);
         }

@@ -8,6 +8,7 @@
 //! each key changed since.
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raftkv_protocol::{KeyValue, Record, Revision, Shape};
@@ -153,25 +154,30 @@ pub enum PageOutcome {
     },
 }
 
-/// Reads pages and keeps snapshot views for the following ones, if requested.
+/// Reads pages and keeps snapshot views for the following ones, if requested. Several pages can be read at
+/// the same time.
 #[derive(Debug)]
 pub struct PageReader<V> {
-    kept: BTreeMap<PageNumber, State<V>>,
+    kept: Mutex<BTreeMap<PageNumber, State<V>>>,
 }
 
 impl<V> Default for PageReader<V> {
     fn default() -> PageReader<V> {
         PageReader {
-            kept: BTreeMap::new(),
+            kept: Mutex::default(),
         }
     }
 }
 
 impl<V: BaseView> PageReader<V> {
+    fn states(&self) -> MutexGuard<'_, BTreeMap<PageNumber, State<V>>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Number of snapshot views kept.
     #[must_use]
     pub fn kept(&self) -> usize {
-        self.kept.len()
+        self.states().len()
     }
 
     /// Opens the snapshot view for a page.
@@ -188,7 +194,7 @@ impl<V: BaseView> PageReader<V> {
                 let state = memory.over(base.view()?)?;
                 Ok(state.map_err(|_| PageOutcome::Overtaken))
             }
-            PageSource::Kept(number) => Ok(self.kept.get(&number).cloned().ok_or(PageOutcome::NotKept)),
+            PageSource::Kept(number) => Ok(self.states().get(&number).cloned().ok_or(PageOutcome::NotKept)),
         }
     }
 
@@ -197,7 +203,7 @@ impl<V: BaseView> PageReader<V> {
     /// # Errors
     /// If the LSM store or history fails.
     pub fn read<D: Disk>(
-        &mut self,
+        &self,
         history: &History<D>,
         state: State<V>,
         (page, keep): (PageNumber, Keep),
@@ -219,14 +225,16 @@ impl<V: BaseView> PageReader<V> {
             Err(HistoryError::Store(error)) => return Err(error),
         };
         if keep == Keep::ForMore && matches!(read, PageOutcome::Read(Page { last: Some(_), .. })) {
-            self.kept.insert(page, state);
+            self.states().insert(page, state);
         }
         Ok(read)
     }
 
     /// Drops a snapshot view that was kept.
-    pub fn release(&mut self, number: PageNumber) {
-        self.kept.remove(&number);
+    pub fn release(&self, number: PageNumber) {
+        // The view may free memtables and delete files, so it is dropped outside the lock.
+        let released = self.states().remove(&number);
+        drop(released);
     }
 }
 

@@ -396,6 +396,7 @@ pub(super) fn node_config(plan: &Plan, machines: &[Machine], slot: usize) -> Nod
         raft: plan.raft.config(),
         limits: Limits::default(),
         max_pending_requests: plan.max_pending_requests,
+        page_readers: 4,
         store: plan.store.config(),
         retention: plan.store.retention(),
         scrub: plan.scrub.config(),

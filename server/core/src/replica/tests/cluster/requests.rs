@@ -39,6 +39,7 @@ pub(in crate::replica::tests) fn config(number: usize, listed: &[usize]) -> Node
         raft: raft::Config::default(),
         limits: Limits::default(),
         max_pending_requests: 100,
+        page_readers: 4,
         leader_wait: Duration::from_secs(1),
         store: StoreConfig::default(),
         retention: RetentionConfig::default(),
