@@ -246,6 +246,13 @@ impl Connection {
         // 0 would select the server's default.
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
         match request {
+            Request::Range(range) if range.usage_below.is_some() && self.features & FOLDERS == 0 => {
+                let message = format!(
+                    "the server at {} is too old to report the sizes of folders; upgrade all nodes",
+                    self.address
+                );
+                return Err(Failure::new(ErrorCode::BadRequest, message));
+            }
             Request::Range(range) if range.with_lifetimes && self.features & LIFETIMES == 0 => {
                 let range = RangeRequest {
                     with_lifetimes: false,
@@ -500,6 +507,7 @@ async fn handshake(
 
 #[cfg(test)]
 mod tests {
+    use raftkv_protocol::{HistoryRequest, KeySpan};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -515,6 +523,24 @@ mod tests {
         assert!(sent("192.0.2.1:1", Some(&token)).is_err());
         let of_login: Token = "rkl_secret".parse().unwrap();
         assert!(sent("192.0.2.1:1", Some(&of_login)).is_ok());
+    }
+
+    #[tokio::test]
+    async fn an_older_server_is_not_asked_about_folders() {
+        let server = FakeServer::start(|_| Vec::new()).await;
+        let mut connection = Connection::open(server.address().clone(), None, PATIENCE)
+            .await
+            .unwrap();
+        connection.features &= !FOLDERS;
+        let changes = HistoryRequest::new(HistorySubject::Changes(KeySpan::all()));
+        for request in [
+            Request::Range(RangeRequest::usage(b"")),
+            Request::History(Box::new(changes)),
+        ] {
+            let refusal = connection.enqueue(RequestId(1), PATIENCE, &request).unwrap_err();
+            assert!(refusal.message.contains("too old"), "{refusal}");
+            assert!(connection.outgoing.is_empty());
+        }
     }
 
     #[tokio::test]

@@ -119,6 +119,7 @@ mod token;
 mod txn;
 mod typed;
 mod url;
+mod usage;
 mod watch;
 
 pub use auth::{Auth, AuthFailure};
@@ -142,7 +143,7 @@ pub use raftkv_protocol::{
     MAX_TXN_KEYS, Member, MemberCommand, MemberId, NodeInfo, NodeName, OpResult, Order, Password,
     PasswordHash, Permission, PermissionKind, Promotion, ReadBasis, Record, Relation, Reservation, Revision,
     Role, RoleName, RuleSource, ScrubPass, ScrubState, Shape, Status, StoredToken, TokenInfo, TxnResult,
-    UndoAction, UserInfo, WatchEvent, WhenSlow,
+    UndoAction, Usage, UsageEntry, UserInfo, WatchEvent, WhenSlow,
 };
 pub use raftkv_tls::token::{Token, TokenError};
 pub use raftkv_tls::{TlsError, TlsFiles};
@@ -155,4 +156,5 @@ pub use txn::{Check, Operation, Transaction};
 #[cfg(feature = "json")]
 pub use typed::to_json;
 pub use typed::{TypedValue, ValueError};
+pub use usage::UsageRead;
 pub use watch::{Watch, WatchBuilder, WatchItem, WatchPosition};

@@ -45,7 +45,8 @@ pub const USERS: u64 = 64;
 /// [`MembershipMessage::Urls`](crate::MembershipMessage::Urls).
 pub const ROSTER: u64 = 256;
 
-/// Feature bit: the listener understands [`HistorySubject::Changes`](crate::HistorySubject::Changes).
+/// Feature bit: the listener understands [`HistorySubject::Changes`](crate::HistorySubject::Changes) and
+/// [`RangeRequest::usage_below`](crate::RangeRequest::usage_below).
 pub const FOLDERS: u64 = 1024;
 
 /// All features that this program supports.

@@ -64,6 +64,7 @@ mod time_text;
 mod txn;
 mod types;
 mod undo;
+mod usage;
 mod used_leases;
 mod watch;
 mod wire;
@@ -128,6 +129,7 @@ pub use txn::{
 };
 pub use types::{Address, ClusterId, GroupId, HistoryEpoch, NodeId, NodeName, RequestId, Revision};
 pub use undo::{UndoAction, UndoOptions, UndoPlan, UndoStep, undo_actions, undo_permission_check};
+pub use usage::{Usage, UsageEntry, UsageRanking};
 pub use watch::{EventFilter, PartKind, WatchEvent, WatchPart, WatchRequest, WatchStart, WhenSlow};
 pub use wire::{
     ClientRequest, ConnectionContext, EncodedWatchPart, decode_handshake_reply, decode_hello, decode_peer,

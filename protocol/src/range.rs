@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Consistency, ErrorCode, Failure, HistoryEpoch, KeySpan, KeyValue, Limits, ReadBasis, Revision, Shape,
+    UsageEntry,
 };
 
 /// Maximum size of the keys and values in one page, in bytes, whatever the request allows.
@@ -38,6 +39,10 @@ pub struct RangeRequest {
     /// [`LIFETIMES`](crate::LIFETIMES) know that kind.
     #[serde(skip)]
     pub with_lifetimes: bool,
+    /// Instead of records, return the sums of the keys and folders below a prefix of this length. The kind of the
+    /// request carries it on the wire, and only listeners with [`FOLDERS`](crate::FOLDERS) know that kind.
+    #[serde(skip)]
+    pub usage_below: Option<u32>,
 }
 
 impl RangeRequest {
@@ -54,6 +59,7 @@ impl RangeRequest {
             consistency: Consistency::Linearizable,
             cursor: None,
             with_lifetimes: false,
+            usage_below: None,
         }
     }
 
@@ -139,6 +145,9 @@ pub struct RangePage {
     /// its own. Follows the page on the wire.
     #[serde(skip)]
     pub remaining_ms: Option<Vec<Option<u64>>>,
+    /// Sums of the keys that this page covers, if the request asked for them. Follows the page on the wire.
+    #[serde(skip)]
+    pub usage: Option<Vec<UsageEntry>>,
 }
 
 /// Position where the next page begins. Opaque to clients: the format may change.

@@ -203,7 +203,9 @@ impl<'a> Undo<'a> {
     fn subject(&self) -> (&KeySpan, At) {
         match &self.diff.0.request.subject {
             HistorySubject::Diff { span, from } => (span, *from),
-            HistorySubject::Key(_) | HistorySubject::Changes(_) => unreachable!("an undo is made from a diff"),
+            HistorySubject::Key(_) | HistorySubject::Changes(_) => {
+                unreachable!("an undo is made from a diff")
+            }
         }
     }
 }

@@ -66,6 +66,7 @@ fn page(range: &RangeRequest) -> Result<Answer, Failure> {
         basis: None,
         as_of_us: None,
         remaining_ms: None,
+        usage: None,
     }))
 }
 

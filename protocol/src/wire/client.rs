@@ -69,6 +69,8 @@ enum RequestKind {
         id: LeaseId,
         limit: u32,
     },
+    /// A range as sums below a prefix of this length.
+    Usage(u32),
 }
 
 /// Header of a response. `O` borrows for encoding and owns for decoding.
@@ -132,6 +134,8 @@ enum Outcome<S, F, T, R, W> {
     NodeInfo(NodeInfo),
     Auth(Box<AuthAnswer>),
     Roster(Box<RosterAnswer>),
+    /// The sums follow the page.
+    Usage(R),
 }
 
 /// A record without its value.
@@ -235,9 +239,10 @@ pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, reques
         }
         Request::Range(range) => {
             encoded = postcard::to_allocvec(range).expect("plain data always encodes");
-            let kind = match range.with_lifetimes {
-                true => RequestKind::RangeWithLifetimes,
-                false => RequestKind::Range,
+            let kind = match range.usage_below {
+                Some(prefix_bytes) => RequestKind::Usage(prefix_bytes),
+                None if range.with_lifetimes => RequestKind::RangeWithLifetimes,
+                None => RequestKind::Range,
             };
             (kind, &encoded)
         }
@@ -347,11 +352,14 @@ fn request(kind: RequestKind, raw: Bytes, limits: &Limits) -> Result<Request, Fa
             command.set_author(Author::new(name));
             Ok(Request::Write(command))
         }
-        RequestKind::Range | RequestKind::RangeWithLifetimes => {
+        RequestKind::Range | RequestKind::RangeWithLifetimes | RequestKind::Usage(_) => {
             limits.check_request(&raw)?;
             let mut range: RangeRequest = plain(&raw, "range request")?;
             range.check(limits)?;
             range.with_lifetimes = matches!(kind, RequestKind::RangeWithLifetimes);
+            if let RequestKind::Usage(prefix_bytes) = kind {
+                range.usage_below = Some(prefix_bytes);
+            }
             Ok(Request::Range(range))
         }
         RequestKind::History => {
@@ -425,6 +433,12 @@ pub fn encode_response(out: &mut BytesMut, id: RequestId, response: &Response) {
         Ok(Answer::Backup(piece)) => &piece.bytes,
         Ok(Answer::Members(list)) => {
             encoded = postcard::to_allocvec(list).expect("plain data always encodes");
+            &encoded
+        }
+        Ok(Answer::Range(RangePage {
+            usage: Some(usage), ..
+        })) => {
+            encoded = postcard::to_allocvec(usage).expect("plain data always encodes");
             &encoded
         }
         Ok(Answer::Range(RangePage {
@@ -510,6 +524,7 @@ fn outcome(response: &Response) -> BorrowedOutcome<'_> {
             record: record.as_ref().map(RecordHeader::of),
         },
         Ok(Answer::Txn(result)) => Outcome::Txn(result),
+        Ok(Answer::Range(page)) if page.usage.is_some() => Outcome::Usage(page),
         Ok(Answer::Range(page)) => Outcome::Range(page),
         Ok(Answer::LeaseGranted { id, ttl_ms }) => Outcome::LeaseGranted {
             id: *id,
@@ -600,6 +615,12 @@ fn answer(
             return Ok(Ok(Answer::Backup(BackupPiece { bytes, next })));
         }
         Outcome::Txn(result) => Ok(Answer::Txn(result)),
+        Outcome::Usage(mut page) => {
+            let (usage, rest) = take(EXPECTED_RESPONSE, rest)?;
+            expect_end(EXPECTED_RESPONSE, rest)?;
+            page.usage = Some(usage);
+            return Ok(Ok(Answer::Range(page)));
+        }
         Outcome::Range(mut page) if !rest.is_empty() => {
             let (remaining_ms, rest) = take(EXPECTED_RESPONSE, rest)?;
             expect_end(EXPECTED_RESPONSE, rest)?;

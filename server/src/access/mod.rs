@@ -171,6 +171,11 @@ impl Grants {
         }
     }
 
+    /// Ranges that are granted for reading, and for writing.
+    pub(crate) fn spans(&self) -> (&[KeySpan], &[KeySpan]) {
+        (&self.reads, &self.writes)
+    }
+
     /// Prefixes that are granted for reading.
     #[must_use]
     pub fn read_prefixes(&self) -> Vec<Bytes> {

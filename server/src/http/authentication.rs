@@ -13,11 +13,11 @@ use base64::engine::general_purpose::STANDARD;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture};
 use hyper::body::Frame;
-use raftkv_protocol::{AuthError, Failure, LoginMethod, RuleSource};
+use raftkv_protocol::{AuthError, Failure, KeySpan, LoginMethod, RuleSource};
 use raftkv_tls::token::TOKEN_PREFIX;
 
 use super::answer::{JSON, json_bytes};
-use super::documents::{Identity, Nullable};
+use super::documents::{Identity, KeyRange, Nullable, Octets};
 use super::error::HttpError;
 use crate::access::{Caller, Grants, Login, NodeAccess};
 
@@ -209,6 +209,8 @@ pub(super) async fn whoami(Extension(login): Extension<Login>) -> Response {
             .collect(),
         None => vec![String::new()],
     };
+    let all = [KeySpan::all()];
+    let (reads, writes) = limited.map_or((&all[..], &all[..]), |grants| grants.spans());
     let identity = Identity {
         name: Nullable(login.name().map(str::to_owned)),
         method: match known.method {
@@ -224,7 +226,16 @@ pub(super) async fn whoami(Extension(login): Extension<Login>) -> Response {
         admin: limited.is_none(),
         read: prefixes(Grants::read_prefixes),
         write: prefixes(Grants::write_prefixes),
+        read_ranges: reads.iter().map(key_range).collect(),
+        write_ranges: writes.iter().map(key_range).collect(),
         expires: Nullable(login.expires().map(|expiry| expiry.to_string())),
     };
     ([(header::CONTENT_TYPE, JSON)], json_bytes(&identity)).into_response()
+}
+
+fn key_range(span: &KeySpan) -> KeyRange<'_> {
+    KeyRange {
+        from: Octets::of(&span.from),
+        to: span.to.as_deref().map(Octets::of),
+    }
 }

@@ -3,6 +3,8 @@
 //! With `limit` or `cursor` the answer is one page with the cursor of the next. Otherwise the whole range is
 //! streamed ([`super::listing`]). A range is deleted in one transaction, so the limits of transactions apply.
 
+pub(super) mod usage;
+
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -152,6 +154,7 @@ fn range(query: &Query<'_>, span: KeySpan) -> Result<(RangeRequest, Extent), Htt
         consistency,
         cursor,
         with_lifetimes: with_ttl,
+        usage_below: None,
     };
     Ok((request, extent))
 }

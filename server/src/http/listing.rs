@@ -249,6 +249,7 @@ mod tests {
             basis: None,
             as_of_us: None,
             remaining_ms: None,
+            usage: None,
         }
     }
 

@@ -22,7 +22,7 @@ pub(crate) fn document(printed: Printed) -> Value {
 }
 
 #[track_caller]
-pub(crate) fn assert_fails(printed: &Printed, code: i32, reason: &str) {
+fn assert_fails(printed: &Printed, code: i32, reason: &str) {
     assert!(
         printed.code == Some(code) && printed.stderr.contains(reason),
         "{printed:?}"
@@ -104,6 +104,8 @@ fn certificates_and_tokens_identify_a_client_of_https() {
     assert_fails(&with(Some("client"), "set a/1 v"), 2, "may not");
     ok(with(None, "set a/1 v --token rkv_alice"));
     assert_fails(&with(None, "history c/ --prefix --token rkv_alice"), 2, "may not");
+    assert_eq!(ok(with(None, "du a/ --token rkv_alice")), "4 B  1  a/1\n");
+    assert_fails(&with(None, "du --token rkv_alice"), 2, "may not");
     assert_fails(&with(None, "get a/1 --token rkv_wrong"), 2, "token");
     assert_eq!(with(None, "get a/1").code, Some(2));
     assert!(ok(with(None, "history -p a/ --token rkv_alice")).contains("by alice"));

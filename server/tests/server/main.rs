@@ -31,6 +31,7 @@ mod tokens;
 mod txn_http;
 mod undo;
 mod upgrade;
+mod usage;
 mod users_library;
 mod watch;
 mod watch_http;

@@ -115,6 +115,8 @@ fn each_http_request_has_the_permissions_of_its_own_token() {
     let alice = json!({
         "name": "alice", "method": "token", "access_control": true, "tokens": true, "admin": false,
         "read": ["app/", "public/"], "write": ["app/"], "expires": null, "users": false, "roles": [],
+        "read_ranges": [{"from": "app/", "to": "app0"}, {"from": "public/", "to": "public0"}],
+        "write_ranges": [{"from": "app/", "to": "app0"}],
     });
     assert_eq!(node.get("/v1/whoami", &[ALICE]), (200, alice));
 

@@ -13,6 +13,7 @@ use crate::certificate::CertificateArguments;
 use crate::cluster_version::ClusterVersionArguments;
 use crate::completions::Completions;
 use crate::delete::Delete;
+use crate::du::Du;
 use crate::edit::Edit;
 use crate::elect::Elect;
 use crate::export::Export;
@@ -125,6 +126,7 @@ pub(crate) enum Command {
     Get(Get),
     #[command(alias = "list")]
     Ls(Ls),
+    Du(Du),
     // The aliases are the names of these commands in other stores.
     #[command(visible_alias = "put")]
     Set(Set),

@@ -9,6 +9,7 @@ mod completions;
 mod confirm;
 mod copy;
 mod delete;
+mod du;
 mod each;
 mod edit;
 mod elect;
@@ -71,6 +72,7 @@ fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
     match &arguments.command {
         Command::Get(get) => runtime.block_on(get.run(options)),
         Command::Ls(ls) => runtime.block_on(ls.run(options)),
+        Command::Du(du) => runtime.block_on(du.run(options)),
         Command::Edit(edit) => runtime.block_on(edit.run(options)),
         Command::Set(set) => runtime.block_on(set.run(options)),
         Command::Delete(delete) => runtime.block_on(delete.run(options)),

@@ -23,6 +23,8 @@ pub(super) struct PageRead {
     max_bytes: u32,
     pub(super) target: Target,
     pub(super) with_lifetimes: bool,
+    /// Length of the prefix below which keys are summed instead of returned.
+    pub(super) usage_below: Option<u32>,
     /// Original range and target, if this node has continued after deleted keys by itself.
     begun: Option<Box<(KeyRange, Target)>>,
     /// Wall-clock time that was requested, if this node has continued by itself.
@@ -74,11 +76,12 @@ impl PageRead {
         PageRead {
             range,
             direction,
-            shape: asked.shape,
+            shape: asked.usage_below.map_or(asked.shape, |_| Shape::KeysOnly),
             max_keys: asked.limit.unwrap_or(MAX_PAGE_KEYS).min(MAX_PAGE_KEYS),
             max_bytes: asked.max_bytes.min(MAX_PAGE_BYTES),
             target,
             with_lifetimes: asked.with_lifetimes,
+            usage_below: asked.usage_below,
             begun: None,
             as_of_us: None,
             _place: place,

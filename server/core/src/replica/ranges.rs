@@ -18,7 +18,7 @@ mod requests;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use raftkv_protocol::{Answer, Cursor, ErrorCode, Failure, RangePage, ReadBasis, Response};
+use raftkv_protocol::{Answer, Cursor, ErrorCode, Failure, RangePage, ReadBasis, Response, UsageEntry};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
 
@@ -376,6 +376,7 @@ impl Ranges {
             unreachable!("only pages are read");
         };
         let (is_continued, with_lifetimes) = (wanted.is_continued(), wanted.with_lifetimes);
+        let usage_below = wanted.usage_below;
         let basis = match read.consistency {
             ReadConsistency::Linearizable => None,
             ReadConsistency::ByReadIndex => Some(ReadBasis::ReadIndex),
@@ -401,8 +402,9 @@ impl Ranges {
         };
         let Page {
             at,
-            kvs,
+            mut kvs,
             deadlines_us,
+            value_lengths,
             count,
             last,
             ..
@@ -415,6 +417,10 @@ impl Ranges {
         let cursor = last.map(|last| Cursor { at, epoch, last }.encode());
         let now_us = core.log_time_now_us(now);
         let remaining_ms = |deadline_us: u64| deadline_us.saturating_sub(now_us) / 1000;
+        let usage = usage_below.map(|prefix_bytes| {
+            let keys = std::mem::take(&mut kvs).into_iter().map(|kv| kv.key);
+            UsageEntry::of_keys(keys.zip(value_lengths), prefix_bytes as usize)
+        });
         let page = RangePage {
             at,
             kvs,
@@ -422,6 +428,7 @@ impl Ranges {
             cursor,
             basis,
             as_of_us,
+            usage,
             remaining_ms: with_lifetimes.then(|| {
                 let deadlines = deadlines_us.into_iter();
                 deadlines.map(|deadline| deadline.map(remaining_ms)).collect()

@@ -102,6 +102,16 @@ pub(super) static CALLS: &[Call] = &[
         )
     },
     Call {
+        parameters: &list::usage::PARAMETERS,
+        answers: Content::Json(doc::Usage::schema),
+        handler: || get(list::usage::read),
+        ..call(
+            Method::Get,
+            "/v1/usage",
+            "Counts keys and bytes of each folder below a prefix. If a long count fails, its document is an error despite the status 200.",
+        )
+    },
+    Call {
         parameters: &kv::READ,
         headers: &[&IF_MATCH, &IF_NONE_MATCH],
         answers: Content::Octets,

@@ -86,6 +86,19 @@ documents! {
         error: Option<String> = "Reason for the early end of the listing, which is incomplete.",
         code: Option<String> = "The code of that error.",
     }
+    answer Usage<'a> {
+        entries: Vec<UsageEntry<'a>> = "The largest keys and folders directly below the prefix, largest first.",
+        entry_count: u64 = "Number of all keys and folders directly below the prefix.",
+        keys: u64 = "Number of keys with the prefix.",
+        bytes: u64 = "Sum of the lengths of these keys and their values.",
+        revision: u64 = "The revision of the state that was counted.",
+    }
+    answer UsageEntry<'a> {
+        key: Octets<'a> = "The key, or the prefix of the folder: up to the first slash after the given prefix.",
+        folder: bool = "Is this a folder?",
+        keys: u64 = "Number of its keys, also in subfolders.",
+        bytes: u64 = "Sum of the lengths of these keys and their values.",
+    }
     answer DeletedRange<'a> {
         deleted: u64 = "Number of deleted keys.",
         revision: u64 = "The store's revision after this operation.",
@@ -309,7 +322,7 @@ documents! {
         ready: bool = "The node knows a leader and has caught up.",
     }
     /// The answer of `GET /v1/whoami`.
-    answer Identity {
+    answer Identity<'a> {
         name: Nullable<String> = "The name of the client; null if it is anonymous.",
         method: &'static str = "The proof of the name: password, token, certificate or none.",
         access_control: bool = "The node has access rules.",
@@ -319,7 +332,13 @@ documents! {
         admin: bool = "The client may do everything.",
         read: Vec<String> = "The prefixes that the client may read, if they are UTF-8. An empty one is all keys.",
         write: Vec<String> = "The prefixes that the client may write, in the same form.",
+        read_ranges: Vec<KeyRange<'a>> = "All ranges that the client may read, also those that are no prefix.",
+        write_ranges: Vec<KeyRange<'a>> = "All ranges that the client may write.",
         expires: Nullable<String> = "The expiry of the token, in UTC.",
+    }
+    answer KeyRange<'a> {
+        from: Octets<'a> = "The first key of the range.",
+        to: Option<Octets<'a>> = "The end of the range, itself excluded. Missing if the range has no end.",
     }
     answer Healthy {
         healthy: bool = "The process and its threads run.",
