@@ -1,16 +1,25 @@
 // Sign-in, and the rights of the user. They only decide which actions are offered; the server enforces them.
 
 import { get, logIn, session, setToken, token } from './api.js';
-import { fromText } from './bytes.js';
+import { field, fromText, prefixEnd } from './bytes.js';
 import { button, dialog, fill, go, h, input, labelled, sentence } from './dom.js';
 
-const NOBODY = { name: null, admin: false, read: [], write: [] };
+const NOBODY = { name: null, admin: false, read: [], write: [], read_ranges: [], write_ranges: [] };
 
 /** The answer of `/v1/whoami`. */
 export const account = { ...NOBODY };
 
-/** Does the user have the right `read` or `write` for a key, or for all keys with a prefix? */
-export const may = (right, key) => account.admin || account[right].some(prefix => key.startsWith(fromText(prefix)));
+/** The ranges for which the user has the right `read` or `write`. `to` is null if a range has no end. */
+export const ranges = right =>
+  account[`${right}_ranges`].map(range => ({ from: field(range, 'from'), to: field(range, 'to') }));
+
+const covers = (right, first, end) =>
+  ranges(right).some(({ from, to }) => from <= first && (to === null || (end !== null && end <= to)));
+
+/** Does the user have the right for all keys with a prefix? */
+export const may = (right, prefix) => covers(right, prefix, prefixEnd(prefix));
+
+export const mayKey = (right, key) => covers(right, key, `${key}\0`);
 
 /** The prefix with which a view starts. */
 export const firstPrefix = () => (may('read', '') ? '' : fromText(account.read[0] ?? ''));

@@ -72,6 +72,27 @@ export async function collect(path, name, parameters) {
   return { ...page, [name]: items };
 }
 
+/**
+ * Keys and bytes below a prefix. The node sends white space while it counts, so the answer has no time limit.
+ * With `patienceMs` the count is given up this long after its start, and the result is null.
+ */
+export async function usage(parameters, signal, patienceMs) {
+  const end = new AbortController();
+  let timer;
+  try {
+    const response = await request(`v1/usage${toQuery(parameters)}`, { signal: AbortSignal.any([signal, end.signal]) });
+    if (patienceMs) timer = setTimeout(() => end.abort(), patienceMs);
+    const body = await response.json();
+    if (body.code) throw new ApiError(body);
+    return body;
+  } catch (error) {
+    if (end.signal.aborted) return null;
+    throw error instanceof ApiError ? error : new ApiError({ error: 'The node does not answer.', code: 'unreachable' });
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
 /** A record with key and value as byte strings. */
 export const decoded = record => ({ ...record, key: field(record, 'key'), value: field(record, 'value') });
 

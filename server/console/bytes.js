@@ -31,6 +31,9 @@ export function toText(bytes) {
 /** Is this UTF-8 without control characters, apart from tabs and line breaks? */
 export const isText = bytes => !/[\0-\x08\x0b\x0c\x0e-\x1f]/.test(bytes) && toText(bytes) !== null;
 
+/** Has this text carriage returns, and does each line end with CR and LF? */
+export const hasCrlf = bytes => bytes.includes('\r') && !/\r(?!\n)|(?<!\r)\n/.test(bytes) && isText(bytes);
+
 /** Reads the field `name` or `name_base64` of a JSON object. Returns null if it has neither. */
 export function field(object, name) {
   if (object?.[name] !== undefined) return fromText(object[name]);

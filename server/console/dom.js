@@ -101,6 +101,12 @@ export function moreButton(text, content) {
   });
 }
 
+export function download(blob, name) {
+  const url = URL.createObjectURL(blob);
+  h('a', { href: url, download: name }).click();
+  URL.revokeObjectURL(url);
+}
+
 /** Reports the result of an action, also to screen readers. */
 export function announce(text) {
   const message = h('p', text);

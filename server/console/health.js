@@ -7,6 +7,7 @@ const MAX_LAG_ENTRIES = 100_000;
 const MAX_SYNC_SECONDS = 0.1;
 const MIN_CERTIFICATE_SECONDS = 14 * 86400;
 const MAX_SHARE_OF_FILES = 0.8;
+const MAX_ARCHIVE_LAG_SECONDS = 60;
 
 /** `spare` is the number of further voters that can fail. It is negative without a majority. */
 export function quorum(members) {
@@ -14,6 +15,12 @@ export function quorum(members) {
   const reachable = voters.filter(member => member.status).length;
   const majority = Math.floor(voters.length / 2) + 1;
   return { voters: voters.length, reachable, majority, spare: reachable - majority };
+}
+
+/** The age of the continuous backup, or null without one. A node that the archiver has left reports too much. */
+export function archiveLag(members) {
+  const lags = members.map(member => member.metrics.get('archive_lag_seconds')).filter(Number.isFinite);
+  return lags.length ? Math.min(...lags) : null;
 }
 
 const warning = (kind, text, advice, command) => ({ kind, text, advice, command });
@@ -83,6 +90,11 @@ export function* warnings({ self, members, leader, timeMs }) {
   } else if (voters % 2 === 0) {
     yield warning('info', `${voters} voters tolerate no more failures than ${voters - 1}`,
       'Start another node with --join and run', 'kvctl member add NAME');
+  }
+  const lag = archiveLag(members);
+  if (lag > MAX_ARCHIVE_LAG_SECONDS) {
+    yield warning('warn', `The archive lags by ${duration(lag)}`,
+      'Check the log of kvctl archive run, and the restorable times with', 'kvctl archive status URL');
   }
   if (self.cluster_version < self.highest_cluster_version) {
     yield warning('info',

@@ -12,6 +12,7 @@ import { cluster, monitor, onCluster } from './monitor.js';
 import { changesView } from './views/changes.js';
 import { clusterView } from './views/cluster.js';
 import { keysView } from './views/keys.js';
+import { leasesView } from './views/leases.js';
 import { liveView } from './views/live.js';
 import { locksView } from './views/locks.js';
 import { membersView } from './views/members.js';
@@ -21,6 +22,7 @@ const VIEWS = [
   { path: 'keys', name: 'Keys', render: keysView },
   { path: 'changes', name: 'Changes', render: changesView },
   { path: 'live', name: 'Live', render: liveView },
+  { path: 'leases', name: 'Leases', render: leasesView },
   { path: 'locks', name: 'Locks', render: locksView },
   { path: 'members', name: 'Members', render: membersView },
 ];
@@ -85,4 +87,4 @@ addEventListener('hashchange', () => {
   document.querySelector('h1').focus();
 });
 route();
-if (account.tokens && !account.name && !account.admin && !account.read.length) signIn();
+if (account.tokens && !account.name && !account.admin && !account.read_ranges.length) signIn();

@@ -3,7 +3,7 @@
 import { get, poll } from './api.js';
 import { Metrics, traffic } from './metrics.js';
 
-export const CHART_POINTS = 60;
+export const CHART_SECONDS = 120;
 
 const changes = new EventTarget();
 
@@ -39,7 +39,8 @@ function record(survey) {
   for (const member of members) member.lag = lag(member, leader);
   const total = traffic(members.flatMap(member => member.increases ?? []), seconds);
   Object.assign(cluster, { members, leader, timeMs: survey.time_ms });
-  cluster.traffic = [...cluster.traffic, total].slice(-CHART_POINTS);
+  cluster.traffic = [...cluster.traffic, { ...total, timeMs: survey.time_ms }]
+    .filter(({ timeMs }) => timeMs <= survey.time_ms && survey.time_ms - timeMs < CHART_SECONDS * 1000);
 }
 
 export async function refreshCluster() {

@@ -1,8 +1,8 @@
 // Shows values as text, JSON or hexadecimal digits, and the difference between two values.
 
-import { fromText, isText, readable, toArray, toHex, toText } from './bytes.js';
+import { fromText, hasCrlf, isText, readable, toArray, toHex, toText } from './bytes.js';
 import { diffLines } from './diff.js';
-import { button, fill, h, moreButton } from './dom.js';
+import { button, download, fill, h, moreButton } from './dom.js';
 import { count, size } from './format.js';
 
 // Limits of the displayed part. The layout of a whole value of 2 MiB would take seconds.
@@ -75,16 +75,13 @@ function hexLines(bytes) {
     `${(at * 16).toString(16).padStart(6, '0')}  ${toHex(part).padEnd(47)}  ${part.replace(/[^ -~]/g, '.')}`);
 }
 
-function download(bytes) {
-  const url = URL.createObjectURL(new Blob([toArray(bytes)], { type: 'application/octet-stream' }));
-  h('a', { href: url, download: 'value.bin' }).click();
-  URL.revokeObjectURL(url);
-}
+const save = bytes => download(new Blob([toArray(bytes)], { type: 'application/octet-stream' }), 'value.bin');
 
 /** `choice` keeps the selected format for the next value of the same key. */
 export function valueView(bytes, choice) {
   const isWhole = bytes.length <= MAX_SHOWN_BYTES;
-  const formats = { Text: readable, JSON: highlighted, Hex: part => hexLines(part).join('\n') };
+  const text = hasCrlf(bytes) ? part => readable(part.replaceAll('\r', '')) : readable;
+  const formats = { Text: text, JSON: highlighted, Hex: part => hexLines(part).join('\n') };
   if (!isWhole || !isJson(bytes)) delete formats.JSON;
   const output = h('pre.value', { tabindex: 0, role: 'group', 'aria-label': 'Stored value' });
   const buttons = Object.keys(formats).map(format => button(format, () => show((choice.format = format))));
@@ -97,7 +94,7 @@ export function valueView(bytes, choice) {
   else show(isText(bytes) ? 'Text' : 'Hex');
   return [
     h('div.bar', h('div.switch', { role: 'group', 'aria-label': 'Format' }, buttons),
-      button('Download', () => download(bytes), { kind: 'quiet' })),
+      button('Download', () => save(bytes), { kind: 'quiet' })),
     output,
     !isWhole && h('p.hint', `The first ${size(MAX_SHOWN_BYTES)} of ${size(bytes.length)} are shown.`),
   ];
@@ -110,7 +107,9 @@ function splitter(values) {
   const areDocuments = values.every(bytes => bytes.length <= MAX_SHOWN_BYTES && isDocument(bytes));
   // Indentation would hide a change of white space only.
   if (areDocuments && new Set(values.map(asJson)).size === values.length) return bytes => asJson(bytes).split('\n');
-  return bytes => bytes.split('\n');
+  // A change of the line ends stays visible.
+  const lineEnd = values.every(hasCrlf) ? '\r\n' : '\n';
+  return bytes => bytes.split(lineEnd);
 }
 
 /** The difference between two values. Null stands for a missing key. Large values are compared on request. */

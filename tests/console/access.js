@@ -34,13 +34,18 @@ export default () => {
     await enter(newToken());
     await ui.sees(/token/, ui.dialog.getByRole('alert'));
     await enter(alice);
-    await ui.lists('.tree li', ['app/', 'shared/']);
+    await ui.lists('.tree li a', ['app/', 'shared/']);
 
     await ui.visit('keys?key=secret');
     await ui.sees(/alice/i, ui.role('region', 'Selected key').getByRole('alert'));
     await ui.visit('keys?key=shared/b');
     await ui.lists('.value', ['stored']);
     assert.equal(await ui.role('button', 'Edit').count(), 0);
+    await ui.visit('keys?prefix=shared/');
+    await ui.role('button', 'Export folder').waitFor();
+    assert.equal(await ui.role('button', 'Delete folder').count(), 0);
+    await ui.follow('Leases');
+    await ui.sees('needs access to all keys');
     await ui.follow('Members');
     await ui.sees('for administrators');
     await ui.follow('Live');
@@ -65,9 +70,12 @@ export default () => {
   it('a password gives the rights of its user until it is changed', async test => {
     const [node] = await startNodes(1);
     const auth = (path, body = {}) => node.call('POST', `/v3/auth/${path}`, body);
-    for (const key of ['app/a', 'secret']) await node.set(key, 'stored');
+    for (const key of ['app/a', 'secret', 'single', 'range-b']) await node.set(key, 'stored');
     await auth('role/add', { name: 'app' });
     await auth('role/grant', { name: 'app', perm: { permType: 'READWRITE', key: btoa('app/'), range_end: btoa('app0') } });
+    for (const keys of [{ key: btoa('single') }, { key: btoa('range-a'), range_end: btoa('range-bb') }]) {
+      await auth('role/grant', { name: 'app', perm: { permType: 'READWRITE', ...keys } });
+    }
     for (const [user, role] of [['root', 'root'], ['alice', 'app']]) {
       await auth('user/add', { name: user, password: `${user}'s pässword ` });
       await auth('user/grant', { user, role });
@@ -93,7 +101,13 @@ export default () => {
 
     await ui.visit('keys?key=secret');
     await ui.sees(/alice/i, ui.role('region', 'Selected key').getByRole('alert'));
+    await ui.lists('.tree li a', ['app/', 'range-a', 'single']);
+    for (const key of ['single', 'range-b']) {
+      await ui.visit(`keys?key=${key}`);
+      await ui.sees(`${key} Edit Delete`, ui.role('region', 'Selected key'));
+    }
     await ui.visit('keys?key=app/a');
+    await ui.sees('app/a Edit', ui.role('region', 'Selected key'));
     await ui.click('Edit');
     await ui.type('Value', 'unsaved text');
     await auth('user/changepw', { name: 'alice', password: 'new' });

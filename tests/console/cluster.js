@@ -25,6 +25,12 @@ export default () => {
       await third.set('traffic', '');
       assert.match(await ui.role('region', 'Write latency, p99').innerText(), /median \d/);
     });
+    const chart = ui.role('region', 'Write latency, p99').getByRole('img');
+    await ui.sees(/^[125]0* m?s 0 2 min ago now$/, chart);
+    await eventually(async () => {
+      const heights = [...(await chart.locator('path').getAttribute('d')).matchAll(/v-([^M]+)/g)].map(bar => +bar[1]);
+      assert.ok(heights.length > 0 && Math.max(...heights) <= 1, heights.join());
+    });
     await leader.kill();
     await ui.sees(`kvctl member replace ${leader.id}`, ui.role('status', 'Warnings'));
     await ui.sees('2 of 3 tolerates 0 failures');
@@ -136,6 +142,23 @@ export default () => {
     json.cluster_version = 2;
     await ui.sees('Cluster version 2');
     assert.doesNotMatch(await ui.role('status', 'Warnings').innerText(), /raise/);
+  });
+
+  it('the lag of the archive is the smallest that a member reports', async test => {
+    const node = await sharedNode();
+    const ui = await open(test, node, 'cluster');
+    await ui.sees('Cluster id');
+    assert.doesNotMatch(await ui.page.locator('main').innerText(), /archive/i);
+    const { members: [member] } = await node.call('GET', '/v1/cluster');
+    const lags = { node1: 900, node2: 4 };
+    const report = ([id, lag]) =>
+      ({ ...member, id, metrics: `${member.metrics}\nraftkv_archive_lag_seconds ${lag}\n` });
+    await ui.page.route('**/v1/cluster', route =>
+      route.fulfill({ json: { time_ms: Date.now(), members: Object.entries(lags).map(report) } }));
+    await ui.sees('Archive lag 4 s');
+    assert.doesNotMatch(await ui.role('status', 'Warnings').innerText(), /archive/);
+    lags.node2 = 300;
+    await ui.sees(/archive lags by 5 min.*kvctl archive status/, ui.role('status', 'Warnings'));
   });
 
   it('a lock of an etcd client with a short lease id has its holder', async test => {

@@ -18,14 +18,18 @@ export default () => {
     const listings = [];
     ui.page.on('request', request => request.url().includes('/v1/kv') && listings.push(request.url()));
     await ui.follow('Keys');
-    await ui.lists('.tree li', ['many/', 'many0']);
+    await ui.lists('.tree li a', ['many/', 'many0']);
     await ui.follow('many/');
-    await ui.lists('.tree li', names(0, 100));
+    await ui.lists('.tree li a', names(0, 100));
     await ui.follow('Next page');
-    await ui.lists('.tree li', names(100, 100));
+    await ui.lists('.tree li a', names(100, 100));
+    await ui.click('Size');
+    await ui.sees('100,000 keys · 1 MiB; the largest 100 of 100,000 entries');
+    await ui.click('Name');
+    await ui.lists('.tree [aria-pressed=true]', ['Name']);
     await ui.type('Prefix', 'many/09999');
     await ui.click('Search');
-    await ui.lists('.tree li', names(99_990, 10));
+    await ui.lists('.tree li a', names(99_990, 10));
     assert.ok(listings.length <= 8 && listings.every(url => /limit=\d{1,3}&/.test(url)), listings.join('\n'));
   });
 
@@ -68,6 +72,37 @@ export default () => {
     await ui.confirm('Delete');
     await ui.sees('This key does not exist');
     assert.equal(await node.value('edit/é'), undefined);
+  });
+
+  it('the editor fills the window and keeps line ends', async test => {
+    const node = await sharedNode();
+    await node.set('ends', 'a=1\r\nb=2\r\n');
+    const ui = await open(test, node, 'keys?prefix=ends&key=ends');
+    const area = ui.role('textbox', 'Value');
+    await ui.lists('.value', ['a=1\nb=2\n']);
+    await ui.sees('Line ends CRLF');
+    await ui.click('Edit');
+    for (const viewport of [{ width: 390, height: 800 }, { width: 1280, height: 900 }]) {
+      await ui.page.setViewportSize(viewport);
+      const { width, height } = await area.boundingBox();
+      assert.ok(width > 0.85 * viewport.width && height > 0.5 * viewport.height, `${width} x ${height}`);
+    }
+    await area.press('Control+End');
+    await area.pressSequentially('c=3\n');
+    await ui.confirm('Save');
+    assert.equal(await node.value('ends'), 'a=1\r\nb=2\r\nc=3\r\n');
+
+    await ui.sees('Version 2');
+    await ui.click('Edit');
+    await ui.choose('Line ends', 'LF');
+    await ui.confirm('Save');
+    assert.equal(await node.value('ends'), 'a=1\nb=2\nc=3\n');
+    await ui.sees('a=1\\x0d', ui.role('region', 'History'));
+
+    await node.set('ends', 'a\r\nb\n');
+    await ui.sees('Version 4');
+    await ui.click('Edit');
+    assert.equal(await area.inputValue(), '61 0d 0a 62 0a');
   });
 
   it('a conflict is shown and overwrites nothing unasked', async test => {
@@ -170,7 +205,7 @@ export default () => {
     ]);
     for (const key of keys.values()) await node.set(key, 'old');
     const ui = await open(test, node, 'keys?prefix=odd/');
-    await ui.lists('.tree li', [...keys.keys()]);
+    await ui.lists('.tree li a', [...keys.keys()]);
     for (const [shown, key] of keys) {
       await ui.follow(shown);
       await ui.click('Edit');
@@ -182,7 +217,7 @@ export default () => {
     }
     await ui.type('Prefix', 'odd/\\xff');
     await ui.click('Search');
-    await ui.lists('.tree li', ['\\xff']);
+    await ui.lists('.tree li a', ['\\xff']);
   });
 
   it('a value of 2 MiB is shown in part and downloaded whole', async test => {
@@ -209,7 +244,7 @@ export default () => {
         await keyboard.press('Tab');
       }
     }
-    await ui.lists('.tree li', ['0', '1']);
+    await ui.lists('.tree li a', ['0', '1']);
     await tabTo('0');
     await keyboard.press('ArrowDown');
     await keyboard.press('Enter');

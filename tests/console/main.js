@@ -5,11 +5,12 @@ import { after, describe } from 'node:test';
 import access from './access.js';
 import { browser } from './browser.js';
 import cluster from './cluster.js';
+import folders from './folders.js';
 import history from './history.js';
 import keys from './keys.js';
 import { stopServers } from './servers.js';
 
 describe('console', { concurrency: 3 }, () => {
   after(() => Promise.all([browser.close(), stopServers()]));
-  for (const addTests of [cluster, keys, history, access]) addTests();
+  for (const addTests of [cluster, keys, folders, history, access]) addTests();
 });

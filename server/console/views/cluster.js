@@ -2,8 +2,8 @@
 
 import { badge, command, empty, facts, h, table, title, update } from '../dom.js';
 import { count, duration, number, size } from '../format.js';
-import { quorum, warnings } from '../health.js';
-import { CHART_POINTS, cluster, onCluster } from '../monitor.js';
+import { archiveLag, quorum, warnings } from '../health.js';
+import { CHART_SECONDS, cluster, onCluster } from '../monitor.js';
 
 function svg(tag, attributes, ...children) {
   const element = document.createElementNS('http://www.w3.org/2000/svg', tag);
@@ -12,13 +12,24 @@ function svg(tag, attributes, ...children) {
   return element;
 }
 
-/** One bar for each recent poll, the newest on the right. */
-function chart(figure) {
-  const values = cluster.traffic.map(point => point[figure] || 0);
-  const top = Math.max(...values) || 1;
-  const bars = values.map((value, at) => `M${CHART_POINTS - values.length + at + 0.5} 1v${-value / top}`);
-  const attributes = { viewBox: `0 0 ${CHART_POINTS} 1`, preserveAspectRatio: 'none', 'aria-hidden': true };
-  return svg('svg', attributes, svg('path', { d: bars.join('') }));
+/** The smallest of 1, 2, 5, 10, 20 and so on, also of their fractions, that is at least `value`. */
+function roundUp(value) {
+  const power = 10 ** Math.floor(Math.log10(value));
+  return [1, 2, 5, 10].map(step => step * power).find(top => top >= value);
+}
+
+/** One bar for each recent poll, the newest on the right. `least` is the smallest top of the scale. */
+function chart(figure, format, least) {
+  const points = cluster.traffic.filter(point => point[figure] > 0);
+  const top = roundUp(Math.max(least, ...points.map(point => point[figure])));
+  const bars = points.map(point =>
+    `M${CHART_SECONDS - 1 - (cluster.timeMs - point.timeMs) / 1000} 1v${-point[figure] / top}`);
+  const span = duration(CHART_SECONDS);
+  return h('div.chart', { role: 'img', 'aria-label': `Chart of the last ${span}, from 0 to ${format(top)}` },
+    h('div.scale', h('span', format(top)), h('span', '0')),
+    svg('svg', { viewBox: `0 0 ${CHART_SECONDS} 1`, preserveAspectRatio: 'none', 'aria-hidden': true },
+      svg('path', { d: bars.join('') })),
+    h('div.times', h('span', `${span} ago`), h('span', 'now')));
 }
 
 const tile = (name, value, detail, picture) =>
@@ -32,9 +43,9 @@ function tiles() {
   return h('div.tiles',
     tile('Reachable voters', `${reachable} of ${voters}`,
       spare < 0 ? 'no majority' : `tolerates ${count(spare, 'failure')}`, h('div.votes', votes)),
-    tile('Requests per second', number(now.requests), `${number(now.failures)} failed`, chart('requests')),
-    tile('Write latency, p99', duration(now.write99), median(now.write50), chart('write99')),
-    tile('Read latency, p99', duration(now.read99), median(now.read50), chart('read99')));
+    tile('Requests per second', number(now.requests), `${number(now.failures)} failed`, chart('requests', number, 1)),
+    tile('Write latency, p99', duration(now.write99), median(now.write50), chart('write99', duration, 0.001)),
+    tile('Read latency, p99', duration(now.read99), median(now.read50), chart('read99', duration, 0.001)));
 }
 
 export function roleBadge(member) {
@@ -66,12 +77,14 @@ function memberTable() {
 function storeFacts() {
   const { self, leader, members } = cluster;
   const total = series => members.reduce((sum, member) => sum + (member.metrics.get(series) || 0), 0);
+  const lag = archiveLag(members);
   return facts({
     Revision: self.revision,
     'History since revision': leader?.metrics.get('oldest_revision') || '–',
     Term: self.term,
     Leases: number(leader?.metrics.get('leases')),
     Watches: number(total('watches')),
+    'Archive lag': lag !== null && duration(lag),
     'Cluster id': self.cluster_id ?? '–',
     'Cluster version': self.cluster_version,
     'Highest cluster version': self.highest_cluster_version,

@@ -1,23 +1,28 @@
 // Creates, edits and deletes keys. Each write is conditional on the revision that the user has seen.
 
 import { readKey, send } from '../api.js';
-import { folderOf, fromHex, fromText, isText, parseKey, showKey, toHex, toQuery, toText } from '../bytes.js';
+import { folderOf, fromHex, fromText, hasCrlf, isText, parseKey, showKey, toHex, toQuery, toText } from '../bytes.js';
 import { announce, dialog, fill, go, h, href, input, keyText, labelled, problem, select } from '../dom.js';
 import { diffView, isDocument, isJson, jsonErrorAt } from '../value.js';
 
-/** A text area would change carriage returns. */
-const isEditable = bytes => isText(bytes) && !bytes.includes('\r');
+/** A text area has only line feeds, so it cannot keep a lone carriage return or mixed line ends. */
+const isEditable = bytes => (bytes.includes('\r') ? hasCrlf(bytes) : isText(bytes));
 
 function valueControl(initial) {
-  const area = h('textarea', { rows: 10, spellcheck: 'false' });
+  const area = h('textarea', { spellcheck: 'false' });
   const format = select({ text: 'Text', json: 'JSON', hex: 'Hex' });
+  const lineEnds = select({ lf: 'LF', crlf: 'CRLF' });
+  const lineEndsField = labelled('Line ends', lineEnds);
   const errors = h('div');
   let shown;
-  const bytes = () => (shown === 'hex' ? fromHex(area.value) : fromText(area.value));
+  const text = () => (lineEnds.value === 'crlf' ? area.value.replaceAll('\n', '\r\n') : area.value);
+  const bytes = () => (shown === 'hex' ? fromHex(area.value) : fromText(text()));
   function show(value, wanted) {
     if (wanted !== 'hex' && !isEditable(value)) throw new Error('These bytes can only be edited in the format Hex.');
     area.value = wanted === 'hex' ? toHex(value) : toText(value);
     format.value = shown = wanted;
+    if (value.includes('\n')) lineEnds.value = value.includes('\r') ? 'crlf' : 'lf';
+    lineEndsField.hidden = wanted === 'hex';
   }
   format.addEventListener('change', () => {
     try {
@@ -40,9 +45,10 @@ function valueControl(initial) {
       'Correct it, or choose the format Text.');
   }
   let isEdited = false;
-  area.addEventListener('input', () => (isEdited = true));
+  for (const control of [area, lineEnds]) control.addEventListener('input', () => (isEdited = true));
   const objection = () => isEdited && 'The value is not saved. To discard it, press Cancel.';
-  return { area: [labelled('Value', area), errors], format: labelled('Format', format), read, objection };
+  const field = h('label.field.editor', h('span', 'Value'), area);
+  return { area: [field, errors], format: [labelled('Format', format), lineEndsField], read, objection };
 }
 
 function lifetimeControl(choices) {

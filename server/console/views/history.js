@@ -1,6 +1,6 @@
 // The history of one key: each change with its difference to the previous value.
 
-import { may } from '../account.js';
+import { mayKey } from '../account.js';
 import { collect } from '../api.js';
 import { field } from '../bytes.js';
 import { badge, button, h, moreButton } from '../dom.js';
@@ -35,7 +35,7 @@ function difference(change, previous) {
 function action(key, change, previous, { latest, oldest }) {
   const isLatest = change === latest;
   const to = isLatest ? change.revision - 1 : Math.max(change.revision, oldest);
-  if (!may('write', key) || to < oldest || (!isLatest && change.deleted)) return null;
+  if (!mayKey('write', key) || to < oldest || (!isLatest && change.deleted)) return null;
   const text = isLatest ? 'Undo' : 'Restore';
   const heading = `${text} revision ${change.revision}`;
   const target = isLatest ? previous : change;

@@ -1,12 +1,14 @@
 // One key: its value, its lifetime and its history. The panel follows the changes of other clients.
 
-import { may } from '../account.js';
+import { mayKey } from '../account.js';
 import { get, poll, readKey } from '../api.js';
+import { hasCrlf } from '../bytes.js';
 import { button, empty, facts, fill, h, keyText, load, problem, update } from '../dom.js';
 import { duration, size } from '../format.js';
 import { valueView } from '../value.js';
 import { deleteKey, editKey } from './editor.js';
 import { historyPage } from './history.js';
+import { leaseLink } from './leases.js';
 
 async function expiry(record) {
   // The lease can have expired since, or belong to another client.
@@ -23,7 +25,7 @@ export function keyPanel(key, signal) {
 
   async function reload() {
     record = await readKey(key);
-    update(actions, record && may('write', key) &&
+    update(actions, record && mayKey('write', key) &&
       [button('Edit', () => editKey(record)), button('Delete', () => deleteKey(record))]);
     fill(value, record ? valueView(record.value, choice) : empty('This key does not exist.'));
     isHistoryCurrent = false;
@@ -39,11 +41,12 @@ export function keyPanel(key, signal) {
     }
     update(metadata, record && head && facts({
       Size: size(record.value.length),
+      'Line ends': hasCrlf(record.value) && 'CRLF',
       Revision: record.mod_revision,
       'Created at revision': record.create_revision,
       Version: record.version,
       Expires: await expiry(head),
-      Lease: record.lease,
+      Lease: record.lease && leaseLink(record.lease),
     }));
   }
 

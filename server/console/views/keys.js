@@ -1,13 +1,21 @@
-// The tree of keys, one level and one page at a time, beside the selected key.
+// The tree of keys, one level at a time, by name or by size, beside the selected key.
 
-import { account, may } from '../account.js';
-import { collect } from '../api.js';
+import { account, may, ranges } from '../account.js';
+import { collect, usage } from '../api.js';
 import { field, folderOf, fromText, parseKey, prefixEnd, showKey } from '../bytes.js';
 import { button, empty, fill, form, go, h, href, input, keyText, load, title } from '../dom.js';
+import { count, size } from '../format.js';
 import { createKey } from './editor.js';
+import { deleteFolder, exportFolder } from './folder.js';
 import { keyPanel } from './key.js';
 
 const PAGE_ENTRIES = 100;
+/** In the order of names, this many of the largest entries get their sizes, if the count ends in time. */
+const SIZED_ENTRIES = 1000;
+const SIZES_PATIENCE_MS = 2000;
+
+const total = ({ keys, bytes }) => `${count(keys, 'key')} · ${size(bytes)}`;
+const sizeOf = entry => (entry.folder ? total(entry) : size(entry.bytes));
 
 /**
  * Lists the keys and folders that begin with `prefix`, starting at `from`. Each request starts after the last
@@ -29,19 +37,25 @@ async function listLevel(prefix, from, signal) {
   return { entries: entries.slice(0, PAGE_ENTRIES), next: entries[PAGE_ENTRIES]?.path };
 }
 
-/** The readable prefixes within one that the user cannot list. */
-function permittedLevel(prefix) {
-  const paths = account.read.map(fromText).filter(path => path.startsWith(prefix));
-  if (may('read', prefix) || !paths.length) return null;
-  return { entries: paths.map(path => ({ path, isFolder: true })) };
+async function largestOfLevel(prefix, signal) {
+  const found = await usage({ prefix, limit: PAGE_ENTRIES }, signal);
+  return { entries: found.entries.map(entry => ({ path: field(entry, 'key'), isFolder: entry.folder })), found };
 }
 
-function breadcrumbs(prefix) {
+/** The readable prefixes and single keys within a prefix that the user cannot list. */
+function permittedLevel(prefix) {
+  const folders = account.read.map(path => ({ path: fromText(path), isFolder: true }));
+  const keys = ranges('read').filter(({ from, to }) => to === `${from}\0`).map(({ from }) => ({ path: from }));
+  const entries = [...folders, ...keys].filter(({ path }) => path.startsWith(prefix));
+  return may('read', prefix) || !entries.length ? null : { entries };
+}
+
+function breadcrumbs(prefix, order) {
   const folders = [...folderOf(prefix).matchAll(/[^/]*\//g)].map(({ 0: name, index }) => [
     h('span', { 'aria-hidden': 'true' }, '›'),
-    h('a', { href: href('keys', { prefix: prefix.slice(0, index) + name }) }, keyText(name)),
+    h('a', { href: href('keys', { prefix: prefix.slice(0, index) + name, order }) }, keyText(name)),
   ]);
-  return h('nav', { 'aria-label': 'Path' }, h('a', { href: href('keys') }, 'All keys'), folders);
+  return h('nav', { 'aria-label': 'Path' }, h('a', { href: href('keys', { order }) }, 'All keys'), folders);
 }
 
 function moveFocus(event) {
@@ -52,7 +66,10 @@ function moveFocus(event) {
   next.firstChild.focus();
 }
 
-export function keysView({ prefix = '', from, key }, signal) {
+export function keysView({ prefix = '', from, key, order }, signal) {
+  const isBySize = order === 'size';
+  const summary = h('p.hint.total');
+  const sizes = new Map();
   const detail = h('div.stack', h('div.card', empty('Select a key to see its value and its history.')));
   let selection;
   function show(selected) {
@@ -74,17 +91,33 @@ export function keysView({ prefix = '', from, key }, signal) {
 
   function entry({ path, isFolder }) {
     const name = keyText(path.slice(folderOf(prefix).length) || path);
-    if (isFolder) return h('li', h('a.folder', { href: href('keys', { prefix: path }) }, name));
-    const target = href('keys', { prefix, from, key: path });
+    sizes.set(path, h('span.hint'));
+    if (isFolder) return h('li', h('a.folder', { href: href('keys', { prefix: path, order }) }, name), sizes.get(path));
+    const target = href('keys', { prefix, from, order, key: path });
     const onclick = event => choose(event, path);
-    return h('li', h('a', { href: target, onclick, 'aria-current': path === key && 'true' }, name));
+    return h('li', h('a', { href: target, onclick, 'aria-current': path === key && 'true' }, name), sizes.get(path));
+  }
+
+  function showSizes(found) {
+    if (!found) return fill(summary, 'The count takes longer. Order by size to see it.');
+    for (const each of found.entries) fill(sizes.get(field(each, 'key')) ?? h('span'), sizeOf(each));
+    const isCut = isBySize && found.entry_count > found.entries.length;
+    fill(summary, total(found),
+      isCut && `; the largest ${PAGE_ENTRIES} of ${count(found.entry_count, 'entry', 'entries')}`);
   }
 
   const list = load(h('div.stack'), async () => {
-    const { entries, next } = permittedLevel(prefix) ?? (await listLevel(prefix, from ?? prefix, signal));
+    const { entries, next, found } = permittedLevel(prefix) ??
+      (await (isBySize ? largestOfLevel(prefix, signal) : listLevel(prefix, from ?? prefix, signal)));
     if (!entries.length) return empty(prefix ? 'No key has this prefix.' : 'The store is empty.');
+    const items = entries.map(entry);
+    if (found) showSizes(found);
+    else if (may('read', prefix)) {
+      usage({ prefix, limit: SIZED_ENTRIES }, signal, SIZES_PATIENCE_MS)
+        .then(showSizes, error => fill(summary, `No sizes: ${error.message}`));
+    }
     return [
-      h('ul', { 'aria-label': 'Keys', onkeydown: moveFocus }, entries.map(entry)),
+      h('ul', { 'aria-label': 'Keys', onkeydown: moveFocus }, items),
       h('div.buttons',
         from && h('a.button', { href: href('keys', { prefix }) }, 'First page'),
         next && h('a.button', { href: href('keys', { prefix, from: next }) }, 'Next page')),
@@ -92,15 +125,24 @@ export function keysView({ prefix = '', from, key }, signal) {
   });
 
   const text = input({ value: showKey(prefix), placeholder: 'Prefix', 'aria-label': 'Prefix' });
-  const search = form(() => go(href('keys', { prefix: parseKey(text.value) })),
+  const search = form(() => go(href('keys', { prefix: parseKey(text.value), order })),
     h('div.fields', h('div.field', text), h('button', 'Search')));
+  const orderButton = (name, wanted) => h('button', {
+    type: 'button',
+    'aria-pressed': String(isBySize === (wanted === 'size')),
+    onclick: () => go(href('keys', { prefix, order: wanted })),
+  }, name);
+  const tools = may('read', prefix) && h('div.bar',
+    h('div.switch', { role: 'group', 'aria-label': 'Order' }, orderButton('Name'), orderButton('Size', 'size')),
+    button('Export', () => exportFolder(prefix), { kind: 'quiet', label: 'Export folder' }),
+    prefix !== '' && may('write', prefix) &&
+      button('Delete', () => deleteFolder(prefix), { kind: 'quiet', label: 'Delete folder' }));
   if (key) show(key);
   return [
     title('Keys',
       h('a.button', { href: href('changes', { prefix }) }, 'Recent changes'),
       h('a.button', { href: href('live', { prefix }) }, 'Watch'),
-      (account.admin || account.write.length > 0) &&
-        button('New key', () => createKey(folderOf(prefix)), { kind: 'primary' })),
-    h('div.split', h('div.card.padded.tree', search, breadcrumbs(prefix), list), detail),
+      account.write_ranges.length > 0 && button('New key', () => createKey(folderOf(prefix)), { kind: 'primary' })),
+    h('div.split', h('div.card.padded.tree', search, breadcrumbs(prefix, order), tools, list, summary), detail),
   ];
 }
