@@ -123,7 +123,7 @@ pub struct Bounds {
     /// still connect.
     pub max_connections: usize,
     /// Maximum number of open connections on the HTTP port, some 20 KiB each. A further connection replaces
-    /// an idle one. Both ports together never use more than half of the process's limit of open files.
+    /// an idle one. The process's limit of open files also limits both ports.
     pub max_http_connections: usize,
     /// Maximum number of open connections on the port for probes. It is separate, so that a busy API does not
     /// block probes.

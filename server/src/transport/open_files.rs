@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! limit of open files
-//!   half: log, LSM store, history, connections to nodes      never used by listeners
+//!   the node's part: log, LSM store, history, connections to nodes      never used by listeners
 //!   rest: fixed slots (other nodes, probes, short refusals)  + the budget of clients, for all listeners
 //! ```
 
@@ -14,15 +14,24 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Minimum number of clients' connections, even if the limit is lower than any node needs.
 const LEAST_FOR_CLIENTS: usize = 16;
 
-/// Upper limit of the connections that one port leaves to the others.
-const MOST_LEFT: usize = 1024;
+/// Number of files that the node keeps for itself, if that is at most half of the limit.
+const LEAST_FOR_NODE: usize = 1536;
+
+/// Number of connections that one port leaves to the others.
+const LEFT_TO_OTHERS: usize = 192;
 
 /// Upper limit of the fixed slots of all ports.
 const MOST_FIXED: usize = 256;
 
 /// Limit of open files with which a port can have this number of connections.
 pub(crate) fn needed_for(connections: usize) -> usize {
-    2 * (connections + MOST_LEFT + MOST_FIXED)
+    let for_listeners = connections + LEFT_TO_OTHERS + MOST_FIXED;
+    for_listeners + LEAST_FOR_NODE.max(for_listeners.div_ceil(15))
+}
+
+/// The node's part of a limit: a sixteenth, but more of a low limit.
+fn for_node(limit: usize) -> usize {
+    (limit / 16).max(LEAST_FOR_NODE.min(limit / 2))
 }
 
 /// Raises the limit to the maximum that the system allows. Most systems start with 1024, which a thousand
@@ -40,7 +49,8 @@ pub(crate) fn raise_limit() {
 
 /// Number of files up to which history can exceed its default limits, after [`raise_limit`]; `None`: any.
 pub(crate) fn for_history() -> Option<u64> {
-    getrlimit(Resource::Nofile).maximum.map(|limit| limit / 4)
+    let limit = getrlimit(Resource::Nofile).maximum?;
+    Some(for_node(usize::try_from(limit).ok()?) as u64 / 2)
 }
 
 /// Budget of open files for clients' connections on all ports. Clones share it.
@@ -66,7 +76,11 @@ impl FileBudget {
     }
 
     fn within(limit: usize, fixed_places: usize) -> FileBudget {
-        FileBudget::new((limit / 2).saturating_sub(fixed_places).max(LEAST_FOR_CLIENTS))
+        FileBudget::new(
+            (limit - for_node(limit))
+                .saturating_sub(fixed_places)
+                .max(LEAST_FOR_CLIENTS),
+        )
     }
 
     /// Creates a budget of `most` files.
@@ -76,9 +90,9 @@ impl FileBudget {
     }
 
     /// Connection limit of a port that requests `wanted`: a flood on one port leaves a quarter of the budget to
-    /// the others, up to [`MOST_LEFT`].
+    /// the others, up to [`LEFT_TO_OTHERS`].
     pub(crate) fn share(&self, wanted: usize) -> usize {
-        wanted.min(self.0.most - (self.0.most / 4).min(MOST_LEFT))
+        wanted.min(self.0.most - (self.0.most / 4).min(LEFT_TO_OTHERS))
     }
 
     /// Is the budget exhausted?
@@ -112,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_of_all_files_is_never_given_to_listeners() {
+    fn the_files_of_the_node_are_never_given_to_listeners() {
         let most = |limit, fixed| FileBudget::within(limit, fixed).0.most;
         assert_eq!(most(1024, 128), 384);
         assert_eq!(most(100, 128), LEAST_FOR_CLIENTS);
@@ -122,8 +136,10 @@ mod tests {
     #[test]
     fn connections_follow_the_limit() {
         let of_port = |limit| FileBudget::within(limit, MOST_FIXED).share(usize::MAX);
-        assert_eq!([1024, 65_536, 524_288].map(of_port), [192, 31_488, 260_864]);
-        assert_eq!(of_port(needed_for(20_000)), 20_000);
+        assert_eq!([1024, 20_000, 524_288].map(of_port), [192, 18_016, 491_072]);
+        for wanted in [1, 20_000, 1_000_000] {
+            assert!(of_port(needed_for(wanted)) >= wanted);
+        }
     }
 
     #[test]

@@ -30,7 +30,7 @@ async fn connect(server: &Program) -> Etcd {
 fn connections_are_limited_only_by_the_hard_limit_of_open_files() {
     let count = std::env::var("CONNECTIONS").map_or(4200, |count| count.parse().unwrap());
     let mut limit = getrlimit(Resource::Nofile);
-    if limit.maximum.is_some_and(|files| files < 2 * count + 2560) {
+    if limit.maximum.is_some_and(|files| files < count + 1984) {
         return skip("the hard limit of open files is too low");
     }
     limit.current = limit.maximum;
@@ -85,7 +85,7 @@ fn a_flag_above_the_open_files_gets_advice() {
     let mut server = start("ulimit -n 1024", &["--max-connections=20000"]);
     let warning = server.log_until("--max-connections is 20000");
     assert!(
-        warning.contains("allows only 288; raise that limit to 42560"),
+        warning.contains("allows only 288; raise that limit to 21984"),
         "{warning}"
     );
 }
