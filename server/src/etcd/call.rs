@@ -1,9 +1,10 @@
 //! One call over gRPC or the gateway: identifies the client, reads its requests and runs the handler.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 
-use axum::http::{HeaderMap, Request, header};
+use axum::http::{HeaderMap, HeaderName, Request, header};
 use axum::response::Response;
 use futures_util::future::{FutureExt, OptionFuture};
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
@@ -17,7 +18,12 @@ use super::session::Session;
 use super::{Result, Service, errors, gzip};
 use crate::access::{Caller, Login, LoginError};
 use crate::metrics::MethodName;
-use crate::runtime::Transfer;
+use crate::runtime::{Transfer, within};
+
+const API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
+const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+const GATEWAY_HAS_LEADER: HeaderName = HeaderName::from_static("grpc-metadata-hasleader");
+const TOKEN: HeaderName = HeaderName::from_static("token");
 
 /// A call whose requests were not read yet.
 pub(super) struct Call {
@@ -32,25 +38,24 @@ pub(super) struct Call {
 impl Call {
     pub(super) fn new(
         service: &Arc<Service>,
-        login: Result<Login>,
+        (login, client): (Result<Login>, Transfer),
         (encoding, method): (Encoding, &'static MethodName),
         request: Request<RequestBody>,
     ) -> Result<Call> {
-        let version = request.headers().get("client-api-version");
+        let version = request.headers().get(API_VERSION);
         let mut count = service
             .calls
             .start(method, version.map(|version| version.as_bytes()));
         let fields = request.headers();
         let has_leader = match encoding {
-            Encoding::Grpc => "hasleader",
-            Encoding::Json => "grpc-metadata-hasleader",
+            Encoding::Grpc => HAS_LEADER,
+            Encoding::Json => GATEWAY_HAS_LEADER,
         };
         let session = Session {
             service: service.clone(),
             login: login.inspect_err(|status| count.code = status.code)?,
             requires_leader: fields.get(has_leader).is_some_and(|value| value == "true"),
         };
-        let client: Transfer = request.extensions().get().cloned().unwrap_or_default();
         let is_whole = gzip::is_used(fields) || matches!(request.body(), RequestBody::Socket(_));
         Ok(Call {
             is_read: matches!(
@@ -71,38 +76,48 @@ impl Call {
     }
 
     /// Serves a method with one request and one response.
-    pub(super) async fn unary<M: Message + Clone, R: Message>(
-        self,
+    pub(super) fn unary<M: Message + Clone, R: Message>(
+        mut self,
         handler: impl AsyncFn(&Session, M) -> Result<R>,
-    ) -> Response {
-        let Call {
-            session,
-            body,
-            reply,
-            mut ending,
-            is_read,
-        } = self;
-        ending.follows_login = ending.is_endless;
-        let (request, held) = match in_time(&session, body.first(&session, true)).await {
-            Ok(request) => request,
-            Err(status) => return reply.refuse(&status),
-        };
-        // A call that waits for a lock must not make others wait for memory.
-        let held = (!ending.is_endless).then_some(held);
-        let ended = ending
-            .is_possible()
-            .then(|| Box::pin(ending.reached(session.clone())));
-        let answer = async {
-            session.check_leader().await?;
-            under_present_rights(&session, is_read, request, handler).await
-        };
-        let outcome = tokio::select! {
-            biased;
-            Some(status) = OptionFuture::from(ended) => Err(status),
-            outcome = answer => outcome,
-        };
-        drop(held);
-        reply.one(outcome).await
+    ) -> impl Future<Output = Response> {
+        self.ending.follows_login = self.ending.is_endless;
+        // An `async fn` would keep room for the call twice, and so would each future that is not pinned in place.
+        async move {
+            let (session, ending) = (&self.session, self.ending);
+            let (request, held) = match in_time(session, pin!(self.body.first::<M>(session, true))).await {
+                Ok(request) => request,
+                Err(status) => return self.reply.refuse(&status),
+            };
+            // A call that waits for a lock must not make others wait for memory.
+            let held = (!ending.is_endless).then_some(held);
+            let ended = ending
+                .is_possible()
+                .then(|| Box::pin(ending.reached(session.clone())));
+            let copy = session.login.grants().map(|_| Box::new(request.clone()));
+            let outcome = {
+                let answer = pin!(async {
+                    session.check_leader().await?;
+                    let outcome = handler(session, request).await;
+                    if !is_doubtful(session, self.is_read, &outcome) {
+                        return outcome;
+                    }
+                    Box::pin(under_present_rights(
+                        session,
+                        self.is_read,
+                        (copy, outcome),
+                        &handler,
+                    ))
+                    .await
+                });
+                tokio::select! {
+                    biased;
+                    Some(status) = OptionFuture::from(ended) => Err(status),
+                    outcome = answer => outcome,
+                }
+            };
+            drop(held);
+            self.reply.one(outcome).await
+        }
     }
 
     /// Serves a method with one request and many responses.
@@ -113,7 +128,7 @@ impl Call {
     where
         S: Stream<Item = Result<R>> + Send + 'static,
     {
-        let request = in_time(&self.session, self.body.first(&self.session, false)).await;
+        let request = in_time(&self.session, pin!(self.body.first(&self.session, false))).await;
         let responses = request.map(|(request, _)| handler(self.session.clone(), request));
         begin_stream(self.session, self.reply, self.ending, responses).await
     }
@@ -128,7 +143,7 @@ impl Call {
     {
         let requests = in_time(
             &self.session,
-            self.body.all(&self.session, self.ending.is_endless),
+            pin!(self.body.all(&self.session, self.ending.is_endless)),
         )
         .await;
         let responses = requests.map(|requests| handler(self.session.clone(), requests));
@@ -138,7 +153,7 @@ impl Call {
 
 fn token(fields: &HeaderMap) -> Option<&[u8]> {
     let token = fields
-        .get("token")
+        .get(TOKEN)
         .or_else(|| fields.get(header::AUTHORIZATION))?
         .as_bytes();
     Some(token.strip_prefix(b"Bearer ").unwrap_or(token)).filter(|token| !token.is_empty())
@@ -159,41 +174,36 @@ pub(super) fn login_refused(error: &LoginError) -> Status {
     }
 }
 
-/// Runs a handler. If a change of the users may have decided its outcome, it runs again under the new rights.
-async fn under_present_rights<M: Clone, R>(
-    session: &Session,
-    is_read: bool,
-    request: M,
-    handler: impl AsyncFn(&Session, M) -> Result<R>,
-) -> Result<R> {
-    let copy = session.login.grants().map(|_| request.clone());
-    let outcome = handler(session, request).await;
-    let is_doubtful = match &outcome {
+/// Returns whether a change of the users may have decided the outcome of a call.
+fn is_doubtful<R>(session: &Session, is_read: bool, outcome: &Result<R>) -> bool {
+    match outcome {
         // These refusals have no effect. A guard that fails arrives as `STOPPED`.
         Err(status) if [errors::PERMISSION_DENIED, errors::USER_EMPTY, errors::STOPPED].contains(status) => {
             true
         }
         _ => is_read && session.login.is_outdated(),
-    };
-    if !is_doubtful {
-        return outcome;
     }
-    // The rare case is boxed, because each call contains this future.
-    Box::pin(async {
-        match (session.renewed().await, copy) {
-            (Some(renewed), Some(request)) => handler(&renewed?, request).await,
-            // After these errors, clients log in and repeat the call.
-            (Some(renewed), None) => renewed?.check_named().and(Err(errors::OLD_AUTH_REVISION)),
-            (None, _) if is_read && session.login.is_outdated() => Err(errors::OLD_AUTH_REVISION),
-            (None, _) => outcome,
-        }
-    })
-    .await
 }
 
-async fn in_time<T>(session: &Session, read: impl Future<Output = Result<T>>) -> Result<T> {
-    let read = tokio::time::timeout(session.service.settings.body_timeout, read).await;
-    read.map_err(|_| {
+/// Runs a handler again with the copy of its request, if the rights of the client have changed.
+async fn under_present_rights<M, R>(
+    session: &Session,
+    is_read: bool,
+    (copy, outcome): (Option<Box<M>>, Result<R>),
+    handler: &impl AsyncFn(&Session, M) -> Result<R>,
+) -> Result<R> {
+    match (session.renewed().await, copy) {
+        (Some(renewed), Some(request)) => handler(&renewed?, *request).await,
+        // After these errors, clients log in and repeat the call.
+        (Some(renewed), None) => renewed?.check_named().and(Err(errors::OLD_AUTH_REVISION)),
+        (None, _) if is_read && session.login.is_outdated() => Err(errors::OLD_AUTH_REVISION),
+        (None, _) => outcome,
+    }
+}
+
+async fn in_time<T>(session: &Session, read: Pin<&mut impl Future<Output = Result<T>>>) -> Result<T> {
+    let read = within(session.service.settings.body_timeout, read).await;
+    read.ok_or_else(|| {
         errors::own(
             Code::DeadlineExceeded,
             "the request did not arrive completely in time",

@@ -36,13 +36,16 @@ impl Ending {
         };
         // A gRPC client cancels its call at the deadline, so short calls need no timer.
         let is_timed = is_endless || encoding == Encoding::Json;
-        let timeout = fields.get("grpc-timeout").filter(|_| is_timed).and_then(|text| {
-            let timeout = timeout(text.as_bytes());
-            if timeout.is_none() {
-                warn_of_invalid_timeout();
-            }
-            timeout
-        });
+        let timeout = is_timed
+            .then(|| fields.get("grpc-timeout"))
+            .flatten()
+            .and_then(|text| {
+                let timeout = timeout(text.as_bytes());
+                if timeout.is_none() {
+                    warn_of_invalid_timeout();
+                }
+                timeout
+            });
         // etcd's gateway reads zero as no time-out.
         let timeout = timeout.filter(|timeout| !timeout.is_zero());
         Ending {

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::access::{Caller, Login};
 use crate::metrics::MethodName;
+use crate::runtime::{Transfer, boxed};
 
 /// A method that is served.
 #[derive(Debug)]
@@ -33,7 +34,7 @@ macro_rules! methods {
         static METHODS: &[Method] = &[$($(Method {
             name: MethodName { service: $service, method: stringify!($method), kind: stringify!($kind) },
             gateway: &$gateway,
-            handler: |call| Box::pin(call.$kind($handler)),
+            handler: |call| boxed(|| call.$kind($handler)),
         },)*)*];
     };
 }
@@ -174,28 +175,26 @@ impl Route {
     pub(crate) fn answer(
         self,
         service: &Arc<Service>,
-        credentials: &Caller,
+        (credentials, client): (&Caller, &Transfer),
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Response> {
+        let from = (credentials, client);
         let response = match self.0 {
             Target::Page(page) => return Box::pin(page.answer(service.clone(), request.uri().clone())),
             Target::Method(Encoding::Grpc, method) if gzip::is_used(request.headers()) => {
-                let client = request.extensions().get().cloned().unwrap_or_default();
+                let client = client.clone();
                 let memory = service.settings.memory.clone();
-                let answer = method.call(
-                    service,
-                    credentials,
-                    Encoding::Grpc,
-                    request.map(RequestBody::Http),
-                );
+                let answer = method.call(service, from, Encoding::Grpc, request.map(RequestBody::Http));
                 return Box::pin(answer.map(|response| gzip::compress(response, memory, client)));
             }
             Target::Method(encoding, method) => {
-                return method.call(service, credentials, encoding, request.map(RequestBody::Http));
+                return method.call(service, from, encoding, request.map(RequestBody::Http));
             }
-            Target::Socket(method) => websocket::accept(service, &method.name, request, |request| {
-                method.call(service, credentials, Encoding::Json, request)
-            }),
+            Target::Socket(method) => {
+                websocket::accept(service, (&method.name, client), request, |request| {
+                    method.call(service, from, Encoding::Json, request)
+                })
+            }
             Target::Refused(encoding, status) => {
                 let (service, mut request) = (service.clone(), request.map(RequestBody::Http));
                 return Box::pin(async move {
@@ -212,13 +211,14 @@ impl Method {
     fn call(
         &'static self,
         service: &Arc<Service>,
-        credentials: &Caller,
+        (credentials, client): (&Caller, &Transfer),
         encoding: Encoding,
         mut request: Request<RequestBody>,
     ) -> BoxFuture<'static, Response> {
         let login = log_in(credentials, &self.name, request.headers());
+        let client = client.clone();
         if login.is_ok() {
-            return self.call_as(service, login, encoding, request);
+            return self.call_as(service, (login, client), encoding, request);
         }
         // The token may be newer than the users of this node.
         let (service, credentials) = (service.clone(), credentials.clone());
@@ -228,20 +228,42 @@ impl Method {
             if login.is_err() {
                 discard_refused(&mut request, &service.settings).await;
             }
-            self.call_as(&service, login, encoding, request).await
+            self.call_as(&service, (login, client), encoding, request).await
         })
     }
 
     fn call_as(
         &'static self,
         service: &Arc<Service>,
-        login: super::Result<Login>,
+        from: (super::Result<Login>, Transfer),
         encoding: Encoding,
         request: Request<RequestBody>,
     ) -> BoxFuture<'static, Response> {
-        match Call::new(service, login, (encoding, &self.name), request) {
+        match Call::new(service, from, (encoding, &self.name), request) {
             Ok(call) => (self.handler)(call),
             Err(status) => Box::pin(std::future::ready(encoding.refusal(&status))),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each call in flight has such a future. Its size costs copies and cache misses.
+    #[test]
+    fn the_futures_of_frequent_calls_are_small() {
+        fn size<F>(_: impl Fn(Call) -> F) -> usize {
+            size_of::<F>()
+        }
+        let sizes = [
+            size(|call| call.unary(range::range)),
+            size(|call| call.unary(kv::put)),
+            size(|call| call.unary(txn::txn)),
+        ];
+        assert!(
+            sizes[0] <= 2048 && sizes[1] <= 2048 && sizes[2] <= 3072,
+            "{sizes:?}"
+        );
     }
 }

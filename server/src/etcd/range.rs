@@ -1,6 +1,7 @@
 //! `Range` and `RangeStream`. A response of any size is collected from pages of one revision.
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use raftkv_etcd::Code;
 use raftkv_etcd::messages::{RangeRequest, RangeResponse, RangeStreamResponse};
@@ -19,22 +20,25 @@ use crate::runtime::{Reservation, page_bytes};
 const MAX_RESPONSE_BYTES: usize = 512 << 20;
 
 pub(super) async fn range(session: &Session, request: RangeRequest) -> Result<RangeResponse> {
-    range_within(session, request, &mut session.service.settings.memory.response()).await
+    range_within(session, &request, &mut session.service.settings.memory.response()).await
 }
 
 /// Reads a range, and adds its memory to `held`, which has that of the earlier ranges of the same response.
 pub(super) async fn range_within(
     session: &Session,
-    request: RangeRequest,
+    request: &RangeRequest,
     held: &mut Reservation,
 ) -> Result<RangeResponse> {
-    let selection = Selection::new(&request)?;
     if request.range_end.is_empty() && request.revision <= 0 {
-        return get(session, &request, selection, held).await;
+        return get(session, request, held).await;
     }
-    let pages = Box::pin(begin_pages(session, &request, &selection)).await?;
     // The state of a listing would enlarge the future of each single read.
-    Box::pin(list(&session.service, pages, selection, held)).await
+    Box::pin(async {
+        let selection = Selection::new(request)?;
+        let pages = begin_pages(session, request, &selection).await?;
+        list(&session.service, pages, selection, held).await
+    })
+    .await
 }
 
 /// Checks the memory of a response.
@@ -57,15 +61,12 @@ fn consistency(request: &RangeRequest) -> Consistency {
     }
 }
 
-async fn get(
-    session: &Session,
-    request: &RangeRequest,
-    mut selection: Selection<'_>,
-    held: &mut Reservation,
-) -> Result<RangeResponse> {
-    let key = request.key.clone();
-    let (header, record) = read_record(session, &key, consistency(request), held).await?;
+async fn get(session: &Session, request: &RangeRequest, held: &mut Reservation) -> Result<RangeResponse> {
+    // The selection is made again after the wait, because it would enlarge the future.
+    Selection::new(request)?;
+    let (header, record) = read_record(session, &request.key, consistency(request), held).await?;
     check_response(held)?;
+    let (mut selection, key) = (Selection::new(request)?, request.key.clone());
     let count = u64::from(record.is_some());
     selection.add(record.map(|record| native::KeyValue { key, record }));
     Ok(RangeResponse {
@@ -82,17 +83,16 @@ pub(super) async fn read_record(
     held: &mut Reservation,
 ) -> Result<(Header, Option<Record>)> {
     session.limits().check_key(key).map_err(errors::of_read)?;
-    let read = || async {
-        let get = Request::Get {
-            key: key.clone(),
-            consistency,
-        };
-        match session.ask(get).await? {
-            (header, Answer::Found(record)) => Ok((header, Some(record))),
-            (header, Answer::NotFound) => Ok((header, None)),
-            (header, Answer::Read { record, .. }) => Ok((header, record)),
-            (_, other) => Err(errors::unexpected(&other)),
-        }
+    let read = || {
+        let key = key.clone();
+        session
+            .ask(Request::Get { key, consistency })
+            .map(|answer| match answer? {
+                (header, Answer::Found(record)) => Ok((header, Some(record))),
+                (header, Answer::NotFound) => Ok((header, None)),
+                (header, Answer::Read { record, .. }) => Ok((header, record)),
+                (_, other) => Err(errors::unexpected(&other)),
+            })
     };
     held.add(read, |(_, record)| {
         record.as_ref().map_or(0, |record| record.value.len())

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, ErrorCode, Failure, Header,
     LeaseId, Limits, NodeId, Request, Revision, RuleSource, Status,
@@ -72,19 +73,19 @@ impl Service {
         }
     }
 
-    /// Sends a request without a check of permissions.
-    pub(super) async fn ask(&self, request: impl Into<Admitted>) -> Result<(Header, Answer)> {
+    /// Sends a request at once, without a check of permissions.
+    pub(super) fn ask(&self, request: impl Into<Admitted>) -> impl Future<Output = Result<(Header, Answer)>> {
         let request = request.into();
         let translate: fn(Failure) -> _ = match request.last_request() {
             Request::Write(_) => errors::of_write,
             _ => errors::of_read,
         };
-        let response = self
-            .node
+        self.node
             .call(request, self.settings.request_timeout)
-            .await
-            .map_err(translate)?;
-        Ok((self.public(response.header), response.outcome.map_err(translate)?))
+            .map(move |response| {
+                let response = response.map_err(translate)?;
+                Ok((self.public(response.header), response.outcome.map_err(translate)?))
+            })
     }
 
     /// Replaces the node's identity in a header by its public id.
@@ -268,21 +269,22 @@ impl Session {
             .map_err(errors::of_write)
     }
 
-    pub(super) async fn ask(&self, request: Request) -> Result<(Header, Answer)> {
+    /// Sends a request at once, if the client is permitted to.
+    pub(super) fn ask(&self, request: Request) -> impl Future<Output = Result<(Header, Answer)>> {
         let admitted = Admitted::new(self.login.grants(), request, self.limits());
-        self.service
-            .ask(admitted.map_err(|failure| self.refusal(failure))?)
-            .await
+        let asked = admitted.map(|admitted| self.service.ask(admitted));
+        let asked = asked.map_err(|failure| self.refusal(failure));
+        async move { asked?.await }
     }
 
     pub(super) async fn write(&self, command: &Command<'_>) -> Result<(Header, Answer)> {
-        match self.ask(self.request(command)?).await {
-            Err(status) if status == errors::PERMISSION_DENIED => {
-                Box::pin(lease::check_existence(self, command)).await?;
-                Err(status)
-            }
-            outcome => outcome,
+        let asked = self.ask(self.request(command)?);
+        match asked.await {
+            Err(status) if status == errors::PERMISSION_DENIED => {}
+            outcome => return outcome,
         }
+        Box::pin(lease::check_existence(self, command)).await?;
+        Err(errors::PERMISSION_DENIED)
     }
 
     /// Returns the status that ends a failed stream. After "no leader" the Go client closes its watches for

@@ -79,7 +79,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Answers the opening handshake. `call` begins the call, which runs when the socket is open.
 pub(super) fn accept(
     service: &Service,
-    method: &MethodName,
+    (method, client): (&MethodName, &Transfer),
     mut request: Request<Incoming>,
     call: impl FnOnce(Request<RequestBody>) -> BoxFuture<'static, Response>,
 ) -> Response {
@@ -101,8 +101,7 @@ pub(super) fn accept(
     };
     let upgrade = hyper::upgrade::on(&mut request);
     let after: AfterUpgrade = request.extensions_mut().remove().unwrap_or_default();
-    let client: Transfer = request.extensions().get().cloned().unwrap_or_default();
-    let held = service.settings.memory.request(&client);
+    let held = service.settings.memory.request(client);
     let (requests, received) = mpsc::channel(1);
     let answer = call(request.map(|_| RequestBody::Socket(received)));
     after.put(Box::pin(async move {

@@ -1,10 +1,12 @@
 //! Answers as JSON. The node, the term and the revision of an answer are header fields.
 
+use std::cell::RefCell;
+
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
-use raftkv_protocol::{Header, LeaderHint, Member, NodeInfo, Previous, ReadBasis, Record, Status};
+use raftkv_protocol::{Header, LeaderHint, Member, NodeInfo, Previous, ReadBasis, Record, Revision, Status};
 use serde::Serialize;
 
 use super::documents::{self, Nullable, Octets, Text, Word};
@@ -162,7 +164,33 @@ pub(super) fn json_bytes(body: &impl Serialize) -> Vec<u8> {
 
 /// The header fields with cluster, node, term, revision and history epoch of an answer.
 pub(super) fn header_fields(header: &Header) -> HeaderMap {
-    let mut fields = HeaderMap::with_capacity(USUAL_FIELDS);
+    thread_local! {
+        /// The last header without its revision, and its fields. They rarely change, and a copy of them costs much
+        /// less than new ones.
+        static LAST: RefCell<Option<(Header, HeaderMap)>> = const { RefCell::new(None) };
+    }
+    let lasting = Header {
+        revision: Revision(0),
+        ..*header
+    };
+    let mut fields = LAST.with_borrow_mut(|last| {
+        last.take_if(|(known, _)| *known != lasting);
+        let (_, known) = last.get_or_insert_with(|| (lasting, lasting_fields(header)));
+        let mut fields = HeaderMap::with_capacity(USUAL_FIELDS);
+        for (name, value) in &*known {
+            fields.insert(name, value.clone());
+        }
+        fields
+    });
+    fields.insert(
+        const { HeaderName::from_static("raftkv-revision") },
+        header.revision.0.into(),
+    );
+    fields
+}
+
+fn lasting_fields(header: &Header) -> HeaderMap {
+    let mut fields = HeaderMap::new();
     let mut add = |name: &'static str, value: HeaderValue| {
         fields.insert(HeaderName::from_static(name), value);
     };
@@ -172,7 +200,31 @@ pub(super) fn header_fields(header: &Header) -> HeaderMap {
     }
     add("raftkv-node-id", hexadecimal(header.node.to_string()));
     add("raftkv-term", HeaderValue::from(header.term));
-    add("raftkv-revision", HeaderValue::from(header.revision.0));
     add("raftkv-history-epoch", HeaderValue::from(header.epoch.0));
     fields
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_protocol::{HistoryEpoch, NodeId};
+
+    use super::*;
+
+    #[test]
+    fn the_fields_follow_each_change_of_the_header() {
+        for (term, revision) in [(1, 5), (1, 6), (2, 6), (1, 5)] {
+            let fields = header_fields(&Header {
+                cluster: None,
+                node: NodeId(7),
+                term,
+                revision: Revision(revision),
+                epoch: HistoryEpoch(3),
+            });
+            let found = ["raftkv-term", "raftkv-revision"].map(|name| fields[name].clone());
+            assert_eq!(
+                (found, fields.len()),
+                ([term, revision].map(HeaderValue::from), 4)
+            );
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! The context of the handlers: access to the node, and the limits of a request.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use super::query::Query;
 use crate::access::{AccessFile, Admitted, Grants};
 use crate::config::LimitFlags;
 use crate::metrics;
-use crate::runtime::{NodeHandle, discard};
+use crate::runtime::{NodeHandle, discard, within};
 use crate::transport::PortTls;
 
 /// The context of the handlers.
@@ -62,20 +63,24 @@ pub(super) fn unexpected(answer: &Answer) -> HttpError {
 }
 
 impl Api {
-    pub(super) async fn ask(&self, request: Request) -> Result<(Header, Answer), HttpError> {
-        self.ask_within(request, self.request_timeout).await
+    pub(super) fn ask(&self, request: Request) -> impl Future<Output = Result<(Header, Answer), HttpError>> {
+        self.ask_within(request, self.request_timeout)
     }
 
-    pub(super) async fn ask_within(
+    /// Sends a request at once, if the client is permitted to.
+    pub(super) fn ask_within(
         &self,
         request: Request,
         timeout: Duration,
-    ) -> Result<(Header, Answer), HttpError> {
-        let request = Admitted::new(self.grants.as_ref(), request, &self.limits)?;
-        let response = self.node_handle.call(request, timeout).await?;
-        match response.outcome {
-            Ok(answer) => Ok((response.header, answer)),
-            Err(failure) => Err(HttpError::from(failure).given_by(response.header)),
+    ) -> impl Future<Output = Result<(Header, Answer), HttpError>> {
+        let admitted = Admitted::new(self.grants.as_ref(), request, &self.limits);
+        let asked = admitted.map(|request| self.node_handle.call(request, timeout));
+        async move {
+            let response = asked?.await?;
+            match response.outcome {
+                Ok(answer) => Ok((response.header, answer)),
+                Err(failure) => Err(HttpError::from(failure).given_by(response.header)),
+            }
         }
     }
 
@@ -147,19 +152,19 @@ impl Api {
         if let Err(refusal) = fits {
             let waits_for_leave = headers.contains_key(header::EXPECT);
             if !waits_for_leave {
-                discard(&mut body, limit * DISCARDED_LIMITS).await;
+                Box::pin(discard(&mut body, limit * DISCARDED_LIMITS)).await;
             }
             return Err(refusal);
         }
-        let collected = Limited::new(&mut body, limit).collect();
-        match tokio::time::timeout(self.body_timeout, collected).await {
-            Ok(Ok(collected)) => Ok(collected.to_bytes()),
-            Ok(Err(error)) if error.is::<LengthLimitError>() => {
-                discard(&mut body, limit * DISCARDED_LIMITS).await;
+        let collected = within(self.body_timeout, pin!(Limited::new(&mut body, limit).collect())).await;
+        match collected {
+            Some(Ok(collected)) => Ok(collected.to_bytes()),
+            Some(Err(error)) if error.is::<LengthLimitError>() => {
+                Box::pin(discard(&mut body, limit * DISCARDED_LIMITS)).await;
                 Err(too_large(limit))
             }
-            Ok(Err(error)) => Err(HttpError::bad_request(format!("the body is incomplete: {error}"))),
-            Err(_) => Err(HttpError::bad_request(format!(
+            Some(Err(error)) => Err(HttpError::bad_request(format!("the body is incomplete: {error}"))),
+            None => Err(HttpError::bad_request(format!(
                 "the body was not complete within {:?}; the request was not processed",
                 self.body_timeout
             ))),

@@ -32,7 +32,7 @@ use super::pacing::Pacing;
 use super::services::Services;
 use crate::access::Caller;
 use crate::etcd::{AfterUpgrade, EndsWithClient, is_upgrade, is_waiting_call};
-use crate::runtime::{Stop, StopGuard, Transfer};
+use crate::runtime::{Stop, StopGuard, Transfer, when_woken};
 
 /// Time that a stopping server keeps an HTTP/1 connection open. A request that is on its way gets an answer
 /// with `Connection: close`; a reset would leave its outcome unknown.
@@ -62,7 +62,7 @@ impl Connection {
         credentials: Caller,
     ) -> io::Result<()> {
         let transfer = Transfer::default();
-        let too_slow = transfer.too_slow(self.client.0);
+        let too_slow = pin!(transfer.too_slow(self.client.0));
         let after_upgrade = AfterUpgrade::default();
         let service = noted(
             self.services,
@@ -95,7 +95,7 @@ impl Connection {
         };
         tokio::select! {
             biased;
-            error = too_slow => Err(error),
+            error = when_woken(too_slow) => Err(error),
             ended = served => ended,
         }
     }
@@ -107,18 +107,24 @@ async fn serve(
     activity: &Activity,
     mut serving: StopGuard,
 ) -> io::Result<Option<StopGuard>> {
-    let stopped = async {
-        serving.begun().await;
-        if !activity.is_multiplexed() {
-            tokio::time::sleep(LAST_REQUEST).await;
+    let ended = {
+        let stopped = pin!(async {
+            serving.begun().await;
+            if !activity.is_multiplexed() {
+                tokio::time::sleep(LAST_REQUEST).await;
+            }
+        });
+        tokio::select! {
+            // GOAWAY has to precede the end of the streams, which clients then open elsewhere.
+            biased;
+            () = when_woken(stopped) => None,
+            ended = connection.as_mut() => Some(ended),
         }
     };
-    tokio::select! {
-        // GOAWAY has to precede the end of the streams, which clients then open elsewhere.
-        biased;
-        () = stopped => connection.as_mut().graceful_shutdown(),
-        ended = connection.as_mut() => return ended.map(|()| Some(serving)).map_err(io::Error::other),
+    if let Some(ended) = ended {
+        return ended.map(|()| Some(serving)).map_err(io::Error::other);
     }
+    connection.as_mut().graceful_shutdown();
     // The node itself ends the watches of `/v1/watch`, so its stop must not wait for them.
     let serving = (!activity.is_endless()).then_some(serving);
     connection
@@ -154,19 +160,17 @@ fn noted(
             activity.begin_endless_answer(waiter.clone());
         }
         let is_last = !activity.is_multiplexed() && stop.has_begun();
-        let answered = check(&request).map(|()| services.call(&credentials, &transfer, request));
+        let mut answered = match check(&request) {
+            Ok(()) => services.call(&credentials, &transfer, request),
+            Err(refused) => Box::pin(std::future::ready(refused.into_response())),
+        };
         let counts = counts.clone();
         async move {
-            let mut response = match answered {
-                Ok(mut answered) => {
-                    poll_fn(|context| match waiter.as_ref().is_some_and(ClientEnd::has_come) {
-                        true => Poll::Ready(Err(io::ErrorKind::ConnectionAborted)),
-                        false => answered.as_mut().poll(context).map(Ok),
-                    })
-                    .await?
-                }
-                Err(refused) => refused.into_response(),
-            };
+            let mut response = poll_fn(|context| match waiter.as_ref().is_some_and(ClientEnd::has_come) {
+                true => Poll::Ready(Err(io::ErrorKind::ConnectionAborted)),
+                false => answered.as_mut().poll(context).map(Ok),
+            })
+            .await?;
             counts.answered(response.status());
             add_proxy_fields(&mut response);
             if is_last {

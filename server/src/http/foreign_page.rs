@@ -5,7 +5,7 @@
 //! Programs do not send the header fields that this checks. It does not help against DNS rebinding, where the
 //! owner of a page lets its host name resolve to this node's address; TLS with client certificates does.
 
-use axum::http::{HeaderMap, HeaderValue, Method, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use raftkv_protocol::ErrorCode;
 
 use super::error::HttpError;
@@ -22,7 +22,7 @@ pub(super) fn refuse_change(method: &Method, headers: &HeaderMap) -> Result<(), 
 pub(super) fn refuse(headers: &HeaderMap) -> Result<(), HttpError> {
     let refused = |message: String| Err(HttpError::from_code(ErrorCode::PermissionDenied, message));
     // Browsers send this field over TLS and to the local machine, otherwise only `Origin`.
-    if let Some(site) = headers.get("sec-fetch-site") {
+    if let Some(site) = headers.get(const { HeaderName::from_static("sec-fetch-site") }) {
         if site == "same-origin" || site == "none" {
             return Ok(());
         }
@@ -63,8 +63,6 @@ fn is_origin_of(origin: &[u8], host: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::HeaderName;
-
     use super::*;
 
     fn is_refused(method: &Method, fields: &[(&'static str, &'static str)]) -> bool {

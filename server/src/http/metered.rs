@@ -33,13 +33,22 @@ impl Meter {
         let Ok(response) = if request.method() == Method::GET {
             let request = request.map(drop);
             let read = || routes.call(request.clone().map(|()| Body::empty()));
-            held.add(read, |response| response.body().size_hint().lower() as usize)
-                .await
+            held.add(read, Meter::size).await
         } else if is_uncounted(&size) || size.lower() > self.request_bytes as u64 {
             routes.call(request.map(Body::new)).await
         } else {
-            Ok(self.call_with_body(&routes, request).await)
+            Ok(Box::pin(self.call_with_body(&routes, request)).await)
         };
+        self.until_sent(response, held)
+    }
+
+    /// The memory of an answer before it is sent.
+    pub(super) fn size(response: &Response) -> usize {
+        response.body().size_hint().lower() as usize
+    }
+
+    /// Counts an answer until the client has received it.
+    pub(super) fn until_sent(self, response: Response, mut held: Reservation) -> Response {
         if is_uncounted(&response.body().size_hint()) {
             return response;
         }
@@ -79,7 +88,7 @@ impl Meter {
     }
 }
 
-fn is_uncounted(size: &SizeHint) -> bool {
+pub(super) fn is_uncounted(size: &SizeHint) -> bool {
     size.upper().is_some_and(|bytes| bytes <= UNCOUNTED_BYTES as u64)
 }
 

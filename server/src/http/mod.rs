@@ -70,6 +70,7 @@ mod read_state;
 mod scrub;
 mod server;
 mod services;
+mod short_calls;
 mod sockets;
 mod tag;
 mod tls;

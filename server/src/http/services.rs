@@ -17,9 +17,10 @@ use super::api::Api;
 use super::authentication::{self, Challenge, Refusal};
 use super::calls::{Served, router};
 use super::metered::Meter;
-use crate::access::{Caller, Grants, Login, Users};
+use super::short_calls::ShortCall;
+use crate::access::{Caller, Login, Users};
 use crate::etcd;
-use crate::runtime::{MemoryBudget, Stop, Transfer, discard};
+use crate::runtime::{MemoryBudget, Stop, Transfer, boxed, discard};
 use crate::transport::is_tunnel;
 
 /// Maximum number of clients whose routers are kept. Building a router costs more than a request.
@@ -27,8 +28,8 @@ const KEPT_ROUTERS: usize = 256;
 
 pub(super) type Routes = TowerToHyperService<Router>;
 
-/// Routers by the names of the client and its token, each with the permissions that it enforces.
-type ByName = BTreeMap<(String, Option<String>), (Arc<Grants>, Routes)>;
+/// Routers by the names of the client and its token, each with the context that has their permissions.
+type ByName = BTreeMap<(String, Option<String>), (Arc<Api>, Routes)>;
 
 /// Answers the requests of connections.
 #[derive(Clone, Debug)]
@@ -74,19 +75,16 @@ impl Services {
         &self,
         credentials: &Caller,
         client: &Transfer,
-        mut request: Request<Incoming>,
+        request: Request<Incoming>,
     ) -> BoxFuture<'static, Response> {
         if self.served == Served::All && is_tunnel(&request) {
             return Box::pin(std::future::ready(tunnel::open(&self.api, credentials, request)));
         }
         match etcd::Route::of(&request).filter(|route| self.served == Served::All || route.is_probe()) {
-            Some(route) => {
-                request.extensions_mut().insert(client.clone());
-                route.answer(&self.etcd, credentials, request)
-            }
+            Some(route) => route.answer(&self.etcd, (credentials, client), request),
             None => {
                 match authentication::log_in_at_once(credentials, request.uri().path(), request.headers()) {
-                    Some(login) => Box::pin(self.call_router(credentials, Ok(login), client, request)),
+                    Some(login) => self.call_as(login, client, request),
                     None => {
                         let (services, credentials, client) =
                             (self.clone(), credentials.clone(), client.clone());
@@ -109,6 +107,31 @@ impl Services {
         &self.api.node_handle.state().users
     }
 
+    fn call_as(
+        &self,
+        login: Login,
+        client: &Transfer,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'static, Response> {
+        let Some(short) = ShortCall::of(&request).filter(|_| self.served == Served::All) else {
+            let credentials = login.caller().clone();
+            return boxed(|| self.call_router(&credentials, Ok(login), client, request));
+        };
+        let challenge = Challenge::new(login.caller(), request.headers());
+        let api = self.with_rights(&login, |api, _| api.clone());
+        short.answer(api, self.meter(client), request, move |response| {
+            authentication::complete(response, login, challenge)
+        })
+    }
+
+    fn meter(&self, client: &Transfer) -> Meter {
+        Meter {
+            memory: self.memory.clone(),
+            client: client.clone(),
+            request_bytes: self.api.limits.request_bytes,
+        }
+    }
+
     fn call_router(
         &self,
         credentials: &Caller,
@@ -122,12 +145,8 @@ impl Services {
                 if [authentication::WHOAMI, super::backup::PATH].contains(&request.uri().path()) {
                     request.extensions_mut().insert(login.clone());
                 }
-                let meter = Meter {
-                    memory: self.memory.clone(),
-                    client: client.clone(),
-                    request_bytes: self.api.limits.request_bytes,
-                };
-                Ok((meter, self.routes(&login), request, login))
+                let routes = self.with_rights(&login, |_, routes| routes.clone());
+                Ok((self.meter(client), routes, request, login))
             }
             Err(reason) => Err((reason, self.api.limits.request_bytes, Box::new(request))),
         };
@@ -148,9 +167,10 @@ impl Services {
         }
     }
 
-    fn routes(&self, login: &Login) -> Routes {
+    /// Passes the context and the router that enforce the rights of a client to `select`.
+    fn with_rights<T>(&self, login: &Login, select: impl FnOnce(&Arc<Api>, &Routes) -> T) -> T {
         let Some(grants) = login.grants() else {
-            return self.unrestricted.clone();
+            return select(&self.api, &self.unrestricted);
         };
         let name = (
             login.name().unwrap_or_default().to_owned(),
@@ -158,16 +178,17 @@ impl Services {
         );
         let mut kept = self.restricted.lock().unwrap_or_else(PoisonError::into_inner);
         match kept.get(&name) {
-            Some((enforced, routes)) if enforced == grants => return routes.clone(),
+            Some((api, routes)) if api.grants.as_ref() == Some(grants) => return select(api, routes),
             None if kept.len() >= KEPT_ROUTERS => kept.clear(),
             Some(_) | None => {}
         }
-        let api = Api {
+        let api = Arc::new(Api {
             grants: Some(Arc::clone(grants)),
             ..Api::clone(&self.api)
-        };
-        let routes = TowerToHyperService::new(router(Arc::new(api), self.served));
-        kept.insert(name, (Arc::clone(grants), routes.clone()));
-        routes
+        });
+        let routes = TowerToHyperService::new(router(api.clone(), self.served));
+        let selected = select(&api, &routes);
+        kept.insert(name, (api, routes));
+        selected
     }
 }

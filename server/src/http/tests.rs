@@ -431,7 +431,7 @@ fn a_write_whose_answer_is_lost_is_unknown() {
     let node = node_thread(async move {
         let mut taken = Vec::new();
         calls.take(&mut taken).await;
-        taken[0].take();
+        calls.note_taken(1);
     });
     let listener = StdListener::bind("127.0.0.1:0").expect("loopback");
     let address = listener.local_addr().expect("bound");

@@ -12,7 +12,7 @@
 //!
 //! **A new protocol** is a folder beside `http/` and `native/`. Like `http/` it translates its calls into the
 //! requests of `raftkv_protocol`, and passes them to [`NodeHandle::call`] and [`NodeHandle::watch`]. Its tasks
-//! run on the HTTP thread, because [`ReplyBatch`] returns all answers to one thread.
+//! run on the HTTP threads, because [`ReplyBatch`] returns all answers to one runtime.
 //!
 //! # Files
 //! ```text
@@ -25,6 +25,7 @@
 //! client_outbox.rs   answers to a native connection; clients.rs has the open connections
 //! watch_registry.rs  watches of native connections
 //! memory.rs          budget for requests and responses in flight
+//! futures.rs         cheaper boxes, timers and signals for the path of each request
 //! stop.rs            signal and pending work of a graceful stop
 //! log_event.rs       log lines about events of the node
 //! ```
@@ -32,6 +33,7 @@
 mod bodies;
 mod client_outbox;
 mod clients;
+mod futures;
 mod inbox;
 mod log_event;
 mod memory;
@@ -49,6 +51,7 @@ mod watch_set;
 pub(crate) use bodies::discard;
 pub(crate) use client_outbox::ClientOutbox;
 pub(crate) use clients::Clients;
+pub(crate) use futures::{boxed, when_woken, within};
 pub(crate) use inbox::{Asked, Inbox};
 pub(crate) use log_event::LogEventWriter;
 pub(crate) use memory::{

@@ -1,7 +1,7 @@
 //! Access to the node from other threads: a bounded queue of requests, each with a channel for its answer.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -28,36 +28,22 @@ pub(crate) struct Call {
     /// Time limit for the answer.
     pub(crate) timeout: Duration,
     pub(crate) answer: CallAnswer,
-    is_taken: Arc<AtomicBool>,
 }
 
 impl Call {
-    /// Creates a call, and a flag that shows later whether the node has taken it.
-    pub(super) fn new(
-        request: impl Into<Admitted>,
-        timeout: Duration,
-        answer: CallAnswer,
-    ) -> (Call, Arc<AtomicBool>) {
-        let is_taken = Arc::<AtomicBool>::default();
+    pub(super) fn new(request: impl Into<Admitted>, timeout: Duration, answer: CallAnswer) -> Call {
         let Admitted {
             request,
             check,
             guard,
         } = request.into();
-        let call = Call {
+        Call {
             request,
             check,
             guard,
             timeout,
             answer,
-            is_taken: is_taken.clone(),
-        };
-        (call, is_taken)
-    }
-
-    /// Marks the call as taken: if the answer never arrives, the outcome of the request is unknown.
-    pub(crate) fn take(&self) {
-        self.is_taken.store(true, Ordering::Release);
+        }
     }
 }
 
@@ -169,16 +155,18 @@ impl NodeHandle {
         self.calls.wake_the_node().await;
     }
 
-    /// Sends a request and waits for the answer. The node itself enforces the timeout.
+    /// Sends a request at once, and returns the future of the answer. The node itself enforces the timeout.
+    ///
+    /// The future of an `async fn` would keep room for the request at each level of the callers.
     ///
     /// # Errors
     /// `Overloaded` when the queue is full, `NotServing` when the node stops before it has taken the request,
     /// `OutcomeUnknown` when it stops afterwards.
-    pub(crate) async fn call(
+    pub(crate) fn call(
         &self,
         request: impl Into<Admitted>,
         timeout: Duration,
-    ) -> Result<Response, Failure> {
+    ) -> impl Future<Output = Result<Response, Failure>> {
         let (answer, answered) = oneshot::channel();
         let request = request.into();
         let is_write = match request.last_request() {
@@ -187,25 +175,19 @@ impl NodeHandle {
             Request::Member(_) | Request::RaiseClusterVersion | Request::Scrub(ScrubCommand::Start) => true,
             _ => false,
         };
-        let (call, is_taken) = Call::new(request, timeout, CallAnswer::Call(answer));
-        self.send(call)?;
-        answered.await.map_err(|_| {
-            if is_write && is_taken.load(Ordering::Acquire) {
-                lost()
-            } else {
-                stopping()
-            }
-        })
-    }
-
-    fn send(&self, call: Call) -> Result<(), Failure> {
-        self.calls.put(call).map_err(|error| match error {
-            PutError::Full => Failure::new(
-                ErrorCode::Overloaded,
-                "too many requests are waiting at this node; the request was not processed, try again later",
-            ),
-            PutError::Closed => stopping(),
-        })
+        let put = self
+            .calls
+            .put(Call::new(request, timeout, CallAnswer::Call(answer)));
+        async move {
+            let number = put.map_err(refusal)?;
+            answered.await.map_err(|_| {
+                if is_write && self.calls.was_taken(number) {
+                    lost()
+                } else {
+                    stopping()
+                }
+            })
+        }
     }
 
     /// Requests the node's statistics for metrics.
@@ -270,8 +252,8 @@ impl NodeHandle {
             sink,
             watch_sender,
         };
-        let (call, _) = Call::new(Request::Watch(request), timeout, CallAnswer::Watch(watcher));
-        self.send(call)?;
+        let call = Call::new(Request::Watch(request), timeout, CallAnswer::Watch(watcher));
+        self.calls.put(call).map_err(refusal)?;
         Ok(received)
     }
 
@@ -297,6 +279,16 @@ pub(crate) struct TimedHandle<'a>(&'a NodeHandle, Duration);
 impl NodeAccess for TimedHandle<'_> {
     async fn call(&self, request: Admitted) -> Result<Response, Failure> {
         self.0.call(request, self.1).await
+    }
+}
+
+fn refusal(error: PutError) -> Failure {
+    match error {
+        PutError::Full => Failure::new(
+            ErrorCode::Overloaded,
+            "too many requests are waiting at this node; the request was not processed, try again later",
+        ),
+        PutError::Closed => stopping(),
     }
 }
 
@@ -348,7 +340,7 @@ mod tests {
         block_on(async {
             let (node_handle, _taken) = node_handle();
             for _ in 0..MAX_WAITING {
-                let (call, _) = Call::new(Request::Status, TIMEOUT, CallAnswer::Call(oneshot::channel().0));
+                let call = Call::new(Request::Status, TIMEOUT, CallAnswer::Call(oneshot::channel().0));
                 node_handle.calls.put(call).expect("there is room");
             }
             let failure = node_handle
@@ -374,7 +366,10 @@ mod tests {
                 drop(take_one(&mut taken).await)
             });
             assert_eq!(untaken.expect_err("dropped").code, ErrorCode::NotServing);
-            let take = async { take_one(&mut taken).await.take() };
+            let take = async {
+                let _call = take_one(&mut taken).await;
+                taken.note_taken(2);
+            };
             let (lost, ()) = tokio::join!(node_handle.call(write(), TIMEOUT), take);
             assert_eq!(lost.expect_err("dropped").code, ErrorCode::OutcomeUnknown);
         });

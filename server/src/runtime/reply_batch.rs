@@ -1,8 +1,8 @@
 //! Returns answers to callers on another thread in batches.
 //!
 //! Waking a task of another thread takes a system call. So the event loop wakes a single task there for all
-//! answers of its batch. That task passes them to the callers, which wait on its own thread, and waking those
-//! needs no system call.
+//! answers of its batch. That task passes them to the callers, which wait in its own runtime. Waking those
+//! needs no system call, except for idle threads of a pool that take over some of them.
 
 use raftkv_protocol::Response;
 use tokio::sync::{mpsc, oneshot};

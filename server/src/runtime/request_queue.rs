@@ -8,6 +8,7 @@
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Notify;
 
 use super::inbox::{Asked, Inbox};
@@ -46,6 +47,9 @@ struct Queue {
 #[derive(Debug, Default)]
 struct Waiting {
     calls: Vec<Call>,
+    /// Number of all calls so far, and of those that have reached the inbox.
+    put: u64,
+    taken: u64,
     is_closed: bool,
 }
 
@@ -83,8 +87,8 @@ pub(super) fn request_queue() -> (RequestQueue, Calls) {
 }
 
 impl RequestQueue {
-    /// Queues a request. The node thread sees it after the next run of [`RequestQueue::wake_the_node`].
-    pub(super) fn put(&self, call: Call) -> Result<(), PutError> {
+    /// Queues a request, and returns its number. The node thread sees it after the next run of [`RequestQueue::wake_the_node`].
+    pub(super) fn put(&self, call: Call) -> Result<u64, PutError> {
         let mut waiting = self.queue.waiting();
         if waiting.is_closed {
             return Err(PutError::Closed);
@@ -93,14 +97,20 @@ impl RequestQueue {
             return Err(PutError::Full);
         }
         waiting.calls.push(call);
-        let count = waiting.calls.len();
+        waiting.put += 1;
+        let (count, number) = (waiting.calls.len(), waiting.put);
         drop(waiting);
         match count {
             1 => self.queue.waker.notify_one(),
             ENOUGH => self.queue.node.notify_one(),
             _ => {}
         }
-        Ok(())
+        Ok(number)
+    }
+
+    /// Returns whether the node has taken a request. If that gets no answer, its outcome is unknown.
+    pub(super) fn was_taken(&self, number: u64) -> bool {
+        number <= self.queue.waiting().taken
     }
 
     /// Does the node still accept requests?
@@ -111,9 +121,14 @@ impl RequestQueue {
     /// Wakes the node thread when requests are queued. Runs as a task of the callers' thread, as long as that
     /// exists.
     pub(super) async fn wake_the_node(self) {
+        let is_pool = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
         loop {
             // One wakeup for each request instead costs a tenth of the HTTP throughput with 256 connections.
             self.queue.waker.notified().await;
+            if is_pool {
+                // A thread of a pool runs the task that it has woken last before all others.
+                tokio::task::yield_now().await;
+            }
             self.queue.node.notify_one();
         }
     }
@@ -128,6 +143,11 @@ impl Calls {
         }
     }
 
+    /// Notes that the next `count` requests reach the node.
+    pub(crate) fn note_taken(&self, count: usize) {
+        self.queue.waiting().taken += count as u64;
+    }
+
     /// Moves all queued requests into the inbox, until that is closed.
     pub(crate) async fn pass_to(mut self, inbox: Rc<Inbox>) {
         let mut taken = Vec::new();
@@ -137,8 +157,8 @@ impl Calls {
                 // The requests are dropped untaken, so their callers learn that nothing happened.
                 return;
             }
+            self.note_taken(taken.len());
             for call in taken.drain(..) {
-                call.take();
                 let asked = Asked {
                     request: Admitted {
                         request: call.request,
@@ -182,11 +202,11 @@ mod tests {
 
     fn call() -> Call {
         let (answer, _) = tokio::sync::oneshot::channel();
-        Call::new(Request::Status, Duration::from_secs(1), CallAnswer::Call(answer)).0
+        Call::new(Request::Status, Duration::from_secs(1), CallAnswer::Call(answer))
     }
 
     fn put(requests: &RequestQueue, calls: usize) {
-        (0..calls).for_each(|_| requests.put(call()).expect("there is room"));
+        (0..calls).for_each(|_| assert!(requests.put(call()).is_ok()));
     }
 
     fn block_on<F: Future>(future: F) -> F::Output {

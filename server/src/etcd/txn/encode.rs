@@ -79,17 +79,29 @@ impl Encoder {
     }
 
     pub(super) fn txn(&mut self, txn: &TxnRequest) -> Result<Bytes> {
-        let (then, otherwise) = (self.owned_parts(&txn.success)?, self.owned_parts(&txn.failure)?);
-        let txn = Txn {
+        let parts = self.parts(txn)?;
+        Ok(self.translate(txn, &parts)?.encode())
+    }
+
+    /// Creates the bytes that the translation borrows, for each of the two branches.
+    pub(super) fn parts(&mut self, txn: &TxnRequest) -> Result<[Vec<Bytes>; 2]> {
+        Ok([self.owned_parts(&txn.success)?, self.owned_parts(&txn.failure)?])
+    }
+
+    pub(super) fn translate<'a>(
+        &self,
+        txn: &'a TxnRequest,
+        [then, otherwise]: &'a [Vec<Bytes>; 2],
+    ) -> Result<Txn<'a>> {
+        Ok(Txn {
             compare: txn
                 .compare
                 .iter()
                 .filter_map(|condition| compare(condition, self.dialect).transpose())
                 .collect::<Result<_>>()?,
-            then: self.ops(&txn.success, &then)?,
-            otherwise: self.ops(&txn.failure, &otherwise)?,
-        };
-        Ok(txn.encode())
+            then: self.ops(&txn.success, then)?,
+            otherwise: self.ops(&txn.failure, otherwise)?,
+        })
     }
 
     /// Creates the bytes that each operation borrows: a nested transaction, or the end of a deleted range.

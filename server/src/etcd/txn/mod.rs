@@ -101,8 +101,9 @@ async fn write(session: &Session, request: &TxnRequest) -> Result<TxnResponse> {
     };
     let mut responses = Responses::new(session, dialect);
     let compacted = responses.read_past(request).await?;
-    let encoded = Encoder::new(dialect).compacted_up_to(compacted).txn(request)?;
-    let txn = Txn::decode(&encoded).expect("it was just encoded");
+    let mut encoder = Encoder::new(dialect).compacted_up_to(compacted);
+    let parts = encoder.parts(request)?;
+    let txn = encoder.translate(request, &parts)?;
     let command = match dialect {
         Dialect::Native => Command::Txn(txn),
         Dialect::Etcd => Command::EtcdTxn(txn),

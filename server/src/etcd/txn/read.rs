@@ -98,7 +98,7 @@ impl Attempt<'_> {
         if read.revision <= 0 && read.range_end.is_empty() {
             // The latest record is much cheaper to read, and has rarely changed since.
             let before = self.held.bytes();
-            let latest = range_within(self.session, at(0), &mut self.held).await?;
+            let latest = range_within(self.session, &at(0), &mut self.held).await?;
             let changed = latest.kvs.first().map(|kv| kv.mod_revision);
             if changed.unwrap_or(records::revision_of(latest.header.as_ref())) <= now {
                 return Ok(latest);
@@ -107,7 +107,7 @@ impl Attempt<'_> {
         }
         self.is_past_read = read.revision > 0;
         let revision = if self.is_past_read { read.revision } else { now };
-        let response = range_within(self.session, at(revision), &mut self.held).await?;
+        let response = range_within(self.session, &at(revision), &mut self.held).await?;
         self.is_past_read = false;
         Ok(response)
     }

@@ -79,7 +79,7 @@ impl<'r> Responses<'r> {
             serializable: true,
             ..read.clone()
         };
-        range_within(self.session, read, &mut self.held).await
+        range_within(self.session, &read, &mut self.held).await
     }
 
     /// Translates the result of the whole transaction.
