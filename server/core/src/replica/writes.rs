@@ -1,6 +1,7 @@
 //! Pending writes: first they wait until they are proposed, and then until their log entry is applied.
 
 mod proposals;
+mod renewals;
 mod surveys;
 
 use std::collections::VecDeque;
@@ -18,6 +19,7 @@ use super::outbox::Outbox;
 use super::throttle::{FlushRate, Throttle};
 use super::{Hop, Token};
 use crate::store::Outcome;
+use renewals::Renewals;
 use surveys::Surveys;
 
 /// Time after which an attempt to reach the leader is repeated, unless a leader becomes known before that.
@@ -59,6 +61,7 @@ pub(super) struct Writes {
     slowed: VecDeque<WaitingWrite>,
     /// Time of the next attempt to propose delayed writes.
     admission_at: Time,
+    renewals: Renewals,
     surveys: Surveys,
     throttle: Throttle,
     /// Writes that wait for a leader.
@@ -96,6 +99,7 @@ impl Writes {
             fresh: Vec::new(),
             slowed: VecDeque::new(),
             admission_at: Time(0),
+            renewals: Renewals::default(),
             surveys: Surveys::default(),
             throttle: Throttle::default(),
             parked: Vec::new(),
@@ -138,7 +142,7 @@ impl Writes {
             next = next.min(self.next_retry());
         }
         if core.raft.role() == RoleName::Leader {
-            next = next.min(self.next_admission());
+            next = next.min(self.next_admission()).min(self.renewals.next_deadline());
         }
         next
     }
@@ -214,6 +218,7 @@ impl Writes {
         fresh
             .chain(slowed)
             .chain(parked)
+            .chain(self.renewals.take())
             .map(|write| write.token)
             .chain(self.surveys.take_tokens())
             .collect()
@@ -321,6 +326,7 @@ impl Writes {
             return forwarded;
         }
         self.no_longer_slowed();
+        self.fresh.splice(..0, self.renewals.take());
         if self.fresh.is_empty() && (self.parked.is_empty() || core.raft.leader().is_none()) {
             return forwarded;
         }
@@ -352,6 +358,7 @@ impl Writes {
     /// Proposes as many writes as the flush rate allows, and refuses puts for which there is no disk space.
     fn admit(&mut self, core: &mut Core, now: Time, flush: Option<FlushRate>, out: &mut Outbox) {
         let mut batch = self.take_batch(now);
+        self.renewals.gather(core, now, &mut batch);
         let version = core.members.version();
         for write in batch.extract_if(.., |write| write.command.cluster_version() > version) {
             out.finish(write.token, core.version_too_low(&write.command));

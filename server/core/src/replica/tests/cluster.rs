@@ -83,6 +83,8 @@ pub(super) struct Cluster {
     pub(super) scrubs: Vec<(usize, Bytes)>,
     /// Number of snapshot parts that were read.
     pub(super) parts: usize,
+    /// Number of log writes of each machine.
+    pub(super) syncs: BTreeMap<usize, usize>,
     next_token: u64,
 }
 
@@ -123,6 +125,7 @@ impl Cluster {
             unreported: Vec::new(),
             scrubs: Vec::new(),
             parts: 0,
+            syncs: BTreeMap::new(),
             next_token: 1,
         }
     }
@@ -496,6 +499,7 @@ impl Cluster {
                         .any(|old| *old == machine || address(old + 1) == to) => {}
             Effect::Send { to, message } => self.send(machine, &to, message),
             Effect::Write(write) => {
+                *self.syncs.entry(machine).or_default() += 1;
                 if self.machines[machine].stalled {
                     self.machines[machine].unwritten.push(write);
                     return;

@@ -18,6 +18,7 @@ mod planted;
 mod ranges;
 mod reads;
 mod relief;
+mod renewals;
 mod reservations;
 mod scrub;
 mod snapshots;

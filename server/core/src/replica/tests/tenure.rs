@@ -52,7 +52,7 @@ fn number(response: &Response) -> i64 {
     }
 }
 
-fn granted(response: &Response) -> LeaseId {
+pub(super) fn granted(response: &Response) -> LeaseId {
     match response.outcome {
         Ok(Answer::LeaseGranted { id, .. }) => id,
         _ => panic!("{response:?}"),
@@ -66,7 +66,7 @@ pub(super) fn opened(response: &Response) -> SessionId {
     }
 }
 
-fn lease(cluster: &mut Cluster, machine: usize, id: LeaseId) -> Option<LeaseState> {
+pub(super) fn lease(cluster: &mut Cluster, machine: usize, id: LeaseId) -> Option<LeaseState> {
     let answer = cluster.call(machine, Request::Lease(LeaseQuery::One(id)));
     match answer.outcome {
         Ok(Answer::Lease(state)) => state,
