@@ -3,6 +3,7 @@
 //! ```text
 //! ledger/           expected records of all keys
 //! every_interface/  the same operations over all interfaces
+//! outages.rs        time without writes after a fault
 //! workload/         random load with a recorded history
 //! ```
 //!
@@ -10,6 +11,7 @@
 
 pub mod every_interface;
 pub mod ledger;
+pub mod outages;
 pub mod workload;
 
 pub use raftkv_harness as harness;

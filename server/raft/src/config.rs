@@ -6,12 +6,16 @@ use thiserror::Error;
 
 use crate::LeaderLeases;
 
+/// Range of election time-outs that makes split votes rare: many times a round trip with a sync.
+const AMPLE_SPREAD: Duration = Duration::from_millis(300);
+
 /// Settings of one Raft group on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// Interval between a leader's heartbeats. Must be equal on all members.
     pub heartbeat_interval: Duration,
-    /// Minimum election time-out T; each one is drawn from [T, 2T) (R7). Must be equal on all members.
+    /// Minimum election time-out T; each one is drawn from [T, 1.5 T), or from up to [T, 2T) if T is short
+    /// (R7). Must be equal on all members.
     pub election_timeout: Duration,
     /// Lower limit for the election time-out of every voter. Leases are computed from it, so that they are
     /// safe even if the time-outs are not equal.
@@ -68,6 +72,11 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Upper limit of the random part of an election time-out. All of it may be time without a leader.
+    pub(crate) fn election_spread(&self) -> Duration {
+        AMPLE_SPREAD.clamp(self.election_timeout / 2, self.election_timeout)
+    }
+
     /// Checks that every setting is usable and that they fit together.
     ///
     /// # Errors

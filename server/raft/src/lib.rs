@@ -18,9 +18,9 @@
 //! (check-quorum, thesis 6.2). These three are one feature and always on: each alone lets a partly connected
 //! node lead, or depose leaders, forever. Delays are no reason for an election: a node counts neither the
 //! time in which it did not run ([`Raft::overslept`]) nor the time that its disk takes for its vote, and the
-//! time-out grows where live nodes were late. A voter votes once in a term, for a log at least as up-to-date
-//! as its own (paper §5.4.1). If the connection to the leader's process is reset, a follower requests
-//! pre-votes early.
+//! time-out grows where live nodes are often late. A voter votes once in a term, for a log at least as
+//! up-to-date as its own (paper §5.4.1). A follower requests pre-votes early if the connection to the leader's
+//! process is reset, and after its own restart.
 //!
 //! **Replication.** The new leader appends a no-op, and finds the last entry that it shares with each
 //! follower, by whole terms rather than single entries (end of paper §5.3). Then it pipelines appends within
@@ -131,7 +131,7 @@
 //! step.rs           received messages: the term check, and the dispatch to the role
 //! shared.rs         state that every role needs: term, vote, log, timers
 //! voting.rs         answers to vote requests
-//! patience.rs       election time-out, longer where live nodes were late
+//! patience.rs       election time-out, longer where live nodes are often late
 //! log/              terms, in-memory tail and durability of the log
 //! outbox.rs         messages that wait for a durable write
 //! apply.rs          committed entries for the state machine

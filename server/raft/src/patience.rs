@@ -1,21 +1,31 @@
-//! The election time-out, which is longer where live nodes were late.
+//! The election time-out, which is longer where live nodes are often late.
 //!
 //! On a busy machine heartbeats are late, and an election costs more than the delay. So each node remembers
-//! the longest silence that ended with a message, and waits for a multiple of it. The remembered value
-//! decays, so that a machine which is quiet again soon detects a dead leader as fast as before.
+//! the recent silences that ended with a message, and waits for a multiple of a length that recurs. The
+//! remembered value decays, so that a machine which is quiet again soon detects a dead leader as fast as before.
+//!
+//! An outage must not delay the election after the next one. Therefore a silence does not count if it is
+//! isolated, if it is longer than any unextended time-out, or if the other process has ended.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::{NodeId, Time};
 
-/// Ratio of the time-out to the longest silence of a live node.
+/// Ratio of the time-out to the recurring silence.
 const TIMES_THE_SILENCE: u32 = 3;
 
 /// Upper limit of the time-out, as a multiple of the configured one.
-pub(crate) const MOST_TIMEOUTS: u32 = 4;
+const MOST_TIMEOUTS: u32 = 4;
 
-/// Half-life of the remembered silence.
-const HALF_LIFE: Duration = Duration::from_secs(60);
+/// Number of configured time-outs from which a silence is an outage, not a delay.
+const OUTAGE_TIMEOUTS: u32 = 2;
+
+/// Number of silences that must reach a length within [`MEMORY`].
+const RECURRENCES: usize = 3;
+
+/// Time for which a silence counts, and half-life of the recurring length.
+const MEMORY: Duration = Duration::from_secs(30);
 
 /// A node that has led, and the time of its last message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,10 +34,14 @@ struct Contact {
     at: Time,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Patience {
-    /// Longest silence of a live node, as of `noted`.
-    longest: Duration,
+    /// The configured time-out.
+    least: Duration,
+    /// End and length of the recent delays, oldest first. They do not overlap, which limits their number.
+    delays: VecDeque<(Time, Duration)>,
+    /// Length that several silences have reached, as of `noted`.
+    recurring: Duration,
     noted: Time,
     leader: Option<Contact>,
     /// The leader before the present one: a message from it shows that the election was unnecessary.
@@ -35,23 +49,46 @@ pub(crate) struct Patience {
 }
 
 impl Patience {
-    /// Election time-out at `now`, where `least` is the configured one.
-    pub(crate) fn timeout(&self, least: Duration, now: Time) -> Duration {
-        (self.longest_at(now) * TIMES_THE_SILENCE).clamp(least, least * MOST_TIMEOUTS)
+    pub(crate) fn new(least: Duration) -> Patience {
+        Patience {
+            least,
+            delays: VecDeque::new(),
+            recurring: Duration::ZERO,
+            noted: Time(0),
+            leader: None,
+            former: None,
+        }
     }
 
-    fn longest_at(&self, now: Time) -> Duration {
-        let halves = now.since(self.noted).as_micros() / HALF_LIFE.as_micros();
+    /// Election time-out at `now`.
+    pub(crate) fn timeout(&self, now: Time) -> Duration {
+        (self.recurring_at(now) * TIMES_THE_SILENCE).clamp(self.least, self.least * MOST_TIMEOUTS)
+    }
+
+    fn recurring_at(&self, now: Time) -> Duration {
+        let halves = now.since(self.noted).as_micros() / MEMORY.as_micros();
         u32::try_from(halves)
             .ok()
             .and_then(|halves| 1_u32.checked_shl(halves))
-            .map_or(Duration::ZERO, |part| self.longest / part)
+            .map_or(Duration::ZERO, |part| self.recurring / part)
     }
 
     /// Notes that a live node was silent for this time.
     pub(crate) fn silence_ended(&mut self, silence: Duration, now: Time) {
-        if silence > self.longest_at(now) {
-            self.longest = silence;
+        let is_delay = silence * TIMES_THE_SILENCE > self.least && silence < self.least * OUTAGE_TIMEOUTS;
+        // A leader observes one interruption as a silence of each follower.
+        let overlaps = |(end, _): &(Time, Duration)| now.since(*end) < silence / 2;
+        if !is_delay || self.delays.back().is_some_and(overlaps) {
+            return;
+        }
+        self.delays.retain(|(end, _)| now.since(*end) < MEMORY);
+        self.delays.push_back((now, silence));
+        let mut lengths: Vec<Duration> = self.delays.iter().map(|(_, length)| *length).collect();
+        lengths.sort_unstable();
+        if let Some(&recurring) = lengths.iter().nth_back(RECURRENCES - 1)
+            && recurring >= self.recurring_at(now)
+        {
+            self.recurring = recurring;
             self.noted = now;
         }
     }
@@ -65,12 +102,19 @@ impl Patience {
         }
     }
 
-    /// Notes that a leader of an earlier term is still alive: the time-out was too short.
+    /// Notes that a leader of an earlier term is still alive: the time-out may have been too short.
     pub(crate) fn heard_former_leader(&mut self, node: NodeId, now: Time) {
         let is_it = |contact: &mut Contact| contact.node == node;
         let contact = self.leader.take_if(is_it).or_else(|| self.former.take_if(is_it));
         if let Some(contact) = contact {
             self.silence_ended(now.since(contact.at), now);
+        }
+    }
+
+    /// Ignores the present silence of a node whose process has ended.
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        for contact in [&mut self.leader, &mut self.former] {
+            contact.take_if(|contact| contact.node == node);
         }
     }
 
@@ -93,41 +137,71 @@ mod tests {
     }
 
     fn timeout_ms(patience: &Patience, millis: u64) -> u128 {
-        patience.timeout(LEAST, at(millis)).as_millis()
+        patience.timeout(at(millis)).as_millis()
+    }
+
+    /// The state after messages of the leader 1 at these times.
+    fn after_messages(millis: &[u64]) -> Patience {
+        let mut patience = Patience::new(LEAST);
+        for millis in millis {
+            patience.heard_leader(NodeId(1), at(*millis));
+        }
+        patience
     }
 
     #[test]
-    fn timeout_follows_the_longest_silence_of_a_live_leader_within_bounds_and_comes_back() {
-        let mut patience = Patience::default();
-        patience.heard_leader(NodeId(1), at(0));
-        patience.heard_leader(NodeId(1), at(50));
-        assert_eq!(timeout_ms(&patience, 50), 300);
-        patience.heard_leader(NodeId(1), at(250));
-        assert_eq!(timeout_ms(&patience, 250), 600);
-        patience.heard_leader(NodeId(1), at(5_000));
-        assert_eq!(timeout_ms(&patience, 5_000), 1_200);
-        assert_eq!(timeout_ms(&patience, 5_000 + 5 * 60_000), 445);
-        assert_eq!(timeout_ms(&patience, 3_600_000), 300);
+    fn timeout_follows_the_third_longest_silence_within_bounds_and_comes_back() {
+        assert_eq!(timeout_ms(&after_messages(&[0, 50, 550, 1_050]), 1_050), 300);
+        assert_eq!(timeout_ms(&after_messages(&[0, 500, 700, 1_200]), 1_200), 600);
+        let patience = after_messages(&[0, 500, 1_000, 1_500]);
+        assert_eq!(timeout_ms(&patience, 1_500), 1_200);
+        assert_eq!(timeout_ms(&patience, 31_500), 750);
+        assert_eq!(timeout_ms(&patience, 91_500), 300);
+    }
+
+    #[test]
+    fn outages_and_rare_delays_do_not_count() {
+        assert_eq!(timeout_ms(&after_messages(&[0, 600, 2_000, 9_000]), 9_000), 300);
+        let mut patience = Patience::new(LEAST);
+        for millis in [1_000, 16_000, 31_000, 46_000] {
+            patience.silence_ended(Duration::from_millis(500), at(millis));
+        }
+        assert_eq!(timeout_ms(&patience, 46_000), 300);
+    }
+
+    #[test]
+    fn simultaneous_silences_count_once() {
+        let mut patience = Patience::new(LEAST);
+        for millis in 1_000..1_004 {
+            patience.silence_ended(Duration::from_millis(500), at(millis));
+        }
+        assert_eq!(timeout_ms(&patience, 1_004), 300);
     }
 
     #[test]
     fn a_leader_that_is_dead_teaches_no_patience_and_one_that_was_only_late_does() {
-        let mut patience = Patience::default();
-        patience.heard_leader(NodeId(1), at(0));
-        patience.heard_leader(NodeId(2), at(400));
-        assert_eq!(timeout_ms(&patience, 400), 300, "a new leader after a silence");
-        patience.heard_former_leader(NodeId(1), at(250));
-        assert_eq!(timeout_ms(&patience, 400), 750, "and the old one lives");
-        patience.heard_former_leader(NodeId(1), at(390));
-        assert_eq!(timeout_ms(&patience, 400), 750, "which counts once");
+        let mut patience = after_messages(&[0, 500, 1_000]);
+        patience.heard_leader(NodeId(2), at(1_340));
+        assert_eq!(timeout_ms(&patience, 1_340), 300, "a new leader after a silence");
+        patience.heard_former_leader(NodeId(1), at(1_350));
+        assert_eq!(timeout_ms(&patience, 1_350), 1_050, "and the old one lives");
+        patience.heard_former_leader(NodeId(1), at(1_590));
+        assert_eq!(timeout_ms(&patience, 1_590), 1_050, "which counts once");
+    }
+
+    #[test]
+    fn a_restart_of_the_leader_is_no_delay() {
+        let mut patience = after_messages(&[0, 500, 1_000]);
+        patience.forget(NodeId(1));
+        patience.heard_leader(NodeId(1), at(1_500));
+        assert_eq!(timeout_ms(&patience, 1_500), 300);
     }
 
     #[test]
     fn time_in_which_this_node_did_not_run_is_nobodys_silence() {
-        let mut patience = Patience::default();
-        patience.heard_leader(NodeId(1), at(0));
-        patience.overslept(Duration::from_millis(900));
-        patience.heard_leader(NodeId(1), at(950));
-        assert_eq!(timeout_ms(&patience, 950), 300);
+        let mut patience = after_messages(&[0, 500, 1_000]);
+        patience.overslept(Duration::from_millis(450));
+        patience.heard_leader(NodeId(1), at(1_500));
+        assert_eq!(timeout_ms(&patience, 1_500), 300);
     }
 }

@@ -246,6 +246,7 @@ impl Raft {
     /// Notes that the connection to `peer`'s process was reset: the process may be dead, and unacknowledged
     /// appends are lost.
     pub fn peer_reset(&mut self, now: Time, peer: NodeId) {
+        self.shared.patience.forget(peer);
         match &mut self.role {
             Role::Follower(follower) if follower.leader() == Some(peer) => {
                 follower.leader_reset(&mut self.shared, now);
@@ -263,6 +264,28 @@ impl Raft {
         if has_nobody_led && matches!(self.role, Role::Follower(_) | Role::PreCandidate(_)) {
             self.shared.election_deadline = now;
         }
+    }
+
+    /// Notes that another member is running. A node that has neither voted nor heard a leader since its restart
+    /// then campaigns early, because the whole cluster may have restarted. The campaign starts with a pre-vote,
+    /// so it disturbs no leader.
+    pub fn member_appeared(&mut self, now: Time) {
+        let shared = &mut self.shared;
+        if !shared.is_starting || shared.log.last().index == Index::FIRST {
+            return;
+        }
+        let heartbeat = shared.config.heartbeat_interval;
+        // A live leader is heard within two heartbeats. With leases, voters refuse for some time after their
+        // start (R71).
+        let mut delay = heartbeat * 2;
+        if shared.config.leader_leases.are_on() {
+            delay += shared.config.least_election_timeout;
+        }
+        // All nodes see each other at about the same time. They take turns, so that their votes do not split.
+        for _ in shared.configuration().voters.range(..shared.id) {
+            delay += heartbeat;
+        }
+        shared.election_deadline = shared.election_deadline.min(now.after(delay));
     }
 
     /// Returns everything that must happen next. Call it until the result is empty, after any other call.

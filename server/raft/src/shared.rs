@@ -47,6 +47,8 @@ pub(crate) struct Shared {
     /// Time of the last start of the election timer.
     timer_started: Time,
     pub(crate) patience: Patience,
+    /// Whether this process has neither voted nor heard a leader yet.
+    pub(crate) is_starting: bool,
     /// Time of the last message of a leader, for status.
     pub(crate) leader_contact: Option<Time>,
     next_read_id: u64,
@@ -65,6 +67,7 @@ impl Shared {
         let forgets = mutant("X03_vote_forgotten_at_restart");
         Shared {
             id,
+            patience: Patience::new(config.election_timeout),
             config,
             term: restored.hard_state.term,
             vote: restored.hard_state.vote.filter(|_| !forgets),
@@ -87,7 +90,7 @@ impl Shared {
             is_install_due: false,
             election_deadline: Time(0),
             timer_started: Time(0),
-            patience: Patience::default(),
+            is_starting: true,
             leader_contact: None,
             // An answer to a request of a former process of this node must not be taken for one of this
             // process.
@@ -137,6 +140,7 @@ impl Shared {
             self.term,
             self.vote
         );
+        self.is_starting = false;
         if self.vote.is_none() {
             self.vote = Some(candidate);
             self.hard_state_changes();
@@ -283,13 +287,13 @@ impl Shared {
 
     /// Present election time-out: the configured one, or a longer one where live nodes were late.
     pub(crate) fn election_timeout(&self, now: Time) -> Duration {
-        self.patience.timeout(self.config.election_timeout, now)
+        self.patience.timeout(now)
     }
 
     /// Restarts the election timer with a new random time-out (R6, R7).
     pub(crate) fn restart_election_timer(&mut self, now: Time) {
         let least = self.election_timeout(now);
-        let spread = self.random_below(self.config.election_timeout);
+        let spread = self.random_below(self.config.election_spread());
         self.timer_started = now;
         self.election_deadline = now.after(least).after(spread);
     }

@@ -1,9 +1,10 @@
 //! Tests of processes that are scheduled late: real ones are paused for some hundred milliseconds, and this
-//! causes no election.
+//! causes no election. Outages must not be taken for such delays.
 
 use std::time::{Duration, Instant};
 
-use raftkv_tests::harness::{Cluster, Deadline, skip};
+use raftkv_tests::harness::{Binaries, Cluster, Deadline, skip, wait_for};
+use raftkv_tests::outages::{Fault, Outage, Program, Store, Victim};
 
 /// Duration of a pause: a large part of the election timeout, which is at least a second.
 const STANDS_STILL: Duration = Duration::from_millis(400);
@@ -69,4 +70,36 @@ fn late_processes_bring_no_election_and_a_dead_leader_is_replaced_at_once() {
         "{:?}",
         killed.elapsed()
     );
+}
+
+fn start_store() -> Store {
+    let program = Program::Raftkv(Binaries::get().server.clone());
+    Store::start(program, &std::env::temp_dir())
+}
+
+/// Repeats a measurement until it is below `limit`, because a busy machine or a split vote can prolong it.
+fn wait_for_gap_below(limit: Duration, mut measure: impl FnMut() -> Duration) {
+    wait_for("a short gap", Deadline::seconds(30), || match measure() {
+        gap if gap < limit => Ok(()),
+        gap => Err(format!("{gap:?} without writes")),
+    });
+}
+
+#[test]
+fn an_earlier_outage_does_not_delay_the_next_election() {
+    let mut store = start_store();
+    let partition = Outage {
+        fault: Fault::Partition,
+        victim: Victim::Leader,
+        length: Duration::from_millis(2_200),
+    };
+    store.suffer(partition);
+    // The other nodes must elect a leader before the old one returns.
+    wait_for_gap_below(partition.length, || store.suffer(partition));
+}
+
+#[test]
+fn a_cluster_that_restarts_does_not_wait_for_the_election_timeout() {
+    let mut store = start_store();
+    wait_for_gap_below(Duration::from_secs(1), || store.restart());
 }

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use raftkv_tests::simulation::{Options, Scenario, mutants, run, search, shrink, sweep};
 
+mod outages;
+
 fn seeds() -> u64 {
     std::env::var("SIM_SEEDS")
         .ok()

@@ -67,6 +67,8 @@ pub(crate) struct Progress {
     /// Time of the last answer in this term, or the start of the wait for one.
     heard: Time,
     has_answered: bool,
+    /// Whether the peer has answered since its connection was last reset.
+    is_connected: bool,
     catch_up: CatchUp,
     /// Set by each periodic heartbeat and cleared by the first answer: limits repetitions to one message per
     /// heartbeat.
@@ -88,6 +90,7 @@ impl Progress {
             sent_commit: None,
             heard: now,
             has_answered: false,
+            is_connected: false,
             catch_up: CatchUp::starting(now),
             may_resume: false,
         }
@@ -97,6 +100,7 @@ impl Progress {
     pub(crate) fn hear(&mut self, now: Time) {
         self.heard = now;
         self.has_answered = true;
+        self.is_connected = true;
     }
 
     /// Time of the last answer, or the start of the wait for one.
@@ -104,9 +108,9 @@ impl Progress {
         self.heard
     }
 
-    /// Time since the last answer; `None`: there was none in this term.
+    /// Time since the last answer; `None`: there was none in this term, or since a reset connection.
     pub(crate) fn silence(&self, now: Time) -> Option<Duration> {
-        self.has_answered.then(|| now.since(self.heard))
+        self.is_connected.then(|| now.since(self.heard))
     }
 
     /// Subtracts time in which this leader did not run and could not hear the peer.
@@ -279,6 +283,7 @@ impl Progress {
     /// Restarts from the last proven entry, because unacknowledged appends may be lost. A snapshot is not
     /// affected: it has its own connection.
     pub(crate) fn connection_lost(&mut self) {
+        self.is_connected = false;
         if matches!(self.state, State::Snapshot(_)) {
             return;
         }

@@ -62,6 +62,7 @@ impl Follower {
     fn hear(&mut self, shared: &mut Shared, now: Time) {
         self.heard = Some(now);
         shared.leader_contact = Some(now);
+        shared.is_starting = false;
         if let Some(leader) = self.leader {
             shared.patience.heard_leader(leader, now);
         }

@@ -361,8 +361,7 @@ fn r15_leader_hint_is_dropped_with_the_term_and_by_campaigning() {
     );
     node.hear(2, 1, heartbeat(None, 2));
     assert_eq!(node.raft().leader(), Some(NodeId(2)));
-    // The node has learnt that this leader may be silent for a second.
-    node.wait(1_200);
+    node.wait(300);
     node.hear(3, 2, vote_request(id(1, 1)));
     assert_eq!(node.raft().leader(), None);
 }
@@ -454,9 +453,13 @@ fn a_candidate_gives_slow_disks_time_for_its_votes() {
 }
 
 #[test]
-fn a_needless_election_makes_more_patient() {
+fn a_needless_election_after_other_delays_makes_more_patient() {
     let mut node = Lone::new();
     node.hear(2, 1, heartbeat(None, 1));
+    for _ in 0..2 {
+        node.wait(290);
+        node.hear(2, 1, heartbeat(None, 1));
+    }
     node.time_out();
     node.hear(3, 1, pre_vote(2, Verdict::Granted));
     node.persist();
@@ -466,5 +469,26 @@ fn a_needless_election_makes_more_patient() {
     node.hear(3, 3, heartbeat(None, 1));
     node.persist();
     let timeout = node.raft().next_deadline().since(node.now);
-    assert!(timeout >= Duration::from_millis(900), "{timeout:?}");
+    assert!(timeout >= Duration::from_millis(870), "{timeout:?}");
+}
+
+#[test]
+fn a_restarted_node_campaigns_early_until_it_hears_a_leader_or_votes() {
+    let restarted = || Lone::with(Durable::bootstrapped(voters(3)).with_terms(&[1]));
+    let wait_after_a_member_appears = |node: &mut Lone| {
+        let now = node.now;
+        node.raft().member_appeared(now);
+        node.raft().next_deadline().since(now).as_millis()
+    };
+    let mut node = restarted();
+    assert_eq!(wait_after_a_member_appears(&mut node), 100);
+    assert_eq!(messages(node.wait(100)), vec![pre_vote_request(2, id(2, 1)); 2]);
+    assert_eq!(wait_after_a_member_appears(&mut node), 100, "a third one appears");
+    for message in [heartbeat(None, 1), vote_request(id(2, 1))] {
+        let mut node = restarted();
+        node.hear(2, 2, message);
+        node.persist();
+        assert!(wait_after_a_member_appears(&mut node) >= 300);
+    }
+    assert!(wait_after_a_member_appears(&mut Lone::new()) >= 300, "bootstrap");
 }

@@ -17,10 +17,23 @@ pub(super) enum Speaker {
 
 /// Reads the handshake at the start of `bytes`.
 pub(super) fn speaker(bytes: &[u8]) -> Speaker {
+    if bytes.starts_with(b"GET /raft") || bytes.starts_with(b"POST /raft") {
+        return etcd_member(&String::from_utf8_lossy(bytes));
+    }
     let frame = FrameDecoder::awaiting_handshake(HANDSHAKE_BYTES).decode(&mut BytesMut::from(bytes));
     match frame.map(|frame| frame.map(|body| decode_hello(&body))) {
         Ok(None) => Speaker::NotSaidYet,
         Ok(Some(Ok(hello))) => hello.node.map_or(Speaker::Other, Speaker::Node),
         Ok(Some(Err(_))) | Err(_) => Speaker::Other,
     }
+}
+
+/// Reads the sender from an HTTP request between members of etcd.
+fn etcd_member(request: &str) -> Speaker {
+    let Some((head, _)) = request.split_once("\r\n\r\n") else {
+        return Speaker::NotSaidYet;
+    };
+    let member = head.lines().find_map(|line| line.strip_prefix("X-Server-From: "));
+    let member = member.and_then(|member| u64::from_str_radix(member, 16).ok());
+    member.map_or(Speaker::Other, |member| Speaker::Node(NodeId(member)))
 }

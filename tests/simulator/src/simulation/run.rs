@@ -46,6 +46,8 @@ pub struct Statistics {
     pub elections: u64,
     /// Number of committed entries.
     pub entries: u64,
+    /// Longest time between two commits, in microseconds.
+    pub longest_gap_us: u64,
     /// Number of operations answered.
     pub answered: u64,
     /// Number of operations that certainly had no effect.
@@ -136,6 +138,7 @@ fn outcome(world: &World) -> Outcome {
             swept_effects: world.crossed().effects,
             elections: world.observer.elections(),
             entries: world.observer.decided_entries(),
+            longest_gap_us: world.observer.longest_gap_us(),
             answered: counts.answered,
             failed: counts.failed,
             unknown: counts.unknown,

@@ -79,6 +79,7 @@ impl Found {
         total.effects += one.effects;
         total.elections += one.elections;
         total.entries += one.entries;
+        total.longest_gap_us = total.longest_gap_us.max(one.longest_gap_us);
         total.answered += one.answered;
         total.failed += one.failed;
         total.unknown += one.unknown;

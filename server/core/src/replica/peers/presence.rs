@@ -424,6 +424,7 @@ impl Peers {
                     self.take_note(core, now, presence, out);
                     self.meeting.heard_from(raft::NodeId(presence.identity.0));
                     self.lead_first(core, now);
+                    core.raft.member_appeared(now);
                     MembershipStatus::Welcome
                 }
             }
@@ -497,7 +498,7 @@ impl Peers {
             return;
         }
         let next = match (&reply.membership_status, &core.presences.part) {
-            (MembershipStatus::Welcome, Part::Takes) => return,
+            (MembershipStatus::Welcome, Part::Takes) => return core.raft.member_appeared(now),
             // The member that reported the duplicate may know more than the one that sent `Welcome`.
             (MembershipStatus::Welcome, Part::Duplicate { since, .. }) if now.since(*since) < ALIVE => return,
             (MembershipStatus::Welcome, Part::Removed) | (_, Part::GivenWay { .. }) => return,

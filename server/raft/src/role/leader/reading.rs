@@ -1,7 +1,6 @@
 //! Heartbeats, and the reads that their answers confirm (thesis 6.4, R68).
 
 use super::Leader;
-use crate::patience::MOST_TIMEOUTS;
 use crate::read::Reader;
 use crate::shared::Shared;
 use crate::simulation::{mark, mutant};
@@ -97,10 +96,7 @@ impl Leader {
         let Some(progress) = self.answering(from, session, now) else {
             return;
         };
-        // After a longer silence the peer was dead, not just late.
-        if let Some(silence) =
-            silence.filter(|silence| *silence < shared.config.election_timeout * MOST_TIMEOUTS)
-        {
+        if let Some(silence) = silence {
             shared.patience.silence_ended(silence, now);
         }
         if is_ours {

@@ -140,6 +140,9 @@ pub(crate) struct Observer {
     is_write_decided: bool,
     limits: AppendLimits,
     elections: u64,
+    /// Time of the last commit, and the longest time between two.
+    committed_at: Option<Micros>,
+    longest_gap_us: Micros,
     violations: Vec<Violation>,
 }
 
@@ -182,6 +185,8 @@ impl Observer {
             is_write_decided: false,
             limits,
             elections: 0,
+            committed_at: None,
+            longest_gap_us: 0,
             violations: Vec::new(),
         }
     }
@@ -198,6 +203,11 @@ impl Observer {
     /// Returns the number of elections won.
     pub(crate) fn elections(&self) -> u64 {
         self.elections
+    }
+
+    /// Returns the longest time between two commits.
+    pub(crate) fn longest_gap_us(&self) -> Micros {
+        self.longest_gap_us
     }
 
     /// Returns the number of committed entries.

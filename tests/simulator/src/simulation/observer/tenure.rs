@@ -94,6 +94,8 @@ impl Observer {
     /// Applies the next committed entry.
     pub(super) fn apply_to_model(&mut self, entry: &Entry, seen_us: Micros) -> Option<Attempt> {
         let id = ProposalId::of(&entry.payload, &entry.stamp);
+        let before = self.committed_at.replace(self.now).unwrap_or(self.now);
+        self.longest_gap_us = self.longest_gap_us.max(self.now - before);
         let moment = self.moment_of(entry, seen_us);
         let attempt = self.model.apply(entry, moment);
         self.check_trim(entry);
