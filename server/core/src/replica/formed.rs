@@ -254,7 +254,14 @@ impl Formed {
                         .presences
                         .heard_from(member.identity, &member.address, now);
                 }
+                let (from, term) = (envelope.from, envelope.term);
+                if matches!(envelope.message, raft::Message::AppendAccepted { .. }) {
+                    self.core.clock.member_updated(now);
+                }
                 self.core.raft.step(now, envelope);
+                if (self.core.raft.leader(), self.core.raft.term()) == (Some(from), term) {
+                    self.core.clock.leader_heard(term, now);
+                }
             }
             Err(_) => mark("malformed consensus message dropped"),
         }

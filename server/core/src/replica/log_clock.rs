@@ -3,19 +3,26 @@
 //! Keys and leases expire only when an entry is applied. While any of them exists, the leader therefore
 //! proposes `Tick` entries, so that log time advances without writes. It also records the wall-clock time
 //! next to the log time, for reads at a point in the past.
+//!
+//! Between entries every node extrapolates log time with its own clock. So ticks can be rare while the next
+//! deadline is distant: they only limit the time that is lost when the next leader has restarted.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftkv_protocol::CheckedCommand;
 use raftkv_raft::simulation::{mark, mutant};
-use raftkv_raft::{Index, RoleName, Time, Write};
+use raftkv_raft::{Index, RoleName, Term, Time, Write};
 
 use super::core::Core;
 use crate::store::{BeforeFirstRecord, WallTime};
 
-/// Maximum interval between log times while something can expire.
-pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(500);
+/// Bounds of the interval between regular ticks.
+const SHORTEST_TICK_INTERVAL: Duration = Duration::from_millis(500);
+const LONGEST_TICK_INTERVAL: Duration = Duration::from_secs(20);
+
+/// Ratio of the time until the next deadline to the interval between regular ticks.
+const TICKS_UNTIL_DEADLINE: u64 = 16;
 
 /// Deviation between wall-clock time and the last record above which the leader records it again.
 const WALL_TOLERANCE: Duration = Duration::from_millis(100);
@@ -29,8 +36,7 @@ const DUE_TICK_INTERVAL: Duration = Duration::from_millis(20);
 /// Minimum interval between ticks for a backlog of expiries. It limits the repetition of refused proposals.
 const BACKLOG_TICK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The log time: the highest one in the log, plus the monotonic time that has passed since while this node
-/// leads.
+/// The log time: the highest one in the log, plus the monotonic time that has passed since under a leader.
 ///
 /// Entries that were cut from the log do not count. An isolated leader keeps stamping entries. If it led
 /// again and continued from there, log time would jump, and leases would end that were renewed under another
@@ -40,8 +46,15 @@ pub(super) struct LogClock {
     applied_us: u64,
     /// First entry of each higher log time that is not applied yet.
     unapplied: VecDeque<(Index, u64)>,
-    /// Time at which the highest log time was first seen.
+    /// Time at which the last entry with the highest log time was seen. The entry was stamped no later, so log
+    /// time never runs faster than real time.
     seen_at: Time,
+    /// Time since `seen_at` for which there was a leader, as far as this node knows.
+    led_us: u64,
+    /// Term and time of the last message of a leader.
+    heard: Option<(Term, Time)>,
+    /// Whether some node cannot extrapolate the present log time from the last stamp.
+    is_stamp_wanted: bool,
     /// Start of this node's leadership, with the log time at that moment.
     running: Option<Running>,
     /// Time of the last stamp.
@@ -86,7 +99,9 @@ impl LogClock {
             if entry.stamp.log_time_us > self.seen_us() {
                 self.unapplied
                     .push_back((entry.id.index, entry.stamp.log_time_us));
-                self.seen_at = now;
+            }
+            if entry.stamp.log_time_us == self.seen_us() {
+                self.saw(now);
             }
         }
         self.catch_up(now);
@@ -95,7 +110,7 @@ impl LogClock {
     /// Notes that the entry at `index` was applied, and the log time of the state.
     pub(super) fn applied(&mut self, index: Index, log_time_us: u64, now: Time) {
         if log_time_us > self.seen_us() {
-            self.seen_at = now;
+            self.saw(now);
         }
         while self
             .unapplied
@@ -107,8 +122,29 @@ impl LogClock {
     }
 
     /// Forgets the entries, because a snapshot replaces the log.
-    pub(super) fn log_is_dropped(&mut self) {
+    pub(super) fn log_is_dropped(&mut self, now: Time) {
         self.unapplied.clear();
+        self.saw(now);
+    }
+
+    fn saw(&mut self, now: Time) {
+        self.seen_at = now;
+        self.led_us = 0;
+    }
+
+    /// Notes a message of the leader of `term`. Its clock has run since its previous message.
+    pub(super) fn leader_heard(&mut self, term: Term, now: Time) {
+        if let Some((previous_term, previous)) = self.heard.replace((term, now))
+            && previous_term == term
+        {
+            self.led_us += now.0.saturating_sub(previous.max(self.seen_at).0);
+        }
+    }
+
+    /// Notes that a member has received or recovered its last entry only now, and takes that log time for the
+    /// present one. A leader corrects it with a tick, unless the error is small.
+    pub(super) fn member_updated(&mut self, now: Time) {
+        self.is_stamp_wanted |= now.since(self.stamped_at) > SHORTEST_TICK_INTERVAL;
     }
 
     fn seen_us(&self) -> u64 {
@@ -135,8 +171,8 @@ impl LogClock {
         self.running.unwrap_or(seen).read_us(now)
     }
 
-    /// Starts the clock of a new leader. Time without a leader does not count, so it continues from the last
-    /// log time seen.
+    /// Starts the clock of a new leader. Time without a leader does not count, so it continues from the log
+    /// time at the last message of the former leader.
     pub(super) fn start(&mut self, now: Time) {
         let ahead_us = if mutant("leases_end_at_an_election") {
             2_000_000
@@ -144,7 +180,7 @@ impl LogClock {
             0
         };
         self.running = Some(Running {
-            from_us: self.seen_us() + ahead_us,
+            from_us: self.seen_us() + self.led_us + ahead_us,
             since: now,
         });
     }
@@ -152,7 +188,7 @@ impl LogClock {
     /// Notes a wall-clock record that was proposed.
     fn record_proposed(&mut self, now: Time, wall_time: WallTime) {
         self.recorded = Some(wall_time);
-        self.stamped_at = now;
+        self.stamped(now);
         self.running = Some(Running {
             from_us: wall_time.log_time_us,
             since: now,
@@ -168,13 +204,17 @@ impl LogClock {
     }
 
     /// Stops the clock, because this node does not lead any more.
-    pub(super) fn stop(&mut self) {
-        self.running = None;
+    pub(super) fn stop(&mut self, now: Time) {
+        if let Some(running) = self.running.take() {
+            self.led_us = running.read_us(now).saturating_sub(self.seen_us());
+        }
         self.recorded = None;
     }
 
     /// Notes that there is a new leader. `newest` is the newest applied record.
     pub(super) fn leader_changed(&mut self, now: Time, newest: Option<WallTime>) {
+        // Followers have extrapolated across the time without a leader.
+        self.is_stamp_wanted = true;
         self.before_leader = Some((newest, now.after(RECORD_WITHIN)));
     }
 
@@ -218,14 +258,27 @@ impl LogClock {
             // The core is the leader already, but its transition was not handled yet.
             self.start(now);
         }
-        self.stamped_at = now;
+        self.stamped(now);
         self.running
             .map_or(self.seen_us(), |running| running.read_us(now))
     }
 
+    fn stamped(&mut self, now: Time) {
+        self.stamped_at = now;
+        self.is_stamp_wanted = false;
+    }
+
+    fn tick_interval(&self, next_deadline_us: u64) -> Duration {
+        if self.is_stamp_wanted {
+            return SHORTEST_TICK_INTERVAL;
+        }
+        let part_us = next_deadline_us.saturating_sub(self.seen_us()) / TICKS_UNTIL_DEADLINE;
+        Duration::from_micros(part_us).clamp(SHORTEST_TICK_INTERVAL, LONGEST_TICK_INTERVAL)
+    }
+
     /// Time of the next tick, given the log time of the next deadline.
     pub(super) fn next_tick(&self, next_deadline_us: u64) -> Time {
-        let regular = self.stamped_at.after(TICK_INTERVAL);
+        let regular = self.stamped_at.after(self.tick_interval(next_deadline_us));
         if self.running.is_none() {
             return regular;
         }
@@ -249,10 +302,10 @@ impl Core {
         if now < self.next_tick() {
             return;
         }
-        // If the proposal is refused, the next one follows within half a second. Log time waits until then,
-        // as it does without a leader.
-        if self.propose_own(now, &CheckedCommand::tick()).is_ok() {
-            mark("tick proposed");
+        match self.propose_own(now, &CheckedCommand::tick()) {
+            Ok(()) => mark("tick proposed"),
+            // The next attempt follows within half a second.
+            Err(_) => self.clock.is_stamp_wanted = true,
         }
     }
 
@@ -317,7 +370,7 @@ impl Core {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Stamp, Term, WriteNumber};
+    use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Stamp, WriteNumber};
 
     use super::*;
 
@@ -379,12 +432,45 @@ mod tests {
         );
         let reported_us = clock.stamp_us(spaced);
         clock.follow(&write(None, 2, reported_us), spaced);
-        assert_eq!(clock.next_tick(deadline_us), spaced.after(TICK_INTERVAL));
+        assert_eq!(clock.next_tick(deadline_us), spaced.after(SHORTEST_TICK_INTERVAL));
         let later_us = reported_us + 1;
         assert_eq!(clock.next_tick(later_us), spaced.after(DUE_TICK_INTERVAL));
         // Another leader has cut that entry.
         clock.follow(&write(Some(2), 2, 1_001), spaced);
         assert_eq!(clock.next_tick(deadline_us), spaced.after(DUE_TICK_INTERVAL));
+    }
+
+    #[test]
+    fn a_new_leader_counts_only_the_time_under_former_leaders() {
+        let mut clock = LogClock::default();
+        clock.leader_heard(Term(1), Time(5));
+        clock.follow(&write(None, 1, 100), Time(10));
+        clock.leader_heard(Term(1), Time(50));
+        clock.leader_heard(Term(2), Time(500));
+        clock.leader_heard(Term(2), Time(502));
+        clock.start(Time(1_000));
+        assert_eq!(clock.now_us(Time(1_000)), 142);
+        clock.stop(Time(1_008));
+        clock.start(Time(2_000));
+        assert_eq!(clock.now_us(Time(2_000)), 150);
+    }
+
+    /// A renewal with the same log time may have been requested much later than the first entry.
+    #[test]
+    fn time_before_the_last_entry_or_snapshot_does_not_count() {
+        let events: [fn(&mut LogClock); 2] = [
+            |clock| clock.follow(&write(None, 2, 100), Time(900)),
+            |clock| clock.log_is_dropped(Time(900)),
+        ];
+        for event in events {
+            let mut clock = LogClock::default();
+            clock.applied(index(1), 100, Time(10));
+            clock.leader_heard(Term(1), Time(10));
+            clock.leader_heard(Term(1), Time(900));
+            event(&mut clock);
+            clock.start(Time(1_000));
+            assert_eq!(clock.now_us(Time(1_000)), 100);
+        }
     }
 
     #[test]

@@ -199,13 +199,12 @@ impl Receiving {
     }
 
     /// Installs the snapshot, as a step in the sequence of log writes.
-    pub(super) fn install(&mut self, core: &mut Core, install: Install, out: &mut Outbox) {
+    pub(super) fn install(&mut self, install: Install, out: &mut Outbox) {
         let store = self.accepted.take();
         let store = store.expect("the core installs the snapshot that it has just accepted");
         if let Some((number, _, _)) = &mut self.installing {
             *number = install.number;
         }
-        core.clock.log_is_dropped();
         out.push(Effect::Install { install, store });
     }
 

@@ -19,7 +19,8 @@ impl Formed {
             self.sendings.start(&mut self.core, now, wanted, out);
         }
         if let Some(install) = ready.install {
-            self.receiving.install(&mut self.core, install, out);
+            self.core.clock.log_is_dropped(now);
+            self.receiving.install(install, out);
         }
         if let Some(write) = ready.write {
             self.core.members.follow(&write);
@@ -68,7 +69,7 @@ impl Formed {
             }
             // Proposed writes keep waiting: they may still commit under another leader (R31).
             Transition::SteppedDown { .. } => {
-                self.core.clock.stop();
+                self.core.clock.stop(now);
                 self.sendings.stop(out);
             }
             Transition::Follows { .. } => self.leader_changed(now),

@@ -451,7 +451,10 @@ impl Peers {
             lease_drift_ppm: presence.lease_drift_ppm,
             claim: None,
         };
-        core.presences.seen.insert(presence.identity, seen);
+        let before = core.presences.seen.insert(presence.identity, seen);
+        if before.and_then(|before| before.incarnation) != Some(presence.incarnation) {
+            core.clock.member_updated(now);
+        }
         let ours = lease_drift_ppm(core.config.raft.leader_leases);
         if ours != presence.lease_drift_ppm {
             let log_event = LogEvent::LeasesDiffer {

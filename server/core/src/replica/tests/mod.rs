@@ -25,6 +25,7 @@ mod snapshots;
 mod sources;
 mod sweeps;
 mod tenure;
+mod ticks;
 mod translate;
 mod ttl;
 mod txn_ranges;
