@@ -140,6 +140,13 @@ impl Node {
         }
     }
 
+    /// Tells the node whether a watch needs previous records; see [`Store::keep_replaced`].
+    pub fn keep_replaced(&mut self, is_wanted: bool) {
+        if let Phase::Formed(formed) = &mut self.phase {
+            formed.core.store.keep_replaced(is_wanted);
+        }
+    }
+
     /// Sets the URLs that the member list shows for this node from cluster version 2 on. Peer URLs count only if
     /// they contain the node's address, and none were set by a reservation or an update.
     pub fn advertise(&mut self, urls: Urls) {

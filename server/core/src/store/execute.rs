@@ -199,6 +199,7 @@ impl Store {
 
     /// Like [`Store::write`]. A `given` lineage replaces the one that follows from the old record.
     pub(super) fn write_as(&mut self, key: &[u8], put: Put<'_>, given: Option<Lineage>) {
+        self.note_replaced(key, put.revision);
         self.forget_deadline(key);
         self.tables.leases.detach(key);
         self.empty.put(key, put.revision);
@@ -245,6 +246,7 @@ impl Store {
 
     /// Deletes an existing key whose deadline and size the caller has handled.
     pub(super) fn write_tombstone(&mut self, kind: u64, key: &[u8], revision: Revision) {
+        self.note_replaced(key, revision);
         self.tables.leases.detach(key);
         self.memtables.active_mut().delete(key, revision);
         self.cache.take(key);

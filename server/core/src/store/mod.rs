@@ -70,6 +70,7 @@
 //! held_rows.rs     persistent vector for the rows of a memtable
 //! layer.rs         snapshot of a memtable, sorted for readers
 //! cache.rs         cache of records read from the LSM store
+//! replaced.rs      records that changes replace, for watches
 //! deadlines.rs     index of keys that can expire
 //! state.rs         snapshot view of the whole state: point reads and ordered iteration
 //! merged.rs        merging iterator over memtables and LSM store
@@ -131,6 +132,7 @@ mod prefetch;
 mod pressure;
 mod ranges;
 mod record;
+mod replaced;
 mod replay;
 mod rows;
 mod rules;

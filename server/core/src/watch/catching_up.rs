@@ -69,9 +69,14 @@ impl Hub {
         if self.reading.is_some() {
             return None;
         }
-        let begin = (self.sweep, WatchId(0));
-        let next = self.ready.range(begin..).next().or(self.ready.first());
-        let (from, _) = next.copied()?;
+        let from = loop {
+            self.wake_starved();
+            match self.next_ready() {
+                Some(from) => break from,
+                None if self.waking.is_empty() => return None,
+                None => {}
+            }
+        };
         let to = from.0.saturating_add(self.settings.window_revisions - 1);
         let window = Window {
             from,
@@ -79,6 +84,18 @@ impl Hub {
         };
         self.reading = Some(window);
         Some(window)
+    }
+
+    /// Position of the next watch that can receive events. Its queue may have filled up since it became ready.
+    fn next_ready(&mut self) -> Option<Revision> {
+        loop {
+            let next = self.ready.range((self.sweep, WatchId(0))..).next();
+            let (from, id) = next.or(self.ready.first()).copied()?;
+            if self.has_room(self.watches.get(id.0).expect("a ready watch exists")) {
+                return Some(from);
+            }
+            self.pass_over(id);
+        }
     }
 
     /// Delivers the events of a window.
@@ -185,7 +202,7 @@ impl Hub {
             watch: id,
             span: self.groups.wish(group).span.clone(),
             after,
-            bytes: self.settings.part_bytes,
+            bytes: self.part_bytes(),
         })
     }
 
@@ -199,6 +216,7 @@ impl Hub {
         snapshot.held_until = held_until;
         let made = page_part(page, snapshot.at);
         let (kind, at) = (made.part.kind, made.first);
+        self.parts_made += 1;
         if !self.charge(now, id, &made) {
             // The connection's queue has filled up meanwhile: the page will be read again.
             mark("watch: page of a snapshot put off");
@@ -224,6 +242,7 @@ impl Hub {
         if let Some(snapshot) = self.snapshot_mut(id) {
             snapshot.after = last;
         }
+        self.end_turn(id);
         self.settle(id);
     }
 

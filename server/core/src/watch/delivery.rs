@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_protocol::{ErrorCode, Failure, Revision, WhenSlow};
+use raftkv_protocol::{ErrorCode, Failure, Previous, Revision, WhenSlow};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{buggify, mark, mutant};
 
@@ -145,25 +145,29 @@ impl Hub {
         out: &mut Output,
     ) -> Result<(), StoreError> {
         for (group, places) in matches {
+            let wish = self.groups.wish(group);
+            let (filter, previous) = (wish.filter, wish.previous);
             for ((skipped, conflation), members) in self.alike(group, round, looked.events, &places) {
-                let wish = self.groups.wish(group);
+                let places = &places[skipped..];
+                let Some(first) = places
+                    .first()
+                    .map(|place| looked.events[*place as usize].revision)
+                else {
+                    continue;
+                };
+                if (round.side, previous) == (Side::Live, Previous::Wanted)
+                    && looked.lacks_previous(filter, places, self.settings.max_reads)
+                {
+                    // As lagging watches they get their records in steps.
+                    members.into_iter().for_each(|id| self.read_from(id, first));
+                    continue;
+                }
                 let bounds = Bounds {
                     through: round.through,
-                    part_bytes: self.settings.part_bytes,
+                    part_bytes: self.part_bytes(),
                 };
-                match looked.parts(wish, &places[skipped..], conflation, bounds) {
-                    Ok(parts) if parts.is_empty() => {}
-                    Ok(parts) => self.offer(round, members, parts, out),
-                    Err(HistoryError::Compacted { oldest_kept }) => {
-                        mark("watch: history was given up while an event waited");
-                        let first = looked.events[places[skipped] as usize].revision;
-                        for id in members {
-                            self.end(id, Some(compacted(first, oldest_kept)), out);
-                        }
-                    }
-                    Err(HistoryError::Future { .. }) => unreachable!("events are never in the future"),
-                    Err(HistoryError::Store(error)) => return Err(error),
-                }
+                let parts = looked.parts((filter, previous), places, conflation, bounds);
+                self.offer(round, (members, first), parts, out)?;
             }
         }
         if round.side == Side::CatchingUp {
@@ -184,7 +188,7 @@ impl Hub {
         let members = self.groups.members(group, round.side);
         let mut alike: BTreeMap<_, Vec<WatchId>> = BTreeMap::new();
         if round.side == Side::Live {
-            alike.insert((0, Conflation::Off), members.to_vec());
+            alike.insert((0, Conflation::Off), members.collect());
             return alike;
         }
         for id in members {
@@ -208,16 +212,36 @@ impl Hub {
                 true => 0,
                 false => places.partition_point(|place| events[*place as usize].revision < next),
             };
-            alike.entry((skipped, conflation)).or_default().push(*id);
+            alike.entry((skipped, conflation)).or_default().push(id);
         }
         alike
     }
 
-    /// Sends the parts in order to each watch until it can not receive more.
-    fn offer(&mut self, round: Round, mut members: Vec<WatchId>, parts: Vec<Made>, out: &mut Output) {
+    /// Sends the parts in order to each watch until it can not receive more. They begin with revision `first`.
+    fn offer(
+        &mut self,
+        round: Round,
+        (mut members, first): (Vec<WatchId>, Revision),
+        parts: impl Iterator<Item = Result<Made, HistoryError>>,
+        out: &mut Output,
+    ) -> Result<(), StoreError> {
         // Last revision of the parts sent so far.
-        let mut sent = None;
+        let mut sent: Option<Revision> = None;
         for made in parts {
+            let made = match made {
+                Ok(made) => made,
+                Err(HistoryError::Compacted { oldest_kept }) => {
+                    mark("watch: history was given up while an event waited");
+                    let next = sent.map_or(first, |sent| Revision(sent.0 + 1));
+                    for id in members {
+                        self.end(id, Some(compacted(next, oldest_kept)), out);
+                    }
+                    break;
+                }
+                Err(HistoryError::Future { .. }) => unreachable!("events are never in the future"),
+                Err(HistoryError::Store(error)) => return Err(error),
+            };
+            self.parts_made += 1;
             let is_large = made.size_bytes > self.settings.max_message_bytes;
             let mut able = Vec::with_capacity(members.len());
             for id in members {
@@ -230,7 +254,7 @@ impl Hub {
                 }
             }
             if able.is_empty() {
-                return;
+                break;
             }
             sent = Some(made.part.through);
             out.push(Effect::Send {
@@ -240,25 +264,24 @@ impl Hub {
             });
             members = able;
         }
+        Ok(())
     }
 
     /// Deducts a part from the credit of the watch and from the free space of its connection's queue. Returns
     /// whether there was enough of both.
     pub(super) fn charge(&mut self, now: Time, id: WatchId, made: &Made) -> bool {
-        let Some(watch) = self.watches.get_mut(id.0) else {
+        let with_credit = self.watches.get(id.0).filter(|watch| watch.credit > 0);
+        let Some(connection) = with_credit.map(|watch| watch.connection) else {
             return false;
         };
-        let Some(connection) = self.connections.get_mut(&watch.connection) else {
-            return false;
-        };
-        if watch.credit <= 0 || connection.queued_bytes >= self.settings.max_queued_bytes {
+        if !self.enqueue(connection, made.size_bytes) {
             return false;
         }
+        let watch = self.watches.get_mut(id.0).expect("it was found above");
         if watch.is_metered {
             watch.credit -= i64::try_from(made.credit_bytes).unwrap_or(i64::MAX);
         }
         watch.last_sent = now;
-        connection.queued_bytes += made.size_bytes;
         true
     }
 
@@ -274,7 +297,7 @@ impl Hub {
                 mark("watch: ran out of credit while it caught up");
                 self.move_to(id, next);
             }
-            (Side::CatchingUp, None) => self.settle(id),
+            (Side::CatchingUp, None) => self.pass_over(id),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Groups of watches with the same request, which receive the same parts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raftkv_protocol::{EventFilter, KeySpan, Previous, WatchRequest};
@@ -63,13 +63,12 @@ pub(super) enum Side {
 struct Group {
     wish: Wish,
     watches: usize,
-    /// Members in ascending order.
-    live: Vec<WatchId>,
-    catching_up: Vec<WatchId>,
+    live: BTreeSet<WatchId>,
+    catching_up: BTreeSet<WatchId>,
 }
 
 impl Group {
-    fn members(&mut self, side: Side) -> &mut Vec<WatchId> {
+    fn members(&mut self, side: Side) -> &mut BTreeSet<WatchId> {
         match side {
             Side::Live => &mut self.live,
             Side::CatchingUp => &mut self.catching_up,
@@ -85,6 +84,8 @@ pub(super) struct Groups {
     by_wish: BTreeMap<(Bytes, Option<Bytes>, u8), GroupNumber>,
     live: SpanIndex,
     catching_up: SpanIndex,
+    /// Number of groups that receive previous records.
+    with_previous: usize,
 }
 
 impl Groups {
@@ -95,11 +96,12 @@ impl Groups {
             self.group(number).watches += 1;
             return number;
         }
+        self.with_previous += usize::from(wish.previous == Previous::Wanted);
         let group = Some(Group {
             wish,
             watches: 1,
-            live: Vec::new(),
-            catching_up: Vec::new(),
+            live: BTreeSet::new(),
+            catching_up: BTreeSet::new(),
         });
         let number = match self.free.pop() {
             Some(free) => {
@@ -124,11 +126,17 @@ impl Groups {
                 group.live.is_empty() && group.catching_up.is_empty(),
                 "a watch leaves both sides before its group"
             );
-            let place = group.wish.place();
+            let (place, previous) = (group.wish.place(), group.wish.previous);
+            self.with_previous -= usize::from(previous == Previous::Wanted);
             self.by_wish.remove(&place);
             self.groups[number.0 as usize] = None;
             self.free.push(number.0);
         }
+    }
+
+    /// Does any group receive previous records?
+    pub(super) fn have_previous(&self) -> bool {
+        self.with_previous > 0
     }
 
     fn group(&mut self, number: GroupNumber) -> &mut Group {
@@ -152,10 +160,7 @@ impl Groups {
     pub(super) fn add(&mut self, number: GroupNumber, side: Side, watch: WatchId) {
         let group = self.group(number);
         let members = group.members(side);
-        let Err(at) = members.binary_search(&watch) else {
-            panic!("{watch:?} is on side {side:?} already");
-        };
-        members.insert(at, watch);
+        assert!(members.insert(watch), "{watch:?} is on side {side:?} already");
         if members.len() == 1 {
             let span = group.wish.span.clone();
             self.index(side).insert(span, number.0);
@@ -166,23 +171,22 @@ impl Groups {
     pub(super) fn take_off(&mut self, number: GroupNumber, side: Side, watch: WatchId) {
         let group = self.group(number);
         let members = group.members(side);
-        let Ok(at) = members.binary_search(&watch) else {
-            panic!("{watch:?} is not on side {side:?}");
-        };
-        members.remove(at);
+        assert!(members.remove(&watch), "{watch:?} is not on side {side:?}");
         if members.is_empty() {
-            *members = Vec::new();
+            *members = BTreeSet::new();
             let span = group.wish.span.clone();
             self.index(side).remove(&span, number.0);
         }
     }
 
-    pub(super) fn members(&self, number: GroupNumber, side: Side) -> &[WatchId] {
-        let group = self.groups[number.0 as usize].as_ref();
-        group.map_or(&[], |group| match side {
+    /// Members of a side in ascending order.
+    pub(super) fn members(&self, number: GroupNumber, side: Side) -> impl Iterator<Item = WatchId> {
+        let group = self.groups[number.0 as usize].iter();
+        let members = group.flat_map(move |group| match side {
             Side::Live => &group.live,
             Side::CatchingUp => &group.catching_up,
-        })
+        });
+        members.copied()
     }
 
     /// Calls `found` with each group that has members on this side and whose range contains `key`.

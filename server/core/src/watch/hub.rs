@@ -8,8 +8,10 @@ use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, mutant};
 
 use super::catching_up::Window;
+use super::feeding::Loading;
 use super::groups::{Groups, Side, Wish};
-use super::phases::{Connection, Phase, Reading, Snapshot, Watch};
+use super::phases::{Phase, Reading, Snapshot, Watch};
+use super::queues::{Connection, Held};
 use super::slots::Slots;
 use super::{ConnectionId, WatchId};
 
@@ -23,6 +25,12 @@ pub struct HubSettings {
     /// Maximum size of the queued parts of one connection's watches, in bytes. Beyond it the watches wait as
     /// without credit.
     pub max_queued_bytes: u64,
+    /// Budget of the node for the parts that connections share, in bytes.
+    pub max_held_bytes: u64,
+    /// Replaces `max_queued_bytes` for these connections while the budget is used up.
+    pub small_queue_bytes: u64,
+    /// Number of previous records to read from disk before other watches get their turn. At least 1.
+    pub max_reads: usize,
     /// Number of revisions to read from history at once.
     pub window_revisions: u64,
     /// Lag in revisions from which a watch with `LatestPerKey` receives only the latest event of each key.
@@ -41,6 +49,9 @@ impl Default for HubSettings {
             // The rest is for the header of the answer.
             max_message_bytes: raftkv_protocol::MAX_ANSWER_BYTES as u64 - (64 << 10),
             max_queued_bytes: 1 << 20,
+            max_held_bytes: 64 << 20,
+            small_queue_bytes: 64 << 10,
+            max_reads: 256,
             window_revisions: 4096,
             conflate_after: 1024,
             held_state_idle: Duration::from_secs(10),
@@ -81,7 +92,7 @@ pub enum Effect {
         /// The part.
         part: WatchPart,
         /// Accounted size for each receiver's connection, in bytes. [`Hub::written`] returns exactly this
-        /// amount.
+        /// amount, or the [`shared_charge`](super::shared_charge) of a connection that shares parts.
         charged: u64,
     },
     /// Releases the state from which the watch's snapshot was read.
@@ -107,6 +118,11 @@ pub struct Hub {
     pub(super) watches: Slots<Watch>,
     pub(super) groups: Groups,
     pub(super) connections: BTreeMap<ConnectionId, Connection>,
+    /// Connections that may have space for their waiting watches.
+    pub(super) waking: BTreeSet<ConnectionId>,
+    /// Number of parts made so far, which is also the number of the newest one.
+    pub(super) parts_made: u64,
+    pub(super) held: Held,
     /// Lagging watches that can receive events, by position.
     pub(super) ready: BTreeSet<(Revision, WatchId)>,
     /// Watches that wait for a future revision.
@@ -118,6 +134,7 @@ pub struct Hub {
     /// End of the last window. The next one begins with the next watch at or after this revision.
     pub(super) sweep: Revision,
     pub(super) reading: Option<Window>,
+    pub(super) loading: Option<Loading>,
     /// Time of the next check of each watch; at most one entry for each.
     timers: BTreeSet<(Time, WatchId)>,
 }
@@ -188,6 +205,7 @@ impl Hub {
             timer: Time::NEVER,
             credit: begin.request.credit_bytes.into(),
             is_metered: true,
+            turn: self.parts_made,
             phase,
         };
         let mut look_at = watch.progress.map_or(Time::NEVER, |progress| now.after(progress));
@@ -261,20 +279,6 @@ impl Hub {
         self.connections.remove(&connection);
     }
 
-    /// Returns the accounted size of parts that the connection has sent.
-    pub fn written(&mut self, connection: ConnectionId, bytes: u64) {
-        let max = self.settings.max_queued_bytes;
-        let Some(this) = self.connections.get_mut(&connection) else {
-            return;
-        };
-        this.queued_bytes = this.queued_bytes.saturating_sub(bytes);
-        if this.queued_bytes < max {
-            for id in std::mem::take(&mut this.starved) {
-                self.settle(id);
-            }
-        }
-    }
-
     /// Ends all watches, because this node stops serving.
     pub fn end_all(&mut self, failure: &Failure, out: &mut Output) {
         let all: Vec<u64> = self.watches.names().collect();
@@ -313,6 +317,8 @@ impl Hub {
     }
 
     fn look_at(&mut self, now: Time, id: WatchId, notified: &mut Vec<WatchId>, out: &mut Output) {
+        let connection = self.watches.get(id.0).map(|watch| watch.connection);
+        let has_room = connection.is_some_and(|connection| self.has_space(connection));
         let Some(watch) = self.watches.get_mut(id.0) else {
             return;
         };
@@ -334,9 +340,6 @@ impl Hub {
         };
         let mut due = watch.last_sent.after(progress);
         if due <= now {
-            let queued = self.connections.get(&watch.connection);
-            let has_room =
-                queued.is_some_and(|connection| connection.queued_bytes < self.settings.max_queued_bytes);
             if matches!(watch.phase, Phase::Live) && has_room {
                 watch.last_sent = now;
                 notified.push(id);
@@ -359,9 +362,7 @@ impl Hub {
 
     /// Can the watch receive parts that cost credit?
     pub(super) fn has_room(&self, watch: &Watch) -> bool {
-        let connection = self.connections.get(&watch.connection);
-        watch.credit > 0
-            && connection.is_some_and(|connection| connection.queued_bytes < self.settings.max_queued_bytes)
+        watch.credit > 0 && self.has_space(watch.connection)
     }
 
     /// Resumes or suspends a watch that needs credit or space in its connection's queue.
@@ -371,6 +372,7 @@ impl Hub {
         };
         let has_room = self.has_room(watch);
         let (group, connection, has_credit) = (watch.group, watch.connection, watch.credit > 0);
+        let turn = (watch.turn, id);
         let is_waiting = match &watch.phase {
             Phase::Live | Phase::Future { .. } => return,
             Phase::Snapshot(snapshot) => {
@@ -409,11 +411,29 @@ impl Hub {
                 !has_room
             }
         };
-        if is_waiting
-            && has_credit
-            && let Some(connection) = self.connections.get_mut(&connection)
+        if let Some(connection) = self.connections.get_mut(&connection) {
+            match is_waiting && has_credit {
+                true => connection.starved.insert(turn),
+                false => connection.starved.remove(&turn),
+            };
+        }
+    }
+
+    /// Suspends a lagging watch that was ready, but has received nothing.
+    pub(super) fn pass_over(&mut self, id: WatchId) {
+        if let Some(connection) = self.connection_of(id) {
+            connection.note_passed_over();
+        }
+        self.settle(id);
+    }
+
+    /// Puts a watch that has advanced after the others of its connection.
+    pub(super) fn end_turn(&mut self, id: WatchId) {
+        if let Some(watch) = self.watches.get_mut(id.0)
+            && let Some(connection) = self.connections.get_mut(&watch.connection)
         {
-            connection.starved.insert(id);
+            connection.starved.remove(&(watch.turn, id));
+            watch.turn = self.parts_made;
         }
     }
 
@@ -426,6 +446,7 @@ impl Hub {
     /// Sets the position of a watch, which has received everything before `next`, and the phase that follows
     /// from it.
     pub(super) fn move_to(&mut self, id: WatchId, next: Revision) {
+        self.end_turn(id);
         self.take_off(id);
         let Some(watch) = self.watches.get(id.0) else {
             return;
@@ -478,6 +499,7 @@ impl Hub {
         self.groups.leave(watch.group);
         if let Some(connection) = self.connections.get_mut(&watch.connection) {
             connection.watches.remove(&id);
+            connection.starved.remove(&(watch.turn, id));
             if connection.watches.is_empty() {
                 self.connections.remove(&watch.connection);
             }

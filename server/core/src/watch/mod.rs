@@ -19,6 +19,8 @@
 //!   lags far does not delay the others.
 //! - A window ends at the hub's head at the latest. Batches applied meanwhile wait in the queue of the hub's
 //!   thread, so a watch that has read up to the head joins the live ones without gaps or duplicates.
+//! - **Previous records** come from apply, which has them in memory for all but blind puts and large deletes.
+//!   Live watches that need many others lag, and receive them in steps.
 //!
 //! # Invariants
 //! - Each watch receives parts with rising `through`, which contain every matching event after its start
@@ -35,11 +37,15 @@
 //! catching_up.rs  windows of history, pages of snapshots         groups.rs  watches with the same request
 //! index.rs        finds the ranges that contain a key            slots.rs   a table with stable ids
 //! reader.rs       reads records, windows and pages from history and the LSM store
+//! recent.rs       recent events and previous records in memory
+//! feeding.rs      passes batches and windows to the hub, and reads previous records in steps
+//! queues.rs       limits of the queues of connections, and the order in which their watches continue
 //! resuming.rs     watches that begin before the retained history
 //! ```
 
 mod catching_up;
 mod delivery;
+mod feeding;
 mod groups;
 mod hub;
 mod index;
@@ -47,7 +53,9 @@ mod parts;
 mod phases;
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
+mod queues;
 mod reader;
+mod recent;
 mod resuming;
 mod slots;
 #[cfg(test)]
@@ -58,6 +66,7 @@ pub use catching_up::{Page, PageWanted, Window, WindowRead};
 pub use hub::{Begin, Effect, Hub, HubSettings, Output, Start};
 #[cfg(any(test, feature = "simulation"))]
 pub use planted::MUTANTS;
+pub use queues::shared_charge;
 pub use reader::{Reader, Records};
 
 /// Id of a watch of this node.

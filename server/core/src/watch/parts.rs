@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 
 use raftkv_protocol::{EventFilter, KeyValue, PartKind, Previous, Record, Revision, WatchEvent, WatchPart};
 
-use super::groups::Wish;
 use super::reader::Records;
-use crate::store::Slot;
 use crate::store::history::{Event, HistoryError};
+use crate::store::{Lineage, Slot};
 
 /// Maximum size of an event in a message without its keys and values, in bytes.
 pub(super) const EVENT_OVERHEAD_BYTES: u64 = 96;
@@ -30,6 +29,34 @@ pub(super) struct Made {
     pub(super) credit_bytes: u64,
     /// Maximum size of the message, in bytes.
     pub(super) size_bytes: u64,
+}
+
+impl Made {
+    fn beginning_with(kind: PartKind, event: WatchEvent) -> Made {
+        let mut made = Made {
+            part: WatchPart {
+                kind,
+                through: event.revision(),
+                events: Vec::new(),
+            },
+            first: event.revision(),
+            credit_bytes: 0,
+            size_bytes: EVENT_OVERHEAD_BYTES,
+        };
+        made.push(event);
+        made
+    }
+
+    fn takes(&self, event: &WatchEvent, part_bytes: u64) -> bool {
+        self.part.through == event.revision() || self.credit_bytes + event.credit_bytes() <= part_bytes
+    }
+
+    fn push(&mut self, event: WatchEvent) {
+        self.credit_bytes += event.credit_bytes();
+        self.size_bytes += event.credit_bytes() + EVENT_OVERHEAD_BYTES;
+        self.part.through = event.revision();
+        self.part.events.push(event);
+    }
 }
 
 /// Events in order, with the records read for them: each at most once, however many watches need it.
@@ -77,7 +104,17 @@ impl<'a, R: Records> Looked<'a, R> {
             (Some(record), _) => record,
             (None, Some(record)) => record.clone(),
             (None, None) => {
-                let resolved = self.records.resolved(&event.key, stored)?;
+                let resolved = match (stored.lineage, known.previous.get()) {
+                    // The previous record is the one that this blind put did not read.
+                    (Lineage::Over { first, writes }, Some(previous)) if first == event.revision => Record {
+                        value: stored.value.clone(),
+                        create_revision: previous.as_ref().map_or(first, |record| record.create_revision),
+                        mod_revision: first,
+                        version: previous.as_ref().map_or(0, |record| record.version) + writes,
+                        lease: stored.lease,
+                    },
+                    _ => self.records.resolved(&event.key, stored)?,
+                };
                 known.record.get_or_init(|| resolved).clone()
             }
         };
@@ -90,19 +127,27 @@ impl<'a, R: Records> Looked<'a, R> {
         })
     }
 
-    /// Creates the parts of the events at `indices`, which match the range of `wish`. The last part is
-    /// complete up to `through`. Returns none if the filter removes all events.
+    /// Do more than `most` of the events at `indices` need a read for their previous record?
+    pub(super) fn lacks_previous(&self, filter: EventFilter, indices: &[u32], most: usize) -> bool {
+        let events = indices.iter().map(|index| &self.events[*index as usize]);
+        let mut lacking =
+            events.filter(|event| passes(filter, &event.slot) && !self.records.has_previous(event));
+        indices.len() > most && lacking.nth(most).is_some()
+    }
+
+    /// Creates the parts of the events at `indices`, each when it is needed. The last part is complete up to
+    /// `through`. Returns none if the filter removes all events.
     pub(super) fn parts(
         &self,
-        wish: &Wish,
+        (filter, previous): (EventFilter, Previous),
         indices: &[u32],
         conflation: Conflation,
         bounds: Bounds,
-    ) -> Result<Vec<Made>, HistoryError> {
+    ) -> impl Iterator<Item = Result<Made, HistoryError>> {
         let wanted = indices
             .iter()
             .copied()
-            .filter(|index| passes(wish.filter, &self.events[*index as usize].slot));
+            .filter(|index| passes(filter, &self.events[*index as usize].slot));
         let wanted: Vec<u32> = wanted.collect();
         let kept = match conflation {
             Conflation::Off => wanted.clone(),
@@ -112,36 +157,25 @@ impl<'a, R: Records> Looked<'a, R> {
             true => PartKind::Conflated,
             false => PartKind::Changes,
         };
-        let mut parts: Vec<Made> = Vec::new();
-        for index in kept {
-            let event = self.event(index, wish.previous)?;
-            let bytes = event.credit_bytes();
-            let revision = event.revision();
-            let is_full = parts.last().is_none_or(|made| {
-                made.part.through < revision && made.credit_bytes + bytes > bounds.part_bytes
-            });
-            if is_full {
-                parts.push(Made {
-                    part: WatchPart {
-                        kind,
-                        through: revision,
-                        events: Vec::new(),
-                    },
-                    first: revision,
-                    credit_bytes: 0,
-                    size_bytes: EVENT_OVERHEAD_BYTES,
-                });
-            }
-            let made = parts.last_mut().expect("a part was added if there was none");
-            made.part.through = revision;
-            made.part.events.push(event);
-            made.credit_bytes += bytes;
-            made.size_bytes += bytes + EVENT_OVERHEAD_BYTES;
-        }
-        if let Some(last) = parts.last_mut() {
-            last.part.through = bounds.through;
-        }
-        Ok(parts)
+        let mut events = kept.into_iter().map(move |index| self.event(index, previous));
+        // The event that did not fit into the last part.
+        let mut ahead = None;
+        std::iter::from_fn(move || {
+            let first = ahead.take().map(Ok).or_else(|| events.next())?;
+            Some(first.and_then(|first| {
+                let mut made = Made::beginning_with(kind, first);
+                for event in events.by_ref() {
+                    let event = event?;
+                    if !made.takes(&event, bounds.part_bytes) {
+                        ahead = Some(event);
+                        return Ok(made);
+                    }
+                    made.push(event);
+                }
+                made.part.through = bounds.through;
+                Ok(made)
+            }))
+        })
     }
 
     fn latest_of_each_key(&self, indices: &[u32]) -> Vec<u32> {
@@ -166,7 +200,7 @@ pub(super) struct Bounds {
     pub(super) part_bytes: u64,
 }
 
-fn passes(filter: EventFilter, slot: &Slot) -> bool {
+pub(super) fn passes(filter: EventFilter, slot: &Slot) -> bool {
     match (filter, slot) {
         (EventFilter::All, _)
         | (EventFilter::Puts, Slot::Live(_))

@@ -1,14 +1,13 @@
 //! State of one watch.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{Revision, WhenSlow};
 use raftkv_raft::Time;
 
+use super::ConnectionId;
 use super::groups::GroupNumber;
-use super::{ConnectionId, WatchId};
 
 /// A watch. It is small, because a node has tens of thousands.
 #[derive(Clone, Debug)]
@@ -25,6 +24,8 @@ pub(super) struct Watch {
     pub(super) credit: i64,
     /// Parts cost credit, and must fit a message of the native protocol.
     pub(super) is_metered: bool,
+    /// Number of parts that the hub had made when the watch last advanced. The lowest turn is woken first.
+    pub(super) turn: u64,
     pub(super) phase: Phase,
 }
 
@@ -60,14 +61,4 @@ pub(super) struct Snapshot {
     pub(super) held_until: Time,
     /// Is a page being read?
     pub(super) is_read: bool,
-}
-
-/// Watches of a connection and their queued parts.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Connection {
-    pub(super) watches: BTreeSet<WatchId>,
-    /// Approximate size of the parts that the connection has not sent yet, in bytes.
-    pub(super) queued_bytes: u64,
-    /// Watches that wait for space in the queue.
-    pub(super) starved: BTreeSet<WatchId>,
 }

@@ -1,21 +1,20 @@
 //! Reads data for the hub: windows of history, pages of a snapshot, and the records of events.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 use raftkv_protocol::{KeySpan, KeyValue, Record, Revision};
 
 use super::catching_up::{Page, PageWanted, Window, WindowRead};
+use super::recent::{Change, Recent, WINDOW_BYTES, change, content_bytes};
 use crate::disk::Disk;
 use crate::store::base::{Base, BaseView};
-use crate::store::history::{History, HistoryError, HistoryView, KeyRange};
+use crate::store::history::{Event, History, HistoryError, HistoryView, KeyRange};
 use crate::store::{
     FlushMetadata, MemtableNumber, Slot, State, StoreError, Stored, TrimmedChanges, flush_metadata_in,
     record_in,
 };
-
-/// Size at which a window ends, in bytes of keys and values. It always contains at least one whole revision.
-const WINDOW_BYTES: usize = 1 << 20;
 
 /// Source of records that events do not contain completely.
 pub trait Records {
@@ -31,6 +30,11 @@ pub trait Records {
     /// # Errors
     /// As for [`Records::resolved`].
     fn before(&self, key: &[u8], revision: Revision) -> Result<Option<Record>, HistoryError>;
+
+    /// Returns whether [`Records::before`] has the previous record of an event in memory.
+    fn has_previous(&self, _event: &Event) -> bool {
+        true
+    }
 
     /// Where a lagging watch of `span` can continue, now that history lacks the events from `from` to `oldest_kept`:
     /// none of its keys has changed from `from` up to the result. By default nothing is known.
@@ -52,6 +56,7 @@ pub struct Reader<D: Disk, B: Base> {
     history: History<D>,
     base: B,
     trimmed: Mutex<TrimmedChanges>,
+    recent: Mutex<Recent>,
 }
 
 /// Views of history and the LSM store. The one of the LSM store is taken first, so that history contains the
@@ -67,6 +72,8 @@ pub struct Now<'a, D: Disk, B: Base> {
     reader: &'a Reader<D, B>,
     /// Taken at the first read; most uses need none.
     views: OnceCell<Views<D, B>>,
+    /// Previous records that were read before.
+    loaded: BTreeMap<Change, Option<Record>>,
 }
 
 impl<D: Disk, B: Base> Reader<D, B> {
@@ -76,7 +83,17 @@ impl<D: Disk, B: Base> Reader<D, B> {
             history,
             base,
             trimmed: Mutex::default(),
+            recent: Mutex::default(),
         }
+    }
+
+    pub(super) fn recent(&self) -> MutexGuard<'_, Recent> {
+        self.recent.lock().expect("a panic ends the thread that reads")
+    }
+
+    /// Frees the events and records that are kept in memory.
+    pub fn forget_recent(&self) {
+        *self.recent() = Recent::default();
     }
 
     fn trimmed(&self) -> MutexGuard<'_, TrimmedChanges> {
@@ -107,6 +124,7 @@ impl<D: Disk, B: Base> Reader<D, B> {
         Now {
             reader: self,
             views: OnceCell::new(),
+            loaded: BTreeMap::new(),
         }
     }
 
@@ -115,6 +133,19 @@ impl<D: Disk, B: Base> Reader<D, B> {
     /// # Errors
     /// When reading fails or the data is damaged.
     pub fn read(&self, window: Window) -> Result<WindowRead, StoreError> {
+        if window.from >= self.oldest_event()
+            && let Some(read) = self.recent().window(window)
+        {
+            return Ok(read);
+        }
+        let read = self.read_history(window)?;
+        if let WindowRead::Events { events, through } = &read {
+            self.recent().keep_events((window.from, *through), events);
+        }
+        Ok(read)
+    }
+
+    fn read_history(&self, window: Window) -> Result<WindowRead, StoreError> {
         let view = self.history.view();
         let events = match view.events(window.from, window.to, KeyRange::all()) {
             Ok(events) => events,
@@ -125,9 +156,7 @@ impl<D: Disk, B: Base> Reader<D, B> {
         let (mut read, mut bytes) = (Vec::new(), 0);
         for event in events {
             let event = event?;
-            let last = read
-                .last()
-                .map(|event: &crate::store::history::Event| event.revision);
+            let last = read.last().map(|event: &Event| event.revision);
             if bytes > WINDOW_BYTES && last.is_some_and(|last| last < event.revision) {
                 let through = last.unwrap_or(window.from);
                 return Ok(WindowRead::Events {
@@ -135,7 +164,7 @@ impl<D: Disk, B: Base> Reader<D, B> {
                     through,
                 });
             }
-            bytes += event.key.len() + event.slot.live().map_or(0, |stored| stored.value.len());
+            bytes += content_bytes(&event);
             read.push(event);
         }
         // The trim that belongs to an import may not have reached history yet.
@@ -236,6 +265,32 @@ impl<D: Disk, B: Base> Views<D, B> {
 }
 
 impl<D: Disk, B: Base> Now<'_, D, B> {
+    pub(super) fn with(self, loaded: BTreeMap<Change, Option<Record>>) -> Self {
+        Now { loaded, ..self }
+    }
+
+    /// Completes a record that the event of this revision needs.
+    fn completed(&self, key: &[u8], stored: &Stored, revision: Revision) -> Result<Record, HistoryError> {
+        if let Some(record) = self.reader.recent().resolved(key, stored) {
+            return Ok(record);
+        }
+        let views = self.views()?;
+        views.check(revision)?;
+        let record = views.resolved(key, stored.clone())?;
+        self.reader.recent().keep_lineage(key, stored, &record);
+        Ok(record)
+    }
+
+    fn read_before(&self, key: &[u8], revision: Revision) -> Result<Option<Stored>, HistoryError> {
+        let views = self.views()?;
+        views.check(revision)?;
+        let slot = match views.history.before_event(key, revision)? {
+            Some(slot) => slot,
+            None => views.state_at(key, Revision(revision.0 - 1))?,
+        };
+        Ok(slot.as_ref().and_then(Slot::live).cloned())
+    }
+
     fn views(&self) -> Result<&Views<D, B>, StoreError> {
         match self.views.get() {
             Some(views) => Ok(views),
@@ -261,18 +316,33 @@ impl<D: Disk, B: Base> Records for Now<'_, D, B> {
     }
 
     fn resolved(&self, key: &[u8], stored: &Stored) -> Result<Record, HistoryError> {
-        let views = self.views()?;
-        views.check(stored.mod_revision)?;
-        Ok(views.resolved(key, stored.clone())?)
+        self.completed(key, stored, stored.mod_revision)
     }
 
     fn before(&self, key: &[u8], revision: Revision) -> Result<Option<Record>, HistoryError> {
-        let views = self.views()?;
-        views.check(revision)?;
-        match views.state_at(key, Revision(revision.0 - 1))? {
-            Some(Slot::Live(stored)) => Ok(Some(views.resolved(key, stored)?)),
-            Some(Slot::Deleted(_)) | None => Ok(None),
+        let change = change(key, revision);
+        if let Some(loaded) = self.loaded.get(&change) {
+            return Ok(loaded.clone());
         }
+        let replaced = self
+            .reader
+            .recent()
+            .replaced(&change)
+            .map(Option::<&Stored>::cloned);
+        let stored = match replaced {
+            Some(stored) => stored,
+            None => self.read_before(key, revision)?,
+        };
+        stored
+            .map(|stored| self.completed(key, &stored, revision))
+            .transpose()
+    }
+
+    fn has_previous(&self, event: &Event) -> bool {
+        let recent = self.reader.recent();
+        let replaced = recent.replaced(&(event.revision, event.key.clone()));
+        replaced
+            .is_some_and(|stored| stored.is_none_or(|stored| recent.resolved(&event.key, stored).is_some()))
     }
 }
 
@@ -300,6 +370,7 @@ mod tests {
             .expect("room");
         let reader = Reader::new(history, TwinBase::new());
         let read = |from, to| {
+            reader.forget_recent();
             let window = Window {
                 from: Revision(from),
                 to: Revision(to),

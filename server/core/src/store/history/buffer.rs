@@ -9,12 +9,36 @@ use raftkv_protocol::{ClusterVersion, Revision};
 use super::events::Event;
 use super::format::{AUTHOR_REVISION, BLOCK_HEADER_BYTES, BlockHeader, Entry, key_hash, short};
 use super::index::Pointer;
-use crate::store::{MemtableNumber, Slot, SlotRef};
+use crate::store::{MemtableNumber, Slot, SlotRef, Stored};
 
 /// Memory of old blocks that is kept for reuse, in bytes. About twice the amount that waits to be written
 /// under load.
 const RECENT_BYTES: usize = 2 << 20;
 const RECENT_BLOCKS: usize = 256;
+
+/// Maximum size of the replaced records of one block, in bytes. A large delete must not keep all its values.
+pub const MAX_REPLACED_BYTES: u64 = 16 << 20;
+
+/// The state of a key before a revision changed it. It exists only in memory.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Replaced {
+    /// Revision of the change.
+    pub revision: Revision,
+    /// The key.
+    pub key: Bytes,
+    /// The record, whose lineage can be unresolved; `None`: the key did not exist.
+    pub record: Option<Stored>,
+}
+
+impl Replaced {
+    /// Approximate memory use, with a place in an index, in bytes.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        let value_bytes = self.record.as_ref().map_or(0, |stored| stored.value.len());
+        (3 * size_of::<Replaced>() + self.key.len() + value_bytes) as u64
+    }
+}
 
 /// Collects the events of one applied batch in encoded form. Events need no allocation, and a batch reuses
 /// the memory of an older block that was written and is no longer read, if there is one.
@@ -29,6 +53,9 @@ pub struct EventBuffer {
     /// Recently taken blocks, oldest first.
     recent: VecDeque<Bytes>,
     recent_bytes: usize,
+    keeps_replaced: bool,
+    replaced: Vec<Replaced>,
+    replaced_bytes: u64,
 }
 
 /// Authors within the current block, at cluster version 1. An empty name stands for none.
@@ -54,6 +81,9 @@ impl Default for EventBuffer {
             authors: Authors::default(),
             recent: VecDeque::new(),
             recent_bytes: 0,
+            keeps_replaced: false,
+            replaced: Vec::new(),
+            replaced_bytes: 0,
         }
     }
 }
@@ -85,6 +115,28 @@ impl EventBuffer {
                 slot.encode(out);
             },
         );
+    }
+
+    pub(in crate::store) fn keep_replaced(&mut self, is_wanted: bool) {
+        self.keeps_replaced = is_wanted;
+    }
+
+    pub(in crate::store) fn takes_replaced(&self) -> bool {
+        self.keeps_replaced && self.replaced_bytes < MAX_REPLACED_BYTES
+    }
+
+    /// Adds the record that the next event replaces, if it fits.
+    pub(in crate::store) fn push_replaced(&mut self, key: &[u8], revision: Revision, record: Option<Stored>) {
+        let key = Bytes::copy_from_slice(key);
+        let replaced = Replaced {
+            revision,
+            key,
+            record,
+        };
+        self.replaced_bytes += replaced.size_bytes();
+        if self.replaced_bytes <= MAX_REPLACED_BYTES {
+            self.replaced.push(replaced);
+        }
     }
 
     /// Lets the block cover the revisions from `first` to `last`, which need no events.
@@ -151,10 +203,12 @@ impl EventBuffer {
         let bytes = Bytes::from(bytes);
         self.recent_bytes += bytes.len();
         self.recent.push_back(bytes.clone());
+        self.replaced_bytes = 0;
         Some(EventBlock {
             header,
             bytes,
             pointers,
+            replaced: mem::take(&mut self.replaced),
         })
     }
 
@@ -174,7 +228,13 @@ impl EventBuffer {
             .map_or(self.bytes.len(), |pointer| pointer.offset() as usize);
         let later_bytes = self.bytes.split_off(start);
         self.revisions = Some((first, last));
+        let taken = self
+            .replaced
+            .partition_point(|replaced| replaced.revision <= last);
+        let later_replaced = self.replaced.split_off(taken);
         let block = self.take(memtable, log_time_us);
+        self.replaced_bytes = later_replaced.iter().map(Replaced::size_bytes).sum();
+        self.replaced = later_replaced;
         self.revisions = (newest > last).then_some((Revision(last.0 + 1), newest));
         self.bytes.extend_from_slice(&later_bytes);
         self.pointers.extend(later.iter().map(|pointer| {
@@ -214,6 +274,7 @@ pub struct EventBlock {
     pub(super) bytes: Bytes,
     /// Positions of the events in `bytes`, in order.
     pub(super) pointers: Vec<Pointer>,
+    replaced: Vec<Replaced>,
 }
 
 impl EventBlock {
@@ -261,6 +322,27 @@ impl EventBlock {
             });
         }
         events
+    }
+
+    /// Removes the records that the events have replaced, as far as apply has kept them.
+    pub fn take_replaced(&mut self) -> Vec<Replaced> {
+        mem::take(&mut self.replaced)
+    }
+
+    /// Copies the block for watches. The copy takes the replaced records, which history does not need.
+    #[must_use]
+    pub fn split_for_watches(&mut self) -> EventBlock {
+        let replaced = self.take_replaced();
+        EventBlock {
+            replaced,
+            ..self.clone()
+        }
+    }
+
+    /// Memory use with the replaced records, in bytes.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        self.size_bytes() + self.replaced.iter().map(Replaced::size_bytes).sum::<u64>()
     }
 
     /// Size in the file, in bytes.

@@ -90,7 +90,7 @@ mod tests;
 mod transfer;
 mod view;
 
-pub use buffer::{EventBlock, EventBuffer};
+pub use buffer::{EventBlock, EventBuffer, MAX_REPLACED_BYTES, Replaced};
 pub use changes::Origin;
 pub(super) use changes::SortedKeys;
 pub use error::HistoryError;

@@ -144,6 +144,30 @@ impl<F: DiskFile> HistoryView<F> {
         Ok(image.map(|image| image.map(Slot::Live)))
     }
 
+    /// State of `key` right before its event at `revision`, if the memtable of that event is flushed. Unlike
+    /// [`HistoryView::explained`], it searches no other memtable.
+    pub(crate) fn before_event(
+        &self,
+        key: &[u8],
+        revision: Revision,
+    ) -> Result<Option<Option<Slot>>, StoreError> {
+        let at = Revision(revision.0 - 1);
+        let Some(memtable) = self.changed_after(at).first().filter(|g| !g.is_given_up()) else {
+            return Ok(None);
+        };
+        let Some(images) = memtable.images() else {
+            return Ok(None);
+        };
+        match image_of(images, key)? {
+            Some(entry) if entry.revision == revision => {
+                let bad = |what| images.blocks.bad(0, Bad::Damaged(what));
+                Ok(Some(decode_image(entry.record).map_err(bad)?.map(Slot::Live)))
+            }
+            Some(_) => Ok(newest_of(std::slice::from_ref(memtable), key, at)?.map(Some)),
+            None => Ok(None),
+        }
+    }
+
     pub(super) fn changed_after(&self, at: Revision) -> &[Arc<MemtableHistory<F>>] {
         let readable = self.readable();
         let start = readable.partition_point(|g| g.span().last <= at);

@@ -1,5 +1,6 @@
 //! Tests of the hub, with a list as history.
 
+mod fan_out;
 mod properties;
 mod rules;
 mod world;

@@ -162,8 +162,12 @@ fn every_watch_learns_exactly_what_happened() {
             window_revisions: rng.u64(1..20),
             conflate_after: rng.u64(1..20),
             max_matches: rng.usize(1..20),
+            max_held_bytes: rng.u64(100..5000),
+            small_queue_bytes: rng.u64(1..100),
+            max_reads: rng.usize(1..10),
             ..HubSettings::default()
         });
+        world.shares = rng.bool();
         for _ in 0..600 {
             step(&mut world, &mut rng);
         }

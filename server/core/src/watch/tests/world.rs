@@ -13,7 +13,7 @@ use crate::store::history::{Event, HistoryError};
 use crate::store::{Lineage, Slot, Stored};
 use crate::watch::{
     Begin, ConnectionId, Effect, Hub, HubSettings, Output, Page, PageWanted, Records, Start, WatchId, Window,
-    WindowRead,
+    WindowRead, shared_charge,
 };
 
 /// All events by revision.
@@ -172,6 +172,10 @@ impl Records for History {
     fn before(&self, key: &[u8], revision: Revision) -> Result<Option<Record>, HistoryError> {
         Ok(self.at(key, revision.0 - 1))
     }
+
+    fn has_previous(&self, event: &Event) -> bool {
+        event.revision.0.is_multiple_of(3)
+    }
 }
 
 /// A client that checks what it receives.
@@ -201,6 +205,8 @@ pub(super) struct World {
     pub(super) page: Option<PageWanted>,
     /// Maximum number of events and keys in one read.
     pub(super) most: usize,
+    /// The connections share their parts.
+    pub(super) shares: bool,
 }
 
 impl World {
@@ -214,6 +220,7 @@ impl World {
             window: None,
             page: None,
             most: 1000,
+            shares: false,
         }
     }
 
@@ -227,6 +234,9 @@ impl World {
         };
         let mut out = Output::new();
         let id = self.hub.begin(self.now, &begin, &mut out);
+        if self.shares {
+            self.hub.share_parts(id);
+        }
         let next = match start {
             Start::From(from) => from.0,
             Start::Snapshot(at) => at.0 + 1,
@@ -312,6 +322,9 @@ impl World {
     pub(super) fn write_out(&mut self, connection: ConnectionId) {
         let bytes = self.queued.insert(connection, 0).unwrap_or(0);
         self.hub.written(connection, bytes);
+        if self.shares {
+            self.hub.set_held_bytes(self.queued.values().sum());
+        }
     }
 
     pub(super) fn act(&mut self, act: impl FnOnce(&mut Hub, Time, &mut Output)) {
@@ -324,9 +337,16 @@ impl World {
         for effect in out {
             match effect {
                 Effect::Send { to, part, charged } => {
+                    let mut receivers = BTreeMap::<_, usize>::new();
                     for id in to {
-                        *self.queued.entry(self.clients[&id].connection).or_default() += charged;
+                        *receivers.entry(self.clients[&id].connection).or_default() += 1;
                         self.reported(id, &part);
+                    }
+                    for (connection, count) in receivers {
+                        *self.queued.entry(connection).or_default() += match self.shares {
+                            true => shared_charge(charged, count),
+                            false => charged * count as u64,
+                        };
                     }
                 }
                 Effect::Release(_) => {}

@@ -132,6 +132,8 @@ impl World {
             return;
         };
         process.watches.watching += 1;
+        // The previous records of some events come from memory, those of others from history.
+        process.node.keep_replaced(header.revision.0.is_multiple_of(2));
         let start = match request.start {
             WatchStart::Now => Start::From(Revision(header.revision.0 + 1)),
             WatchStart::Revision(from) => Start::From(from),
@@ -351,17 +353,10 @@ impl WatchThread {
                 }
             }
             Order::Applied(block) => {
-                let revisions = block.revisions();
                 if let Some(header) = &mut self.header {
-                    header.revision = revisions.1;
+                    header.revision = block.revisions().1;
                 }
-                if revisions.0 <= self.hub.head() {
-                    self.hub.jump(revisions.1);
-                } else {
-                    let records = reader.now();
-                    let events = self.hub.events_in(&block);
-                    self.hub.applied(now, revisions, &events, &records, out)?;
-                }
+                self.hub.block_applied(now, block, reader, out)?;
             }
             Order::Control(name, control) => {
                 if let Some(watch) = self.by_name.get(&name).copied() {

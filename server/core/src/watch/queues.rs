@@ -1,0 +1,201 @@
+//! The queues of connections: their limits, and the order in which waiting watches continue.
+//!
+//! The watches of a connection lag while its queue is full. They are woken when it is half empty, those that have
+//! waited longest first. If woken watches find the queue full again, fewer are woken next time, so the work for each
+//! sent byte does not grow with the number of watches.
+//!
+//! Connections that [share parts](Hub::share_parts) have one budget for the node. While it is used up, their
+//! queues and all parts are small. No queue is ever closed completely, so a client that stops reading cannot stop
+//! the others.
+
+use std::collections::BTreeSet;
+
+use super::hub::Hub;
+use super::phases::Phase;
+use super::{ConnectionId, WatchId};
+
+/// Accounted size of each further receiver of a shared part on one connection, in bytes.
+const RECEIVER_BYTES: u64 = 8;
+
+/// Accounted size of a part for a connection that shares it among so many of its watches. `charged` is that of
+/// [`Effect::Send`](super::Effect::Send).
+#[must_use]
+pub fn shared_charge(charged: u64, receivers: usize) -> u64 {
+    match charged {
+        0 => 0,
+        _ => charged + RECEIVER_BYTES * (receivers as u64 - 1),
+    }
+}
+
+/// Watches of a connection and their queued parts.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Connection {
+    pub(super) watches: BTreeSet<WatchId>,
+    /// Approximate size of the parts that the connection has not sent yet, in bytes.
+    queued_bytes: u64,
+    shares_parts: bool,
+    /// Number of the last part in the queue.
+    last_part: u64,
+    /// Watches that wait for space in the queue, by their turn.
+    pub(super) starved: BTreeSet<(u64, WatchId)>,
+    /// Number of watches that were woken last; `None`: these were all that waited.
+    woken: Option<usize>,
+    /// Number of watches that were woken last and have not found the queue full.
+    served: usize,
+    has_woken_too_many: bool,
+}
+
+impl Connection {
+    /// Notes that a watch was ready, but the queue was full before its turn.
+    pub(super) fn note_passed_over(&mut self) {
+        self.served = self.served.saturating_sub(1);
+        self.has_woken_too_many = true;
+    }
+
+    /// Number of watches to wake next.
+    fn wakes(&self) -> usize {
+        match (self.has_woken_too_many, self.woken) {
+            (true, _) => self.served.max(1),
+            (false, Some(woken)) => woken * 2,
+            (false, None) => usize::MAX,
+        }
+    }
+}
+
+/// Memory of the parts that connections share.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Held {
+    bytes: u64,
+    /// Number of the last part that is included.
+    last_part: u64,
+}
+
+impl Hub {
+    /// Notes that the connection of a watch holds each part only once, however many of its watches receive it
+    /// ([`shared_charge`]). Its parts count towards the budget of the node.
+    pub fn share_parts(&mut self, id: WatchId) {
+        if let Some(connection) = self.connection_of(id) {
+            connection.shares_parts = true;
+        }
+    }
+
+    /// Sets the memory that shared parts take. The hub adds those that it sends, until the next call.
+    pub fn set_held_bytes(&mut self, bytes: u64) {
+        self.held.bytes = bytes;
+    }
+
+    /// Returns the accounted size of parts that the connection has sent.
+    pub fn written(&mut self, connection: ConnectionId, bytes: u64) {
+        if let Some(this) = self.connections.get_mut(&connection) {
+            this.queued_bytes = this.queued_bytes.saturating_sub(bytes);
+            if !this.starved.is_empty() {
+                self.waking.insert(connection);
+            }
+        }
+    }
+
+    pub(super) fn connection_of(&mut self, id: WatchId) -> Option<&mut Connection> {
+        self.connections.get_mut(&self.watches.get(id.0)?.connection)
+    }
+
+    /// Current limit for the queues of connections that share parts, in bytes.
+    pub(super) fn shared_queue_bytes(&self) -> u64 {
+        match self.held.bytes < self.settings.max_held_bytes {
+            true => self.settings.max_queued_bytes,
+            false => self.settings.small_queue_bytes,
+        }
+    }
+
+    /// Current size at which a part ends, in bytes.
+    pub(super) fn part_bytes(&self) -> u64 {
+        match self.held.bytes < self.settings.max_held_bytes {
+            true => self.settings.part_bytes,
+            false => self.settings.part_bytes.min(self.settings.small_queue_bytes / 2),
+        }
+    }
+
+    fn limit_of(&self, connection: &Connection) -> u64 {
+        match connection.shares_parts {
+            true => self.shared_queue_bytes(),
+            false => self.settings.max_queued_bytes,
+        }
+    }
+
+    /// Can the queue of a connection take another part?
+    pub(super) fn has_space(&self, connection: ConnectionId) -> bool {
+        let connection = self.connections.get(&connection);
+        connection.is_some_and(|connection| connection.queued_bytes < self.limit_of(connection))
+    }
+
+    /// Adds the newest part to the queue of a connection, for one of its watches. Returns whether it fits.
+    pub(super) fn enqueue(&mut self, connection: ConnectionId, size_bytes: u64) -> bool {
+        let (shared_limit, part) = (self.shared_queue_bytes(), self.parts_made);
+        let Some(this) = self.connections.get_mut(&connection) else {
+            return false;
+        };
+        if this.shares_parts && this.last_part == part {
+            this.queued_bytes += RECEIVER_BYTES;
+            return true;
+        }
+        let limit = match this.shares_parts {
+            true => shared_limit,
+            false => self.settings.max_queued_bytes,
+        };
+        if this.queued_bytes >= limit {
+            return false;
+        }
+        this.queued_bytes += size_bytes;
+        this.last_part = part;
+        if this.shares_parts && self.held.last_part != part {
+            self.held.bytes += size_bytes;
+            self.held.last_part = part;
+        }
+        true
+    }
+
+    /// Wakes some waiting watches of each connection that has space for them.
+    pub(super) fn wake_starved(&mut self) {
+        for connection in std::mem::take(&mut self.waking) {
+            let woken = self.next_to_wake(connection);
+            let Some(this) = self.connections.get_mut(&connection) else {
+                continue;
+            };
+            if woken.is_empty() {
+                continue;
+            }
+            for turn in &woken {
+                this.starved.remove(turn);
+            }
+            this.served = woken.len();
+            this.has_woken_too_many = false;
+            this.woken = (!this.starved.is_empty()).then_some(woken.len());
+            if this.woken.is_some() {
+                self.waking.insert(connection);
+            }
+            for (_, id) in woken {
+                self.settle(id);
+            }
+        }
+    }
+
+    fn next_to_wake(&self, connection: ConnectionId) -> Vec<(u64, WatchId)> {
+        let is_half_empty = |this: &&Connection| this.queued_bytes < self.limit_of(this).div_ceil(2);
+        let Some(this) = self.connections.get(&connection).filter(is_half_empty) else {
+            return Vec::new();
+        };
+        let mut waiting = this.starved.iter().copied();
+        let mut woken: Vec<_> = waiting.by_ref().take(this.wakes()).collect();
+        // Watches of one group at one position need space only once, and should stay together.
+        let position = |(_, id): &(u64, WatchId)| {
+            let watch = self.watches.get(id.0)?;
+            match watch.phase {
+                Phase::CatchingUp { next, .. } => Some((watch.group, next)),
+                Phase::Snapshot(_) | Phase::Future { .. } | Phase::Live => None,
+            }
+        };
+        if let Some(last) = woken.last().and_then(position).filter(|_| this.shares_parts) {
+            woken.extend(waiting.take_while(|turn| position(turn) == Some(last)));
+        }
+        woken
+    }
+}

@@ -1,0 +1,123 @@
+//! Work and memory of many watches.
+
+use bytes::Bytes;
+use raftkv_protocol::{KeySpan, Revision, WatchRequest};
+
+use super::world::{World, request};
+use crate::watch::{ConnectionId, HubSettings, Start, WatchId};
+
+const EVENTS: u64 = 40;
+
+/// A queue holds about eight events.
+fn world() -> World {
+    let mut world = World::new(HubSettings {
+        part_bytes: 2000,
+        max_queued_bytes: 8000,
+        max_held_bytes: 50_000,
+        small_queue_bytes: 1000,
+        ..HubSettings::default()
+    });
+    (world.shares, world.most) = (true, 8);
+    world
+}
+
+fn begin(world: &mut World, connection: u64, span: KeySpan) -> WatchId {
+    let request = WatchRequest {
+        credit_bytes: u32::MAX,
+        ..request(span)
+    };
+    world.begin(connection, request, Start::From(Revision(world.history.head + 1)))
+}
+
+/// A range that contains the key `k`, and differs from that of other numbers.
+fn own_span(number: u64) -> KeySpan {
+    KeySpan {
+        from: Bytes::new(),
+        to: Some(format!("l{number}").into()),
+    }
+}
+
+fn write(world: &mut World) {
+    world.set("k", &"v".repeat(800));
+}
+
+/// Sends all events to the watches of one connection. Returns the number of parts, and how often a watch was ready
+/// for a window.
+fn on_one_connection(watches: u64, span: fn(u64) -> KeySpan) -> (u64, u64) {
+    let mut world = world();
+    for number in 0..watches {
+        begin(&mut world, 1, span(number));
+    }
+    (0..EVENTS).for_each(|_| write(&mut world));
+    let mut visits = 0;
+    loop {
+        world.window = world.hub.next_window();
+        if world.window.is_some() {
+            visits += world.hub.ready.len() as u64;
+            world.read();
+        } else if world.queued[&ConnectionId(1)] > 0 {
+            world.write_out(ConnectionId(1));
+        } else {
+            break;
+        }
+    }
+    assert!(world.clients.values().all(|client| client.events == EVENTS));
+    (world.hub.parts_made, visits)
+}
+
+#[test]
+fn equal_watches_of_a_connection_receive_each_part_together() {
+    for watches in [10, 300] {
+        let (parts, visits) = on_one_connection(watches, |_| KeySpan::prefix(b"k"));
+        assert!(parts <= EVENTS, "{parts} parts for {watches} watches");
+        assert!(visits <= 10 * watches, "{visits} visits of {watches} watches");
+    }
+}
+
+#[test]
+fn work_for_different_watches_of_a_connection_grows_linearly() {
+    for watches in [10, 300] {
+        let (parts, visits) = on_one_connection(watches, own_span);
+        assert!(parts <= EVENTS * watches, "{parts} parts for {watches} watches");
+        assert!(visits <= 15 * watches, "{visits} visits of {watches} watches");
+    }
+}
+
+#[test]
+fn the_watches_of_a_slow_connection_take_turns() {
+    let mut world = world();
+    let ids: Vec<_> = (0..10)
+        .map(|number| begin(&mut world, 1, own_span(number)))
+        .collect();
+    // New events arrive faster than any single watch could receive them.
+    for _ in 0..60 {
+        (0..10).for_each(|_| write(&mut world));
+        world.write_out(ConnectionId(1));
+        world.read_all();
+    }
+    let events: Vec<_> = ids.iter().map(|id| world.clients[id].events).collect();
+    assert!(events.iter().all(|events| *events >= 30), "{events:?}");
+}
+
+#[test]
+fn stalled_connections_share_a_budget_and_stop_no_other() {
+    let mut world = world();
+    for number in 0..100 {
+        begin(&mut world, number, own_span(number));
+    }
+    let reading = begin(&mut world, 100, KeySpan::all());
+    for _ in 0..EVENTS {
+        write(&mut world);
+        world.write_out(ConnectionId(100));
+        world.read_all();
+    }
+    assert_eq!(world.clients[&reading].events, EVENTS);
+    // Without the budget, each would hold nine events.
+    let held: u64 = world.queued.values().sum();
+    assert!(held <= 50_000 + 100 * 2000, "{held} bytes");
+    for _ in 0..EVENTS {
+        (0..100).for_each(|number| world.write_out(ConnectionId(number)));
+        world.read_all();
+    }
+    assert!(world.clients.values().all(|client| client.events == EVENTS));
+}
