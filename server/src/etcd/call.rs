@@ -11,6 +11,7 @@ use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use raftkv_etcd::{Code, Message, Status};
 
 use super::ending::Ending;
+use super::outgoing::Outgoing;
 use super::reply::{Encoding, Reply};
 pub(super) use super::requests::Requests;
 use super::requests::{RequestBody, Unread};
@@ -134,7 +135,7 @@ impl Call {
     }
 
     /// Serves a method with many requests and responses.
-    pub(super) async fn bidi_stream<M: Message, R: Message, S>(
+    pub(super) async fn bidi_stream<M: Message, R: Outgoing, S>(
         self,
         handler: fn(Session, Requests<M>) -> S,
     ) -> Response
@@ -212,7 +213,7 @@ async fn in_time<T>(session: &Session, read: Pin<&mut impl Future<Output = Resul
 }
 
 /// Sends responses until they end, or until the call has to end.
-async fn begin_stream<R: Message>(
+async fn begin_stream<R: Outgoing>(
     session: Session,
     reply: Reply,
     ending: Ending,

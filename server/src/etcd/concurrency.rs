@@ -15,8 +15,7 @@ use raftkv_etcd::messages::{
 };
 use raftkv_etcd::{Code, Status};
 use raftkv_protocol::{
-    Answer, Compare, KeySpan, Keys, Op, Previous, Relation, Request, Revision, Test, Txn, WatchRequest,
-    WatchStart,
+    Compare, KeySpan, Keys, Op, Previous, Relation, Request, Revision, Test, Txn, WatchRequest, WatchStart,
 };
 
 use super::range::range;
@@ -185,14 +184,13 @@ async fn next_change(session: &Session, span: KeySpan, after: i64) -> Result<i64
             .await
             .ok_or(errors::STOPPED)?
             .outcome
-            .map_err(errors::of_read)
+            .map_err(|failure| errors::of_read(*failure))
         {
-            Ok(Answer::Watch(part)) => {
-                if let Some(event) = part.events.first() {
+            Ok(shared) => {
+                if let Some(event) = shared.part.events.first() {
                     return Ok(event.revision().0.cast_signed());
                 }
             }
-            Ok(other) => return Err(errors::unexpected(&other)),
             Err(status) if status == errors::COMPACTED => return Ok(0),
             Err(status) => return Err(status),
         }

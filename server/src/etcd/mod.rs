@@ -5,7 +5,7 @@
 //! methods.rs      table of all methods: gRPC path, gateway paths, handler
 //! call.rs         runs the handler of a call         reply.rs    writes responses and the status
 //! requests.rs     reads the requests of a call       gzip.rs     compressed messages
-//! websocket.rs    calls over a WebSocket
+//! websocket.rs    calls over a WebSocket             outgoing.rs responses that streams share
 //! session.rs      the client, and access to the node errors.rs   etcd's codes and texts
 //! range.rs        Range, over pages of the store     select.rs   filters, order and limit of a range
 //! key_counts.rs   sizes of ranges being listed       records.rs  keys, records and headers
@@ -33,6 +33,7 @@ mod kv;
 mod lease;
 mod members;
 mod methods;
+mod outgoing;
 mod pages;
 mod pieces;
 mod range;

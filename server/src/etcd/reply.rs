@@ -9,7 +9,6 @@ use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
-use futures_util::FutureExt;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
@@ -17,6 +16,7 @@ use raftkv_etcd::{CONTENT_TYPE, Code, Message, Status, write_frame};
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::outgoing::{Outgoing, Prepared, Style};
 use super::pieces::Pieces;
 use super::{Result, errors};
 use crate::metrics::CountedCall;
@@ -181,7 +181,7 @@ impl Reply {
     }
 
     /// Sends `responses` up to the first error. They are produced only as fast as the client reads.
-    pub(super) fn many<R: Message>(
+    pub(super) fn many<R: Outgoing>(
         self,
         responses: impl Stream<Item = Result<R>> + Send + Unpin + 'static,
         permits: &Arc<Semaphore>,
@@ -196,10 +196,21 @@ impl Reply {
             return self.refuse(&no_permit());
         };
         let memory = self.memory.clone();
-        let responses = responses.and_then(move |response| with_room(response, memory.response()).map(Ok));
+        let style = Style {
+            encoding,
+            is_whole: self.is_whole,
+        };
+        let responses = responses.and_then(move |response| {
+            let (response, mut held) = (response.prepare(style), memory.response());
+            async move {
+                held.resize_first(response.own_bytes()).await;
+                Ok((response, held))
+            }
+        });
         let body = Streamed {
             reply: self,
             responses: Some(responses.boxed()),
+            shared: None,
             end: None,
             _permit: permit,
         };
@@ -216,12 +227,14 @@ struct Streamed<S> {
     reply: Reply,
     /// `None` after the last response.
     responses: Option<S>,
+    /// Bytes that follow the last piece.
+    shared: Option<Bytes>,
     end: Option<Frame<Bytes>>,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl<R: Message, S: Stream<Item = Result<(R, Reservation)>> + Unpin> Streamed<S> {
-    fn poll_response(&mut self, context: &mut Context<'_>) -> Poll<Option<(R, Reservation)>> {
+impl<R: Message, S: Stream<Item = Result<(Prepared<R>, Reservation)>> + Unpin> Streamed<S> {
+    fn poll_response(&mut self, context: &mut Context<'_>) -> Poll<Option<(Prepared<R>, Reservation)>> {
         if let Some(responses) = &mut self.responses {
             match ready!(responses.poll_next_unpin(context)).unwrap_or(Err(Status::OK)) {
                 Ok(response) => return Poll::Ready(Some(response)),
@@ -236,7 +249,7 @@ impl<R: Message, S: Stream<Item = Result<(R, Reservation)>> + Unpin> Streamed<S>
     }
 }
 
-impl<R: Message, S: Stream<Item = Result<(R, Reservation)>> + Unpin> HttpBody for Streamed<S> {
+impl<R: Message, S: Stream<Item = Result<(Prepared<R>, Reservation)>> + Unpin> HttpBody for Streamed<S> {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -244,31 +257,30 @@ impl<R: Message, S: Stream<Item = Result<(R, Reservation)>> + Unpin> HttpBody fo
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<std::result::Result<Frame<Bytes>, Infallible>>> {
+        if let Some(shared) = self.shared.take() {
+            return Poll::Ready(Some(Ok(Frame::data(shared))));
+        }
         let Some((response, mut held)) = ready!(self.poll_response(context)) else {
             return Poll::Ready(self.end.take().map(Ok));
         };
-        let data = match self.reply.encoding {
-            Encoding::Grpc => {
-                let mut data = BytesMut::new();
-                write_frame(&mut data, &response);
-                while data.len() < BATCH_BYTES
-                    && let Poll::Ready(Some((response, last))) = self.poll_response(context)
-                {
-                    // Only the last response of a batch can be large.
-                    held = last;
-                    write_frame(&mut data, &response);
-                }
-                data.freeze()
-            }
-            // Some clients parse each chunk as one document.
-            Encoding::Json => {
-                let mut line = String::from(r#"{"result":"#);
-                R::write(&response, &mut line);
-                (line + "}\n").into()
-            }
+        let (encoding, mut data) = (self.reply.encoding, BytesMut::new());
+        self.shared = response.write(encoding, &mut data);
+        // Some clients of the gateway parse each chunk as one document.
+        while encoding == Encoding::Grpc
+            && self.shared.is_none()
+            && data.len() < BATCH_BYTES
+            && let Poll::Ready(Some((response, last))) = self.poll_response(context)
+        {
+            // Only the last response of a batch can be large.
+            held = last;
+            self.shared = response.write(encoding, &mut data);
+        }
+        let sent = data.len() + self.shared.as_ref().map_or(0, Bytes::len);
+        self.reply.count.sent(sent);
+        let data = match self.shared.take_if(|_| data.is_empty()) {
+            Some(shared) => shared,
+            None => held.until_sent(data.freeze(), &self.reply.client),
         };
-        self.reply.count.sent(data.len());
-        let data = held.until_sent(data, &self.reply.client);
         Poll::Ready(Some(Ok(Frame::data(data))))
     }
 }

@@ -14,6 +14,7 @@
 
 use std::fmt::Write;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -25,14 +26,14 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use hyper::body::Frame;
 use raftkv_protocol::{
-    Answer, ErrorCode, EventFilter, HistoryEpoch, KeySpan, Limits, PartKind, Request, Revision, Shape,
-    WatchEvent, WatchPart, WatchRequest, WatchStart, WhenSlow,
+    ErrorCode, EventFilter, HistoryEpoch, KeySpan, Limits, PartKind, Request, Revision, Shape, WatchEvent,
+    WatchPart, WatchRequest, WatchStart, WhenSlow,
 };
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::answer::header_fields;
-use super::api::{Api, Outcome, Shared, unexpected};
+use super::api::{Api, Outcome, Shared};
 use super::connection_limit::ClientEnd;
 use super::documents::{Event, Octets, Record};
 use super::error::HttpError;
@@ -43,6 +44,7 @@ use super::read::previous;
 use super::tag::Tag;
 use crate::membership::FIRST_EPOCH;
 use crate::runtime::{WatchCall, stopping};
+use crate::workers::{Form, SharedPart};
 
 /// Idle time after which a comment is sent, so that proxies keep the connection open.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -98,11 +100,9 @@ async fn begin(api: &Api, uri: &Uri, headers: &HeaderMap) -> Outcome {
     let mut call = api.node_handle.watch(request, api.request_timeout)?;
     let first = call.next().await.ok_or_else(|| HttpError::from(stopping()))?;
     let (fields, epoch) = (header_fields(&first.header), first.header.epoch);
-    let part = match first.outcome {
-        Ok(Answer::Watch(part)) => part,
-        Ok(other) => return Err(unexpected(&other)),
-        Err(failure) => return Err(HttpError::from(failure).given_by(first.header)),
-    };
+    let part = first
+        .outcome
+        .map_err(|failure| HttpError::from(*failure).given_by(first.header))?;
     let client = ClientEnd::default();
     let stream = Events {
         call,
@@ -224,7 +224,7 @@ fn span(query: &Query<'_>, limits: &Limits) -> Result<KeySpan, HttpError> {
 /// The body of the answer. It takes the next part of the watch when the previous one is written.
 struct Events {
     call: WatchCall,
-    unsent: Option<(HistoryEpoch, WatchPart)>,
+    unsent: Option<(HistoryEpoch, Arc<SharedPart>)>,
     /// Bytes that were written but not yet returned as credit.
     owed_bytes: u64,
     keep_alive: Pin<Box<Sleep>>,
@@ -251,30 +251,28 @@ impl HttpBody for Events {
             self.is_client_checked = true;
             self.keep_alive.as_mut().reset(Instant::now());
         }
-        let mut text = String::new();
-        if let Some((epoch, part)) = self.unsent.take() {
-            self.write(&mut text, epoch, &part);
+        let text = if let Some((epoch, part)) = self.unsent.take() {
+            self.text_of(epoch, &part)
         } else {
             match self.call.poll_next(context) {
-                Poll::Ready(Some(response)) => match response.outcome {
-                    Ok(Answer::Watch(part)) => self.write(&mut text, response.header.epoch, &part),
-                    Ok(other) => self.write_end(&mut text, &unexpected(&other)),
-                    Err(failure) => self.write_end(&mut text, &HttpError::from(failure)),
+                Poll::Ready(Some(received)) => match received.outcome {
+                    Ok(part) => self.text_of(received.header.epoch, &part),
+                    Err(failure) => self.end_with(&HttpError::from(*failure)),
                 },
-                Poll::Ready(None) => self.write_end(&mut text, &HttpError::from(stopping())),
+                Poll::Ready(None) => self.end_with(&HttpError::from(stopping())),
                 Poll::Pending => {
                     std::task::ready!(self.keep_alive.as_mut().poll(context));
-                    text.push_str(": alive\n\n");
+                    Bytes::from_static(b": alive\n\n")
                 }
             }
-        }
+        };
         let pause = if self.is_client_checked {
             CLIENT_CHECK
         } else {
             KEEP_ALIVE
         };
         self.keep_alive.as_mut().reset(Instant::now() + pause);
-        Poll::Ready(Some(Ok(Frame::data(text.into()))))
+        Poll::Ready(Some(Ok(Frame::data(text))))
     }
 }
 
@@ -287,14 +285,22 @@ impl Events {
         }
     }
 
-    fn write(&mut self, text: &mut String, epoch: HistoryEpoch, part: &WatchPart) {
-        self.owed_bytes += part.credit_bytes();
-        write_part(text, epoch, part);
+    /// The text of a part, which all its receivers share.
+    fn text_of(&mut self, epoch: HistoryEpoch, shared: &SharedPart) -> Bytes {
+        self.owed_bytes += shared.credit_bytes;
+        let encoded = shared.encoded(Form::EventStream, || {
+            let mut text = String::new();
+            write_part(&mut text, epoch, &shared.part);
+            (text.into(), 0)
+        });
+        encoded.message.clone()
     }
 
-    fn write_end(&mut self, text: &mut String, error: &HttpError) {
+    fn end_with(&mut self, error: &HttpError) -> Bytes {
         self.is_over = true;
-        write_event(text, "error", None, &error.json());
+        let mut text = String::new();
+        write_event(&mut text, "error", None, &error.json());
+        text.into()
     }
 }
 

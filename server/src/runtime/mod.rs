@@ -24,6 +24,7 @@
 //! reply_batch.rs     answers to other threads, one wakeup per batch
 //! client_outbox.rs   answers to a native connection; clients.rs has the open connections
 //! watch_registry.rs  watches of native connections
+//! watch_set.rs       watches of other threads
 //! memory.rs          budget for requests and responses in flight
 //! futures.rs         cheaper boxes, timers and signals for the path of each request
 //! stop.rs            signal and pending work of a graceful stop
@@ -57,7 +58,7 @@ pub(crate) use log_event::LogEventWriter;
 pub(crate) use memory::{
     Crowded, MAX_WAITING_STREAMS, MemoryBudget, Reservation, Transfer, UNCOUNTED_BYTES, page_bytes,
 };
-pub(crate) use node_handle::{NodeHandle, WatchCall, stopping};
+pub(crate) use node_handle::{NodeHandle, stopping};
 pub(crate) use node_loop::{NodeLoop, Parts};
 pub(crate) use node_state::Absence;
 pub(crate) use pending::Origin;
@@ -66,4 +67,4 @@ pub(crate) use request_queue::Calls;
 pub(crate) use scratch::Scratch;
 pub(crate) use stop::{Stop, StopGuard};
 pub(crate) use watch_registry::WatchRegistry;
-pub(crate) use watch_set::WatchSet;
+pub(crate) use watch_set::{WatchCall, WatchSet};

@@ -2,17 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use raftkv_protocol::{
-    ErrorCode, Failure, Guard, Request, RequestId, Response, ScrubCommand, WatchControl, WatchRequest,
-};
-use tokio::sync::{mpsc, oneshot};
+use raftkv_protocol::{ErrorCode, Failure, Guard, Request, Response, ScrubCommand, WatchRequest};
+use tokio::sync::oneshot;
 
 use super::node_state::NodeState;
 use super::request_queue::{Calls, PutError, RequestQueue, request_queue};
-use super::watch_set::WatchSet;
+use super::watch_set::{WatchCall, WatchSet};
 use crate::access::{Admitted, LeaseCheck, NodeAccess};
 use crate::metrics::Statistics;
 use crate::queues::{EventQueue, LoopEvent};
@@ -79,49 +76,7 @@ pub(crate) struct Watcher {
 impl Watcher {
     /// Sends the only answer of a watch that does not begin. The receiver may be gone.
     pub(super) fn answer(self, response: Response) {
-        self.sink.send(self.key.request, response, 0);
-    }
-}
-
-/// A watch as seen from another thread.
-#[derive(Debug)]
-pub(crate) struct WatchCall {
-    answers: mpsc::UnboundedReceiver<Response>,
-    key: WatchKey,
-    received: oneshot::Receiver<WatchSender>,
-    watch_sender: Option<WatchSender>,
-}
-
-impl WatchCall {
-    /// Waits for the next part; `None`: the node has stopped. Cancelling this future loses no part.
-    pub(crate) async fn next(&mut self) -> Option<Response> {
-        self.answers.recv().await
-    }
-
-    /// Like [`WatchCall::next`], for callers that poll.
-    pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Response>> {
-        self.answers.poll_recv(context)
-    }
-
-    /// Allows `bytes` more bytes of keys and values.
-    pub(crate) fn give_credit(&mut self, bytes: u32) {
-        self.tell(WatchControl::Credit { bytes });
-    }
-
-    fn tell(&mut self, control: WatchControl) {
-        if self.watch_sender.is_none() {
-            self.watch_sender = self.received.try_recv().ok();
-        }
-        if let Some(watch_sender) = &self.watch_sender {
-            watch_sender.control(self.key, control);
-        }
-    }
-}
-
-impl Drop for WatchCall {
-    fn drop(&mut self) {
-        // If the watch has not begun yet, it ends with its first part, which finds no receiver.
-        self.tell(WatchControl::Cancel);
+        self.sink.fail(self.key.request, response);
     }
 }
 
@@ -215,17 +170,7 @@ impl NodeHandle {
     /// # Errors
     /// As for [`NodeHandle::call`].
     pub(crate) fn watch(&self, request: WatchRequest, timeout: Duration) -> Result<WatchCall, Failure> {
-        let (sender, answers) = mpsc::unbounded_channel();
-        let key = WatchKey {
-            connection: self.name_connection(),
-            request: RequestId(0),
-        };
-        Ok(WatchCall {
-            answers,
-            key,
-            received: self.begin_watch(request, timeout, key, Sink::Channel(sender))?,
-            watch_sender: None,
-        })
+        WatchCall::begin(self, self.name_connection(), request, timeout)
     }
 
     /// Creates an empty set of watches.

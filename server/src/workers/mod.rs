@@ -9,6 +9,7 @@
 //! compactor.rs         merges tables of the LSM store
 //! snapshot_workers.rs  send and receive snapshots
 //! watch_worker.rs      finds and encodes the events of each watch; watch_sender.rs is its queue
+//! watch_parts.rs       events that watches on other threads share
 //! watch_trims.rs       delays trims of history for watches that lag
 //! pool.rs              threads that share a queue
 //! periodic.rs          repeats work in an interval
@@ -24,6 +25,7 @@ mod pool;
 mod range_workers;
 mod snapshot_workers;
 mod store_workers;
+mod watch_parts;
 mod watch_sender;
 mod watch_trims;
 pub(crate) mod watch_worker;
@@ -33,4 +35,7 @@ pub(crate) use periodic::Periodic;
 pub(crate) use range_workers::page_readers;
 pub(crate) use snapshot_workers::{Place, SnapshotWorkers, base_directory};
 pub(crate) use store_workers::{StoreFiles, StoreWorkers};
-pub(crate) use watch_sender::{Beginning, Delivery, Sink, WatchKey, WatchSender};
+#[cfg(test)]
+pub(crate) use watch_parts::SharedParts;
+pub(crate) use watch_parts::{Form, SharedPart};
+pub(crate) use watch_sender::{Beginning, Delivery, Received, Sink, WatchKey, WatchSender};

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
 
-use raftkv_protocol::{Failure, Header, RequestId, Response, Revision, WatchControl};
+use raftkv_protocol::{ErrorCode, Failure, Header, Previous, RequestId, Response, Revision, WatchControl};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::store_workers::{StoreFiles, Trimmer};
+use super::watch_parts::SharedPart;
 use crate::store::MemoryView;
 use crate::store::base::LsmView;
 use crate::store::history::EventBlock;
@@ -30,39 +31,67 @@ pub(crate) enum Sink {
     /// The outbox of its native connection.
     Outbox,
     /// Another thread.
-    Channel(UnboundedSender<Response>),
+    Channel(UnboundedSender<Delivery>),
     /// Another thread, with one queue for all watches of the connection. These watches need no credit.
     Set(UnboundedSender<Delivery>),
 }
 
 impl Sink {
-    /// Passes a response to another thread. Returns whether a receiver exists there.
-    pub(crate) fn send(&self, request: RequestId, response: Response, charged: u64) -> bool {
+    /// Passes a delivery to another thread. Returns whether a receiver exists there.
+    pub(super) fn send(&self, delivery: Delivery) -> bool {
         match self {
             Sink::Outbox => false,
-            Sink::Channel(channel) => channel.send(response).is_ok(),
-            Sink::Set(channel) => channel
-                .send(Delivery::Part {
-                    request,
-                    response,
-                    charged,
-                })
-                .is_ok(),
+            Sink::Channel(queue) | Sink::Set(queue) => queue.send(delivery).is_ok(),
         }
+    }
+
+    /// Passes the failure that ends a watch to another thread. The receiver may be gone.
+    pub(crate) fn fail(&self, request: RequestId, Response { header, outcome }: Response) {
+        let failure = outcome.map_or_else(std::convert::identity, |answer| {
+            tracing::error!(?answer, "a watch has ended with an answer");
+            let message =
+                "the node's answer has the wrong type; this is a defect of the server, please report it";
+            Failure::new(ErrorCode::OutcomeUnknown, message)
+        });
+        self.send(Delivery::single(Received {
+            request,
+            header,
+            outcome: Err(Box::new(failure)),
+        }));
     }
 }
 
-/// Message to a set of watches.
+/// A part of a watch on another thread, or the failure that ends it.
+#[derive(Clone, Debug)]
+pub(crate) struct Received {
+    pub(crate) request: RequestId,
+    pub(crate) header: Header,
+    pub(crate) outcome: Result<Arc<SharedPart>, Box<Failure>>,
+}
+
+/// Message to the watches of one client on another thread.
 #[derive(Debug)]
 pub(crate) enum Delivery {
-    /// A part of one watch or its failure, with the size to report by [`WatchSender::written`].
     Part {
-        request: RequestId,
-        response: Response,
+        first: Received,
+        /// Further watches that receive the same.
+        others: Vec<RequestId>,
+        /// Size to report by [`WatchSender::written`].
         charged: u64,
     },
     /// All watches have received their events up to the revision of the header.
     Progress(Header),
+}
+
+impl Delivery {
+    /// A delivery for one watch, with nothing to report.
+    pub(crate) fn single(first: Received) -> Delivery {
+        Delivery::Part {
+            first,
+            others: Vec::new(),
+            charged: 0,
+        }
+    }
 }
 
 /// A new watch.
@@ -110,6 +139,8 @@ pub(super) enum Order {
 pub(super) struct Counts {
     /// Number of active watches.
     pub(super) watching: AtomicUsize,
+    /// Number of those that receive previous records.
+    pub(super) with_previous: AtomicUsize,
     /// Size of the queued events in bytes.
     pub(super) queued_bytes: AtomicU64,
     /// Last revision that was recorded while there was a watch, whether it was queued or not.
@@ -138,6 +169,11 @@ impl WatchSender {
         self.counts.watching.load(Ordering::Acquire)
     }
 
+    /// Does an active watch receive previous records?
+    pub(crate) fn needs_previous(&self) -> bool {
+        self.counts.with_previous.load(Ordering::Relaxed) > 0
+    }
+
     /// Queues recorded events, which are already in history. Costs next to nothing without watches.
     pub(crate) fn recorded(&self, block: EventBlock, term: u64) {
         let (_, last) = block.revisions();
@@ -145,7 +181,7 @@ impl WatchSender {
         if queued <= MAX_QUEUED_BYTES {
             self.counts
                 .queued_bytes
-                .fetch_add(block.size_bytes(), Ordering::Relaxed);
+                .fetch_add(block.memory_bytes(), Ordering::Relaxed);
             self.order(Order::Applied { block, term });
         }
         self.counts.head.store(last.0, Ordering::Release);
@@ -153,6 +189,9 @@ impl WatchSender {
 
     pub(crate) fn begin(&self, beginning: Beginning) {
         self.counts.watching.fetch_add(1, Ordering::AcqRel);
+        if beginning.begin.request.previous == Previous::Wanted {
+            self.counts.with_previous.fetch_add(1, Ordering::Relaxed);
+        }
         self.order(Order::Begin(Box::new(beginning)));
     }
 

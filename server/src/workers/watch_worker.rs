@@ -8,22 +8,22 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, EncodedWatchPart, Header, Response, WatchControl, WatchEvent, WatchPart, encode_response,
+    EncodedWatchPart, Header, Previous, Response, WatchControl, WatchPart, WhenSlow, encode_response,
     encode_watch_response,
 };
 use raftkv_raft::Time;
 
 use super::store_workers::{StoreFiles, Trimmer, worker};
-use super::watch_sender::{Beginning, Counts, Delivery, Order, Sink, WatchKey, WatchSender};
+use super::watch_parts::SharedParts;
+use super::watch_sender::{Beginning, Counts, Delivery, Order, Received, Sink, WatchKey, WatchSender};
 use super::watch_trims::DelayedTrims;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::queues::{Bundle, Clock, EventQueue, LoopEvent};
 use crate::store::base::{LsmBase, LsmView};
 use crate::store::{State, StoreError};
-use crate::watch::{ConnectionId, Effect, Hub, HubSettings, Output, Reader, WatchId};
+use crate::watch::{ConnectionId, Effect, Hub, HubSettings, Output, Reader, WatchId, shared_charge};
 
 /// Maximum number of messages to process before history is read again for lagging watches.
 const ORDERS_AT_ONCE: usize = 64;
@@ -50,6 +50,7 @@ pub(crate) fn start(
             by_key: BTreeMap::new(),
             states: BTreeMap::new(),
             bundles: BTreeMap::new(),
+            parts: SharedParts::default(),
             output: Output::new(),
             counts,
             event_queue: event_queue.clone(),
@@ -67,6 +68,7 @@ fn reader(files: StoreFiles) -> Reader<RealDisk, LsmBase> {
 struct Client {
     key: WatchKey,
     sink: Sink,
+    previous: Previous,
 }
 
 struct Worker {
@@ -83,6 +85,7 @@ struct Worker {
     /// States of the watches that read a snapshot.
     states: BTreeMap<WatchId, State<LsmView>>,
     bundles: BTreeMap<ConnectionId, Bundle>,
+    parts: SharedParts,
     output: Output,
     counts: Arc<Counts>,
     event_queue: EventQueue,
@@ -107,6 +110,7 @@ impl Worker {
                     Err(RecvTimeoutError::Disconnected) => return Ok(()),
                 },
             };
+            self.hub.set_held_bytes(self.parts.held_bytes());
             let mut taken = 0;
             // Read before the queue: events recorded by then are in the queue, or were not queued.
             let head = self.counts.head();
@@ -131,6 +135,9 @@ impl Worker {
             }
             work = self.read()?;
             self.hand_over();
+            if self.hub.is_empty() {
+                self.reader.forget_recent();
+            }
         }
     }
 
@@ -149,18 +156,11 @@ impl Worker {
             Order::Applied { block, term } => {
                 self.counts
                     .queued_bytes
-                    .fetch_sub(block.size_bytes(), Ordering::Relaxed);
-                let revisions = block.revisions();
-                self.header.revision = revisions.1;
+                    .fetch_sub(block.memory_bytes(), Ordering::Relaxed);
+                self.header.revision = block.revisions().1;
                 self.header.term = self.header.term.max(term);
-                if self.hub.is_empty() || revisions.0 <= self.hub.head() {
-                    self.hub.jump(revisions.1);
-                } else {
-                    let (now, records) = (self.clock.now(), self.reader.now());
-                    let events = self.hub.events_in(&block);
-                    self.hub
-                        .applied(now, revisions, &events, &records, &mut self.output)?;
-                }
+                self.hub
+                    .block_applied(self.clock.now(), block, &self.reader, &mut self.output)?;
             }
             Order::Control { key, control } => {
                 if let Some(id) = self.by_key.get(&key).copied() {
@@ -215,8 +215,14 @@ impl Worker {
             &self.reader,
             &mut self.output,
         )?;
-        if let Sink::Set(_) = sink {
-            self.hub.limit_by_queue_only(id);
+        match sink {
+            Sink::Set(_) => {
+                self.hub.limit_by_queue_only(id);
+                self.hub.share_parts(id);
+            }
+            // A watch that ends when it lags must not end because of other clients.
+            Sink::Channel(_) if begin.request.when_slow != WhenSlow::Drop => self.hub.share_parts(id),
+            Sink::Channel(_) | Sink::Outbox => {}
         }
         if let Some(state) = state {
             let state =
@@ -227,7 +233,11 @@ impl Worker {
         if self.clients.len() <= place {
             self.clients.resize_with(place + 1, || None);
         }
-        self.clients[place] = Some(Client { key, sink });
+        self.clients[place] = Some(Client {
+            key,
+            sink,
+            previous: begin.request.previous,
+        });
         self.by_key.insert(key, id);
         Ok(())
     }
@@ -235,11 +245,11 @@ impl Worker {
     /// Reads one window of history and one page of a snapshot, if requested.
     fn read(&mut self) -> Result<Work, StoreError> {
         let mut work = Work::None;
-        if let Some(window) = self.hub.next_window() {
+        if self
+            .hub
+            .catch_up(self.clock.now(), &self.reader, &mut self.output)?
+        {
             work = Work::Left;
-            let read = self.reader.read(window)?;
-            let (now, records) = (self.clock.now(), self.reader.now());
-            self.hub.window_read(now, read, &records, &mut self.output)?;
             self.carry_out();
         }
         if let Some(wanted) = self.hub.next_page() {
@@ -267,6 +277,9 @@ impl Worker {
                         continue;
                     };
                     self.by_key.remove(&client.key);
+                    if client.previous == Previous::Wanted {
+                        self.counts.with_previous.fetch_sub(1, Ordering::Relaxed);
+                    }
                     let header = self.header;
                     let response = failure.map(|failure| Response {
                         header,
@@ -276,6 +289,7 @@ impl Worker {
                 }
             }
         }
+        self.hub.set_held_bytes(self.parts.held_bytes());
         if self.output.is_empty() {
             self.output = output;
         } else {
@@ -286,7 +300,7 @@ impl Worker {
 
     fn send(&mut self, to: &[WatchId], part: &WatchPart, charged: u64) {
         let mut encoded = None;
-        let mut gone = Vec::new();
+        let mut elsewhere = Vec::new();
         for id in to {
             let Some(client) = &self.clients[place(*id)] else {
                 continue;
@@ -298,19 +312,35 @@ impl Worker {
                     encode_watch_response(&mut bundle.bytes, client.key.request, &self.header, encoded);
                     bundle.charged += charged;
                 }
-                sink => {
-                    if !sink.send(client.key.request, copy(self.header, part), charged) {
-                        gone.push(*id);
-                    }
-                    // Channels have no limit of their own: they contain at most the requested credit.
-                    if let Sink::Channel(_) = sink {
-                        self.hub.written(client.key.connection, charged);
-                    }
-                }
+                Sink::Channel(_) | Sink::Set(_) => elsewhere.push((client.key, *id)),
             }
         }
-        for id in gone {
-            self.hub.cancel(id, &mut self.output);
+        if !elsewhere.is_empty() {
+            self.send_elsewhere(elsewhere, part, charged);
+        }
+    }
+
+    /// Sends a part to other threads, with one delivery for all watches of a connection.
+    fn send_elsewhere(&mut self, mut to: Vec<(WatchKey, WatchId)>, part: &WatchPart, charged: u64) {
+        let shared = self.parts.share(part, charged);
+        to.sort_unstable();
+        for watches in to.chunk_by(|(one, _), (other, _)| one.connection == other.connection) {
+            let (key, id) = watches[0];
+            let others: Vec<_> = watches[1..].iter().map(|(key, _)| key.request).collect();
+            shared.add_references(size_of::<Delivery>() + size_of_val(&others[..]));
+            let delivery = Delivery::Part {
+                first: Received {
+                    request: key.request,
+                    header: self.header,
+                    outcome: Ok(shared.clone()),
+                },
+                others,
+                charged: shared_charge(charged, watches.len()),
+            };
+            let client = self.clients[place(id)].as_ref();
+            if !client.is_some_and(|client| client.sink.send(delivery)) {
+                self.hub.closed(key.connection, &mut self.output);
+            }
         }
     }
 
@@ -325,8 +355,7 @@ impl Worker {
             }
             sink => {
                 if let Some(response) = response {
-                    // The receiver may be gone; then the answer is dropped.
-                    sink.send(client.key.request, response, 0);
+                    sink.fail(client.key.request, response);
                 }
             }
         }
@@ -342,34 +371,4 @@ impl Worker {
 
 fn place(id: WatchId) -> usize {
     (id.0 & u64::from(u32::MAX)) as usize
-}
-
-/// Copies a part for another thread, so that a slow reader there does not keep a whole batch in memory.
-fn copy(header: Header, part: &WatchPart) -> Response {
-    let part = WatchPart {
-        events: part.events.iter().map(owned).collect(),
-        ..*part
-    };
-    let outcome = Ok(Answer::Watch(part));
-    Response { header, outcome }
-}
-
-fn owned(event: &WatchEvent) -> WatchEvent {
-    let copy = |bytes: &mut Bytes| *bytes = Bytes::copy_from_slice(bytes);
-    let mut event = event.clone();
-    let previous = match &mut event {
-        WatchEvent::Put { kv, previous } => {
-            copy(&mut kv.key);
-            copy(&mut kv.record.value);
-            previous
-        }
-        WatchEvent::Delete { key, previous, .. } => {
-            copy(key);
-            previous
-        }
-    };
-    if let Some(previous) = previous {
-        copy(&mut previous.value);
-    }
-    event
 }

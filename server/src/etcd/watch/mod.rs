@@ -1,24 +1,25 @@
 //! The service `Watch`: one stream carries many watches.
 //!
 //! Clients match `created` responses to their requests by order, so all answers keep the order of the requests.
-//! Watches from the present begin together, and share their linearizable read. Any other request waits until they
-//! have begun. Events continue meanwhile.
+//! New watches begin together, and those from the present share their linearizable read. Any other request waits
+//! until they have begun. Events continue meanwhile.
 
+mod sharing;
 mod translate;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use futures_util::stream::{self, Stream};
 use raftkv_etcd::messages::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
-use raftkv_protocol::{
-    self as native, Answer, ErrorCode, Failure, Header, Request, RequestId, Response, Revision, WatchPart,
-};
+use raftkv_protocol::{self as native, ErrorCode, Failure, Header, Request, RequestId, Revision};
 
+use self::sharing::Unsent;
 use super::call::Requests;
 use super::session::Session;
 use super::{Result, errors, records};
 use crate::runtime::WatchSet;
-use crate::workers::Delivery;
+use crate::workers::{Delivery, Received, SharedPart};
 
 /// Maximum number of watches on one stream.
 const MAX_WATCHES: usize = 20_000;
@@ -26,13 +27,16 @@ const MAX_WATCHES: usize = 20_000;
 /// Maximum number of watches of one stream that begin together.
 const MAX_BEGINNING: usize = 128;
 
+/// Size of keys and values below which events for a single watch are encoded directly into its stream.
+const DIRECT_BYTES: u64 = 16 << 10;
+
 /// The id in responses that belong to no single watch.
 const NO_WATCH: i64 = -1;
 
 pub(super) fn stream(
     session: Session,
     requests: Requests<WatchRequest>,
-) -> impl Stream<Item = Result<WatchResponse>> {
+) -> impl Stream<Item = Result<Unsent>> {
     let watches = Box::new(Watches {
         set: session.service.node.watch_set(),
         session,
@@ -42,19 +46,21 @@ pub(super) fn stream(
         by_id: BTreeMap::new(),
         next_id: 0,
         beginning: VecDeque::new(),
+        reading: VecDeque::new(),
+        deferred: VecDeque::new(),
         early: VecDeque::new(),
         waiting: None,
         unsent: VecDeque::new(),
     });
     stream::try_unfold(watches, |mut watches| async move {
-        let mut response = watches.next().await?;
+        let mut unsent = watches.next().await?;
         if let (Some(header), Some(id)) = (
-            &mut response.header,
+            &mut unsent.response.header,
             watches.session.service.node.state().member_id(),
         ) {
             header.member_id = id.0;
         }
-        Ok(Some((response, watches)))
+        Ok(Some((unsent, watches)))
     })
 }
 
@@ -69,6 +75,32 @@ struct Watch {
     allows_fragments: bool,
 }
 
+impl Watch {
+    /// Appends the responses for a part.
+    fn respond(&self, header: Header, shared: Arc<SharedPart>, unsent: &mut VecDeque<Unsent>) {
+        let (events, revision) = (&shared.part.events, shared.part.through);
+        let mut response = response(&Header { revision, ..header }, self.id);
+        let Some(first) = events.first() else {
+            return unsent.push_back(response.into());
+        };
+        let is_divided =
+            self.allows_fragments && !translate::is_one_fragment(events.len(), shared.credit_bytes);
+        let is_direct = shared.credit_bytes < DIRECT_BYTES && Arc::strong_count(&shared) == 1;
+        if !is_divided && !is_direct && first.revision() > self.compacted {
+            let events = Some(shared);
+            return unsent.push_back(Unsent { response, events });
+        }
+        response.events = events
+            .iter()
+            .map(|event| translate::event(event.clone(), Some(self.compacted)))
+            .collect();
+        match is_divided {
+            true => unsent.extend(translate::fragments(response).map(Unsent::from)),
+            false => unsent.push_back(response.into()),
+        }
+    }
+}
+
 /// The state of a stream.
 struct Watches {
     session: Session,
@@ -81,22 +113,33 @@ struct Watches {
     next_id: i64,
     /// The watches whose `created` responses are due, in order.
     beginning: VecDeque<RequestId>,
+    /// Those of them that begin at the present, and wait for the leader.
+    reading: VecDeque<RequestId>,
+    /// Those that begin at a revision, and follow one that is reading. The node does not know them yet, because
+    /// their history would pile up in `early`.
+    deferred: VecDeque<(RequestId, native::WatchRequest)>,
     /// Responses of the node that have overtaken the first one of an earlier watch.
-    early: VecDeque<(RequestId, Response)>,
+    early: VecDeque<Received>,
     /// A request that waits until no watch is beginning.
     waiting: Option<Box<WatchRequest>>,
-    unsent: VecDeque<WatchResponse>,
+    unsent: VecDeque<Unsent>,
 }
 
 impl Watches {
-    async fn next(&mut self) -> Result<WatchResponse> {
+    async fn next(&mut self) -> Result<Unsent> {
         loop {
             if let Some(response) = self.unsent.pop_front() {
                 return Ok(response);
             }
-            let due = self.early.iter().position(|(request, _)| self.is_due(*request));
-            if let Some((request, response)) = due.and_then(|place| self.early.remove(place)) {
-                self.deliver(request, response)?;
+            while let Some((request, watch)) = self
+                .deferred
+                .pop_front_if(|(request, _)| self.reading.front().is_none_or(|first| *request < *first))
+            {
+                self.submit(request, watch)?;
+            }
+            let due = self.early.iter().position(|early| self.is_due(early.request));
+            if let Some(received) = due.and_then(|place| self.early.remove(place)) {
+                self.deliver(received)?;
                 continue;
             }
             if let Some(request) = self.waiting.take_if(|_| self.beginning.is_empty()) {
@@ -107,11 +150,11 @@ impl Watches {
             // The rare case is boxed, because this future is created for each response.
             tokio::select! {
                 delivery = self.set.next() => match delivery {
-                    Delivery::Part { request, response, .. } => match self.is_due(request) {
-                        true => self.deliver(request, response)?,
-                        false => self.early.push_back((request, response)),
+                    Delivery::Part { first, .. } => match self.is_due(first.request) {
+                        true => self.deliver(first)?,
+                        false => self.early.push_back(first),
                     },
-                    Delivery::Progress(header) => return Ok(response(&header, NO_WATCH)),
+                    Delivery::Progress(header) => return Ok(response(&header, NO_WATCH).into()),
                 },
                 request = self.requests.next(), if reads => {
                     match request? {
@@ -129,18 +172,19 @@ impl Watches {
         self.beginning.front().is_none_or(|first| request <= *first)
     }
 
-    /// Returns whether the answer to a request could overtake those of beginning watches. A watch from a given
-    /// revision needs no read, and its history must not pile up in `early`.
+    /// Returns whether the answer to a request could overtake those of beginning watches.
     fn has_to_wait(&self, request: &WatchRequest) -> bool {
         let joins = |create: &WatchCreateRequest| {
             let watch = translate::request(create, &self.session.service.settings.flags);
-            create.start_revision == 0 && self.refusal(create, &watch).is_none()
+            self.refusal(create, &watch).is_none()
         };
         !self.beginning.is_empty() && !request.create_request.as_ref().is_some_and(joins)
     }
 
-    fn deliver(&mut self, request: RequestId, response: Response) -> Result<()> {
-        if let Some(header) = self.receive(request, response)? {
+    fn deliver(&mut self, received: Received) -> Result<()> {
+        let request = received.request;
+        self.reading.pop_front_if(|reading| *reading == request);
+        if let Some(header) = self.receive(received)? {
             self.end_compacted(request, &header);
         }
         Ok(())
@@ -169,7 +213,7 @@ impl Watches {
             return Ok(());
         }
         answer.header = records::header(&self.session.service.status().await?.0);
-        self.unsent.push_back(answer);
+        self.unsent.push_back(answer.into());
         Ok(())
     }
 
@@ -191,8 +235,13 @@ impl Watches {
     }
 
     fn begin(&mut self, create: &WatchCreateRequest, watch: native::WatchRequest) -> Result<()> {
-        let timeout = self.session.service.settings.request_timeout;
-        let request = self.set.add(watch, timeout).map_err(errors::of_read)?;
+        let request = self.set.name();
+        if create.start_revision == 0 {
+            self.reading.push_back(request);
+            self.submit(request, watch)?;
+        } else {
+            self.deferred.push_back((request, watch));
+        }
         let mut id = create.watch_id;
         if id == 0 {
             id = self.next_id;
@@ -215,6 +264,11 @@ impl Watches {
         Ok(())
     }
 
+    fn submit(&mut self, request: RequestId, watch: native::WatchRequest) -> Result<()> {
+        let timeout = self.session.service.settings.request_timeout;
+        self.set.add(request, watch, timeout).map_err(errors::of_read)
+    }
+
     fn remove(&mut self, request: RequestId) -> Option<Watch> {
         self.set.cancel(request);
         let watch = self.active.remove(&request)?;
@@ -225,30 +279,31 @@ impl Watches {
     /// Translates a response of the node. Returns its header if history lacks the next events of the watch.
     /// The node's limit refuses only this watch. Other failures end the stream, so that the client continues
     /// at another node.
-    fn receive(
-        &mut self,
-        request: RequestId,
-        Response { header, outcome }: Response,
-    ) -> Result<Option<Header>> {
+    fn receive(&mut self, received: Received) -> Result<Option<Header>> {
+        let Received {
+            request,
+            header,
+            outcome,
+        } = received;
         let Some(watch) = self.active.get_mut(&request) else {
             return Ok(None);
         };
         let part = match outcome {
-            Ok(Answer::Watch(part)) => Some(part),
-            Ok(other) => return Err(errors::unexpected(&other)),
+            Ok(shared) => Some(shared),
             Err(failure) if failure.code == ErrorCode::Compacted => None,
             Err(failure) if self.beginning.front() == Some(&request) && is_watch_limit(&failure) => {
                 self.beginning.pop_front();
                 self.remove(request);
-                self.unsent.push_back(WatchResponse {
+                let refusal = WatchResponse {
                     created: true,
                     canceled: true,
                     cancel_reason: format!("raftkv: {}", failure.message),
                     ..response(&header, NO_WATCH)
-                });
+                };
+                self.unsent.push_back(refusal.into());
                 return Ok(None);
             }
-            Err(failure) => return Err(errors::of_read(failure)),
+            Err(failure) => return Err(errors::of_read(*failure)),
         };
         let is_first = self
             .beginning
@@ -256,37 +311,21 @@ impl Watches {
             .is_some();
         if is_first {
             // A compacted start also gets this response first: some clients wait for it.
-            self.unsent.push_back(WatchResponse {
+            let created = WatchResponse {
                 created: true,
                 ..response(&header, watch.id)
-            });
+            };
+            self.unsent.push_back(created.into());
         }
         let is_lost = watch
             .next
             .is_some_and(|next| records::precedes_restore(next, &header));
-        let Some(WatchPart { through, events, .. }) = part.filter(|_| !is_lost) else {
+        let Some(shared) = part.filter(|_| !is_lost) else {
             return Ok(Some(header));
         };
-        watch.next = Some(Revision(through.0 + 1));
-        if is_first || (watch.omits_all && !events.is_empty()) {
-            return Ok(None);
-        }
-        let whole = WatchResponse {
-            events: events
-                .into_iter()
-                .map(|event| translate::event(event, Some(watch.compacted)))
-                .collect(),
-            ..response(
-                &Header {
-                    revision: through,
-                    ..header
-                },
-                watch.id,
-            )
-        };
-        match watch.allows_fragments && !whole.events.is_empty() {
-            true => self.unsent.extend(translate::fragments(whole)),
-            false => self.unsent.push_back(whole),
+        watch.next = Some(Revision(shared.part.through.0 + 1));
+        if !is_first && (shared.part.events.is_empty() || !watch.omits_all) {
+            watch.respond(header, shared, &mut self.unsent);
         }
         Ok(None)
     }
@@ -302,11 +341,12 @@ impl Watches {
         if records::precedes_restore(oldest, header) {
             oldest = header.revision;
         }
-        self.unsent.push_back(WatchResponse {
+        let end = WatchResponse {
             canceled: true,
             compact_revision: oldest.0.cast_signed(),
             ..response(header, watch.id)
-        });
+        };
+        self.unsent.push_back(end.into());
     }
 }
 

@@ -9,6 +9,15 @@ use crate::etcd::records;
 /// Size of the events in a fragment, so that the response stays within 2 MiB.
 const FRAGMENT_BYTES: usize = (2 << 20) - 1024;
 
+/// Upper bound of the size of an event without its keys and values.
+const EVENT_OVERHEAD_BYTES: usize = 128;
+
+/// Returns whether events with keys and values of this size certainly fit into one fragment.
+pub(super) fn is_one_fragment(events: usize, content_bytes: u64) -> bool {
+    // The key appears again in the previous record.
+    2 * content_bytes + (events * EVENT_OVERHEAD_BYTES) as u64 <= FRAGMENT_BYTES as u64
+}
+
 pub(super) fn omits(create: &WatchCreateRequest, filter: FilterType) -> bool {
     create.filters.contains(&(filter as i32))
 }

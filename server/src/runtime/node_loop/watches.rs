@@ -16,14 +16,17 @@ use crate::workers::{Beginning, Sink, WatchKey};
 impl NodeLoop {
     /// Records events. They are in history before the watch thread receives them, because watches read
     /// skipped events from there.
-    pub(super) fn record(&self, events: EventBlock) {
+    pub(super) fn record(&mut self, mut events: EventBlock) {
+        self.node
+            .keep_replaced(self.watches.watch_sender().needs_previous());
         if self.watches.watch_sender().watching() == 0 {
             self.store.record(events);
             return;
         }
         let term = self.node.raft().map_or(0, |raft| raft.term().0);
-        self.store.record(events.clone());
-        self.watches.watch_sender().recorded(events, term);
+        let for_watches = events.split_for_watches();
+        self.store.record(events);
+        self.watches.watch_sender().recorded(for_watches, term);
     }
 
     pub(super) fn trim_history(&self, oldest_kept: Revision) {
@@ -92,6 +95,8 @@ impl NodeLoop {
             snapshot,
             sink,
         });
+        self.node
+            .keep_replaced(self.watches.watch_sender().needs_previous());
         Ok(())
     }
 

@@ -1,5 +1,7 @@
 //! Streams of watches: progress, slow readers, large revisions, and their ends.
 
+mod costs;
+
 use std::time::Duration;
 
 use raftkv_etcd::messages::*;
@@ -269,8 +271,8 @@ fn watches_of_a_stream_begin_together_and_are_answered_in_order() {
             create_request: create
         })
     };
-    // With one read for each watch, this delay alone would add up to 100 s.
-    cluster.network().delay(0, 1, Duration::from_millis(100));
+    // Every second watch needs a read. If each had its own, this delay alone would add up to 100 s.
+    cluster.network().delay(0, 1, Duration::from_millis(200));
     let deadline = Deadline::seconds(90);
     block_on(async {
         let etcd = Etcd::of(&cluster, 0).await;
@@ -279,7 +281,7 @@ fn watches_of_a_stream_begin_together_and_are_answered_in_order() {
             cancel_request: WatchCancelRequest { watch_id: 5 }
         });
         let others = [create(1001, 2), create(7, 0), cancel, create(5, 0)];
-        for request in (1..=1000).map(|id| create(id, 0)).chain(others) {
+        for request in (1..=1000).map(|id| create(id, id % 2 * 2)).chain(others) {
             stream.send(&request).unwrap();
         }
         let created = (1..=1001).map(|id| (id, true, false));
