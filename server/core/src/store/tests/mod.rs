@@ -10,6 +10,7 @@ mod memory;
 mod model;
 mod pages;
 mod ranges;
+mod replaced;
 mod replay;
 pub(super) mod rig;
 mod rules;
