@@ -1,5 +1,5 @@
 //! The thread that compacts the LSM store: first where tables pile up, then slowly where many records are
-//! deleted.
+//! deleted. It also collects the garbage of value files, and moves the large values of older stores into them.
 
 use std::ops::ControlFlow;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -8,11 +8,15 @@ use std::time::{Duration, Instant};
 
 use super::store_workers::tell_tombstones;
 use crate::queues::{EventQueue, LoopEvent, Work};
-use crate::store::StoreError;
-use crate::store::base::{Base, CompactionStep, LsmBase, Pace, TombstoneCompaction};
+use crate::store::base::{Base, Collection, CompactionStep, LsmBase, Pace, TombstoneCompaction};
+use crate::store::{MigrationStep, StoreError, ValueMigration};
 
 /// Number of waiting tables at which a compaction of tombstones stops, because it delays other compactions.
 const MOST_WAITING_TABLES: usize = 16;
+
+/// Number of waiting tables at which work on value files is interrupted by a compaction. Each of its steps adds
+/// one, and a compaction after each would rewrite the tables that a migration is about to empty.
+const TABLES_OF_VALUE_STEPS: usize = 12;
 
 /// Delay before the next compaction of tombstones after one without enough disk space. After one that was
 /// stopped early, ten times its duration is added.
@@ -26,7 +30,8 @@ pub(super) struct Compactor {
     base: LsmBase,
     pace: Arc<Pace>,
     has_room: bool,
-    /// Earliest time of the next compaction of tombstones.
+    migration: ValueMigration,
+    /// Earliest time of the next compaction of all tables.
     not_before: Option<Instant>,
 }
 
@@ -37,6 +42,7 @@ impl Compactor {
             pace: half_the_time(base.clone(), Arc::downgrade(owner)),
             base,
             has_room: true,
+            migration: ValueMigration::default(),
             not_before: None,
         }
     }
@@ -58,6 +64,13 @@ impl Compactor {
     /// Compacts and frees what is possible now. Returns the time of the next attempt; `None`: after the next
     /// flush.
     fn work(&mut self, event_queue: &EventQueue) -> Result<Option<Instant>, StoreError> {
+        let values_at = match self.tend_values(event_queue) {
+            Ok(ControlFlow::Continue(())) => None,
+            Ok(ControlFlow::Break(())) | Err(StoreError::BaseFull { .. }) => {
+                Some(Instant::now() + RETRY_AFTER)
+            }
+            Err(error) => return Err(error),
+        };
         match self.compact_what_is_due(event_queue) {
             // No data is lost: the next flush triggers another attempt. Before that, a compaction of
             // tombstones may free space.
@@ -73,7 +86,64 @@ impl Compactor {
         // Without this, the space of tables that a listing or a backup still uses would remain occupied until
         // the next flush.
         let release_at = (!self.base.let_go()?).then(|| Instant::now() + RELEASE_INTERVAL);
-        Ok(self.not_before.into_iter().chain(release_at).min())
+        Ok(self
+            .not_before
+            .into_iter()
+            .chain(release_at)
+            .chain(values_at)
+            .min())
+    }
+
+    /// Collects garbage and migrates values until nothing is due. `Break`: the rest is postponed.
+    fn tend_values(&mut self, event_queue: &EventQueue) -> Result<ControlFlow<()>, StoreError> {
+        loop {
+            let began = Instant::now();
+            let collected = self.base.collect_values(&*self.pace)?;
+            if collected == Collection::Done {
+                event_queue.send(LoopEvent::Took(Work::Compaction, began.elapsed()));
+            }
+            let migrated = self.migrate()?;
+            if collected != Collection::Done && migrated != MigrationStep::Continues {
+                let waits = matches!(migrated, MigrationStep::NoRoom | MigrationStep::NeedsMerge);
+                return Ok(match waits || collected == Collection::Postponed {
+                    true => ControlFlow::Break(()),
+                    false => ControlFlow::Continue(()),
+                });
+            }
+            if self.base.waiting_tables() >= TABLES_OF_VALUE_STEPS {
+                self.compact_what_is_due(event_queue)?;
+            }
+            if (self.pace)(0).is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+    }
+
+    /// Takes the next step of the migration of large values.
+    fn migrate(&mut self) -> Result<MigrationStep, StoreError> {
+        let (base, began) = (&self.base, Instant::now());
+        let step = self
+            .migration
+            .step(base, |moved| base.has_room_to_separate(moved))?;
+        if step == MigrationStep::NoRoom && std::mem::take(&mut self.has_room) {
+            tracing::warn!(
+                needed_bytes = base.size_bytes(),
+                "not enough disk space to move large values out of the tables; it will be retried later"
+            );
+        }
+        if step != MigrationStep::NeedsMerge || self.not_before.is_some_and(|not_before| began < not_before) {
+            return Ok(step);
+        }
+        if base.compact_all_at(&self.pace)? != TombstoneCompaction::Done {
+            self.not_before = Some(Instant::now() + RETRY_AFTER + began.elapsed() * 10);
+            return Ok(step);
+        }
+        self.migration.merged(base)?;
+        tracing::info!(
+            bytes = base.size_bytes(),
+            "all large values are now stored apart from their keys"
+        );
+        Ok(MigrationStep::Done)
     }
 
     fn compact_what_is_due(&self, event_queue: &EventQueue) -> Result<(), StoreError> {
@@ -147,9 +217,16 @@ mod tests {
     use std::path::Path;
 
     use bytes::Bytes;
+    use raftkv_protocol::{ClusterId, ClusterVersion, Revision};
+    use raftkv_raft::{EntryId, Index, Term};
 
     use super::*;
+    use crate::membership::Membership;
     use crate::store::base::{BaseConfig, Row};
+    use crate::store::{
+        FlushMetadata, Lineage, MemtableNumber, Slot, Stored, StoredConfiguration, record_in,
+        rewrite_flush_metadata,
+    };
 
     const ROWS: u32 = 1000;
 
@@ -184,5 +261,71 @@ mod tests {
         drop(view);
         assert_eq!(work(), None);
         assert!(tables_bytes(directory.path()) < full_bytes / 10);
+    }
+
+    fn flushed_at(version: ClusterVersion) -> FlushMetadata {
+        let id = EntryId {
+            term: Term(1),
+            index: Index::FIRST,
+        };
+        let payload = Membership::of(ClusterId(1), Vec::new()).encode_at(version);
+        FlushMetadata {
+            memtable: MemtableNumber(1),
+            applied: id,
+            revision: Revision(2),
+            log_time_us: 0,
+            effects: 0,
+            oldest_kept: Revision(1),
+            configurations: vec![StoredConfiguration { id, payload }],
+            bootstrap: None,
+            names_from: 0,
+            wall_times: Vec::new(),
+            authors: None,
+        }
+    }
+
+    #[test]
+    fn old_large_values_leave_the_tables_after_the_raise_if_the_disk_has_room() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let stored = Stored {
+            value: vec![b'x'; 20_000].into(),
+            mod_revision: Revision(2),
+            lineage: Lineage::Known {
+                create_revision: Revision(2),
+                version: 1,
+            },
+            deadline_us: None,
+            lease: None,
+        };
+        let mut row = Vec::new();
+        Slot::Live(stored.clone()).encode(&mut row);
+        let base = LsmBase::open(directory.path(), &BaseConfig::default()).expect("a new store");
+        ingest(&base, Some(&row.into()));
+        drop(base);
+        let owner = Arc::new(());
+        for (version, compaction_reserve_bytes, moves) in [
+            (ClusterVersion::V1, 0, false),
+            (ClusterVersion::V2, u64::MAX, false),
+            (ClusterVersion::V2, 0, true),
+        ] {
+            let config = BaseConfig {
+                compaction_reserve_bytes,
+                ..BaseConfig::default()
+            };
+            let base = LsmBase::open(directory.path(), &config).expect("the store");
+            rewrite_flush_metadata(&base, &flushed_at(version)).expect("the disk has room");
+            let next = Compactor::new(base.clone(), &owner).work(&EventQueue::default());
+            assert_eq!(
+                next.expect("the disk works").is_some(),
+                compaction_reserve_bytes > 0
+            );
+            assert_eq!(directory.path().join("values").exists(), moves);
+            assert_eq!(tables_bytes(directory.path()) < 1 << 20, moves);
+            let view = base.view().expect("a view");
+            for number in 0..ROWS {
+                let found = record_in(&view, format!("{number:08}").as_bytes());
+                assert!(found.expect("it is read").as_ref() == Some(&stored));
+            }
+        }
     }
 }

@@ -176,6 +176,10 @@ mod tests {
             unreachable!("lookups only read")
         }
 
+        fn lock_for_update(&self) -> std::sync::MutexGuard<'_, ()> {
+            unreachable!("lookups only read")
+        }
+
         fn size_bytes(&self) -> u64 {
             0
         }

@@ -2,7 +2,7 @@
 
 mod mixin;
 
-use raftkv_harness::{Cluster, Deadline, PATIENCE, agent, delete, eventually, get, post};
+use raftkv_harness::{Cluster, Deadline, PATIENCE, agent, delete, eventually, get, incompressible, post};
 
 use crate::{start_nodes, start_nodes_with};
 
@@ -134,7 +134,7 @@ fn what_the_store_does_shows() {
     let cluster = start_nodes_with(1, &["--overlay-mib", "1"]);
     let watch = agent().get(cluster.url(0, "/v1/watch?prefix=k")).call();
     let watch = watch.expect("a watch");
-    let value = "v".repeat(4096);
+    let value = incompressible(4096);
     for k in 0..200 {
         assert_eq!(cluster.set(0, &format!("k{k}"), &value).status, 200);
     }

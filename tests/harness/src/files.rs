@@ -45,8 +45,9 @@ impl DataFiles {
         files.memtables.sort_unstable();
         files.segments.sort_unstable();
         for store in &files.stores {
-            let tables = names(&directory.join(format!("base-{store:04}")).join("tables"));
-            files.bytes += tables.iter().map(|(_, bytes)| bytes).sum::<u64>();
+            let base = directory.join(format!("base-{store:04}"));
+            let (tables, values) = (names(&base.join("tables")), names(&base.join("values")));
+            files.bytes += tables.iter().chain(&values).map(|(_, bytes)| bytes).sum::<u64>();
             let newest = tables.iter().filter_map(|(name, _)| name.parse().ok()).max();
             files.tables = (tables.len(), newest.unwrap_or(0));
         }
@@ -61,4 +62,13 @@ fn names(directory: &Path) -> Vec<(String, u64)> {
         Some((entry.file_name().into_string().ok()?, bytes))
     };
     entries.filter_map(named).collect()
+}
+
+/// Text of this length that the server cannot compress, so that it takes as much disk space.
+#[must_use]
+pub fn incompressible(length: usize) -> String {
+    let mut random = fastrand::Rng::with_seed(1);
+    std::iter::repeat_with(|| random.alphanumeric())
+        .take(length)
+        .collect()
 }

@@ -40,7 +40,7 @@ pub use binaries::Binaries;
 pub use certificates::{Certificates, TLS_FLAGS, block_on, dial};
 pub use cluster::{Cluster, Links, NODE_NAMES};
 pub use error::HarnessError;
-pub use files::DataFiles;
+pub use files::{DataFiles, incompressible};
 pub use http::{HttpClient, Reply, Status, agent, delete, get, post};
 pub use kvctl::{Kvctl, Printed, RunningKvctl, ok};
 pub use node::{Exit, Node, NodeFlags};

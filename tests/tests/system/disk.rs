@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use raftkv_tests::harness::{Cluster, Deadline, HttpClient, Links, Node, skip, wait_for};
+use raftkv_tests::harness::{Cluster, Deadline, HttpClient, Links, Node, incompressible, skip, wait_for};
 
 /// Size of the disk, enough for a new node and little more, and its size after the extension.
 const SMALL_MIB: u32 = 160;
@@ -89,7 +89,7 @@ impl Drop for SmallDisk {
 /// Writes large values until the node refuses them or dies, and returns the acknowledged ones.
 fn fill(node: &Node) -> Vec<(String, u64)> {
     let http = HttpClient::new(node.http_port(), Duration::from_secs(10));
-    let value = "x".repeat(1 << 20);
+    let value = incompressible(1 << 20);
     let mut acknowledged = Vec::new();
     for number in 0..2 * LARGE_MIB {
         let key = format!("filling {number}");
@@ -174,7 +174,7 @@ fn full_disk_of_one_node_does_not_stop_the_others() {
     };
     cluster.start_all();
     cluster.wait_until_ready();
-    let value = "x".repeat(1 << 20);
+    let value = incompressible(1 << 20);
     let mut acknowledged = Vec::new();
     let others = [cluster.node(1).http().clone(), cluster.node(2).http().clone()];
     for number in 0..SMALL_MIB + 40 {
@@ -254,7 +254,7 @@ fn puts_are_refused_before_the_disk_is_full_and_taken_again_when_keys_were_delet
     let Some((mut cluster, _disk)) = node_with_reserve() else {
         return;
     };
-    let value = "x".repeat(64 << 10);
+    let value = incompressible(64 << 10);
     let mut acknowledged = fill_up_to_the_reserve(cluster.node(0), &value);
     assert!(acknowledged.len() > 100, "{} keys", acknowledged.len());
     let there: Vec<_> = acknowledged.clone().into_iter().collect();
@@ -314,7 +314,7 @@ fn the_room_of_deleted_keys_comes_back_without_further_writes() {
         return;
     };
     let empty = free_mib(&disk);
-    let value = "x".repeat(64 << 10);
+    let value = incompressible(64 << 10);
     let mut acknowledged = fill_up_to_the_reserve(cluster.node(0), &value);
     let full = free_mib(&disk);
     let last = acknowledged.pop_last().expect("some keys fitted");
@@ -352,7 +352,7 @@ fn small_values_written_over_large_ones_do_not_fill_the_disk_with_what_was_there
     let Some((mut cluster, disk)) = node_with_reserve() else {
         return;
     };
-    let value = "x".repeat(64 << 10);
+    let value = incompressible(64 << 10);
     let key = |number: u32| format!("key {number}");
     for number in 0..500 {
         let patience = Deadline::seconds(PATIENCE_SECONDS);
@@ -395,7 +395,7 @@ fn history_and_log_alone_never_fill_the_disk() {
         return;
     };
     // A small state is overwritten repeatedly, with far more data than the disk holds.
-    let value = "x".repeat(64 << 10);
+    let value = incompressible(64 << 10);
     for number in 0..SMALL_MIB * 3 * 16 {
         let key = format!("key {}", number % 100);
         let patience = Deadline::seconds(PATIENCE_SECONDS);

@@ -5,6 +5,8 @@
 //! durable before the ingest commits, and events were durable before the flush began. History can therefore
 //! explain everything in the LSM store.
 //!
+//! From cluster version 2 on, large values are the last rows of the ingest (`values/`).
+//!
 //! No before-image is written for a key whose deletion is older than the retained history: on a full disk
 //! there would be no space for it.
 
@@ -23,10 +25,11 @@ use super::history::ImageWriter;
 use super::key::Key;
 use super::layer::SortedRows;
 use super::memtables::ImmutableMemtable;
-use super::record::{SlotRef, Stored};
+use super::record::{LazyRecord, SlotRef};
 use super::rows;
 use super::state::record_of_row;
 use super::trimmed::summary_row;
+use super::values::Separation;
 use crate::disk::Disk;
 
 /// Number of keys in the first lookup. Large enough to start a walk through the tables of the LSM store
@@ -36,6 +39,8 @@ const FIRST_KEYS: usize = 512;
 /// small enough that the records stay in the processor's cache until their rows are built, and that the flush
 /// can be paced.
 const CHUNK_KEYS: usize = 64;
+/// Amount of large values after which the flush can be paced, in bytes.
+const CHUNK_VALUE_BYTES: u64 = 256 << 10;
 
 /// Result of a flush.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,6 +69,7 @@ pub fn flush_memtable<B: Base, D: Disk>(
         key: Bytes::from_static(flush_metadata::ROW_KEY),
         value: Some(immutable.flush_metadata().encode()),
     };
+    let _alone = base.lock_for_update();
     let view = base.view()?;
     let summary = summary_row(immutable, &view)?;
     let last: Box<dyn Iterator<Item = Row> + '_> =
@@ -71,6 +77,9 @@ pub fn flush_memtable<B: Base, D: Disk>(
     let held = immutable.layer().whole();
     let mut flushed = FlushRows {
         held,
+        separation: Separation::of(immutable.flush_metadata(), &view)?,
+        values: Box::new(std::iter::empty()),
+        unpaced_bytes: 0,
         view,
         oldest_kept: immutable.flush_metadata().oldest_kept.min(images.oldest_kept()),
         images: Some(images),
@@ -141,6 +150,11 @@ struct FlushRows<'a, V, D: Disk> {
     hints: BTreeMap<Bytes, Presence>,
     /// The flush metadata and the rows of the tables, ascending.
     last: Peekable<Box<dyn Iterator<Item = Row> + 'a>>,
+    /// Large values so far; `None`: they stay in their records, or `values` has their rows.
+    separation: Option<Separation<'a>>,
+    values: Box<dyn Iterator<Item = Row> + 'a>,
+    /// Size of the rows of `values` since the last call of `rest`.
+    unpaced_bytes: u64,
     report: FlushReport,
     /// Receives the size of each chunk of rows, and may block.
     rest: &'a mut dyn FnMut(u64),
@@ -152,11 +166,11 @@ enum Presence {
     There,
 }
 
-impl<V: BaseView, D: Disk> FlushRows<'_, V, D> {
+impl<'a, V: BaseView, D: Disk> FlushRows<'a, V, D> {
     fn next_row(&mut self) -> Result<Option<Row>, StoreError> {
         while self.ready.is_empty() {
             let keys = std::mem::replace(&mut self.next_chunk, CHUNK_KEYS);
-            let chunk: Vec<&HeldRow> = self.held.by_ref().take(keys).collect();
+            let chunk: Vec<&'a HeldRow> = self.held.by_ref().take(keys).collect();
             if chunk.is_empty() {
                 return self.after_the_records();
             }
@@ -179,10 +193,30 @@ impl<V: BaseView, D: Disk> FlushRows<'_, V, D> {
             };
             return Ok(Some(Row { key, value }));
         }
-        Ok(self.last.next())
+        match self.last.next() {
+            Some(row) => Ok(Some(row)),
+            None => self.after_the_tables(),
+        }
     }
 
-    fn make_rows(&mut self, chunk: &[&HeldRow]) -> Result<(), StoreError> {
+    fn after_the_tables(&mut self) -> Result<Option<Row>, StoreError> {
+        if let Some(separation) = self.separation.take() {
+            // Without its before-images, history has no change of this memtable.
+            let after_given_up = self.report.past_given_up.map(|last| Revision(last.0 + 1));
+            let oldest_change = after_given_up.unwrap_or(self.oldest_kept);
+            self.values = separation.into_rows(&self.view, oldest_change)?;
+        }
+        let row = self.values.next();
+        let bytes = row.as_ref().map_or(0, row_bytes);
+        self.report.bytes += bytes;
+        self.unpaced_bytes += bytes;
+        if self.unpaced_bytes >= CHUNK_VALUE_BYTES {
+            (self.rest)(std::mem::take(&mut self.unpaced_bytes));
+        }
+        Ok(row)
+    }
+
+    fn make_rows(&mut self, chunk: &[&'a HeldRow]) -> Result<(), StoreError> {
         let mut old = Vec::with_capacity(chunk.len());
         // All keys of a chunk share one allocation, and so do its values below; they are freed together after
         // the LSM store has written them.
@@ -211,7 +245,11 @@ impl<V: BaseView, D: Disk> FlushRows<'_, V, D> {
             }
             images.push(row.key.as_bytes(), row.held.first_revision, old.as_ref())?;
         }
-        let of_row = |row: &&HeldRow| row.held.slot.encoded_len();
+        let separation = self.separation.as_ref();
+        let of_row = |row: &&HeldRow| match separation {
+            Some(_) => Separation::record_bytes(row.key.as_bytes(), row.held.slot.borrowed()),
+            None => row.held.slot.encoded_len(),
+        };
         let mut values = BytesMut::with_capacity(chunk.iter().map(of_row).sum());
         let bytes = chunk
             .iter()
@@ -222,12 +260,28 @@ impl<V: BaseView, D: Disk> FlushRows<'_, V, D> {
         Ok(())
     }
 
-    fn make_row(&mut self, held: &HeldRow, key: Bytes, old: Option<&Stored>, values: &mut BytesMut) -> u64 {
+    fn make_row(
+        &mut self,
+        held: &'a HeldRow,
+        key: Bytes,
+        old: Option<&LazyRecord>,
+        values: &mut BytesMut,
+    ) -> u64 {
+        if held.held.slot.is_held_by(old) {
+            return 0;
+        }
         let new = held.held.slot.over(old);
-        self.change_hints(&held.key, old.map(Stored::borrowed), new);
+        self.change_hints(&held.key, old.map(|old| old.borrowed_with(&[])), new);
+        if let Some((separation, old)) = self.separation.as_mut().zip(old) {
+            separation.replace(old, held.held.first_revision);
+        }
         let value = match new {
             Some(new) => {
-                new.encode(values);
+                let separation = self.separation.as_mut();
+                match separation.and_then(|separation| separation.add(held.key.as_bytes(), new)) {
+                    Some(reference) => new.encode_apart(reference, values),
+                    None => new.encode(values),
+                }
                 Some(values.split().freeze())
             }
             None if old.is_some() => None,
@@ -235,7 +289,7 @@ impl<V: BaseView, D: Disk> FlushRows<'_, V, D> {
             None => return 0,
         };
         let row = Row { key, value };
-        let bytes = (row.key.len() + row.value.as_ref().map_or(0, Bytes::len)) as u64;
+        let bytes = row_bytes(&row);
         self.report.rows += 1;
         if self.report.rows.is_multiple_of(8) && mutant("flush_loses_a_record") {
             return bytes;
@@ -263,6 +317,10 @@ impl<V: BaseView, D: Disk> FlushRows<'_, V, D> {
             }
         }
     }
+}
+
+fn row_bytes(row: &Row) -> u64 {
+    (row.key.len() + row.value.as_ref().map_or(0, Bytes::len)) as u64
 }
 
 /// Returns whether the key was deleted before the retained history begins; no read can then need its earlier

@@ -407,12 +407,13 @@ impl Store {
     pub fn take_events(&mut self) -> Option<EventBlock> {
         self.events_since_us = None;
         let memtable = self.memtables.active().number();
-        match &self.begun {
+        let block = match &self.begun {
             None => self.events.take(memtable, self.log_time_us),
             Some(begun) => self
                 .events
                 .take_through(begun.revision_before, memtable, self.log_time_us),
-        }
+        };
+        block.map(|block| block.at_version(self.rules.version))
     }
 
     /// Memory use of all memtables, and of the active one, in bytes. Includes the changes to leases, sessions

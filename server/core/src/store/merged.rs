@@ -6,10 +6,10 @@ use raftkv_protocol::Revision;
 use super::base::RowAndTombstoneIter;
 use super::error::StoreError;
 use super::held_rows::HeldRow;
-use super::history::{Direction, Known};
+use super::history::{Direction, Known, Layers};
 use super::layer::SortedRows;
 use super::memtable::Held;
-use super::record::Stored;
+use super::record::{LazyRecord, Stored};
 use super::rows;
 use super::state::record_of_row;
 
@@ -124,7 +124,7 @@ impl<'s> Merged<'s> {
         &mut self,
         side: Side,
         key: &Bytes,
-        base: impl FnOnce(Option<Stored>) -> T,
+        base: impl FnOnce(Option<LazyRecord>) -> T,
         on: impl Fn(T, &Held) -> T,
     ) -> Result<T, StoreError> {
         let is_in_base = matches!(self.base.peek(side), Some(Ok((row, _))) if row[1..] == key[..]);
@@ -145,7 +145,7 @@ impl<'s> Merged<'s> {
     }
 
     /// The next key with its record, or with `None` if it was deleted.
-    pub(super) fn next(&mut self, side: Side) -> Option<Result<(Bytes, Option<Stored>), StoreError>> {
+    pub(super) fn next(&mut self, side: Side) -> Option<Result<(Bytes, Option<LazyRecord>), StoreError>> {
         let key = match self.nearest(side) {
             Ok(key) => key?,
             Err(error) => return Some(Err(error)),
@@ -165,7 +165,7 @@ impl<'s> Merged<'s> {
             Ok(key) => key?,
             Err(error) => return Some(Err(error)),
         };
-        let of_base = |base: Option<Stored>| match base {
+        let of_base = |base: Option<LazyRecord>| match base {
             Some(stored) if stored.mod_revision > at => Known::Unknown,
             Some(stored) => Known::Record(stored),
             None => Known::Absent,
@@ -176,7 +176,7 @@ impl<'s> Merged<'s> {
             Known::Unknown => Known::Unknown,
             _ if held.slot.mod_revision() > at => Known::Unknown,
             Known::Record(stored) => Known::from(held.slot.on_top_of(Some(stored))),
-            Known::Absent => Known::from(held.slot.on_top_of(None)),
+            Known::Absent => Known::from(held.slot.on_top_of(None::<LazyRecord>)),
         };
         let known = self.take_key(side, &key, of_base, on);
         Some(known.map(|known| (key, known)))
@@ -184,13 +184,18 @@ impl<'s> Merged<'s> {
 }
 
 /// Live records of a range in key order; iterates from both ends.
-pub struct Records<'s>(pub(super) Merged<'s>);
+pub struct Records<'s> {
+    pub(super) merged: Merged<'s>,
+    pub(super) layers: &'s dyn Layers,
+}
 
 impl Records<'_> {
     fn step(&mut self, side: Side) -> Option<Result<(Bytes, Stored), StoreError>> {
         loop {
-            match self.0.next(side)? {
-                Ok((key, Some(stored))) => return Some(Ok((key, stored))),
+            match self.merged.next(side)? {
+                Ok((key, Some(record))) => {
+                    return Some(self.layers.load(&key, record).map(|stored| (key, stored)));
+                }
                 Ok((_, None)) => {}
                 Err(error) => return Some(Err(error)),
             }
@@ -215,7 +220,7 @@ impl DoubleEndedIterator for Records<'_> {
 impl std::fmt::Debug for Records<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Records")
-            .field("runs", &self.0.runs.len())
+            .field("runs", &self.merged.runs.len())
             .finish()
     }
 }

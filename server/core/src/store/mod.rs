@@ -75,6 +75,7 @@
 //! state.rs         snapshot view of the whole state: point reads and ordered iteration
 //! merged.rs        merging iterator over memtables and LSM store
 //! scan.rs          scan that skips empty ranges
+//! keys.rs          scan of keys alone, for counts
 //! empty_ranges.rs  key ranges that are known to be empty
 //! page.rs          one page of a range, from a snapshot view or from history
 //! history_page.rs  one page of the changes of a key, or of a diff
@@ -84,6 +85,8 @@
 //! flush.rs         flush of a memtable to the LSM store
 //! pressure.rs      speed of a flush
 //! record.rs        records, in memory and on disk
+//! values/          large values, stored apart from their keys
+//! compression.rs   compression of large values
 //! rows.rs          keys of the LSM store's rows
 //! flush_metadata.rs  flush metadata
 //! pointer.rs       number of the current store in the data directory
@@ -103,6 +106,7 @@ mod authors;
 pub mod base;
 mod cache;
 mod compactions;
+mod compression;
 mod config;
 mod deadlines;
 mod effects;
@@ -116,6 +120,7 @@ mod held_rows;
 pub mod history;
 mod history_page;
 mod key;
+mod keys;
 mod layer;
 mod leases;
 mod lookup;
@@ -150,6 +155,7 @@ mod tenure;
 mod tests;
 mod trimmed;
 mod txn;
+mod values;
 mod wall_clock;
 mod written;
 
@@ -176,10 +182,11 @@ pub use pointer::{current_store, make_current};
 pub use prefetch::PREFETCHED_AT_ONCE;
 pub use pressure::Pressure;
 pub use ranges::{RangesFound, RangesWanted, ranges_of};
-pub use record::{Lineage, MemtableNumber, Slot, SlotRef, StoreNumber, Stored};
+pub use record::{LazyRecord, Lineage, MemtableNumber, Slot, SlotRef, StoreNumber, Stored, Value, ValueRef};
 pub use scrub::{OpenedScrub, ScrubJob, ScrubNumber, ScrubWanted, Scrubbed};
-pub use state::{MemoryView, Overtaken, State, flush_metadata_in, record_in, records_of};
+pub use state::{MemoryView, Overtaken, State, flush_metadata_in, lazy_record_in, record_in, records_of};
 pub use sweep::{Portion, PortionWanted};
 pub use tables::{Tables, tables_in};
 pub(crate) use trimmed::TrimmedChanges;
+pub use values::{MigrationStep, ValueMigration, loaded};
 pub use wall_clock::{BeforeFirstRecord, WallClock, WallTime};

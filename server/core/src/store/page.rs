@@ -8,6 +8,7 @@
 //! each key changed since.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -17,9 +18,9 @@ use raftkv_raft::simulation::{buggify, mark, mutant};
 use super::base::{Base, BaseView};
 use super::empty_ranges::{EmptyFinder, EmptyRange};
 use super::error::StoreError;
-use super::history::{Direction, History, HistoryError, KeyRange, Past};
+use super::history::{Direction, History, HistoryError, KeyRange, Layers, Past};
 use super::history_page::{HistoryFound, HistoryWanted};
-use super::record::Stored;
+use super::record::{LazyRecord, Stored};
 use super::scan::Scanned;
 use super::state::{MemoryView, State};
 use crate::disk::Disk;
@@ -38,6 +39,9 @@ const MOST_READ_BYTES: usize = 1 << 20;
 
 /// Minimum that each key counts towards [`MOST_READ_BYTES`], which gives at most 8,192 keys.
 const LEAST_READ_BYTES: usize = 128;
+
+/// Number of tombstones in a row at which [`count_present`] ends. Lower in tests, which have few keys.
+const MOST_PASSED_IN_A_ROW: u32 = if cfg!(test) { 2 } else { 64 };
 
 /// Identifies a page read and the snapshot view kept after it. Never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -259,7 +263,7 @@ pub fn read_page<V: BaseView, D: Disk>(
     if let Some(key) = wanted.range.only_key() {
         let mut page = Gathering::new(state, at, wanted);
         if let Some(stored) = past.stored_at(&key, at)? {
-            page.add(key, &stored);
+            page.add(key, stored.into())?;
         }
         return Ok(page.page);
     }
@@ -267,7 +271,7 @@ pub fn read_page<V: BaseView, D: Disk>(
     let mut page = Gathering::new(state, at, wanted);
     while let Some(passed) = records.pass() {
         let is_full = match passed? {
-            (key, Some(stored)) => page.add(Bytes::copy_from_slice(&key), &stored),
+            (key, Some(stored)) => page.add(Bytes::copy_from_slice(&key), stored)?,
             (key, None) => page.pass(&key),
         };
         if is_full == Full::Yes {
@@ -282,6 +286,11 @@ fn gather_present<V: BaseView>(
     at: Revision,
     wanted: &PageWanted,
 ) -> Result<Page, StoreError> {
+    if (wanted.shape, wanted.direction) == (Shape::CountOnly, Direction::Ascending)
+        && let Some(page) = count_present(state, at, wanted)?
+    {
+        return Ok(page);
+    }
     let mut page = Gathering::new(state, at, wanted);
     let mut finder = EmptyFinder::new(&wanted.range, wanted.direction);
     let mut end = None;
@@ -289,7 +298,7 @@ fn gather_present<V: BaseView>(
         match scanned? {
             Scanned::Live(key, stored) => {
                 finder.live(&key);
-                if page.add(key, &stored) == Full::Yes {
+                if page.add(key, stored)? == Full::Yes {
                     return Ok(Page {
                         empty: finder.finish(end.as_ref()),
                         ..page.page
@@ -310,6 +319,33 @@ fn gather_present<V: BaseView>(
     Ok(page.page)
 }
 
+/// Counts keys up to the limits or the first run of tombstones. `None`: the range begins with such a run, which a
+/// full scan can skip or remember.
+fn count_present<V: BaseView>(
+    state: &State<V>,
+    at: Revision,
+    wanted: &PageWanted,
+) -> Result<Option<Page>, StoreError> {
+    let mut page = Gathering::new(state, at, wanted).page;
+    let most_bytes = MOST_READ_BYTES.max(wanted.max_bytes as usize);
+    let (mut read_bytes, mut passed, mut last) = (0, 0, Vec::new());
+    state.visit_keys(&wanted.range, &mut |key, size| {
+        read_bytes += LEAST_READ_BYTES.max(key.len() + size.unwrap_or(0));
+        passed = if size.is_none() { passed + 1 } else { 0 };
+        let has_enough = size.is_some() && page.count >= u64::from(wanted.max_keys);
+        if passed >= MOST_PASSED_IN_A_ROW || (page.count > 0 && (has_enough || read_bytes > most_bytes)) {
+            page.last = Some(std::mem::take(&mut last).into());
+            return ControlFlow::Break(());
+        }
+        if size.is_some() {
+            page.count += 1;
+            key.clone_into(&mut last);
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok((page.count > 0 || page.last.is_none()).then_some(page))
+}
+
 fn known(stored: &Stored) -> Record {
     stored
         .record()
@@ -326,6 +362,8 @@ enum Full {
 /// A page that is being read.
 struct Gathering<'w> {
     wanted: &'w PageWanted,
+    /// Source of the values that are stored apart.
+    layers: &'w dyn Layers,
     page: Page,
     bytes: usize,
     read_bytes: usize,
@@ -337,9 +375,10 @@ struct Gathering<'w> {
 }
 
 impl Gathering<'_> {
-    fn new<'w, V: BaseView>(state: &State<V>, at: Revision, wanted: &'w PageWanted) -> Gathering<'w> {
+    fn new<'w, V: BaseView>(state: &'w State<V>, at: Revision, wanted: &'w PageWanted) -> Gathering<'w> {
         Gathering {
             wanted,
+            layers: state,
             page: Page {
                 at,
                 kvs: Vec::new(),
@@ -358,7 +397,7 @@ impl Gathering<'_> {
     }
 
     /// Adds the next key, unless the page is already full.
-    fn add(&mut self, key: Bytes, stored: &Stored) -> Full {
+    fn add(&mut self, key: Bytes, stored: LazyRecord) -> Result<Full, StoreError> {
         self.bytes += match self.wanted.shape {
             Shape::Records => RECORD_BYTES + key.len() + stored.value.len(),
             Shape::KeysOnly => RECORD_BYTES + key.len(),
@@ -368,35 +407,36 @@ impl Gathering<'_> {
         let max_bytes = self.wanted.max_bytes as usize;
         if self.wanted.shape != Shape::Records {
             let is_on_disk = stored.mod_revision <= self.flushed;
-            let value_bytes = if is_on_disk { stored.value.len() } else { 0 };
+            let value_bytes = if is_on_disk { stored.value.encoded_len() } else { 0 };
             self.read_bytes += LEAST_READ_BYTES.max(key.len() + value_bytes);
         }
         let is_large = self.bytes > max_bytes || self.read_bytes > max_bytes.max(MOST_READ_BYTES);
         if self.page.count > 0 && (has_enough || is_large) {
             self.page.last = Some(std::mem::take(&mut self.last));
-            return Full::Yes;
+            return Ok(Full::Yes);
         }
         self.page.count += 1;
-        self.last = key.clone();
-        let (key, record) = match self.wanted.shape {
-            Shape::Records => (key, known(stored)),
-            // The key is a slice of its data block, and would keep the values in memory.
-            Shape::KeysOnly => (
-                Bytes::copy_from_slice(&key),
-                Record {
-                    value: Bytes::new(),
-                    ..known(stored)
-                },
-            ),
-            Shape::CountOnly => return Full::No,
+        let (key, stored) = match self.wanted.shape {
+            Shape::Records => {
+                let stored = self.layers.load(&key, stored)?;
+                (key, stored)
+            }
+            Shape::KeysOnly => {
+                let length = u32::try_from(stored.value.len()).expect("values are far below 4 GiB");
+                self.page.value_lengths.push(length);
+                // The key is a slice of its data block, and would keep the values in memory.
+                (Bytes::copy_from_slice(&key), stored.map(|_| Bytes::new()))
+            }
+            Shape::CountOnly => {
+                self.last = key;
+                return Ok(Full::No);
+            }
         };
-        if self.wanted.shape == Shape::KeysOnly {
-            let length = u32::try_from(stored.value.len()).expect("values are far below 4 GiB");
-            self.page.value_lengths.push(length);
-        }
+        self.last = key.clone();
+        let record = known(&stored);
         self.page.kvs.push(KeyValue { key, record });
         self.page.deadlines_us.push(stored.deadline_us);
-        Full::No
+        Ok(Full::No)
     }
 
     /// Skips a key that is not part of the result.

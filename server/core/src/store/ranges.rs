@@ -18,7 +18,7 @@ use raftkv_raft::{Entry, Index};
 use super::base::BaseView;
 use super::empty_ranges::{EmptyFinder, EmptyRange};
 use super::error::StoreError;
-use super::history::{Direction, KeyRange};
+use super::history::{Direction, KeyRange, Layers};
 use super::lookup::owned;
 use super::machine::Store;
 use super::needs::tell_needs;
@@ -120,6 +120,7 @@ fn held_in<V: BaseView>(
             if records.len() == rules.max_range_keys || bytes > rules.max_range_bytes {
                 return Ok(HeldInRanges::TooMuch);
             }
+            let stored = state.load(&key, stored)?;
             records.push((key, owned(&stored)));
         }
         empty.extend(finder.finish(None));

@@ -3,24 +3,34 @@
 //! ```text
 //! offset  size
 //!      0     1  format version (1)
-//!      1     1  flags: 1 deadline present, 2 lineage is Over, 4 deleted, 8 lease present
+//!      1     1  flags: 1 deadline present, 2 lineage is Over, 4 deleted, 8 lease present,
+//!                      16 value stored apart, 32 value compressed
 //!      2     8  mod_revision
 //!     10     8  create_revision            | Over: revision of the first blind put
 //!     18     8  version                    | Over: number of blind puts
 //!     26     8  deadline, log time in us   (flag 1)
 //!      .     8  lease                      (flag 8)
-//!      .     .  value, to the end
+//!      .     .  value, to the end          | flag 16: its number (8) and its length (4)
+//!                                         | flag 32: its length (4) and a block of LZ4
 //! ```
-//! All numbers are little-endian. A tombstone ends after `mod_revision`.
+//! All numbers are little-endian. A tombstone ends after `mod_revision`. From cluster version 2 on, values can be
+//! stored apart in the LSM store and in before-images (`values/`), and compressed in the files of events.
 
 use bytes::{Buf, BufMut, Bytes};
 use raftkv_protocol::{LeaseId, Record, Revision};
+
+use super::compression::decompress;
 
 const FORMAT_VERSION: u8 = 1;
 const FLAG_DEADLINE: u8 = 1;
 const FLAG_OVER: u8 = 2;
 const FLAG_DELETED: u8 = 4;
 const FLAG_LEASE: u8 = 8;
+const FLAG_APART: u8 = 16;
+const FLAG_COMPRESSED: u8 = 32;
+
+/// Size of an encoded [`ValueRef`].
+pub(super) const REFERENCE_BYTES: usize = 12;
 
 /// Lineage of a record: its `create_revision` and version, or how to compute them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,10 +60,15 @@ impl Lineage {
     /// If the lineage of `beneath` is itself unresolved.
     #[must_use]
     pub fn over(self, beneath: Option<&Stored>) -> Lineage {
+        self.after(beneath.map(|stored| stored.lineage))
+    }
+
+    /// Like [`Lineage::over`], given only the lineage of that state.
+    fn after(self, beneath: Option<Lineage>) -> Lineage {
         let Lineage::Over { first, writes } = self else {
             return self;
         };
-        match beneath.map(|stored| stored.lineage) {
+        match beneath {
             None => Lineage::Known {
                 create_revision: first,
                 version: writes,
@@ -70,11 +85,56 @@ impl Lineage {
     }
 }
 
+/// Number and length of a value that is stored apart from its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ValueRef {
+    pub(super) number: u64,
+    pub(super) bytes: u32,
+}
+
+/// The value of a record on disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value {
+    /// The value itself.
+    Inline(Bytes),
+    /// A value that needs another read.
+    Apart(ValueRef),
+}
+
+#[allow(clippy::len_without_is_empty)]
+impl Value {
+    /// Length of the value, in bytes.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        match self {
+            Value::Inline(value) => value.len(),
+            Value::Apart(reference) => reference.bytes as usize,
+        }
+    }
+
+    /// Number of bytes that the value takes in its record.
+    pub(super) fn encoded_len(&self) -> usize {
+        match self {
+            Value::Inline(value) => value.len(),
+            Value::Apart(_) => REFERENCE_BYTES,
+        }
+    }
+}
+
+impl From<Bytes> for Value {
+    fn from(value: Bytes) -> Value {
+        Value::Inline(value)
+    }
+}
+
+/// A record whose value may not have been read yet.
+pub type LazyRecord = Stored<Value>;
+
 /// A record of a key that exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct Stored<V = Bytes> {
     /// The value, in its own allocation or as a slice of a block of the LSM store.
-    pub value: Bytes,
+    pub value: V,
     /// Revision that last changed the key.
     pub mod_revision: Revision,
     /// Creation revision and version.
@@ -85,13 +145,35 @@ pub struct Stored {
     pub lease: Option<LeaseId>,
 }
 
-impl Stored {
+impl<V> Stored<V> {
+    /// The same record with another form of its value.
+    pub fn map<W>(self, change: impl FnOnce(V) -> W) -> Stored<W> {
+        Stored {
+            value: change(self.value),
+            mod_revision: self.mod_revision,
+            lineage: self.lineage,
+            deadline_us: self.deadline_us,
+            lease: self.lease,
+        }
+    }
+
+    /// The record as a borrowed slot with another value.
+    pub(super) fn borrowed_with<'v>(&self, value: &'v [u8]) -> SlotRef<'v> {
+        SlotRef::Live {
+            value,
+            mod_revision: self.mod_revision,
+            lineage: self.lineage,
+            deadline_us: self.deadline_us,
+            lease: self.lease,
+        }
+    }
+
     /// Resolves the lineage by adding up the blind puts of older memtables. `before` returns the key's state
     /// at a revision.
-    pub(crate) fn resolved_by<E>(
+    pub(crate) fn resolved_by<W, E>(
         mut self,
-        mut before: impl FnMut(Revision) -> Result<Option<Slot>, E>,
-    ) -> Result<Stored, E> {
+        mut before: impl FnMut(Revision) -> Result<Option<Slot<W>>, E>,
+    ) -> Result<Stored<V>, E> {
         while let Lineage::Over { first, writes } = self.lineage {
             let beneath = match before(Revision(first.0 - 1))? {
                 Some(Slot::Live(beneath)) => Some(beneath),
@@ -105,22 +187,62 @@ impl Stored {
                     first,
                     writes: writes + more,
                 },
-                known => self.lineage.over(known.as_ref()),
+                known => self.lineage.after(known.map(|known| known.lineage)),
             };
         }
         Ok(self)
+    }
+}
+
+impl From<Stored> for LazyRecord {
+    fn from(stored: Stored) -> LazyRecord {
+        stored.map(Value::Inline)
+    }
+}
+
+impl LazyRecord {
+    /// The record with its value; `None` if that is stored apart.
+    #[must_use]
+    pub fn into_inline(mut self) -> Option<Stored> {
+        let Value::Inline(value) = &mut self.value else {
+            return None;
+        };
+        let value = std::mem::take(value);
+        Some(self.map(|_| value))
+    }
+
+    /// Size of the encoding, in bytes.
+    pub(super) fn encoded_len(&self) -> usize {
+        self.borrowed_with(&[]).encoded_len() + self.value.encoded_len()
+    }
+
+    /// Appends the encoding described in the module documentation.
+    pub(super) fn encode(&self, out: &mut impl BufMut) {
+        match &self.value {
+            Value::Inline(value) => self.borrowed_with(value).encode(out),
+            Value::Apart(reference) => self.borrowed_with(&[]).encode_apart(*reference, out),
+        }
+    }
+}
+
+impl Stored {
+    /// Size of the encoding with this compressed form of the value, in bytes.
+    pub(super) fn compressed_len(&self, compressed: &[u8]) -> usize {
+        self.borrowed_with(compressed).encoded_len() + 4
+    }
+
+    /// Appends the encoding with this compressed form of the value.
+    pub(super) fn encode_compressed(&self, compressed: &[u8], out: &mut impl BufMut) {
+        let length = u32::try_from(self.value.len()).expect("values are far below 4 GiB");
+        self.borrowed_with(&length.to_le_bytes())
+            .encode_with(FLAG_COMPRESSED, out);
+        out.put_slice(compressed);
     }
 
     /// The record as a borrowed slot.
     #[must_use]
     pub fn borrowed(&self) -> SlotRef<'_> {
-        SlotRef::Live {
-            value: &self.value,
-            mod_revision: self.mod_revision,
-            lineage: self.lineage,
-            deadline_us: self.deadline_us,
-            lease: self.lease,
-        }
+        self.borrowed_with(&self.value)
     }
 
     /// The record as returned by reads; `None` if the lineage is unresolved. Shares the value.
@@ -145,14 +267,14 @@ impl Stored {
 
 /// State of a key in a layer (memtable or history): a record or a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Slot {
+pub enum Slot<V = Bytes> {
     /// The key has this record.
-    Live(Stored),
+    Live(Stored<V>),
     /// The key was deleted or expired at this revision.
     Deleted(Revision),
 }
 
-impl Slot {
+impl<V> Slot<V> {
     /// Revision of the change.
     #[must_use]
     pub fn mod_revision(&self) -> Revision {
@@ -164,44 +286,77 @@ impl Slot {
 
     /// The record, if the key exists.
     #[must_use]
-    pub fn live(&self) -> Option<&Stored> {
+    pub fn live(&self) -> Option<&Stored<V>> {
         match self {
             Slot::Live(stored) => Some(stored),
             Slot::Deleted(_) => None,
         }
     }
+}
 
+impl From<Slot> for Slot<Value> {
+    fn from(slot: Slot) -> Slot<Value> {
+        match slot {
+            Slot::Live(stored) => Slot::Live(stored.into()),
+            Slot::Deleted(revision) => Slot::Deleted(revision),
+        }
+    }
+}
+
+impl Slot<Value> {
+    /// Like [`Slot::decode`], but the value can be stored apart.
+    pub(super) fn decode_lazy(bytes: Bytes) -> Result<Slot<Value>, &'static str> {
+        let is_apart = is_apart(&bytes);
+        match Slot::decode_any(bytes)? {
+            Slot::Live(stored) if is_apart && stored.value.len() != REFERENCE_BYTES => {
+                Err("the reference to a value has the wrong length")
+            }
+            Slot::Live(stored) if is_apart => Ok(Slot::Live(stored.map(|mut reference| {
+                Value::Apart(ValueRef {
+                    number: reference.get_u64_le(),
+                    bytes: reference.get_u32_le(),
+                })
+            }))),
+            slot => Ok(slot.into()),
+        }
+    }
+}
+
+fn is_apart(encoded: &[u8]) -> bool {
+    encoded.get(1).is_some_and(|flags| flags & FLAG_APART != 0)
+}
+
+impl Slot {
     /// The key's state after adding this newer layer to `beneath`. If `beneath` already includes this layer,
     /// the state does not change.
     #[must_use]
-    pub fn on_top_of(&self, beneath: Option<Stored>) -> Option<Stored> {
+    pub fn on_top_of<V: From<Bytes>>(&self, beneath: Option<Stored<V>>) -> Option<Stored<V>> {
         match self {
             _ if self.is_held_by(beneath.as_ref()) => beneath,
             Slot::Deleted(_) => None,
             Slot::Live(stored) => Some(Stored {
-                lineage: stored.lineage.over(beneath.as_ref()),
-                ..stored.clone()
+                lineage: stored.lineage.after(beneath.map(|beneath| beneath.lineage)),
+                ..stored.clone().map(V::from)
             }),
         }
     }
 
-    /// Like [`Slot::on_top_of`], but borrows; `None`: the key does not exist.
-    #[must_use]
-    pub fn over<'a>(&'a self, beneath: Option<&'a Stored>) -> Option<SlotRef<'a>> {
+    /// Like [`Slot::on_top_of`], but borrows, and `beneath` must be older; `None`: the key does not exist.
+    pub(super) fn over(&self, beneath: Option<&LazyRecord>) -> Option<SlotRef<'_>> {
         match self {
-            _ if self.is_held_by(beneath) => beneath.map(Stored::borrowed),
             Slot::Deleted(_) => None,
             Slot::Live(stored) => Some(SlotRef::Live {
                 value: &stored.value,
                 mod_revision: stored.mod_revision,
-                lineage: stored.lineage.over(beneath),
+                lineage: stored.lineage.after(beneath.map(|beneath| beneath.lineage)),
                 deadline_us: stored.deadline_us,
                 lease: stored.lease,
             }),
         }
     }
 
-    fn is_held_by(&self, beneath: Option<&Stored>) -> bool {
+    /// Returns whether `beneath` already includes this layer.
+    pub(super) fn is_held_by<V>(&self, beneath: Option<&Stored<V>>) -> bool {
         beneath.is_some_and(|beneath| self.mod_revision() <= beneath.mod_revision)
     }
 
@@ -225,11 +380,19 @@ impl Slot {
         self.borrowed().encode(out);
     }
 
-    /// Decodes a slot. The value is a slice of `bytes`.
+    /// Decodes a slot. The value is a slice of `bytes`, unless it was compressed.
     ///
     /// # Errors
     /// A description of the problem, if the bytes are invalid or of an unknown version.
-    pub fn decode(mut bytes: Bytes) -> Result<Slot, &'static str> {
+    pub fn decode(bytes: Bytes) -> Result<Slot, &'static str> {
+        if is_apart(&bytes) {
+            return Err("a record has a reference in the place of its value");
+        }
+        Slot::decode_any(bytes)
+    }
+
+    /// Decodes a slot whose value can be an encoded reference.
+    fn decode_any(mut bytes: Bytes) -> Result<Slot, &'static str> {
         if bytes.len() < 10 {
             return Err("a record has less than 10 bytes");
         }
@@ -260,6 +423,10 @@ impl Slot {
         };
         let deadline_us = (flags & FLAG_DEADLINE != 0).then(|| bytes.get_u64_le());
         let lease = (flags & FLAG_LEASE != 0).then(|| LeaseId(bytes.get_u64_le()));
+        if flags & FLAG_COMPRESSED != 0 {
+            let length = bytes.try_get_u32_le().map_err(|_| "a record is truncated")?;
+            bytes = decompress(&bytes, length as usize)?;
+        }
         Ok(Slot::Live(Stored {
             value: bytes,
             mod_revision,
@@ -309,6 +476,21 @@ impl SlotRef<'_> {
 
     /// Appends the encoding described in the module documentation.
     pub fn encode(&self, out: &mut impl BufMut) {
+        self.encode_with(0, out);
+    }
+
+    /// Like [`SlotRef::encode`] for a live record, with a reference in the place of the value.
+    pub(super) fn encode_apart(&self, reference: ValueRef, out: &mut impl BufMut) {
+        let mut without_value = *self;
+        if let SlotRef::Live { value, .. } = &mut without_value {
+            *value = &[];
+        }
+        without_value.encode_with(FLAG_APART, out);
+        out.put_u64_le(reference.number);
+        out.put_u32_le(reference.bytes);
+    }
+
+    fn encode_with(&self, value_flag: u8, out: &mut impl BufMut) {
         match *self {
             SlotRef::Deleted(revision) => {
                 out.put_u8(FORMAT_VERSION);
@@ -332,7 +514,7 @@ impl SlotRef<'_> {
                 out.put_u8(FORMAT_VERSION);
                 let deadline_flag = deadline_us.map_or(0, |_| FLAG_DEADLINE);
                 let lease_flag = lease.map_or(0, |_| FLAG_LEASE);
-                out.put_u8(over | deadline_flag | lease_flag);
+                out.put_u8(over | deadline_flag | lease_flag | value_flag);
                 out.put_u64_le(mod_revision.0);
                 out.put_u64_le(first.0);
                 out.put_u64_le(second);

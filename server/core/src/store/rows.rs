@@ -15,6 +15,8 @@ pub(super) const REMEMBERED: u8 = 7;
 pub(super) const TRIMMED: u8 = 8;
 pub(super) const AUTH: u8 = 9;
 pub(super) const HOLD: u8 = 10;
+/// The first key space of `values/`. All tables are below it.
+pub(super) const VALUE_LISTS: u8 = 253;
 
 /// LSM key of the last compaction and import.
 pub(super) const COMPACTIONS_ROW: &[u8] = &[TRIMMED, 0];

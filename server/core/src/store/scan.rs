@@ -7,13 +7,13 @@ use super::base::BaseView;
 use super::error::StoreError;
 use super::history::{Direction, KeyRange};
 use super::merged::{Merged, Side};
-use super::record::Stored;
+use super::record::LazyRecord;
 use super::state::State;
 
 /// A step of a scan.
 pub(super) enum Scanned {
     /// The next key with its record.
-    Live(Bytes, Stored),
+    Live(Bytes, LazyRecord),
     /// A tombstone.
     Deleted(Bytes),
     /// An empty range was skipped.

@@ -7,17 +7,19 @@ use bytes::Bytes;
 use raftkv_protocol::Revision;
 use raftkv_raft::simulation::mutant;
 
-use super::base::{BaseView, RowAndTombstoneIter};
+use super::base::{BaseView, KeyVisitor, RowAndTombstoneIter};
 use super::empty_ranges::EmptyRanges;
 use super::error::StoreError;
 use super::flush_metadata::{self, FlushMetadata};
 use super::history::{Direction, KeyRange, Known, Layers, SortedKeys};
+use super::keys::visit_keys;
 use super::layer::Layer;
 use super::machine::Store;
 use super::memtable::Held;
 use super::merged::{Merged, Records, Side};
-use super::record::{MemtableNumber, Slot, Stored};
+use super::record::{LazyRecord, Lineage, MemtableNumber, Slot, Stored, Value};
 use super::rows;
+use super::values::{loaded, missing_value, try_load};
 
 /// Snapshots of all memtables at one moment; taken in constant time. Needs a view of the LSM store to become
 /// a [`State`].
@@ -110,6 +112,15 @@ pub fn flush_metadata_in(view: &impl BaseView) -> Result<Option<FlushMetadata>, 
 /// # Errors
 /// If the LSM store fails or the row is damaged.
 pub fn record_in(view: &impl BaseView, key: &[u8]) -> Result<Option<Stored>, StoreError> {
+    let record = lazy_record_in(view, key)?;
+    record.map(|record| loaded(view, key, record)).transpose()
+}
+
+/// Like [`record_in`], but does not read a value that is stored apart.
+///
+/// # Errors
+/// If the LSM store fails or the row is damaged.
+pub fn lazy_record_in(view: &impl BaseView, key: &[u8]) -> Result<Option<LazyRecord>, StoreError> {
     view.get(&rows::record_row(key))?.map(record_of_row).transpose()
 }
 
@@ -125,15 +136,17 @@ pub fn records_of(
 ) -> Result<(), StoreError> {
     let mut keys = keys.iter().map(|key| rows::record_row(key));
     view.get_ascending(&mut keys, &mut |row, value| {
-        found(rows::key_of_row(&row), value.map(record_of_row).transpose()?);
+        let key = rows::key_of_row(&row);
+        let record = value.map(|value| loaded(view, &key, record_of_row(value)?));
+        found(key, record.transpose()?);
         Ok(())
     })
 }
 
 /// Decodes a live record from its row.
-pub(super) fn record_of_row(value: Bytes) -> Result<Stored, StoreError> {
-    match Slot::decode(value).map_err(damaged)? {
-        Slot::Live(stored) if stored.record().is_some() => Ok(stored),
+pub(super) fn record_of_row(value: Bytes) -> Result<LazyRecord, StoreError> {
+    match Slot::decode_lazy(value).map_err(damaged)? {
+        Slot::Live(stored) if matches!(stored.lineage, Lineage::Known { .. }) => Ok(stored),
         Slot::Live(_) | Slot::Deleted(_) => Err(damaged("a row of the LSM store has no complete record")),
     }
 }
@@ -169,9 +182,10 @@ impl<V: BaseView> State<V> {
             Some(Slot::Live(stored)) if stored.record().is_some() => return Ok(Some(stored.clone())),
             Some(Slot::Live(_)) | None => {}
         }
-        let base = record_in(&self.view, key)?;
+        let base = lazy_record_in(&self.view, key)?;
         let slots = self.layers.iter().rev().filter_map(|layer| layer.get(key));
-        Ok(slots.fold(base, |beneath, held| held.slot.on_top_of(beneath)))
+        let record = slots.fold(base, |beneath, held| held.slot.on_top_of(beneath));
+        record.map(|record| loaded(&self.view, key, record)).transpose()
     }
 
     /// Newest slot of a key at or below `revision` in any layer. Each layer has only its newest slot; the LSM
@@ -187,7 +201,8 @@ impl<V: BaseView> State<V> {
                 .is_some_and(|held| held.slot.mod_revision() <= revision)
         };
         let at = self.layers.iter().position(is_old);
-        let base = record_in(&self.view, key)?;
+        let live = |record| loaded(&self.view, key, record).map(Slot::Live);
+        let base = lazy_record_in(&self.view, key)?;
         if let Some(at) = at
             && let Some(Held { slot, .. }) = self.layers[at].get(key)
         {
@@ -201,17 +216,19 @@ impl<V: BaseView> State<V> {
             }
             let slots = self.layers[at..].iter().rev().filter_map(|layer| layer.get(key));
             let resolved = slots.fold(base, |beneath, held| held.slot.on_top_of(beneath));
-            return Ok(resolved.map_or(Some(slot.clone()), |stored| Some(Slot::Live(stored))));
+            return resolved.map_or_else(|| Ok(slot.clone()), live).map(Some);
         }
-        Ok(base
-            .filter(|stored| stored.mod_revision <= revision)
-            .map(Slot::Live))
+        let base = base.filter(|stored| stored.mod_revision <= revision);
+        base.map(live).transpose()
     }
 
     /// Live records of `from..to` in key order (`None`: no upper bound); iterates from both ends.
     #[must_use]
     pub fn range<'s>(&'s self, from: &[u8], to: Option<&[u8]>) -> Records<'s> {
-        Records(self.merged(from, to))
+        Records {
+            merged: self.merged(from, to),
+            layers: self,
+        }
     }
 
     /// Merging iterator over all layers of `from..to`, including tombstones.
@@ -227,6 +244,13 @@ impl<V: BaseView> State<V> {
                 .range_with_tombstones(&rows::record_row(from), Some(&end)),
         };
         Merged::new(runs, base)
+    }
+
+    /// Visits the keys of a range in ascending order, including tombstones, with their sizes in the tables.
+    pub(super) fn visit_keys(&self, range: &KeyRange, visit: KeyVisitor<'_>) -> Result<(), StoreError> {
+        let layers = self.layers.iter();
+        let runs = layers.flat_map(|layer| layer.range(&range.from, range.to.as_deref()));
+        visit_keys(runs, &self.view, range, visit)
     }
 
     /// Sorted lists with the keys of a range that the memtables may have changed after `from` up to `to`.
@@ -266,6 +290,21 @@ impl<V: BaseView> Layers for State<V> {
 
     fn newest_at_or_below(&self, key: &[u8], at: Revision) -> Result<Option<Slot>, StoreError> {
         self.newest_up_to(key, at)
+    }
+
+    fn load(&self, key: &[u8], record: LazyRecord) -> Result<Stored, StoreError> {
+        if let Value::Inline(_) = record.value {
+            return loaded(&self.view, key, record);
+        }
+        let revision = record.mod_revision;
+        if let Some(stored) = try_load(&self.view, key, record.clone())? {
+            return Ok(stored);
+        }
+        // The record is a before-image from a later flush, and one of these memtables has written it.
+        let mut slots = self.layers.iter().filter_map(|layer| layer.get(key)?.slot.live());
+        let written = slots.find(|stored| stored.mod_revision == revision);
+        let written = written.ok_or_else(missing_value)?;
+        Ok(record.map(|_| written.value.clone()))
     }
 
     fn known_at(

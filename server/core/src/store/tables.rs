@@ -148,7 +148,7 @@ impl Tables {
 pub fn tables_in(view: &impl BaseView) -> Result<Tables, StoreError> {
     let mut tables = Tables::default();
     let before_records = view.range(&[0], Some(&rows::record_row(&[])));
-    for row in before_records.chain(view.range(rows::RECORDS_END, None)) {
+    for row in before_records.chain(view.range(rows::RECORDS_END, Some(&[rows::VALUE_LISTS]))) {
         let (key, value) = row?;
         if key == flush_metadata::ROW_KEY {
             continue;
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_row_of_an_unknown_table_is_an_error() {
-        for space in [0, 3, 200, 255] {
+        for space in [0, 3, 200, 252] {
             let directory = tempfile::tempdir().unwrap();
             let base = LsmBase::open(&directory.path().join("base"), &BaseConfig::default()).unwrap();
             let row = Row {

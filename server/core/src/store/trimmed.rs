@@ -17,7 +17,7 @@ use super::history::{HistoryView, KeyRange};
 use super::memtables::ImmutableMemtable;
 use super::record::MemtableNumber;
 use super::rows;
-use super::state::{damaged, flush_metadata_in, record_in, record_of_row};
+use super::state::{damaged, flush_metadata_in, lazy_record_in, record_of_row};
 use super::summary::{KeyChanges, Summary};
 use crate::disk::DiskFile;
 
@@ -169,7 +169,7 @@ fn has_only_older_records(
     from: Revision,
 ) -> Result<bool, StoreError> {
     if let Some(key) = only_key(span)
-        && let Some(record) = record_in(base, &key)?
+        && let Some(record) = lazy_record_in(base, &key)?
     {
         return Ok(record.mod_revision < from);
     }

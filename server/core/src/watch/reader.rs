@@ -12,8 +12,8 @@ use crate::disk::Disk;
 use crate::store::base::{Base, BaseView};
 use crate::store::history::{Event, History, HistoryError, HistoryView, KeyRange};
 use crate::store::{
-    FlushMetadata, MemtableNumber, Slot, State, StoreError, Stored, TrimmedChanges, flush_metadata_in,
-    record_in,
+    FlushMetadata, MemtableNumber, Slot, State, StoreError, Stored, TrimmedChanges, Value, flush_metadata_in,
+    lazy_record_in, loaded,
 };
 
 /// Source of records that events do not contain completely.
@@ -238,7 +238,7 @@ impl<D: Disk, B: Base> Views<D, B> {
     }
 
     /// State of the key at revision `at`; the lineage of a blind put may still be unresolved.
-    fn state_at(&self, key: &[u8], at: Revision) -> Result<Option<Slot>, StoreError> {
+    fn state_at(&self, key: &[u8], at: Revision) -> Result<Option<Slot<Value>>, StoreError> {
         let flushed = self
             .flush_metadata
             .as_ref()
@@ -247,14 +247,14 @@ impl<D: Disk, B: Base> Views<D, B> {
         // not flushed yet count.
         if flushed <= at {
             if let Some(slot) = self.history.newest_unflushed_event(key, at, self.flushed())? {
-                return Ok(Some(slot));
+                return Ok(Some(slot.into()));
             }
-            return Ok(record_in(&self.base, key)?.map(Slot::Live));
+            return Ok(lazy_record_in(&self.base, key)?.map(Slot::Live));
         }
         if let Some(explained) = self.history.explained(key, at)? {
             return Ok(explained);
         }
-        let base = record_in(&self.base, key)?;
+        let base = lazy_record_in(&self.base, key)?;
         Ok(base.filter(|stored| stored.mod_revision <= at).map(Slot::Live))
     }
 
@@ -284,11 +284,20 @@ impl<D: Disk, B: Base> Now<'_, D, B> {
     fn read_before(&self, key: &[u8], revision: Revision) -> Result<Option<Stored>, HistoryError> {
         let views = self.views()?;
         views.check(revision)?;
-        let slot = match views.history.before_event(key, revision)? {
+        // A before-image of a later flush can refer to a value that this view of the LSM store lacks.
+        let is_flushed = views
+            .flush_metadata
+            .as_ref()
+            .is_some_and(|flushed| revision <= flushed.revision);
+        let before = is_flushed.then(|| views.history.before_event(key, revision));
+        let slot = match before.transpose()?.flatten() {
             Some(slot) => slot,
             None => views.state_at(key, Revision(revision.0 - 1))?,
         };
-        Ok(slot.as_ref().and_then(Slot::live).cloned())
+        match slot {
+            Some(Slot::Live(record)) => Ok(Some(loaded(&views.base, key, record)?)),
+            Some(Slot::Deleted(_)) | None => Ok(None),
+        }
     }
 
     fn views(&self) -> Result<&Views<D, B>, StoreError> {

@@ -91,7 +91,9 @@ fn one_snapshot_of_a_large_state_is_enough() {
         let others = [(lagging + 1) % 3, (lagging + 2) % 3];
         cluster.kill(lagging);
         for number in 0..200 {
-            let answer = cluster.call(others[0], put(&format!("large{number}"), &"x".repeat(10_000)));
+            // Parts have 200 bytes here, or one larger row. Short rows of keys would be slower than the log.
+            let key = format!("large{number:04000}");
+            let answer = cluster.call(others[0], put(&key, &"x".repeat(10_000)));
             assert!(answer.outcome.is_ok(), "{answer:?}");
         }
         cluster.run_for(Duration::from_secs(1));

@@ -221,6 +221,15 @@ fn look(view: &impl BaseView, model: &Map, question: &Question) {
         Box::new(view.range(&from, to.as_deref()).rev()),
         expected.iter().rev().copied(),
     );
+    let mut live = Vec::new();
+    let mut visit = |key: &[u8], length: Option<usize>| {
+        live.extend(length.map(|length| (key.to_vec(), length)));
+        std::ops::ControlFlow::Continue(())
+    };
+    view.visit_keys(&from, to.as_deref().unwrap_or(b"z"), &mut visit)
+        .unwrap();
+    let lengths = expected.iter().map(|(key, value)| (key.to_vec(), value.len()));
+    assert_eq!(live, lengths.collect::<Vec<_>>());
     let mut expected = expected.into_iter();
     let mut rows = view.range(&from, to.as_deref());
     for front in question.ends.iter().cycle() {

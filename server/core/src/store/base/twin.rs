@@ -19,6 +19,7 @@ type Rows = Arc<BTreeMap<Bytes, Bytes>>;
 #[derive(Clone, Debug, Default)]
 pub struct TwinBase {
     state: Arc<Mutex<State>>,
+    updating: Arc<Mutex<()>>,
 }
 
 #[derive(Debug, Default)]
@@ -132,6 +133,10 @@ impl Base for TwinBase {
         }
         state.ingests += 1;
         Ok(())
+    }
+
+    fn lock_for_update(&self) -> MutexGuard<'_, ()> {
+        self.updating.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn size_bytes(&self) -> u64 {

@@ -209,6 +209,7 @@ impl EventBuffer {
             bytes,
             pointers,
             replaced: mem::take(&mut self.replaced),
+            may_compress: false,
         })
     }
 
@@ -275,9 +276,33 @@ pub struct EventBlock {
     /// Positions of the events in `bytes`, in order.
     pub(super) pointers: Vec<Pointer>,
     replaced: Vec<Replaced>,
+    /// True if the file may have its values in compressed form.
+    pub(super) may_compress: bool,
 }
 
 impl EventBlock {
+    /// The block for a file that only builds with this cluster version read.
+    pub(in crate::store) fn at_version(mut self, version: ClusterVersion) -> EventBlock {
+        self.may_compress = version >= ClusterVersion::V2;
+        self
+    }
+
+    /// Another encoding of the same events, for the file.
+    pub(super) fn with_content(
+        &self,
+        header: BlockHeader,
+        bytes: Bytes,
+        pointers: Vec<Pointer>,
+    ) -> EventBlock {
+        EventBlock {
+            header,
+            bytes,
+            pointers,
+            replaced: Vec::new(),
+            may_compress: false,
+        }
+    }
+
     /// The memtable that the events belong to.
     #[must_use]
     pub fn memtable(&self) -> MemtableNumber {

@@ -138,7 +138,7 @@ impl<F: DiskFile> Sealed<F> {
         mut stream: Stream<F>,
         strides: Vec<Stride>,
         pointers: &[Pointer],
-        span: Span,
+        (span, apart_bytes): (Span, u64),
     ) -> Result<Sealed<F>, StoreError> {
         let blocks_end = stream.end();
         let mut out = Vec::new();
@@ -159,6 +159,7 @@ impl<F: DiskFile> Sealed<F> {
             blocks_end,
             strides: strides.len() as u64,
             tail_checksum: crc32c::crc32c(&out),
+            apart_bytes,
         };
         let mut blocks = stream.blocks();
         blocks.end = blocks_end;

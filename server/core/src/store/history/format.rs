@@ -37,7 +37,8 @@
 //! ```
 //! For events, `revision` is that of the event, and a delete has a tombstone as its record. For
 //! before-images, it is the revision of the memtable's first change of the key, and the record is empty if
-//! the key did not exist.
+//! the key did not exist. From cluster version 2 on, the value of an event can be compressed, and that of a
+//! before-image can be stored apart.
 //!
 //! At cluster version 1 the length of the author is always 0. Instead, the key of an entry with revision 0 is the
 //! author of the following events of its block, or empty if they have none. Such an entry is no event, and is not
@@ -66,8 +67,8 @@
 //!  12  checksum of these 128 bytes,   4      72  where the blocks end                    8
 //!      taken with this field as 0            80  number of strides                       8
 //!  16  store                          8      88  checksum of first hashes and strides    4
-//!  24  generation                     8      92  zeros                                  36
-//!  32  number of entries              8
+//!  24  generation                     8      92  bytes of values stored apart            8
+//!  32  number of entries              8     100  zeros                                  28
 //!  40  revision before the first      8
 //! ```
 //! Both files contain the revisions and log times of the memtable. If it has no changes, the revision before
@@ -202,6 +203,8 @@ pub(super) struct Footer {
     pub(super) blocks_end: u64,
     pub(super) strides: u64,
     pub(super) tail_checksum: u32,
+    /// Size of the values that before-images refer to (`store/values/`), in bytes.
+    pub(super) apart_bytes: u64,
 }
 
 impl Footer {
@@ -216,6 +219,7 @@ impl Footer {
         out.put_u64_le(self.blocks_end);
         out.put_u64_le(self.strides);
         out.put_u32_le(self.tail_checksum);
+        out.put_u64_le(self.apart_bytes);
         end_frame(out, start, FOOTER_BYTES);
     }
 
@@ -234,6 +238,7 @@ impl Footer {
             blocks_end: fields.get_u64_le(),
             strides: fields.get_u64_le(),
             tail_checksum: fields.get_u32_le(),
+            apart_bytes: fields.get_u64_le(),
         })
     }
 
@@ -362,10 +367,15 @@ impl Entry {
     }
 
     /// Decodes an entry from exactly its bytes.
-    pub(super) fn decode(mut bytes: Bytes) -> Result<Entry, Bad> {
+    pub(super) fn decode(bytes: Bytes) -> Result<Entry, Bad> {
         if crc32c::crc32c(&bytes[4..]) != (&bytes[..4]).get_u32_le() {
             return Err(Bad::Damaged("an entry's checksum is wrong"));
         }
+        Entry::split(bytes)
+    }
+
+    /// Like [`Entry::decode`], without a check of the checksum.
+    pub(super) fn split(mut bytes: Bytes) -> Result<Entry, Bad> {
         let mut fields = &bytes[8..ENTRY_HEADER_BYTES];
         let (key_bytes, author_bytes) = (fields.get_uint_le(3) as usize, usize::from(fields.get_u8()));
         let revision = Revision(fields.get_u64_le());

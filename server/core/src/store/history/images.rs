@@ -17,7 +17,7 @@ use super::range::{Direction, KeyRange};
 use super::shared::Shared;
 use super::stream::Stream;
 use crate::disk::{Disk, DiskFile};
-use crate::store::{Slot, StoreError, Stored};
+use crate::store::{LazyRecord, Slot, StoreError, Value};
 
 /// Size at which a block is complete, in bytes. A scan reads one block at a time.
 const BLOCK_BYTES: usize = 32 << 10;
@@ -30,6 +30,9 @@ const WRITE_BYTES: usize = 512 << 10;
 /// If the before-images exceed their limit they are dropped, and history before the end of the memtable
 /// becomes unreadable. Otherwise, on a nearly full disk, a memtable that replaces large values with small
 /// ones would use up all space.
+///
+/// A value that is stored apart is not copied, but counts towards the size, because the before-image keeps its
+/// space in use.
 ///
 /// Memory use: the data that waits to be written, and 8 bytes for each key.
 pub struct ImageWriter<D: Disk> {
@@ -46,6 +49,8 @@ pub struct ImageWriter<D: Disk> {
     last_key: Vec<u8>,
     /// Maximum size of the before-images, in bytes; `None`: no limit.
     most_bytes: Option<u64>,
+    /// Size of the values that are stored apart, in bytes.
+    apart_bytes: u64,
     fate: Fate,
 }
 
@@ -74,6 +79,7 @@ impl<D: Disk> ImageWriter<D> {
             revisions: None,
             last_key: Vec::new(),
             most_bytes,
+            apart_bytes: 0,
             fate: Fate::Kept,
         })
     }
@@ -96,7 +102,7 @@ impl<D: Disk> ImageWriter<D> {
         &mut self,
         key: &[u8],
         first_revision: Revision,
-        image: Option<&Stored>,
+        image: Option<&LazyRecord>,
     ) -> Result<(), StoreError> {
         assert!(
             self.pointers.is_empty() || *self.last_key < *key,
@@ -122,6 +128,9 @@ impl<D: Disk> ImageWriter<D> {
         let place = u32::try_from(place).expect("a memtable's before-images are smaller than 4 GiB");
         self.pointers.push(Pointer::new(hash, place));
         put_image(&mut self.block, key, first_revision, image);
+        if let Some(apart @ Value::Apart(_)) = image.map(|image| &image.value) {
+            self.apart_bytes += apart.len() as u64;
+        }
         self.entries += 1;
         let (lowest, highest) = self.revisions.unwrap_or((first_revision, first_revision));
         self.revisions = Some((lowest.min(first_revision), highest.max(first_revision)));
@@ -151,7 +160,10 @@ impl<D: Disk> ImageWriter<D> {
         });
         self.stream.push(&self.block);
         self.block.truncate(BLOCK_HEADER_BYTES);
-        if self.most_bytes.is_some_and(|most| self.stream.end() > most) {
+        if self
+            .most_bytes
+            .is_some_and(|most| self.stream.end() + self.apart_bytes > most)
+        {
             return self.give_up();
         }
         if self.stream.waiting_bytes() < WRITE_BYTES {
@@ -165,7 +177,7 @@ impl<D: Disk> ImageWriter<D> {
     fn give_up(&mut self) -> Result<(), StoreError> {
         mark("history: images given up");
         self.fate = Fate::GivenUp;
-        (self.strides, self.pointers) = (Vec::new(), Vec::new());
+        (self.strides, self.pointers, self.apart_bytes) = (Vec::new(), Vec::new(), 0);
         let begun = Stream::create(&self.shared.disk, self.memtable.file_id(Content::Images));
         self.stream = self.shared.stop_on_error(begun)?;
         Ok(())
@@ -184,7 +196,13 @@ impl<D: Disk> ImageWriter<D> {
             Fate::GivenUp if !mutant("images_given_up_without_a_word") => given_up(self.span),
             Fate::GivenUp | Fate::Kept => self.span,
         };
-        let sealed = Sealed::finish(&self.shared.disk, self.stream, self.strides, &self.pointers, span);
+        let sealed = Sealed::finish(
+            &self.shared.disk,
+            self.stream,
+            self.strides,
+            &self.pointers,
+            (span, self.apart_bytes),
+        );
         let sealed = self.shared.stop_on_error(sealed)?;
         if self.fate == Fate::GivenUp {
             let ends = (self.memtable.number, self.span.last);
@@ -205,22 +223,21 @@ pub(super) fn given_up(memtable: Span) -> Span {
     }
 }
 
-fn put_image(out: &mut Vec<u8>, key: &[u8], first_revision: Revision, image: Option<&Stored>) {
-    let slot = image.map(Stored::borrowed);
-    let record_bytes = slot.map_or(0, |slot| slot.encoded_len());
+fn put_image(out: &mut Vec<u8>, key: &[u8], first_revision: Revision, image: Option<&LazyRecord>) {
+    let record_bytes = image.map_or(0, LazyRecord::encoded_len);
     Entry::put(out, first_revision, key, "", record_bytes, |out| {
-        if let Some(slot) = slot {
-            slot.encode(out);
+        if let Some(image) = image {
+            image.encode(out);
         }
     });
 }
 
 /// Decodes the record of a before-image; `None` if the key did not exist.
-pub(super) fn decode_image(record: Bytes) -> Result<Option<Stored>, &'static str> {
+pub(super) fn decode_image(record: Bytes) -> Result<Option<LazyRecord>, &'static str> {
     if !record.has_remaining() {
         return Ok(None);
     }
-    match Slot::decode(record)? {
+    match Slot::decode_lazy(record)? {
         Slot::Live(stored) => Ok(Some(stored)),
         Slot::Deleted(_) => Err("a before-image is a tombstone"),
     }
@@ -233,7 +250,7 @@ pub(super) struct Image {
     /// Revision of the memtable's first change of the key.
     pub(super) first_revision: Revision,
     /// The record; `None` if the key did not exist.
-    pub(super) stored: Option<Stored>,
+    pub(super) stored: Option<LazyRecord>,
 }
 
 /// Iterator over the before-images of a memtable in key order. Keeps one block in memory.

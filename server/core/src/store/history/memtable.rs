@@ -8,22 +8,25 @@ use raftkv_protocol::Revision;
 use raftkv_raft::simulation::mark;
 
 use super::buffer::EventBlock;
+use super::compressing::compressed;
 use super::file::{Blocks, Scan, Sealed, stride_before};
 use super::format::{EVENT_STRIDE_BYTES, Entry, HEADER_BYTES, Span, Stride};
 use super::index::{Pointer, Runs, newest};
 use super::names::{Content, FileId};
 use super::stream::Stream;
 use crate::disk::{Disk, DiskFile};
+use crate::store::compression::Compressor;
 use crate::store::{MemtableNumber, StoreError, StoreNumber};
 
 /// Maximum size of one write, in bytes. Limits the memory needed for writing.
 const WRITE_BYTES: usize = 4 << 20;
 
-/// A block and its position in the file.
-#[derive(Debug)]
-pub(super) struct Placed {
+/// A block in the file, whose values may be compressed.
+struct Placed {
     offset: u64,
-    block: EventBlock,
+    /// Size of the block while it was pending, in bytes.
+    pending_bytes: u64,
+    block: Arc<EventBlock>,
 }
 
 /// The events of a memtable that can still receive more.
@@ -36,8 +39,8 @@ struct Open<F> {
     strides: Vec<Stride>,
     runs: Runs,
     /// Blocks that are not in the file yet, in order.
-    pending: VecDeque<Arc<Placed>>,
-    /// End of the last pending block.
+    pending: VecDeque<Arc<EventBlock>>,
+    /// End of the last pending block, if none of them shrinks.
     end: u64,
     events: u64,
     span: Span,
@@ -151,7 +154,8 @@ impl<F: DiskFile> MemtableHistory<F> {
     }
 
     pub(super) fn image_bytes(&self) -> u64 {
-        self.images.get().map_or(0, |images| images.footer.file_bytes())
+        let footer = self.images.get().map(|images| images.footer);
+        footer.map_or(0, |footer| footer.file_bytes() + footer.apart_bytes)
     }
 
     pub(super) fn sealed(&self) -> Option<Arc<Sealed<F>>> {
@@ -193,14 +197,13 @@ impl<F: DiskFile> MemtableHistory<F> {
             open.span.last = last;
             open.span.last_log_time_us = block.header.log_time_us;
             open.events += block.count();
-            let offset = open.end;
             open.end += block.size_bytes();
             assert!(
                 open.end <= u64::from(u32::MAX),
                 "memtable {} has 4 GiB of events and should have been frozen earlier",
                 self.number.0
             );
-            open.pending.push_back(Arc::new(Placed { offset, block }));
+            open.pending.push_back(Arc::new(block));
         });
     }
 
@@ -222,13 +225,21 @@ impl<F: DiskFile> MemtableHistory<F> {
         disk: &D,
         written: &mut dyn FnMut(u64),
     ) -> Result<(), StoreError> {
+        let mut compressor = Compressor::default();
         while let Some(batch) = self.next_write() {
             let mut stream = self.take_stream(disk)?;
-            let size_bytes: u64 = batch.iter().map(|placed| placed.block.size_bytes()).sum();
+            let size_bytes: u64 = batch.iter().map(|block| block.size_bytes()).sum();
             stream.reserve(size_bytes as usize);
-            for placed in &batch {
+            let place = |block: Arc<EventBlock>| {
+                let placed = Placed {
+                    offset: stream.end(),
+                    pending_bytes: block.size_bytes(),
+                    block: compressed(&block, &mut compressor).map_or(block, Arc::new),
+                };
                 stream.push(&placed.block.bytes);
-            }
+                placed
+            };
+            let batch: Vec<Placed> = batch.into_iter().map(place).collect();
             stream.write()?;
             self.note_written(stream, &batch);
             written(size_bytes);
@@ -244,13 +255,13 @@ impl<F: DiskFile> MemtableHistory<F> {
         stream.map_or_else(|| Stream::create(disk, self.file_id(Content::Events)), Ok)
     }
 
-    fn next_write(&self) -> Option<Vec<Arc<Placed>>> {
+    fn next_write(&self) -> Option<Vec<Arc<EventBlock>>> {
         self.read(|events| {
             let Events::Open(open) = events else { return None };
             let mut bytes = 0;
-            let fits = |placed: &&Arc<Placed>| {
+            let fits = |block: &&Arc<EventBlock>| {
                 let fits = bytes < WRITE_BYTES;
-                bytes += placed.block.bytes.len();
+                bytes += block.bytes.len();
                 fits
             };
             let batch: Vec<_> = open.pending.iter().take_while(fits).cloned().collect();
@@ -260,7 +271,7 @@ impl<F: DiskFile> MemtableHistory<F> {
 
     /// Updates the index after a write. Only the writing thread changes `runs` and `strides`, so it can build
     /// new ones without blocking readers.
-    fn note_written(&self, stream: Stream<F>, batch: &[Arc<Placed>]) {
+    fn note_written(&self, stream: Stream<F>, batch: &[Placed]) {
         let pointers: Vec<Pointer> = batch
             .iter()
             .flat_map(|placed| {
@@ -281,6 +292,7 @@ impl<F: DiskFile> MemtableHistory<F> {
             open.written = Some(stream.blocks());
             open.stream = Some(stream);
             for placed in batch {
+                open.end = open.end + placed.block.size_bytes() - placed.pending_bytes;
                 let last = open
                     .strides
                     .last()
@@ -306,7 +318,7 @@ impl<F: DiskFile> MemtableHistory<F> {
             }
             Events::Sealed(_) => panic!("memtable {} is sealed only once", self.number.0),
         });
-        let sealed = Sealed::finish(disk, stream, strides, &runs.all(), span)?;
+        let sealed = Sealed::finish(disk, stream, strides, &runs.all(), (span, 0))?;
         self.change(|events| *events = Events::Sealed(Arc::new(sealed)));
         mark("history: generation sealed");
         Ok(())
@@ -334,8 +346,8 @@ impl<F: DiskFile> MemtableHistory<F> {
                 blocks,
             } => (pending, runs, blocks),
         };
-        for placed in pending.iter().rev() {
-            if let Some(entry) = newest_in_block(&placed.block, key, at) {
+        for block in pending.iter().rev() {
+            if let Some(entry) = newest_in_block(block, key, at) {
                 return Ok(Some(entry));
             }
         }
@@ -354,7 +366,7 @@ impl<F: DiskFile> MemtableHistory<F> {
                 (None, Some((sealed.blocks.clone(), strides)))
             }
             Events::Open(open) => {
-                let headers = open.pending.iter().rev().map(|placed| placed.block.header);
+                let headers = open.pending.iter().rev().map(|block| block.header);
                 let mut by_then = headers.filter(|header| header.log_time_us <= log_time_us);
                 let file = open.written.clone().map(|blocks| (blocks, open.strides.clone()));
                 (by_then.next().map(|header| header.last), file)
@@ -380,7 +392,7 @@ impl<F: DiskFile> MemtableHistory<F> {
                     Scan::file(blocks, stride_before(&open.strides, from), end)
                 });
                 let pending = open.pending.iter();
-                let memory = pending.map(|placed| Scan::memory(placed.block.bytes.clone()));
+                let memory = pending.map(|block| Scan::memory(block.bytes.clone()));
                 file.into_iter().chain(memory).collect()
             }
         })
@@ -390,7 +402,7 @@ impl<F: DiskFile> MemtableHistory<F> {
 enum Look<F> {
     Sealed(Arc<Sealed<F>>),
     Open {
-        pending: Vec<Arc<Placed>>,
+        pending: Vec<Arc<EventBlock>>,
         runs: Runs,
         blocks: Option<Blocks<F>>,
     },

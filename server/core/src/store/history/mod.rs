@@ -48,6 +48,7 @@
 //! open.rs        checks and cleanup at startup
 //! buffer.rs      EventBuffer: events of the batch that is being applied
 //! memtable.rs    history of one memtable
+//! compressing.rs compression of large values in events
 //! images.rs      ImageWriter, and iteration over before-images
 //! file.rs        one file: blocks, sealing, reading
 //! stream.rs      sequential writes to a file
@@ -68,6 +69,7 @@
 
 mod buffer;
 mod changes;
+mod compressing;
 mod error;
 mod events;
 mod file;

@@ -12,15 +12,14 @@ use super::images::{Image, Images};
 use super::range::{Direction, KeyRange};
 use super::view::HistoryView;
 use crate::disk::{Disk, DiskFile};
-use crate::store::lookup::owned;
-use crate::store::{Lineage, Slot, StoreError, Stored};
+use crate::store::{LazyRecord, Lineage, Slot, StoreError, Stored, Value};
 
 /// State of a key at a revision, as far as the layers alone determine it. If a flushed memtable changed the
 /// key later, the before-image of the first such memtable takes precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Known {
     /// The record, with a resolved lineage.
-    Record(Stored),
+    Record(LazyRecord),
     /// The key did not exist.
     Absent,
     /// A memtable changed the key both before and after the revision, so only history has the state in
@@ -28,11 +27,13 @@ pub enum Known {
     Unknown,
 }
 
-impl From<Option<Stored>> for Known {
-    fn from(state: Option<Stored>) -> Known {
+impl<V: Into<Value>> From<Option<Stored<V>>> for Known {
+    fn from(state: Option<Stored<V>>) -> Known {
         match state {
             None => Known::Absent,
-            Some(stored) if matches!(stored.lineage, Lineage::Known { .. }) => Known::Record(stored),
+            Some(stored) if matches!(stored.lineage, Lineage::Known { .. }) => {
+                Known::Record(stored.map(V::into))
+            }
             Some(_) => Known::Unknown,
         }
     }
@@ -52,6 +53,13 @@ pub trait Layers {
     /// # Errors
     /// If the LSM store fails.
     fn newest_at_or_below(&self, key: &[u8], at: Revision) -> Result<Option<Slot>, StoreError>;
+
+    /// Completes a record of `key` with its value. It comes from these layers, or from a before-image of a
+    /// revision that they include.
+    ///
+    /// # Errors
+    /// If the LSM store fails or lacks the value.
+    fn load(&self, key: &[u8], record: LazyRecord) -> Result<Stored, StoreError>;
 
     /// All keys of a range in any layer, including deleted ones, in order and without duplicates, with their
     /// state at revision `at`.
@@ -116,7 +124,8 @@ impl<F: DiskFile, L: Layers> Past<F, L> {
     pub fn stored_at(&self, key: &[u8], at: Revision) -> Result<Option<Stored>, HistoryError> {
         self.check(at)?;
         let newest = self.layers.newest(key)?;
-        Ok(self.state_at(key, newest, at)?)
+        let record = self.state_at(key, newest, at)?;
+        Ok(record.map(|record| self.layers.load(key, record)).transpose()?)
     }
 
     /// Records of a range at revision `at`, in order. Uses memory for one block of before-images (32 KiB) for
@@ -150,9 +159,14 @@ impl<F: DiskFile, L: Layers> Past<F, L> {
         Ok(resolved.map(|stored| record(&stored)))
     }
 
-    fn state_at(&self, key: &[u8], newest: Option<Slot>, at: Revision) -> Result<Option<Stored>, StoreError> {
+    fn state_at(
+        &self,
+        key: &[u8],
+        newest: Option<Slot>,
+        at: Revision,
+    ) -> Result<Option<LazyRecord>, StoreError> {
         match newest {
-            Some(Slot::Live(stored)) if stored.mod_revision <= at => Ok(Some(stored)),
+            Some(Slot::Live(stored)) if stored.mod_revision <= at => Ok(Some(stored.into())),
             Some(Slot::Deleted(revision)) if revision <= at => Ok(None),
             Some(_) | None => match self.known_before(key, at)? {
                 Some(slot) => self.resolve_slot(key, slot),
@@ -162,23 +176,31 @@ impl<F: DiskFile, L: Layers> Past<F, L> {
     }
 
     /// State of `key` at revision `at`, if the current record is newer.
-    fn known_before(&self, key: &[u8], at: Revision) -> Result<Option<Slot>, StoreError> {
+    fn known_before(&self, key: &[u8], at: Revision) -> Result<Option<Slot<Value>>, StoreError> {
         match self.view.explained(key, at)? {
             Some(explained) => Ok(explained),
-            None => self.layers.newest_at_or_below(key, at),
+            None => Ok(self.layers.newest_at_or_below(key, at)?.map(Slot::into)),
         }
     }
 
-    pub(in crate::store) fn resolve_slot(
+    pub(in crate::store) fn resolve_slot<V>(
         &self,
         key: &[u8],
-        slot: Slot,
-    ) -> Result<Option<Stored>, StoreError> {
+        slot: Slot<V>,
+    ) -> Result<Option<Stored<V>>, StoreError> {
         let Slot::Live(stored) = slot else {
             return Ok(None);
         };
         stored.resolved_by(|at| self.known_before(key, at)).map(Some)
     }
+}
+
+/// A copy that does not keep a block of before-images in memory.
+fn owned(record: LazyRecord) -> LazyRecord {
+    record.map(|value| match value {
+        Value::Inline(value) => Value::Inline(Bytes::copy_from_slice(&value)),
+        apart @ Value::Apart(_) => apart,
+    })
 }
 
 fn record(stored: &Stored) -> Record {
@@ -202,7 +224,7 @@ pub struct PastRange<'a, F: DiskFile, L> {
 
 impl<F: DiskFile, L: Layers> PastRange<'_, F, L> {
     /// The next key in layers or before-images, with its record at the revision, if it existed.
-    pub fn pass(&mut self) -> Option<Result<(Bytes, Option<Stored>), StoreError>> {
+    pub fn pass(&mut self) -> Option<Result<(Bytes, Option<LazyRecord>), StoreError>> {
         let passed = self.advance();
         if passed.is_err() {
             self.end();
@@ -210,7 +232,7 @@ impl<F: DiskFile, L: Layers> PastRange<'_, F, L> {
         passed.transpose()
     }
 
-    fn advance(&mut self) -> Result<Option<(Bytes, Option<Stored>)>, StoreError> {
+    fn advance(&mut self) -> Result<Option<(Bytes, Option<LazyRecord>)>, StoreError> {
         let Some(key) = self.next_key()? else {
             return Ok(None);
         };
@@ -228,7 +250,7 @@ impl<F: DiskFile, L: Layers> PastRange<'_, F, L> {
             }
         }
         let stored = match (first_image, known) {
-            (Some(image), _) if image.first_revision > self.at => image.stored.as_ref().map(owned),
+            (Some(image), _) if image.first_revision > self.at => image.stored.map(owned),
             (_, Known::Record(stored)) if !has_changed_since => Some(stored),
             (None, Known::Absent) => None,
             _ => {
@@ -284,7 +306,10 @@ impl<F: DiskFile, L: Layers> Iterator for PastRange<'_, F, L> {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             match self.pass()? {
-                Ok((key, Some(stored))) => return Some(Ok((Bytes::copy_from_slice(&key), record(&stored)))),
+                Ok((key, Some(stored))) => {
+                    let stored = self.past.layers.load(&key, stored).inspect_err(|_| self.end());
+                    return Some(stored.map(|stored| (Bytes::copy_from_slice(&key), record(&stored))));
+                }
                 Ok((_, None)) => {}
                 Err(error) => return Some(Err(error)),
             }

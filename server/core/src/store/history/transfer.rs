@@ -67,6 +67,7 @@ impl<F: DiskFile> HistoryFile<F> {
             blocks_end: HEADER_BYTES as u64,
             strides: 0,
             tail_checksum: crc32c::crc32c(&[]),
+            apart_bytes: 0,
         };
         let mut bytes = Vec::new();
         put_header(&mut bytes, id);

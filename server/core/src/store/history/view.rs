@@ -17,7 +17,7 @@ use super::range::{Direction, KeyRange};
 use super::shared::{Kept, MemtableHistories};
 use super::transfer::HistoryFile;
 use crate::disk::DiskFile;
-use crate::store::{MemtableNumber, Slot, StoreError, Stored};
+use crate::store::{LazyRecord, MemtableNumber, Slot, StoreError, Value};
 
 /// The history retained when the view was created. Later trims do not affect it; later events of its newest
 /// memtable are visible. Cheap to create and to clone.
@@ -112,7 +112,11 @@ impl<F: DiskFile> HistoryView<F> {
     ///
     /// # Errors
     /// If the disk fails or a file is damaged.
-    pub fn first_image_after(&self, key: &[u8], at: Revision) -> Result<Option<Option<Stored>>, StoreError> {
+    pub fn first_image_after(
+        &self,
+        key: &[u8],
+        at: Revision,
+    ) -> Result<Option<Option<LazyRecord>>, StoreError> {
         for memtable in self.changed_after(at) {
             // Memtables are flushed in order.
             let Some(images) = memtable.images() else { break };
@@ -136,9 +140,9 @@ impl<F: DiskFile> HistoryView<F> {
     ///
     /// # Errors
     /// If the disk fails or a file is damaged.
-    pub fn explained(&self, key: &[u8], at: Revision) -> Result<Option<Option<Slot>>, StoreError> {
+    pub fn explained(&self, key: &[u8], at: Revision) -> Result<Option<Option<Slot<Value>>>, StoreError> {
         if let Some(slot) = self.newest_event(key, at)? {
-            return Ok(Some(Some(slot)));
+            return Ok(Some(Some(slot.into())));
         }
         let image = self.first_image_after(key, at)?;
         Ok(image.map(|image| image.map(Slot::Live)))
@@ -150,7 +154,7 @@ impl<F: DiskFile> HistoryView<F> {
         &self,
         key: &[u8],
         revision: Revision,
-    ) -> Result<Option<Option<Slot>>, StoreError> {
+    ) -> Result<Option<Option<Slot<Value>>>, StoreError> {
         let at = Revision(revision.0 - 1);
         let Some(memtable) = self.changed_after(at).first().filter(|g| !g.is_given_up()) else {
             return Ok(None);
@@ -163,7 +167,7 @@ impl<F: DiskFile> HistoryView<F> {
                 let bad = |what| images.blocks.bad(0, Bad::Damaged(what));
                 Ok(Some(decode_image(entry.record).map_err(bad)?.map(Slot::Live)))
             }
-            Some(_) => Ok(newest_of(std::slice::from_ref(memtable), key, at)?.map(Some)),
+            Some(_) => Ok(newest_of(std::slice::from_ref(memtable), key, at)?.map(|slot| Some(slot.into()))),
             None => Ok(None),
         }
     }

@@ -1,9 +1,13 @@
 //! Reads the state in a snapshot from its parts, without a new store.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::part::{Content, Position, decode, take_row};
+use crate::store::base::VALUES;
 use crate::store::state::{damaged, record_of_row};
+use crate::store::values::{record_of_value_row, replaced_in};
 use crate::store::{FlushMetadata, StoreError, Stored, Tables, flush_metadata, rows};
 
 /// The rows of a snapshot that were read so far, except the records.
@@ -11,11 +15,14 @@ use crate::store::{FlushMetadata, StoreError, Stored, Tables, flush_metadata, ro
 pub struct Contents {
     flush_metadata: Option<FlushMetadata>,
     tables: Tables,
+    /// Numbers of the values that only history needs.
+    replaced: BTreeSet<u64>,
     is_complete: bool,
 }
 
 impl Contents {
-    /// Reads the next part, and returns its keys and records.
+    /// Reads the next part, and returns its keys and records. Records with large values follow all others, in
+    /// no particular order.
     ///
     /// # Errors
     /// If the part is damaged.
@@ -28,7 +35,20 @@ impl Contents {
             let row = take_row(&mut body).filter(|(key, _)| !key.is_empty());
             let (key, value) = row.ok_or_else(|| damaged("a row is truncated"))?;
             match &key[..] {
-                [rows::RECORDS, ..] => records.push((rows::key_of_row(&key), record_of_row(value)?)),
+                [rows::RECORDS, ..] => {
+                    let stored = record_of_row(value)?.into_inline();
+                    records.extend(stored.map(|stored| (rows::key_of_row(&key), stored)));
+                }
+                [rows::VALUE_LISTS, ..] => {
+                    let replaced = replaced_in(&key, &value)?;
+                    self.replaced
+                        .extend(replaced.into_iter().map(|(_, number)| number));
+                }
+                [VALUES, ..] => {
+                    if !rows::number_of_row(&key).is_some_and(|number| self.replaced.remove(&number)) {
+                        records.push(record_of_value_row(value)?);
+                    }
+                }
                 flush_metadata::ROW_KEY => {
                     self.flush_metadata = Some(FlushMetadata::decode(&value).map_err(damaged)?);
                 }

@@ -194,7 +194,7 @@ fn what_a_delete_took_away_is_known_as_long_as_the_delete_is_kept() {
     give_up(&mut applier, deleted);
     let before = applier.history().view().explained(b"a", Revision(deleted.0 - 1));
     let before = before.expect("history can be read").flatten();
-    assert!(matches!(before, Some(Slot::Live(stored)) if stored.value == "value"));
+    assert!(matches!(before, Some(Slot::Live(stored)) if stored.value == Bytes::from("value").into()));
 }
 
 /// The test above must detect the planted bug.

@@ -16,4 +16,5 @@ pub(super) mod rig;
 mod rules;
 mod sweeps;
 mod trimmed;
+mod values;
 mod world;

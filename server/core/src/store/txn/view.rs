@@ -19,7 +19,7 @@ use super::{Change, Listed, Moment, Plan, Planner};
 use crate::store::base::BaseView;
 use crate::store::empty_ranges::{EmptyFinder, EmptyRange};
 use crate::store::error::StoreError;
-use crate::store::history::{Direction, KeyRange};
+use crate::store::history::{Direction, KeyRange, Layers};
 use crate::store::machine::Store;
 use crate::store::needs::{Need, nested};
 use crate::store::record::Stored;
@@ -208,7 +208,7 @@ impl<V: BaseView> Source for View<'_, V> {
                 false => self.keys += 1,
             }
             self.check_repeats()?;
-            if visit(&key, &stored).is_break() {
+            if visit(&key, &self.state.load(&key, stored)?).is_break() {
                 range.to = Some([&key[..], &[0]].concat().into());
                 break;
             }

@@ -12,7 +12,7 @@ use crate::commands::recover::tests::survivor;
 use crate::replica::{Finding, Hashes, Quarantine};
 use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::store::history::KeyRange;
-use crate::store::{Stored, make_current};
+use crate::store::{LazyRecord, make_current};
 
 const FLIPS_A_FILE: usize = 30;
 
@@ -25,7 +25,7 @@ struct Known {
     hard_state: HardState,
     entries: Vec<Entry>,
     events: Vec<(Revision, Bytes)>,
-    images: Vec<Option<Option<Stored>>>,
+    images: Vec<Option<Option<LazyRecord>>>,
 }
 
 /// Starts with the directory and reads everything; returns the reason if that is refused.

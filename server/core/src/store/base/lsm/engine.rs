@@ -17,8 +17,10 @@ use super::compacting::{Compactions, free_bytes};
 use super::config::{BaseConfig, Caches, engine_config};
 use super::growing::GrowingTables;
 use super::list;
+use super::separating::Separated;
 use super::tables;
 use super::tombstones::{Pacing, RowStatistics};
+use super::value_files::ValueDirectory;
 use super::view::{Held, LsmView};
 use crate::store::base::{Base, Row};
 use crate::store::error::{StoreError, io_error};
@@ -50,21 +52,26 @@ struct Shared {
     directory: PathBuf,
     strategy: Arc<Leveled>,
     tables: Arc<tables::Shared>,
+    values: Arc<ValueDirectory>,
     pacing: Arc<Pacing>,
     compaction_reserve_bytes: u64,
     views: Mutex<Views>,
     /// Held while the newest view is replaced, so that an older version never replaces a newer one.
     refresh: Mutex<()>,
+    /// See [`Base::lock_for_update`].
+    updating: Mutex<()>,
     /// Allows one ingestion at a time.
     ingesting: Mutex<()>,
     /// Allows one compaction at a time.
     compacting: Mutex<()>,
+    /// Allows one collection of value files at a time.
+    collecting: Mutex<()>,
     commits: Arc<Commits>,
     /// The turn of compactions.
     compaction_turn: Arc<Turn>,
     /// Set by each ingestion until a compaction step finds nothing to do.
     compaction_due: AtomicBool,
-    /// Set after a failed ingestion or compaction, which may have left unused tables.
+    /// Set after a failed ingestion or compaction, which may have left unused files.
     leftovers: AtomicBool,
 }
 
@@ -151,12 +158,17 @@ impl LsmBase {
             .with_l0_threshold(config.level_zero_tables)
             .with_table_target_size(config.table_size_bytes)
             .with_level_ratio_policy(vec![f32::from(config.level_ratio)]);
+        let descriptors = Arc::clone(&caches.files);
+        let values = ValueDirectory::open(directory, tree.id(), descriptors, config.table_size_bytes / 2)?;
+        let values = Arc::new(values);
         let tables = Arc::new(tables::Shared {
             tree: tree.id(),
             caches,
             index_bytes: config.index_bytes,
         });
-        let newest = Held::newest(&tree, &tables, None).map_err(engine_error("opening"))?;
+        let newest = Held::newest(&tree, &tables, &values, None)?;
+        newest.check_value_files()?;
+        values.remove_unused(|number| newest.value_files().contains_key(&number))?;
         Ok(LsmBase {
             shared: Arc::new(Shared {
                 tree,
@@ -164,6 +176,7 @@ impl LsmBase {
                 directory: directory.to_owned(),
                 strategy: Arc::new(strategy),
                 tables,
+                values,
                 pacing,
                 compaction_reserve_bytes: config.compaction_reserve_bytes,
                 views: Mutex::new(Views {
@@ -171,8 +184,10 @@ impl LsmBase {
                     older: Vec::new(),
                 }),
                 refresh: Mutex::new(()),
+                updating: Mutex::new(()),
                 ingesting: Mutex::new(()),
                 compacting: Mutex::new(()),
+                collecting: Mutex::new(()),
                 commits,
                 compaction_turn,
                 compaction_due: AtomicBool::new(true),
@@ -206,10 +221,52 @@ impl LsmBase {
         &self.shared.pacing
     }
 
+    pub(super) fn newest(&self) -> Arc<Held> {
+        self.shared.newest()
+    }
+
+    pub(super) fn value_directory(&self) -> &Arc<ValueDirectory> {
+        &self.shared.values
+    }
+
+    /// Free disk space, and the part of it that compactions leave free, in bytes.
+    pub(super) fn free_and_reserved_bytes(&self) -> io::Result<(u64, u64)> {
+        Ok((
+            free_bytes(&self.shared.directory)?,
+            self.shared.compaction_reserve_bytes,
+        ))
+    }
+
     /// Disk space that compactions can use now, in bytes.
     pub(super) fn room_to_compact(&self) -> io::Result<u64> {
-        let free_bytes = free_bytes(&self.shared.directory)?;
-        Ok(free_bytes.saturating_sub(self.shared.compaction_reserve_bytes))
+        let (free_bytes, reserve_bytes) = self.free_and_reserved_bytes()?;
+        Ok(free_bytes.saturating_sub(reserve_bytes))
+    }
+
+    /// Runs a collection of value files, and removes its files if it fails.
+    pub(super) fn collecting<T>(
+        &self,
+        collect: impl FnOnce() -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        self.shared.commits.check_open()?;
+        let collected = {
+            let _one = lock(&self.shared.collecting);
+            collect()
+        };
+        self.shared.cleaned_up(collected)
+    }
+
+    /// Ingests rows as the tree stores them. `rows` creates them from the version that they change.
+    pub(super) fn ingest_stored(
+        &self,
+        rows: impl FnOnce(Arc<Held>) -> Result<Vec<Row>, StoreError>,
+    ) -> Result<(), StoreError> {
+        self.merge_what_waits()?;
+        let _one = lock(&self.shared.ingesting);
+        let rows = rows(self.shared.current()?)?;
+        // No version names a copy whose values were all deleted in the meantime.
+        self.shared.leftovers.store(true, Ordering::Release);
+        self.shared.ingest(&mut rows.into_iter().map(Ok))
     }
 
     /// Number of tables below level 0.
@@ -306,7 +363,7 @@ impl Base for LsmBase {
     type View = LsmView;
 
     fn view(&self) -> Result<LsmView, StoreError> {
-        Ok(LsmView::new(lock(&self.shared.views).newest.clone()))
+        Ok(LsmView::new(self.newest()))
     }
 
     fn ingest(&self, rows: &mut dyn Iterator<Item = Result<Row, StoreError>>) -> Result<(), StoreError> {
@@ -315,26 +372,50 @@ impl Base for LsmBase {
         self.merge_what_waits()?;
         let ingested = {
             let _one = lock(&shared.ingesting);
-            shared.ingest(rows)
+            let held = shared.current();
+            held.and_then(|held| shared.ingest(&mut Separated::new(rows, &shared.values, held)))
         };
-        match ingested {
-            Ok(()) => shared.remove_leftovers(),
-            Err(error) => Err(shared.give_up(error)),
-        }
+        shared.cleaned_up(ingested)
+    }
+
+    fn lock_for_update(&self) -> MutexGuard<'_, ()> {
+        lock(&self.shared.updating)
     }
 
     fn size_bytes(&self) -> u64 {
-        self.row_statistics().bytes
+        let held = self.newest();
+        held.statistics().bytes + held.value_bytes()
     }
 
     fn check_files(&self, read: &mut dyn FnMut(u64) -> ControlFlow<()>) -> Result<(), StoreError> {
-        // This is one small file, so the request to stop can be ignored.
-        let _ = read(list::check_list(&self.shared.directory)?);
-        Ok(())
+        match read(list::check_list(&self.shared.directory)?) {
+            ControlFlow::Continue(()) => self.check_values(read),
+            ControlFlow::Break(()) => Ok(()),
+        }
     }
 }
 
 impl Shared {
+    fn newest(&self) -> Arc<Held> {
+        Arc::clone(&lock(&self.views).newest)
+    }
+
+    /// A view with all completed ingestions, also with one that has failed after its commit.
+    fn current(&self) -> Result<Arc<Held>, StoreError> {
+        if self.newest().version() != self.tree.current_version().id() {
+            self.refresh()?;
+        }
+        Ok(self.newest())
+    }
+
+    /// Removes unfinished files after a write, and returns its result.
+    fn cleaned_up<T>(&self, written: Result<T, StoreError>) -> Result<T, StoreError> {
+        match written {
+            Ok(written) => self.remove_leftovers().map(|()| written),
+            Err(error) => Err(self.give_up(error)),
+        }
+    }
+
     fn ingest(&self, rows: &mut dyn Iterator<Item = Result<Row, StoreError>>) -> Result<(), StoreError> {
         // An ingestion without rows would leave an empty file.
         let mut rows = rows.peekable();
@@ -438,11 +519,20 @@ impl Shared {
     /// Makes the tree's newest version the newest view, and drops views that are no longer in use.
     fn refresh(&self) -> Result<(), StoreError> {
         let _one = lock(&self.refresh);
-        let before = Arc::clone(&lock(&self.views).newest);
-        let newest = Held::newest(&self.tree, &self.tables, Some(&before));
+        let before = self.newest();
+        let newest = Arc::new(Held::newest(
+            &self.tree,
+            &self.tables,
+            &self.values,
+            Some(&before),
+        )?);
+        for (number, (file, _)) in before.value_files() {
+            if !newest.value_files().contains_key(number) {
+                file.mark_obsolete();
+            }
+        }
         // Otherwise this reference would count as a reader.
         drop(before);
-        let newest = Arc::new(newest.map_err(engine_error("opening new tables"))?);
         {
             let mut views = lock(&self.views);
             let replaced = std::mem::replace(&mut views.newest, newest);
@@ -473,9 +563,9 @@ impl Shared {
             .map_err(engine_error("removing old lists of tables"))
     }
 
-    /// Deletes tables that no version names, left by failed ingestions and compactions. Their space is needed
-    /// most when the disk is full. Does nothing while an ingestion or compaction is running; the next
-    /// ingestion tries again.
+    /// Deletes files that no version names, left by failed ingestions and compactions. Their space is needed
+    /// most when the disk is full. Does nothing while an ingestion, compaction or collection is running; the
+    /// next ingestion tries again.
     ///
     /// # Errors
     /// If `current` does not name the list of tables that the tree uses. Nothing is deleted then.
@@ -483,9 +573,10 @@ impl Shared {
         if !self.leftovers.load(Ordering::Acquire) {
             return Ok(());
         }
-        let (Some(_one), Some(_other)) = (try_lock(&self.ingesting), try_lock(&self.compacting)) else {
+        let writers = [&self.ingesting, &self.compacting, &self.collecting].map(try_lock);
+        if writers.iter().any(Option::is_none) {
             return Ok(());
-        };
+        }
         if !self.has_current_list() {
             self.commits.close();
             return Err(StoreError::Engine {
@@ -495,12 +586,16 @@ impl Shared {
         }
         // The failed operation may have changed the tree.
         self.refresh()?;
-        let named: BTreeSet<u64> = {
+        let (mut named, mut value_files) = (BTreeSet::<u64>::new(), BTreeSet::<u64>::new());
+        {
             let views = lock(&self.views);
-            let held = views.older.iter().chain([&views.newest]);
-            held.flat_map(|view| view.tables().iter().flatten().copied())
-                .collect()
-        };
+            for view in views.older.iter().chain([&views.newest]) {
+                named.extend(view.tables().iter().flatten());
+                value_files.extend(view.value_files().keys());
+            }
+        }
+        self.values
+            .remove_unused(|number| value_files.contains(&number))?;
         let tables = self.directory.join(TABLES);
         remove_files(&tables, |name| {
             name.parse().is_ok_and(|number| !named.contains(&number))

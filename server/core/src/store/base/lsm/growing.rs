@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use super::engine::TABLES;
 
 /// Amount of data between two syncs, in bytes.
-const BYTES_A_SYNC: usize = 1 << 20;
+pub(super) const BYTES_A_SYNC: usize = 1 << 20;
 
 /// Tables created since this value was created.
 pub(super) struct GrowingTables {

@@ -19,6 +19,7 @@ use std::path::Path;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::engine::TABLES;
+use super::value_files;
 use crate::store::error::{StoreError, io_error};
 
 /// File that names the valid list.
@@ -162,6 +163,10 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 /// Numbers of the tables in the valid list.
 fn listed(directory: &Path) -> Result<BTreeSet<u64>, StoreError> {
     let Some(version) = version_on_disk(directory)? else {
+        // A new store would delete the value files.
+        if !value_files::numbers_in(directory)?.is_empty() {
+            return Err(damaged(directory, CURRENT, MISSING));
+        }
         return Ok(BTreeSet::new());
     };
     let list = format!("v{version}");

@@ -29,7 +29,8 @@
 //! # Out of scope
 //! - Threads: the owner calls [`LsmBase::compact_step`] when [`LsmBase::needs_compaction`] returns true.
 //! - A lock file: the data directory has one.
-//! - Compression: rows are small, and the store is optimised for CPU time per write.
+//! - Compression of tables: their rows are small, and the store is optimised for CPU time per write.
+//! - The engine's own separation of values: before-images could not refer to its values (`bench/storage.md`).
 //!
 //! # Files
 //! ```text
@@ -40,28 +41,37 @@
 //! tables.rs      tables for readers, with as many indexes and filters in memory as fit
 //! sparse.rs      tables whose index does not fit in memory
 //! rows.rs        rows of a range, merged from all runs
+//! keys.rs        scan of keys without allocations, for counts
 //! ascending.rs   lookups of many ascending keys
 //! commits.rs     serialised changes of the list of tables
 //! compacting.rs  control of a running compaction: disk space, syncs
 //! tombstones.rs  compaction triggered by deletes
 //! growing.rs     syncs of tables while they are written
+//! value_files.rs files for large values, and pointers to them
+//! separating.rs  the part of an ingestion that writes value files
+//! collecting.rs  garbage collection and verification of value files
 //! ```
 
 mod ascending;
+mod collecting;
 mod commits;
 mod compacting;
 mod config;
 mod engine;
 mod growing;
+mod keys;
 mod list;
 mod rows;
+mod separating;
 mod sparse;
 mod tables;
 #[cfg(test)]
 mod tests;
 mod tombstones;
+mod value_files;
 mod view;
 
+pub use collecting::Collection;
 pub use config::BaseConfig;
 pub use engine::{CompactionStep, LsmBase};
 pub use tombstones::{Pace, TombstoneCompaction};

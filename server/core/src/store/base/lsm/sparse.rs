@@ -88,7 +88,8 @@ impl SparseTable {
         Ok(file)
     }
 
-    fn block(&self, at: usize) -> lsm_tree::Result<DataBlock> {
+    /// Reads a block through the cache.
+    pub(super) fn block(&self, at: usize) -> lsm_tree::Result<DataBlock> {
         let (offset, size) = self.index()?.place(at);
         let cache = &self.shared.caches.blocks;
         if let Some(block) = cache.get_block(self.id, offset) {
@@ -122,6 +123,11 @@ impl SparseTable {
         }
         let block = found.map_or_else(|| self.block(last), Ok)?;
         Ok(Some((last, block)))
+    }
+
+    /// The blocks that do not end before `key`.
+    pub(super) fn blocks_from(&self, key: &[u8]) -> lsm_tree::Result<Range<usize>> {
+        blocks_within(self, &(Bound::Included(key.into()), Bound::Unbounded))
     }
 
     /// Row of `key`; `hash` is the hash of the key.

@@ -41,6 +41,8 @@ pub(super) struct ReadTable {
     /// The engine's table. Its file exists as long as this reference.
     table: Table,
     access: Access,
+    /// Access to single blocks. Its index is created by the first use.
+    sparse: Arc<SparseTable>,
 }
 
 pub(super) enum Access {
@@ -58,6 +60,7 @@ impl Shared {
 
 impl ReadTable {
     fn new(table: &Table, shared: &Arc<Shared>, is_whole: bool) -> lsm_tree::Result<ReadTable> {
+        let sparse = Arc::new(SparseTable::new(table.clone(), Arc::clone(shared)));
         let access = match is_whole {
             true => Access::Whole(Table::recover(
                 table.path.to_path_buf(),
@@ -69,11 +72,12 @@ impl ReadTable {
                 true,
                 true,
             )?),
-            false => Access::Sparse(Arc::new(SparseTable::new(table.clone(), Arc::clone(shared)))),
+            false => Access::Sparse(Arc::clone(&sparse)),
         };
         Ok(ReadTable {
             table: table.clone(),
             access,
+            sparse,
         })
     }
 
@@ -87,6 +91,10 @@ impl ReadTable {
 
     pub(super) fn last_key(&self) -> &[u8] {
         self.table.metadata.key_range.max()
+    }
+
+    pub(super) fn sparse(&self) -> &SparseTable {
+        &self.sparse
     }
 
     pub(super) fn access(&self) -> &Access {
@@ -111,10 +119,7 @@ impl ReadTable {
 
     /// Memory use of the index and the filter, in bytes.
     pub(super) fn index_bytes(&self) -> u64 {
-        match &self.access {
-            Access::Whole(table) => index_bytes(table),
-            Access::Sparse(table) => table.index_bytes(),
-        }
+        self.whole_bytes() + self.sparse.index_bytes()
     }
 
     /// Memory use of index and filter, in bytes; 0 for sparse tables.

@@ -2,6 +2,7 @@
 
 mod damage;
 mod faults;
+mod values;
 
 use std::collections::BTreeMap;
 use std::env;
@@ -13,9 +14,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{BaseConfig, CompactionStep, LsmBase};
+use super::{BaseConfig, Collection, CompactionStep, LsmBase};
 use crate::store::base::tests::{changes, key, tiny};
-use crate::store::base::{Base, BaseView, Row};
+use crate::store::base::{Base, BaseView, Row, VALUES};
 use crate::store::error::StoreError;
 
 /// Number of keys written by the child process that is killed.
@@ -49,6 +50,27 @@ fn rows_of(round: u64) -> impl Iterator<Item = Row> {
         key: Bytes::from_static(&[3]),
         value: Some(round.to_string().into()),
     }])
+    .chain(values_of(round))
+}
+
+/// Rows for value files. The first three change in each round, so most of a file soon becomes garbage.
+fn values_of(round: u64) -> impl Iterator<Item = Row> {
+    let numbers = (0..18).filter(move |number| *number < 3 || is_changed(*number, round));
+    numbers.map(move |number| {
+        let mut value = vec![round as u8; if number < 3 { 2000 } else { 200 }];
+        if number < 3 || number.is_multiple_of(2) {
+            fastrand::Rng::with_seed(round << 8 | number).fill(&mut value);
+        }
+        Row {
+            key: vec![VALUES, number as u8].into(),
+            value: (number < 3 || !(number + round).is_multiple_of(10)).then(|| value.into()),
+        }
+    })
+}
+
+/// One collection of value files, without pauses.
+fn collect(base: &LsmBase) -> Result<Collection, StoreError> {
+    base.collect_values(&|_| std::ops::ControlFlow::Continue(()))
 }
 
 /// The state after `rounds` complete ingests.

@@ -99,10 +99,19 @@ impl LsmBase {
         if !statistics.is_due() {
             return Ok(TombstoneCompaction::NotDue);
         }
-        let (pacing, room_bytes) = (self.pacing(), self.room_to_compact());
+        let room_bytes = self.room_to_compact();
         if room_bytes.map_err(io_error("measuring the disk of", TABLES))? < statistics.least_live_bytes() {
             return Ok(TombstoneCompaction::NoRoom);
         }
+        self.compact_all_at(pace)
+    }
+
+    /// Like [`LsmBase::compact_tombstones`], whatever the number of tombstones.
+    ///
+    /// # Errors
+    /// If the engine fails.
+    pub fn compact_all_at(&self, pace: &Arc<Pace>) -> Result<TombstoneCompaction, StoreError> {
+        let pacing = self.pacing();
         pacing.has_ended_it.store(false, Ordering::Release);
         pacing.set(Some(Arc::clone(pace)));
         let compacted = self.compact_all();

@@ -10,10 +10,12 @@ use lsm_tree::{AbstractTree, AnyTree, InternalValue, Slice, Table};
 
 use super::ascending::Walk;
 use super::engine::engine_error;
+use super::keys::visit_keys;
 use super::rows::merged;
 use super::tables::{self, ReadTable, Run};
 use super::tombstones::RowStatistics;
-use crate::store::base::{BaseView, RowAndTombstoneIter};
+use super::value_files::{FILE_STATES, FileState, Pointer, ValueDirectory, ValueFile, inconsistent};
+use crate::store::base::{BaseView, KeyVisitor, RowAndTombstoneIter, VALUES};
 use crate::store::error::StoreError;
 
 type EngineRow = lsm_tree::Result<InternalValue>;
@@ -24,8 +26,13 @@ type EngineRows = Box<dyn DoubleEndedIterator<Item = EngineRow> + Send>;
 /// cache. Lower in tests, which have small tables.
 const WORTH_A_WALK: usize = if cfg!(test) { 4 } else { 256 };
 
+/// A value file with its state in one version.
+type ListedFile = (Arc<ValueFile>, FileState);
+
 /// State shared by all clones of a view.
 pub(super) struct Held {
+    /// Number of the engine's version.
+    version: u64,
     /// Runs from new to old.
     runs: Vec<Run>,
     /// Tables of the runs, by number.
@@ -33,11 +40,34 @@ pub(super) struct Held {
     /// Numbers of the tables, by level.
     tables: Vec<Vec<u64>>,
     statistics: RowStatistics,
+    /// Value files, by number.
+    value_files: BTreeMap<u64, ListedFile>,
 }
 
 impl Held {
-    /// Creates a view of the tree's newest version. Reuses open tables of `before`.
+    /// Creates a view of the tree's newest version. Reuses open tables and value files of `before`.
     pub(super) fn newest(
+        tree: &AnyTree,
+        shared: &Arc<tables::Shared>,
+        directory: &Arc<ValueDirectory>,
+        before: Option<&Held>,
+    ) -> Result<Held, StoreError> {
+        let mut held = Held::of_tables(tree, shared, before).map_err(engine_error("opening tables"))?;
+        for row in held.stored_rows(&[FILE_STATES], Bound::Unbounded) {
+            let (key, Some(state)) = stored_row(row)? else {
+                continue;
+            };
+            let (number, state) = FileState::decode(&key, &state)?;
+            let file = match before.and_then(|before| before.value_files.get(&number)) {
+                Some((file, _)) => Arc::clone(file),
+                None => Arc::new(ValueFile::new(number, directory)),
+            };
+            held.value_files.insert(number, (file, state));
+        }
+        Ok(held)
+    }
+
+    fn of_tables(
         tree: &AnyTree,
         shared: &Arc<tables::Shared>,
         before: Option<&Held>,
@@ -53,6 +83,8 @@ impl Held {
             tables.map(Table::id).collect()
         });
         Ok(Held {
+            version: version.id(),
+            value_files: BTreeMap::new(),
             runs: runs.map(|run| run.iter().filter_map(reader).collect()).collect(),
             tables: levels.collect(),
             statistics: RowStatistics {
@@ -76,6 +108,71 @@ impl Held {
             }
         }
         Ok(None)
+    }
+
+    /// Rows as the tree stores them, including tombstones.
+    fn stored_rows(&self, from: &[u8], to: Bound<Slice>) -> EngineRows {
+        Box::new(merged(&self.runs, &(Bound::Included(Slice::from(from)), to)))
+    }
+
+    /// The value of a row that the tree stores as `stored`; `None`: views do not show the row.
+    fn value_of(&self, key: &[u8], stored: Option<Bytes>) -> Result<Option<Bytes>, StoreError> {
+        match (key.first(), stored) {
+            (Some(&VALUES), Some(pointer)) => {
+                let pointer = Pointer::decode(&pointer)?;
+                self.value_file(pointer)?.0.read(pointer).map(Some)
+            }
+            (Some(&FILE_STATES), _) => Ok(None),
+            (_, stored) => Ok(stored),
+        }
+    }
+
+    /// The pointers in `from..to`, which must be within the key space of values.
+    pub(super) fn pointers(
+        &self,
+        from: &[u8],
+        to: &[u8],
+    ) -> impl Iterator<Item = Result<(Bytes, Pointer), StoreError>> + use<> {
+        let rows = self.stored_rows(from, Bound::Excluded(Slice::from(to)));
+        rows.filter_map(|row| match stored_row(row) {
+            Ok((key, pointer)) => Some(Pointer::decode(&pointer?).map(|pointer| (key, pointer))),
+            Err(error) => Some(Err(error)),
+        })
+    }
+
+    /// Value files, by number.
+    pub(super) fn value_files(&self) -> &BTreeMap<u64, ListedFile> {
+        &self.value_files
+    }
+
+    /// The file of a pointer.
+    pub(super) fn value_file(&self, pointer: Pointer) -> Result<&ListedFile, StoreError> {
+        let listed = self.value_files.get(&pointer.file);
+        listed.ok_or_else(|| inconsistent("a row points to a file that is not listed"))
+    }
+
+    /// Checks that all value files exist with their header and length.
+    pub(super) fn check_value_files(&self) -> Result<(), StoreError> {
+        let mut files = self.value_files.values();
+        files.try_for_each(|(file, state)| file.check(state))
+    }
+
+    /// Size of the value files, in bytes.
+    pub(super) fn value_bytes(&self) -> u64 {
+        self.value_files
+            .values()
+            .map(|(_, state)| state.file_bytes())
+            .sum()
+    }
+
+    /// Starts lookups of ascending keys, which return the rows as the tree stores them.
+    pub(super) fn walk(&self) -> Walk {
+        Walk::new(&self.runs)
+    }
+
+    /// Number of the engine's version.
+    pub(super) fn version(&self) -> u64 {
+        self.version
     }
 
     /// Numbers of the tables, by level.
@@ -124,18 +221,25 @@ impl LsmView {
 impl BaseView for LsmView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let row = self.held.get(key).map_err(engine_error("reading a row"))?;
-        Ok(row.filter(|row| !row.is_tombstone()).map(|row| row.value.into()))
+        let stored = row.filter(|row| !row.is_tombstone()).map(|row| row.value.into());
+        self.held.value_of(key, stored)
     }
 
     fn range_with_tombstones(&self, from: &[u8], to: Option<&[u8]>) -> RowAndTombstoneIter {
-        if to.is_some_and(|to| to <= from) {
+        let end: &[u8] = &[FILE_STATES];
+        let to = to.map_or(end, |to| to.min(end));
+        if to <= from {
             return Box::new(std::iter::empty());
         }
-        let to = to.map_or(Bound::Unbounded, |to| Bound::Excluded(Slice::from(to)));
         Box::new(HeldRows {
-            rows: Box::new(merged(&self.held.runs, &(Bound::Included(Slice::from(from)), to))),
-            _held: Arc::clone(&self.held),
+            rows: self.held.stored_rows(from, Bound::Excluded(Slice::from(to))),
+            held: Arc::clone(&self.held),
         })
+    }
+
+    fn visit_keys(&self, from: &[u8], to: &[u8], visit: KeyVisitor<'_>) -> Result<(), StoreError> {
+        let to = to.min(&[FILE_STATES]);
+        visit_keys(&self.held.runs, from, to, visit).map_err(engine_error("iterating over keys"))
     }
 
     fn get_ascending(
@@ -160,9 +264,10 @@ impl BaseView for LsmView {
         for key in first.into_iter().chain(keys) {
             let mut walk = match kept.take() {
                 Some(walk) if walk.is_before(&key) => walk,
-                _ => Walk::new(&self.held.runs),
+                _ => self.held.walk(),
             };
             let value = walk.look_up(&key).map_err(engine_error("reading old rows"))?;
+            let value = self.held.value_of(&key, value)?;
             kept = Some(walk);
             found(key, value)?;
         }
@@ -174,10 +279,18 @@ impl BaseView for LsmView {
 /// An iterator that keeps its view alive, so that the store knows which tables are in use.
 struct HeldRows {
     rows: EngineRows,
-    _held: Arc<Held>,
+    held: Arc<Held>,
 }
 
-fn row(item: EngineRow) -> Result<(Bytes, Option<Bytes>), StoreError> {
+impl HeldRows {
+    fn row(&self, item: EngineRow) -> Result<(Bytes, Option<Bytes>), StoreError> {
+        let (key, stored) = stored_row(item)?;
+        let value = self.held.value_of(&key, stored)?;
+        Ok((key, value))
+    }
+}
+
+fn stored_row(item: EngineRow) -> Result<(Bytes, Option<Bytes>), StoreError> {
     let item = item.map_err(engine_error("iterating over rows"))?;
     let value = (!item.is_tombstone()).then(|| item.value.into());
     Ok((item.key.user_key.into(), value))
@@ -187,12 +300,12 @@ impl Iterator for HeldRows {
     type Item = Result<(Bytes, Option<Bytes>), StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.rows.next().map(row)
+        self.rows.next().map(|item| self.row(item))
     }
 }
 
 impl DoubleEndedIterator for HeldRows {
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.rows.next_back().map(row)
+        self.rows.next_back().map(|item| self.row(item))
     }
 }

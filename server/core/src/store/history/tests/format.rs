@@ -54,7 +54,7 @@ fn write_memtable<D: Disk>(history: &History<D>) {
         lease: None,
     };
     writer.push(b"blind", Revision(2), None).unwrap();
-    writer.push(b"gone", Revision(4), Some(&stored)).unwrap();
+    writer.push(b"gone", Revision(4), Some(&stored.into())).unwrap();
     writer.push(b"known", Revision(3), None).unwrap();
     writer.finish().unwrap();
 }
@@ -119,7 +119,10 @@ fn version_1_is_read_for_ever() {
         .unwrap()
         .unwrap()
         .unwrap();
-    assert_eq!((image.value, image.deadline_us), (Bytes::from("before"), Some(5)));
+    assert_eq!(
+        (image.value, image.deadline_us),
+        (Bytes::from("before").into(), Some(5))
+    );
     assert_eq!(view.first_image_after(b"blind", Revision(1)).unwrap(), Some(None));
     assert_eq!(view.first_image_after(b"blind", Revision(2)).unwrap(), None);
     let newest = view.newest_event(b"known", Revision(3)).unwrap().unwrap();

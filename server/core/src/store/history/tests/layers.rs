@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raftkv_protocol::Revision;
 
 use crate::store::history::{Direction, KeyRange, Known, Layers};
-use crate::store::{Lineage, MemtableNumber, Slot, StoreError, Stored};
+use crate::store::{LazyRecord, Lineage, MemtableNumber, Slot, StoreError, Stored};
 
 /// State of a key in a memtable, and the revision of the memtable's first change of the key.
 #[derive(Clone, Debug)]
@@ -68,6 +68,10 @@ impl Layers for PlainLayers {
         let found = known.find(|slot| slot.mod_revision() <= at);
         let base = self.base.get(key).filter(|stored| stored.mod_revision <= at);
         Ok(found.or_else(|| base.cloned().map(Slot::Live)))
+    }
+
+    fn load(&self, _: &[u8], record: LazyRecord) -> Result<Stored, StoreError> {
+        Ok(record.into_inline().expect("these layers store no value apart"))
     }
 
     fn known_at(

@@ -266,7 +266,7 @@ impl World {
         let mut revision = self.base.revision;
         for (key, changed) in &memtable.changed {
             let old = self.layers.base.get(key);
-            writer.push(key, changed.first, old)?;
+            writer.push(key, changed.first, old.cloned().map(Into::into).as_ref())?;
             revision = revision.max(changed.slot.mod_revision());
             match &changed.slot {
                 Slot::Live(stored) => {

@@ -32,6 +32,7 @@ fn base_in(directory: &Path) {
             while base.compact_step().unwrap() == CompactionStep::Done {}
         }
     }
+    assert_eq!(collect(&base).unwrap(), Collection::Done);
     assert!(base.waiting_tables() > 0 && base.table_count() > 1);
 }
 

@@ -1,4 +1,4 @@
-//! File system errors at each call of a start, an ingestion or a compaction: acknowledged data must exist
+//! File system errors at each call of a start, an ingestion, a compaction or a collection: acknowledged data must exist
 //! after a restart.
 //!
 //! The calls fail in a child process, by means of a library that is compiled here and preloaded.
@@ -20,6 +20,7 @@ enum Work {
     Start,
     Ingest,
     Compact,
+    Collect,
 }
 
 fn ask(request: &str) -> std::io::Error {
@@ -33,10 +34,11 @@ fn work_with_a_fault(template: &Path, work: Work, fault: &str) -> bool {
     let directory = parent.path().join("base");
     copy(template, &directory);
     fs::write(directory.join("tables/999"), "an unfinished table").unwrap();
+    fs::write(directory.join("values/999"), "an unfinished value file").unwrap();
     let open = || LsmBase::open(&directory, &small_tables());
     let base = match work {
         Work::Start => None,
-        Work::Ingest | Work::Compact => Some(open().unwrap()),
+        Work::Ingest | Work::Compact | Work::Collect => Some(open().unwrap()),
     };
     // Only calls on this thread fail.
     let worker = || {
@@ -44,6 +46,7 @@ fn work_with_a_fault(template: &Path, work: Work, fault: &str) -> bool {
         let worked = match (work, &base) {
             (Work::Ingest, Some(base)) => ingest_round(base, ROUNDS_BEFORE + 1),
             (Work::Compact, Some(base)) => base.compact_step().map(|_| ()),
+            (Work::Collect, Some(base)) => collect(base).map(|found| assert_ne!(found, Collection::NotDue)),
             _ => open().map(|_| ()),
         };
         (worked, ask("end").kind() == std::io::ErrorKind::AlreadyExists)
@@ -58,6 +61,7 @@ fn work_with_a_fault(template: &Path, work: Work, fault: &str) -> bool {
         if ingest_round(&base, acknowledged + 1).is_ok() {
             acknowledged += 1;
         }
+        while matches!(collect(&base), Ok(Collection::Done)) {}
         while matches!(base.compact_step(), Ok(CompactionStep::Done)) {}
     }
     let base = open().unwrap_or_else(|error| panic!("{what}: the next start fails: {error}"));
@@ -95,7 +99,7 @@ fn child_whose_calls_fail() {
     let template = Path::new(&template);
     let tries_all = env::var_os(ALL_CALLS).is_some();
     let errors = [EIO, EMFILE, ENOSPC];
-    for work in [Work::Start, Work::Ingest, Work::Compact] {
+    for work in [Work::Start, Work::Ingest, Work::Compact, Work::Collect] {
         assert!(work_with_a_fault(template, work, "rename"));
         let mut number = 1;
         let mut tried = 0;

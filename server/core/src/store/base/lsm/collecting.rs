@@ -1,0 +1,289 @@
+//! Garbage collection and verification of value files.
+//!
+//! A file is deleted with its last live value. A collection copies the live values of the emptiest files to a
+//! new one. It is due when half of the bytes are garbage: with uniform updates the emptiest files then have a
+//! fifth of their values left, so four updates cause one copy. It is due earlier if the disk needs the space.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::engine::LsmBase;
+use super::growing::BYTES_A_SYNC;
+use super::separating::FileChanges;
+use super::tombstones::Pace;
+use super::value_files::{FileState, Pointer, VALUE_FILES, ValueWriter, inconsistent};
+use super::view::Held;
+use crate::store::base::{Row, VALUES};
+use crate::store::error::{StoreError, io_error};
+
+/// A file is small below this fraction of the usual size. Less garbage than that is not collected.
+const SMALL: u64 = 8;
+/// Number of small files at which they are merged. Each flush with few values adds one.
+const MANY_SMALL: usize = 16;
+/// On a tight disk, a collection is due if this fraction of the bytes is garbage.
+const GARBAGE_ON_A_TIGHT_DISK: u64 = 16;
+/// A disk is tight below this multiple of the reserve of compactions. That is twice the reserve for puts.
+const RESERVES: u64 = 8;
+/// A collection uses at most this fraction of the free space. It may use the reserve, because it frees more.
+const OF_FREE_SPACE: u64 = 4;
+
+/// Result of [`LsmBase::collect_values`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Collection {
+    /// Some files were replaced; more may be due.
+    Done,
+    /// The files have little garbage.
+    NotDue,
+    /// The disk has no space for a copy of the live values of a file, or the pace function ended the collection.
+    Postponed,
+}
+
+/// Disk space, in bytes.
+#[derive(Clone, Copy, Debug)]
+struct Space {
+    free: u64,
+    /// Free space beyond [`RESERVES`].
+    room: u64,
+}
+
+/// The files that are worth a collection, the best first.
+fn candidates<'f>(
+    files: impl Iterator<Item = (u64, &'f FileState)>,
+    file_bytes: u64,
+    space: Space,
+) -> Vec<(u64, &'f FileState)> {
+    let mut files: Vec<_> = files.collect();
+    let all: u64 = files.iter().map(|(_, state)| state.bytes).sum();
+    let live: u64 = files.iter().map(|(_, state)| state.live_bytes).sum();
+    let garbage = all - live;
+    let is_tight = garbage > space.room && garbage > all / GARBAGE_ON_A_TIGHT_DISK;
+    if garbage > file_bytes / SMALL && (garbage > live || is_tight) {
+        let live_share = |live: u64, of: u64| (u128::from(live) << 32) / u128::from(of.max(1));
+        files.retain(|(_, state)| live_share(state.live_bytes, state.bytes) <= live_share(live, all));
+        files.sort_by_key(|(_, state)| live_share(state.live_bytes, state.bytes));
+        return files;
+    }
+    files.retain(|(_, state)| state.bytes < file_bytes / SMALL);
+    if files.len() < MANY_SMALL || space.room < file_bytes {
+        files.clear();
+    }
+    files
+}
+
+/// The first of `candidates` whose live values fill one file and fit on the disk.
+fn chosen<'f>(
+    candidates: &[(u64, &'f FileState)],
+    file_bytes: u64,
+    space: Space,
+) -> Vec<(u64, &'f FileState)> {
+    let mut chosen = Vec::new();
+    let mut bytes = 0;
+    for &(number, state) in candidates {
+        let with_it = bytes + state.live_bytes;
+        if with_it <= space.free / OF_FREE_SPACE && (with_it <= file_bytes || chosen.is_empty()) {
+            chosen.push((number, state));
+            bytes = with_it;
+        }
+    }
+    chosen
+}
+
+/// The live values of some files, ascending.
+fn live_values(held: &Held, files: &[(u64, &FileState)]) -> Result<Vec<(Bytes, Pointer)>, StoreError> {
+    let mut live = Vec::new();
+    for (number, state) in files {
+        let before = live.len();
+        for row in held.pointers(&state.first, &[&state.last[..], &[0]].concat()) {
+            let (key, pointer) = row?;
+            if pointer.file == *number {
+                live.push((Bytes::copy_from_slice(&key), pointer));
+            }
+        }
+        if (live.len() - before) as u64 != state.live_values {
+            return Err(inconsistent("a file has other values than its state shows"));
+        }
+    }
+    live.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+    Ok(live)
+}
+
+impl LsmBase {
+    /// Replaces some value files with one that has only their live values, if that is due. Reads and
+    /// ingestions continue. Call again until it finds nothing to do.
+    ///
+    /// # Errors
+    /// If the engine fails, or a value is damaged.
+    pub fn collect_values(&self, pace: &Pace) -> Result<Collection, StoreError> {
+        match self.collecting(|| self.collect(pace)) {
+            Err(StoreError::BaseFull { .. }) => Ok(Collection::Postponed),
+            collected => collected,
+        }
+    }
+
+    fn space(&self) -> Result<Space, StoreError> {
+        let measured = self.free_and_reserved_bytes();
+        let (free, reserve) = measured.map_err(io_error("measuring the disk of", VALUE_FILES))?;
+        let room = free.saturating_sub(reserve.saturating_mul(RESERVES));
+        Ok(Space { free, room })
+    }
+
+    /// Returns whether the disk has space for a second copy of the tables' content, of which `moved_bytes` are
+    /// already in value files.
+    #[must_use]
+    pub fn has_room_to_separate(&self, moved_bytes: u64) -> bool {
+        let rest = self.row_statistics().bytes.saturating_sub(moved_bytes);
+        self.space().is_ok_and(|space| space.room > rest)
+    }
+
+    /// Size of the value files, and of the live values in them, in bytes.
+    #[must_use]
+    pub fn value_bytes(&self) -> (u64, u64) {
+        let held = self.newest();
+        let live = held.value_files().values().map(|(_, state)| state.live_bytes);
+        (held.value_bytes(), live.sum())
+    }
+
+    fn collect(&self, pace: &Pace) -> Result<Collection, StoreError> {
+        let held = self.newest();
+        if held.value_files().is_empty() {
+            return Ok(Collection::NotDue);
+        }
+        let space = self.space()?;
+        let directory = self.value_directory();
+        let files = held
+            .value_files()
+            .iter()
+            .map(|(number, (_, state))| (*number, state));
+        let candidates = candidates(files, directory.file_bytes, space);
+        if candidates.is_empty() {
+            return Ok(Collection::NotDue);
+        }
+        let files = chosen(&candidates, directory.file_bytes, space);
+        // A single file without garbage would be copied again and again.
+        if files.len() < 2 && files.iter().all(|(_, state)| state.live_bytes == state.bytes) {
+            return Ok(Collection::Postponed);
+        }
+        let mut writer = ValueWriter::new(directory);
+        let (mut moved, mut unpaced_bytes) = (Vec::new(), 0);
+        for (key, from) in live_values(&held, &files)? {
+            let stored = held.value_file(from)?.0.read_stored(from)?;
+            let to = writer.copy(&key, &stored, from)?;
+            moved.push((key, from, to));
+            unpaced_bytes += stored.len();
+            if unpaced_bytes >= BYTES_A_SYNC && pace(std::mem::take(&mut unpaced_bytes) as u64).is_break() {
+                // Like a full disk, this removes the copy.
+                return Err(StoreError::BaseFull {
+                    action: "collecting values",
+                });
+            }
+        }
+        let written = writer.finish()?;
+        drop(held);
+        self.ingest_stored(|held| {
+            let mut changes = FileChanges::new(held);
+            changes.add(written);
+            repointed(moved, changes)
+        })?;
+        Ok(Collection::Done)
+    }
+
+    /// Verifies the headers of the value files and all live values. Holds no view while `read` runs.
+    pub(super) fn check_values(
+        &self,
+        read: &mut dyn FnMut(u64) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        self.newest().check_value_files()?;
+        let mut next = Some(vec![VALUES]);
+        while let Some(from) = next.take() {
+            let held = self.newest();
+            let mut bytes = 0;
+            for row in held.pointers(&from, &[VALUES + 1]) {
+                let (key, pointer) = row?;
+                if bytes >= BYTES_A_SYNC {
+                    next = Some(key.to_vec());
+                    break;
+                }
+                bytes += held.value_file(pointer)?.0.read_stored(pointer)?.len();
+            }
+            drop(held);
+            if bytes > 0 && read(bytes as u64).is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The rows that point to the copies of values. An ingestion may have changed some of them during the copy.
+fn repointed(
+    moved: Vec<(Bytes, Pointer, Pointer)>,
+    mut changes: FileChanges,
+) -> Result<Vec<Row>, StoreError> {
+    let mut rows = Vec::with_capacity(moved.len());
+    for (key, from, to) in moved {
+        if changes.pointer_of(&key)? == Some(from) {
+            changes.release(from)?;
+            let value = Some(to.encode());
+            rows.push(Row { key, value });
+        } else {
+            changes.release(to)?;
+        }
+    }
+    rows.extend(changes.into_rows());
+    Ok(rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PLENTY: Space = Space {
+        free: 1 << 40,
+        room: 1 << 40,
+    };
+
+    /// The files to collect, of those with these sizes and live bytes. The usual size is 800.
+    fn choice(files: &[(u64, u64)], space: Space) -> Vec<u64> {
+        let state = |&(bytes, live_bytes): &(u64, u64)| FileState {
+            bytes,
+            live_bytes,
+            ..FileState::default()
+        };
+        let states: Vec<FileState> = files.iter().map(state).collect();
+        let chosen = chosen(&candidates((0..).zip(&states), 800, space), 800, space);
+        chosen.into_iter().map(|(number, _)| number).collect()
+    }
+
+    #[test]
+    fn the_emptiest_files_are_collected_when_half_is_garbage() {
+        assert_eq!(choice(&[(800, 700), (800, 100)], PLENTY), [0; 0]);
+        assert_eq!(choice(&[(800, 700), (800, 200), (800, 100)], PLENTY), [2, 1]);
+        assert_eq!(choice(&[(800, 300); 5], PLENTY), [0, 1]);
+    }
+
+    #[test]
+    fn a_tight_disk_collects_earlier_and_only_what_fits() {
+        let files = [(800, 800), (800, 500), (800, 200)];
+        assert_eq!(
+            choice(
+                &files,
+                Space {
+                    free: 4000,
+                    room: 1000
+                }
+            ),
+            [0; 0]
+        );
+        assert_eq!(choice(&files, Space { free: 4000, room: 0 }), [2, 1]);
+        assert_eq!(choice(&files, Space { free: 800, room: 0 }), [2]);
+        assert_eq!(choice(&files, Space { free: 700, room: 0 }), [0; 0]);
+    }
+
+    #[test]
+    fn many_small_files_are_merged() {
+        assert_eq!(choice(&[(10, 10); 15], PLENTY), [0; 0]);
+        assert_eq!(choice(&[(10, 10); 16], PLENTY).len(), 16);
+    }
+}

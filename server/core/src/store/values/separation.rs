@@ -1,0 +1,124 @@
+//! The part of a flush that stores large values apart, and deletes those that history no longer needs.
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, Bytes};
+use raftkv_protocol::{ClusterVersion, Revision};
+
+use super::{Phase, Progress, REPLACED, is_large, replaced_in, value_key, value_row};
+use crate::store::base::{BaseView, Row};
+use crate::store::error::StoreError;
+use crate::store::flush_metadata::FlushMetadata;
+use crate::store::record::{LazyRecord, REFERENCE_BYTES, SlotRef, Value, ValueRef};
+use crate::store::state::flush_metadata_in;
+
+/// Maximum number of replaced values in one row.
+const REPLACED_A_ROW: usize = if cfg!(test) { 3 } else { 256 };
+
+/// The values that one flush adds and replaces.
+pub(in crate::store) struct Separation<'m> {
+    before: Progress,
+    progress: Progress,
+    /// New values with their numbers, ascending.
+    added: Vec<(u64, &'m [u8], SlotRef<'m>)>,
+    /// Numbers of replaced values, after the revision of the change.
+    replaced: Vec<(Revision, u64)>,
+}
+
+impl<'m> Separation<'m> {
+    /// Prepares a flush over `view`; `None`: older builds must still be able to read it.
+    pub(in crate::store) fn of(
+        flush: &FlushMetadata,
+        view: &impl BaseView,
+    ) -> Result<Option<Separation<'m>>, StoreError> {
+        if flush.cluster_version() < ClusterVersion::V2 {
+            return Ok(None);
+        }
+        let before = Progress::of(view)?;
+        let mut progress = before.clone();
+        if flush_metadata_in(view)?.is_none() {
+            progress.phase = Phase::Done;
+        }
+        Ok(Some(Separation {
+            before,
+            progress,
+            added: Vec::new(),
+            replaced: Vec::new(),
+        }))
+    }
+
+    /// Size of a new record without a large value, in bytes.
+    pub(in crate::store) fn record_bytes(key: &[u8], record: SlotRef<'_>) -> usize {
+        match record {
+            SlotRef::Live { value, .. } if is_large(key, value) => {
+                record.encoded_len() - value.len() + REFERENCE_BYTES
+            }
+            SlotRef::Live { .. } | SlotRef::Deleted(_) => record.encoded_len(),
+        }
+    }
+
+    /// Takes the value of a new record if it is large.
+    pub(in crate::store) fn add(&mut self, key: &'m [u8], record: SlotRef<'m>) -> Option<ValueRef> {
+        let reference = match record {
+            SlotRef::Live { value, .. } if is_large(key, value) => self.progress.assign(value),
+            SlotRef::Live { .. } | SlotRef::Deleted(_) => return None,
+        };
+        self.added.push((reference.number, key, record));
+        Some(reference)
+    }
+
+    /// Records that the change at `revision` has replaced or deleted `old`.
+    pub(in crate::store) fn replace(&mut self, old: &LazyRecord, revision: Revision) {
+        if let Value::Apart(reference) = old.value {
+            self.replaced.push((revision, reference.number));
+        }
+    }
+
+    /// The last rows of the flush, ascending. History has no changes before `oldest_change`.
+    pub(in crate::store) fn into_rows<V: BaseView>(
+        mut self,
+        view: &V,
+        oldest_change: Revision,
+    ) -> Result<Box<dyn Iterator<Item = Row> + 'm>, StoreError> {
+        let mut lists = BTreeMap::new();
+        for row in view.range(&REPLACED, Some(&list_key((oldest_change, 0)))) {
+            let (key, value) = row?;
+            self.replaced.extend(replaced_in(&key, &value)?);
+            lists.insert(key, None);
+        }
+        self.replaced.sort_unstable();
+        let unneeded = self.replaced.partition_point(|(at, _)| *at < oldest_change);
+        let (unneeded, needed) = self.replaced.split_at(unneeded);
+        for list in needed.chunks(REPLACED_A_ROW) {
+            lists.insert(list_key(list[0]), Some(encode_list(list)));
+        }
+        let mut deleted: Vec<u64> = unneeded.iter().map(|(_, number)| *number).collect();
+        deleted.sort_unstable();
+
+        let progress = (self.progress != self.before).then(|| self.progress.row());
+        let lists = lists.into_iter().map(|(key, value)| Row { key, value });
+        let deleted = deleted.into_iter().map(|number| Row {
+            key: Bytes::copy_from_slice(&value_key(number)),
+            value: None,
+        });
+        let added = self.added.into_iter();
+        let added = added.map(|(number, key, record)| value_row(number, key, record));
+        Ok(Box::new(
+            progress.into_iter().chain(lists).chain(deleted).chain(added),
+        ))
+    }
+}
+
+fn list_key((revision, number): (Revision, u64)) -> Bytes {
+    let parts = [&REPLACED[..], &revision.0.to_be_bytes(), &number.to_be_bytes()];
+    parts.concat().into()
+}
+
+fn encode_list(list: &[(Revision, u64)]) -> Bytes {
+    let mut row = Vec::with_capacity(16 * list.len());
+    for (revision, number) in list {
+        row.put_u64_le(revision.0);
+        row.put_u64_le(*number);
+    }
+    row.into()
+}
