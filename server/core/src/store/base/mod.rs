@@ -21,6 +21,9 @@
 //! 8 1                      the summary of changes, which differs between members (`trimmed.rs`)
 //! 9 kind name              a user, role or token, or the settings of authentication (`auth.rs`)
 //! 10                       the reason why clients cannot write (`replay.rs`)
+//! 253 kind ...             the next number of a large value, and the replaced ones (`values/`)
+//! 254 number (BE)          a large value; the real store keeps these rows in value files
+//! 255                      reserved for the real store
 //! ```
 //!
 //! # Files
@@ -37,14 +40,18 @@ mod tests;
 mod twin;
 
 use std::ops::ControlFlow;
+use std::sync::MutexGuard;
 
 use bytes::Bytes;
 
-pub use lsm::{BaseConfig, CompactionStep, LsmBase, LsmView, Pace, TombstoneCompaction};
+pub use lsm::{BaseConfig, Collection, CompactionStep, LsmBase, LsmView, Pace, TombstoneCompaction};
 #[cfg(any(test, feature = "simulation"))]
 pub use twin::{TwinBase, TwinView};
 
 use super::error::StoreError;
+
+/// Key space of large values.
+pub(super) const VALUES: u8 = 254;
 
 /// A change of one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +68,9 @@ pub type RowIter = Box<dyn DoubleEndedIterator<Item = Result<(Bytes, Bytes), Sto
 /// Like [`RowIter`], but includes tombstones that the engine has not dropped yet, with the value `None`.
 pub type RowAndTombstoneIter =
     Box<dyn DoubleEndedIterator<Item = Result<(Bytes, Option<Bytes>), StoreError>> + Send>;
+
+/// Receives a key with the size of its value in the tables, or with `None` for a tombstone.
+pub type KeyVisitor<'v> = &'v mut dyn FnMut(&[u8], Option<usize>) -> ControlFlow<()>;
 
 /// An LSM store. All clones share the same data.
 pub trait Base: Clone + Send + Sync + 'static {
@@ -82,11 +92,15 @@ pub trait Base: Clone + Send + Sync + 'static {
     /// An error in `rows`, or a failure of the engine.
     fn ingest(&self, rows: &mut dyn Iterator<Item = Result<Row, StoreError>>) -> Result<(), StoreError>;
 
+    /// Excludes other callers until the result is dropped. A writer whose rows depend on a view holds it from
+    /// before that view until after its ingest.
+    fn lock_for_update(&self) -> MutexGuard<'_, ()>;
+
     /// Approximate size on disk, in bytes.
     fn size_bytes(&self) -> u64;
 
-    /// Verifies the checksums of data that is otherwise read only at startup. Calls `read` with the number of
-    /// bytes after each read; the call can end the check.
+    /// Verifies the checksums of data that is otherwise read only at startup or for history. Calls `read` with
+    /// the number of bytes after each read; the call can end the check.
     ///
     /// # Errors
     /// [`StoreError::Damaged`], or an error of the file system.
@@ -113,6 +127,20 @@ pub trait BaseView: Clone + Send + Sync + 'static {
 
     /// Like [`BaseView::range`], but includes tombstones, so that the reader can limit its work.
     fn range_with_tombstones(&self, from: &[u8], to: Option<&[u8]>) -> RowAndTombstoneIter;
+
+    /// Visits the keys of `from..to` in ascending order, including tombstones. Cheaper than a range of rows.
+    ///
+    /// # Errors
+    /// If the engine fails.
+    fn visit_keys(&self, from: &[u8], to: &[u8], visit: KeyVisitor<'_>) -> Result<(), StoreError> {
+        for row in self.range_with_tombstones(from, Some(to)) {
+            let (key, value) = row?;
+            if visit(&key, value.as_ref().map(Bytes::len)).is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
 
     /// Looks up `keys`, which must be ascending, and calls `found` for each in turn. Cheaper for keys that
     /// are close together.

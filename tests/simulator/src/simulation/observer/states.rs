@@ -11,7 +11,7 @@ use raftkv_core::store::base::{Base, TwinBase, TwinView};
 use raftkv_core::store::history::{Direction, History, HistoryError, KeyRange, Known, Layers, Past};
 use raftkv_core::store::snapshot::Received;
 use raftkv_core::store::{
-    FlushMetadata, Slot, State, Store, StoreError, Stored, Tables, flush_metadata_in, tables_in,
+    FlushMetadata, LazyRecord, Slot, State, Store, StoreError, Stored, Tables, flush_metadata_in, tables_in,
 };
 use raftkv_protocol::{LeaseId, Record, Revision};
 use raftkv_raft::{EntryId, Index};
@@ -432,6 +432,10 @@ impl Layers for Held<'_> {
 
     fn newest_at_or_below(&self, key: &[u8], at: Revision) -> Result<Option<Slot>, StoreError> {
         self.state.newest_up_to(key, at)
+    }
+
+    fn load(&self, key: &[u8], record: LazyRecord) -> Result<Stored, StoreError> {
+        self.state.load(key, record)
     }
 
     fn known_at(
