@@ -35,7 +35,7 @@ pub(crate) struct Statistics {
     pub(crate) peers: Vec<(MemberId, PeerCounts)>,
 }
 
-/// Statistics of the HTTP thread.
+/// Statistics of the HTTP threads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HttpStatistics {
     /// Statistics of TLS; `None`: connections are plain.

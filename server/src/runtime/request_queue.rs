@@ -3,7 +3,7 @@
 //! Waking the node thread takes a system call. Besides, a node that wakes for a single request processes it
 //! as a batch of its own, with a round of heartbeats if it is a read. So a request only wakes a task of the
 //! callers' thread. That task runs after all tasks that the last poll of the sockets made ready, and wakes
-//! the node thread once for all of them.
+//! the node thread once for all of them. In a pool of threads, it waits for the tasks of the thread that has woken it.
 
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
