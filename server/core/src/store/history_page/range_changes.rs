@@ -16,8 +16,11 @@ use crate::store::history::{HistoryError, KeyRange};
 use crate::store::lookup::owned;
 use crate::store::state::State;
 
-/// Lengths of the windows that a page tries, in revisions. Shorter in tests, which have few events.
-const WINDOWS: &[u64] = if cfg!(test) { &[5, 2] } else { &[4096, 512, 64, 8] };
+/// Length of the first window that a page tries, in revisions. Shorter in tests, which have few events.
+const WINDOW_REVISIONS: u64 = if cfg!(test) { 5 } else { 4096 };
+
+/// Maximum number of windows that a page tries, each shorter than the one before.
+const WINDOW_ATTEMPTS: usize = 4;
 
 /// Maximum number of events in a window, also of other keys.
 const WINDOW_EVENTS: usize = if cfg!(test) { 3 } else { 1 << 14 };
@@ -44,10 +47,23 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
         if to == oldest {
             return Ok(None);
         }
-        for length in WINDOWS.iter().filter(|_| first.is_empty()) {
-            let after = Revision(to.0.saturating_sub(*length)).max(oldest);
-            let Some(written) = self.window(range, after)? else {
-                continue;
+        let mut length = match first.is_empty() {
+            true => WINDOW_REVISIONS.min(to.0 - oldest.0),
+            false => 0,
+        };
+        for _ in 0..WINDOW_ATTEMPTS {
+            if length == 0 {
+                break;
+            }
+            let after = Revision(to.0 - length);
+            let written = match self.window(range, after)? {
+                Ok(written) => written,
+                Err(full_at) => {
+                    // The next window assumes a similar density, and leaves out the revision that filled this one.
+                    let fitting = full_at.0 - after.0 - 1;
+                    length = (fitting * 3 / 4).max(length.div_ceil(16)).min(to.0 - full_at.0);
+                    continue;
+                }
             };
             for (Reverse(revision), key) in written {
                 if !self.add_change_at(&key, revision)? {
@@ -71,8 +87,8 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
         Ok(keys.next()?.map(|key| (key, to)).or_else(|| rest(before)))
     }
 
-    /// The changes of a range after a revision; `None` if there are too many events to read them all.
-    fn window(&self, range: &KeyRange, after: Revision) -> Result<Option<Written>, HistoryError> {
+    /// The changes of a range after a revision. The inner error is the revision at which the window is full.
+    fn window(&self, range: &KeyRange, after: Revision) -> Result<Result<Written, Revision>, HistoryError> {
         let view = self.past.view();
         let events = view.events(Revision(after.0 + 1), self.interval.1, KeyRange::all())?;
         let (mut written, mut bytes) = (Written::new(), 0);
@@ -80,13 +96,13 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
             let event = event?;
             bytes += event.key.len() + event.slot.encoded_len();
             if count > WINDOW_EVENTS || bytes > WINDOW_BYTES {
-                return Ok(None);
+                return Ok(Err(event.revision));
             }
             if range.contains(&event.key) {
                 written.insert((Reverse(event.revision), Bytes::copy_from_slice(&event.key)));
             }
         }
-        Ok(Some(written))
+        Ok(Ok(written))
     }
 
     /// Adds the change of a key at this revision, if there is one. Returns false if it does not fit.
