@@ -1,6 +1,7 @@
 //! History: the changes of a key, the differences between two revisions, and undo.
 
 mod plan;
+mod replay;
 mod undo;
 
 use std::time::Duration;

@@ -454,7 +454,7 @@ fn grows(command: &Command<'_>) -> bool {
         | Command::OpenSessionAs { .. } => true,
         Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => txn.has_puts(),
         Command::Auth(change) => change.grows(),
-        Command::Replay(step) => matches!(step, Replay::Changes { .. }),
+        Command::Replay(step) => matches!(step, Replay::Changes { .. } | Replay::Part { .. }),
         Command::Once { command, .. } => decode_command(command).is_ok_and(|command| grows(&command)),
         Command::Delete { .. }
         | Command::Tick

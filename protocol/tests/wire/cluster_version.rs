@@ -88,6 +88,16 @@ fn compactions_replays_and_changes_of_users_keep_their_bytes() {
             record: Some(record),
         }],
     };
+    let revision = Revision(9);
+    let part = Replay::Part {
+        revision,
+        number: 3,
+        changes: vec![ReplayedChange {
+            key: b"k",
+            revision,
+            record: None,
+        }],
+    };
     for (command, bytes) in [
         (
             Command::Compact {
@@ -105,6 +115,13 @@ fn compactions_replays_and_changes_of_users_keep_their_bytes() {
             &[20, 2, 1, 7, 5],
         ),
         (Command::Replay(Replay::Release(Hold::Replay)), &[20, 3, 0]),
+        (Command::Replay(part), &[20, 4, 9, 3, 1, 1, b'k', 9, 0]),
+        (
+            Command::Replay(Replay::Parts { revision, count: 4 }),
+            &[20, 5, 9, 4],
+        ),
+        (Command::Replay(Replay::Note(b"n")), &[20, 6, 1, b'n']),
+        (Command::Replay(Replay::ReadNote), &[20, 7]),
     ] {
         let checked = CheckedCommand::new(&command, &Limits::default()).unwrap();
         assert_eq!(

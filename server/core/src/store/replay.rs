@@ -1,9 +1,11 @@
 //! Replay of another store's history, and the hold during which clients cannot write.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, Branch, Command, ErrorCode, Failure, Hold, LeaseId, MAX_TTL_MS, Replay, ReplayedChange, Revision,
-    TxnResult,
+    Answer, Branch, Command, ErrorCode, Failure, Hold, KeyValue, LeaseId, MAX_TTL_MS, OpResult, Record,
+    Replay, ReplayedChange, Revision, TxnResult,
 };
 
 use super::base::Row;
@@ -15,14 +17,83 @@ use super::record::Lineage;
 use super::rows;
 use super::tables::{ChangedRows, Table};
 
-/// Approximate memory of the changed row, in bytes.
+/// Approximate memory of a changed row besides its value, in bytes.
 const CHANGED_BYTES: u64 = 64;
 
-/// The table. It has one row during a hold.
+const HOLD_ROW: &[u8] = &[rows::HOLD];
+const NOTE_ROW: &[u8] = &[rows::HOLD, 0];
+/// The number of the part follows, as u32 in big-endian.
+const PART_ROWS: &[u8] = &[rows::HOLD, 1];
+
+/// The table. It has rows only during a hold.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HoldTable {
     hold: Option<Hold>,
-    is_changed: bool,
+    note: Bytes,
+    /// The stored parts of the next revision, each with its encoded changes.
+    parts: Vec<Bytes>,
+    changed: BTreeMap<Bytes, Option<Bytes>>,
+}
+
+impl HoldTable {
+    fn set_hold(&mut self, hold: Option<Hold>) {
+        self.hold = hold;
+        self.changed.insert(HOLD_ROW.into(), hold.as_ref().map(encoded));
+        self.set_note(Bytes::new());
+        self.take_parts();
+    }
+
+    fn set_note(&mut self, note: Bytes) {
+        if note != self.note {
+            self.changed
+                .insert(NOTE_ROW.into(), (!note.is_empty()).then(|| note.clone()));
+            self.note = note;
+        }
+    }
+
+    /// Adds the next part, or replaces an earlier one.
+    fn set_part(&mut self, number: usize, part: Bytes, most_bytes: u64) -> Result<(), Failure> {
+        let Some(earlier) = self.parts.get(..number) else {
+            return Err(missing_parts());
+        };
+        if (earlier.iter().map(Bytes::len).sum::<usize>() + part.len()) as u64 > most_bytes {
+            let message = format!("the changes of one revision can have at most {most_bytes} bytes");
+            return Err(Failure::new(ErrorCode::TooLarge, message));
+        }
+        self.changed.insert(part_row(number), Some(part.clone()));
+        match self.parts.get_mut(number) {
+            Some(stored) => *stored = part,
+            None => self.parts.push(part),
+        }
+        Ok(())
+    }
+
+    fn take_parts(&mut self) -> Vec<Bytes> {
+        self.changed
+            .extend((0..self.parts.len()).map(|number| (part_row(number), None)));
+        std::mem::take(&mut self.parts)
+    }
+}
+
+fn part_row(number: usize) -> Bytes {
+    [PART_ROWS, &(number as u32).to_be_bytes()].concat().into()
+}
+
+fn encoded(data: &impl serde::Serialize) -> Bytes {
+    postcard::to_allocvec(data)
+        .expect("plain data always encodes")
+        .into()
+}
+
+fn changes_in(part: &[u8]) -> Option<Vec<ReplayedChange<'_>>> {
+    postcard::from_bytes(part).ok()
+}
+
+fn missing_parts() -> Failure {
+    Failure::new(
+        ErrorCode::BadRequest,
+        "earlier parts of this revision are missing",
+    )
 }
 
 impl Table for HoldTable {
@@ -30,26 +101,29 @@ impl Table for HoldTable {
         &[rows::HOLD]
     }
 
-    fn restore(&mut self, _: &[u8], value: &[u8]) -> Result<(), &'static str> {
-        self.hold = Some(postcard::from_bytes(value).map_err(|_| "the reason of the hold is unknown")?);
+    fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
+        match key {
+            HOLD_ROW => {
+                self.hold =
+                    Some(postcard::from_bytes(value).map_err(|_| "the reason of the hold is unknown")?);
+            }
+            NOTE_ROW => self.note = Bytes::copy_from_slice(value),
+            _ if part_row(self.parts.len()) == key && changes_in(value).is_some() => {
+                self.parts.push(Bytes::copy_from_slice(value));
+            }
+            _ => return Err("a part of a replayed revision is invalid"),
+        }
         Ok(())
     }
 
     fn changed_bytes(&self) -> u64 {
-        u64::from(self.is_changed) * CHANGED_BYTES
+        let values = self.changed.values().flatten().map(|value| value.len() as u64);
+        self.changed.len() as u64 * CHANGED_BYTES + values.sum::<u64>()
     }
 
     fn take_changed(&mut self) -> Box<dyn ChangedRows> {
-        let encode = |hold| {
-            postcard::to_allocvec(&hold)
-                .expect("plain data always encodes")
-                .into()
-        };
-        let row = std::mem::take(&mut self.is_changed).then(|| Row {
-            key: Bytes::from_static(&[rows::HOLD]),
-            value: self.hold.map(encode),
-        });
-        Box::new(Vec::from_iter(row))
+        let changed = std::mem::take(&mut self.changed).into_iter();
+        Box::new(Vec::from_iter(changed.map(|(key, value)| Row { key, value })))
     }
 }
 
@@ -79,7 +153,9 @@ impl Store {
                 | Command::CloseSession { .. },
             )
             | (Some(Hold::Replay), Command::Auth(_) | Command::Compact { .. }) => return Ok(()),
-            (Some(Hold::Replay), _) => "this cluster accepts writes when it has replayed the history of etcd",
+            (Some(Hold::Replay), _) => {
+                "this cluster follows etcd, and accepts writes after `kvctl migrate --finish` or `--abandon`"
+            }
             (Some(_), _) => "this cluster accepts writes when a majority of its members has the data of etcd",
         };
         Err(Failure::new(ErrorCode::NotServing, message))
@@ -88,6 +164,7 @@ impl Store {
     /// Executes a step of a replay.
     pub(super) fn replay(&mut self, step: &Replay<'_>) -> Outcome {
         let refused = |message: &str| Err(Failure::new(ErrorCode::BadRequest, message));
+        let (next, mut results) = (Revision(self.revision.0 + 1), Vec::new());
         match (step, self.hold()) {
             (Replay::Hold(wanted), Some(hold)) if *wanted == hold => {}
             (Replay::Hold(_), Some(_)) => return refused("this cluster is on hold for another reason"),
@@ -103,7 +180,37 @@ impl Store {
                 let current = Some(self.revision);
                 return Ok(Answer::ConditionFailed { current });
             }
+            (Replay::Part { revision, .. } | Replay::Parts { revision, .. }, Some(Hold::Replay))
+                if *revision != next =>
+            {
+                let current = Some(self.revision);
+                return Ok(Answer::ConditionFailed { current });
+            }
+            (Replay::Part { number, changes, .. }, Some(Hold::Replay)) => {
+                let (part, most_bytes) = (encoded(changes), self.rules.max_swept_bytes);
+                self.tables
+                    .hold
+                    .set_part(*number as usize, part.clone(), most_bytes)?;
+                self.effects.add(kind::HOLD, (*number).into());
+                self.effects.add_bytes(&part);
+            }
+            (Replay::Parts { count, .. }, Some(Hold::Replay)) => {
+                if self.tables.hold.parts.len() < *count as usize {
+                    return Err(missing_parts());
+                }
+                let mut parts = self.tables.hold.take_parts();
+                parts.truncate(*count as usize);
+                self.revision = next;
+                self.sweep.replay(parts);
+            }
+            (Replay::Note(note), Some(Hold::Replay)) => {
+                self.tables.hold.set_note(Bytes::copy_from_slice(note));
+                self.effects.add_bytes(note);
+            }
+            (Replay::ReadNote, Some(Hold::Replay)) => results.push(self.read_note()),
+            (Replay::ReadNote, _) => {}
             (Replay::Changes { through, changes, .. }, Some(Hold::Replay)) => {
+                self.tables.hold.take_parts();
                 for change in changes {
                     self.replay_change(change);
                 }
@@ -121,16 +228,35 @@ impl Store {
         Ok(Answer::Txn(TxnResult {
             revision: self.revision,
             branch: Branch::Then,
-            results: Vec::new(),
+            results,
         }))
+    }
+
+    fn read_note(&self) -> OpResult {
+        let record = Record {
+            value: self.tables.hold.note.clone(),
+            create_revision: self.revision,
+            mod_revision: self.revision,
+            version: 1,
+            lease: None,
+        };
+        let key = Bytes::from_static(b"note");
+        OpResult::Got {
+            kvs: vec![KeyValue { key, record }],
+            count: 1,
+        }
+    }
+
+    /// Applies a stored part at the current revision.
+    pub(super) fn replay_part(&mut self, part: &[u8]) {
+        for change in changes_in(part).expect("a part was encoded or checked here") {
+            self.replay_change(&change);
+        }
     }
 
     /// Begins or ends a hold. All leases get new deadlines, which [`Store::set_lease`] puts off during a hold.
     fn set_hold(&mut self, hold: Option<Hold>) {
-        self.tables.hold = HoldTable {
-            hold,
-            is_changed: true,
-        };
+        self.tables.hold.set_hold(hold);
         self.effects
             .add(kind::HOLD, hold.map_or(0, |hold| hold as u64 + 1));
         let leases: Vec<_> = self.tables.leases.after(LeaseId(0)).collect();

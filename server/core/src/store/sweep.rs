@@ -44,6 +44,8 @@ enum Part {
     Range { range: KeyRange, left: u64 },
     /// The keys of an ended lease are deleted.
     Keys(btree_set::IntoIter<Key>),
+    /// A stored part of a replayed revision is applied, as one step.
+    Replayed(Bytes),
     /// A change that follows a large delete in its transaction.
     Later(Later),
 }
@@ -71,6 +73,11 @@ impl Sweep {
     pub(super) fn delete_range(&mut self, range: KeyRange, count: u64) {
         mark("range deleted in steps");
         self.rest.push_back(Part::Range { range, left: count });
+    }
+
+    /// Adds the stored parts of a replayed revision.
+    pub(super) fn replay(&mut self, parts: Vec<Bytes>) {
+        self.rest.extend(parts.into_iter().map(Part::Replayed));
     }
 
     pub(super) fn postpone(&mut self, change: Later) {
@@ -148,7 +155,7 @@ impl Store {
                 most_keys: keys_per_step(*left),
                 memory: self.pin_within_entry(),
             }),
-            Part::Keys(_) => ScanWanted::Pause,
+            Part::Keys(_) | Part::Replayed(_) => ScanWanted::Pause,
             Part::Later(_) => unreachable!("a step ends before a large delete"),
         })
     }
@@ -166,6 +173,10 @@ impl Store {
                     self.remove(kind::DELETED, key.as_bytes(), revision);
                 }
                 (keys.len() > 0).then_some(Part::Keys(keys))
+            }
+            (Some(Part::Replayed(part)), ScanFound::Pause) => {
+                self.replay_part(&part);
+                None
             }
             _ => unreachable!("a step follows its own lookup"),
         };

@@ -20,7 +20,7 @@
 //! 8 0                      the last compaction and import (`compactions.rs`)
 //! 8 1                      the summary of changes, which differs between members (`trimmed.rs`)
 //! 9 kind name              a user, role or token, or the settings of authentication (`auth.rs`)
-//! 10                       the reason why clients cannot write (`replay.rs`)
+//! 10                       the reason why clients cannot write, and the state of a replay (`replay.rs`)
 //! 253 kind ...             the next number of a large value, and the replaced ones (`values/`)
 //! 254 number (BE)          a large value; the real store keeps these rows in value files
 //! 255                      reserved for the real store

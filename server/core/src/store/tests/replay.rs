@@ -163,3 +163,116 @@ fn a_store_that_was_written_replays_nothing() {
         );
     }
 }
+
+/// The revision, key and kind of all events after revision 1.
+fn events(applier: &mut Applier) -> Vec<(u64, Vec<u8>, bool)> {
+    let last = applier.store.revision();
+    let view = applier.history().view();
+    let events = view.events(Revision(1), last, KeyRange::all()).unwrap();
+    let events = events.map(|event| event.unwrap());
+    Vec::from_iter(events.map(|event| (event.revision.0, event.key.to_vec(), event.slot.live().is_some())))
+}
+
+#[test]
+fn steps_of_any_size_apply_the_same_history_also_across_restarts() {
+    let keys = ["a", "b", "c", "d", "e", "f", "g"];
+    for seed in 0..20 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (mut all, mut lineages) = (Vec::new(), [None; 7]);
+        for revision in 2..12 {
+            let first = random.usize(..keys.len());
+            for place in (first..=random.usize(first..keys.len())).rev() {
+                lineages[place] = match lineages[place] {
+                    None => Some((revision, 1)),
+                    Some((created, version)) => random.bool().then_some((created, version + 1)),
+                };
+                let (created, version) = lineages[place].unwrap_or_default();
+                all.push(change(keys[place], [revision, created, version, random.u64(..3)]));
+            }
+        }
+        let (mut applier, step_bytes) = (replaying(), random.usize(1..400));
+        for next in Replay::steps((Revision(1), Revision(11)), &all, step_bytes) {
+            if let Replay::Changes { changes, .. } | Replay::Part { changes, .. } = &next {
+                assert!(changes.len() <= (step_bytes / 64).max(1), "seed {seed}: {next:?}");
+            }
+            let (is_part, before) = (matches!(next, Replay::Part { .. }), events(&mut applier));
+            assert!(
+                matches!(step(&mut applier, 0, next), Answer::Txn(_)),
+                "seed {seed}"
+            );
+            assert_eq!(events(&mut applier) == before, is_part, "seed {seed}");
+            if random.u8(..4) == 0 {
+                flush_and_restart(&mut applier);
+            }
+        }
+        let expected = all
+            .iter()
+            .map(|change| (change.revision.0, change.key.to_vec(), change.record.is_some()));
+        assert_eq!(events(&mut applier), Vec::from_iter(expected), "seed {seed}");
+        for (key, lineage) in keys.iter().zip(lineages) {
+            let record = applier.get(key.as_bytes());
+            assert_eq!(
+                record.map(|record| (record.create_revision.0, record.version)),
+                lineage
+            );
+        }
+    }
+}
+
+#[test]
+fn parts_need_their_revision_and_their_predecessors_and_can_be_repeated() {
+    let part = |number, key, revision| Replay::Part {
+        revision: Revision(revision),
+        number,
+        changes: vec![change(key, [revision, revision, 1, 0])],
+    };
+    let parts = |revision, count| Replay::Parts {
+        revision: Revision(revision),
+        count,
+    };
+    let mut applier = replaying();
+    let current = Some(Revision(1));
+    assert_eq!(
+        step(&mut applier, 0, part(0, "a", 3)),
+        Answer::ConditionFailed { current }
+    );
+    assert_eq!(
+        refusal(&mut applier, &Command::Replay(part(1, "a", 2))),
+        ErrorCode::BadRequest
+    );
+    for (number, key) in [(0, "replaced"), (1, "b"), (2, "unused"), (0, "a")] {
+        step(&mut applier, 0, part(number, key, 2));
+    }
+    flush_and_restart(&mut applier);
+    assert_eq!(
+        refusal(&mut applier, &Command::Replay(parts(2, 4))),
+        ErrorCode::BadRequest
+    );
+    step(&mut applier, 0, parts(2, 2));
+    step(&mut applier, 0, part(0, "outdated", 3));
+    step(&mut applier, 0, changes(2, 3, &[change("c", [3, 3, 1, 0])]));
+    flush_and_restart(&mut applier);
+    assert_eq!(
+        refusal(&mut applier, &Command::Replay(parts(4, 1))),
+        ErrorCode::BadRequest
+    );
+    assert_eq!(applier.keys(), [b"a", b"b", b"c"]);
+}
+
+#[test]
+fn a_note_lasts_as_long_as_its_hold() {
+    let read = |applier: &mut Applier| {
+        flush_and_restart(applier);
+        let Answer::Txn(result) = step(applier, 0, Replay::ReadNote) else {
+            panic!("the answer is that of a transaction");
+        };
+        result.read(0).first().map(|kv| kv.record.value.to_vec())
+    };
+    let mut applier = replaying();
+    step(&mut applier, 0, Replay::Note(b"so far"));
+    assert_eq!(read(&mut applier), Some(b"so far".to_vec()));
+    step(&mut applier, 0, Replay::Release(Hold::Replay));
+    assert_eq!(read(&mut applier), None);
+    step(&mut applier, 0, Replay::Hold(Hold::Replay));
+    assert_eq!(read(&mut applier), Some(Vec::new()));
+}
