@@ -312,9 +312,59 @@ members_meet_without_tls_while_their_clients_need_certificates() {
     for node in "${nodes[@]}"; do eventually prints 'a 1' ctl "$node" get a; done
 }
 
+# Starts NODE with etcd 3.4, and gives it history, leases and users.
+fill_older() {
+    etcd_bin=$older_bin start_node "$1"
+    eventually answers "$1"
+    write_history "$1"
+    quietly ctl "$1" put last the-end
+    add_users "$1"
+}
+
+the_snapshot_and_the_directory_of_etcd_3_4_open() {
+    local node
+    for node in "${!pid[@]}"; do stop "$node"; done
+    place older etcd
+    fill_older older
+    local user=root:secret
+    state older >"$work/state"
+    users older >"$work/users"
+    prints '*saved*' ctl older snapshot save "$work/older.db"
+    stop older TERM
+    swap older
+    place copy raftkv
+    prints '*at revision 13*' "$RAFTKV_BIN_DIR/server" restore "$work/older.db" --id copy --data-dir "$work/copy"
+    start_node copy
+    for node in older copy; do
+        eventually answers "$node"
+        state "$node" | same state
+        users_keep_their_rights "$node"
+        stop "$node"
+    done
+}
+
+directories_that_etcd_3_4_has_restored_form_one_cluster() {
+    local node user=root:secret
+    for node in left right; do place "$node" etcd && members[$node]='left right'; done
+    for node in left right; do
+        prints '*' "$older_bin/etcdctl" snapshot restore "$work/older.db" --data-dir "$work/$node" --name "$node" \
+            --initial-cluster "left=http://${peer_address[left]},right=http://${peer_address[right]}" \
+            --initial-advertise-peer-urls "http://${peer_address[$node]}"
+    done
+    swap left right
+    for node in left right; do
+        eventually answers "$node"
+        state "$node" | same state
+    done
+    eventually prints '*, started, *false *, started, *false' ctl left member list
+}
+
+older_bin=${OLDER_BIN_DIR:-$cache/etcd-3.4/usr/bin}
+[ -n "${OLDER_BIN_DIR:-}" ] || cached etcd-3.4 from_debian etcd-server etcd-client
 check a_snapshot_of_etcd_is_restored_with_history_leases_and_users a_damaged_snapshot_is_refused_and_leaves_nothing \
     etcd_serves_a_snapshot_of_raftkv a_key_with_a_time_to_live_gets_a_lease \
     a_directory_that_etcdutl_has_restored_opens_with_its_bump the_log_supplies_what_the_database_lacks \
     raftkv_does_not_start_while_or_after_etcd_runs entries_of_users_are_applied_only_if_their_effect_is_certain \
     three_members_continue_from_the_newest the_cluster_outlasts_the_loss_of_each_member \
-    members_meet_without_tls_while_their_clients_need_certificates
+    members_meet_without_tls_while_their_clients_need_certificates the_snapshot_and_the_directory_of_etcd_3_4_open \
+    directories_that_etcd_3_4_has_restored_form_one_cluster

@@ -151,6 +151,11 @@ impl<R: Read + Seek> Changes<'_, R> {
         let (mut changes, mut bytes) = (Vec::new(), 0);
         while let Some(kv) = self.next_row()? {
             let revision = Revision(kv.mod_revision.cast_unsigned());
+            // Older versions of etcd leave no row of a delete at the compaction. That revision can still be read.
+            if self.through < self.compacted && self.compacted < revision {
+                (self.through, self.ahead) = (self.compacted, Some(kv));
+                break;
+            }
             if bytes >= BATCH_BYTES && revision > self.through {
                 self.ahead = Some(kv);
                 break;

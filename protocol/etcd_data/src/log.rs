@@ -18,7 +18,7 @@ use raftkv_etcd::messages::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::damaged;
+use crate::{Member, damaged};
 
 /// Maximum size of one record, and of all entries that the database lacks.
 const MAX_BYTES: usize = 128 << 20;
@@ -54,6 +54,9 @@ pub struct Log {
     /// The entries that the database lacks, without those that change nothing. `None`: the log lacks some of
     /// them too, or they are too many.
     pub unapplied: Option<Vec<LogEntry>>,
+    /// The members with which the log begins. Empty if it has a later change of members, or lacks its beginning.
+    /// After `snapshot restore`, etcd 3.4 adds a member to its database only when that member starts.
+    pub founders: Vec<Member>,
 }
 
 /// An entry of the log.
@@ -88,6 +91,11 @@ pub enum Operation {
     RevokeLease(Lease),
     /// The addition of the member with this id.
     AddMember(u64),
+    /// Authentication is enabled or disabled.
+    SwitchAuth {
+        /// The state afterwards.
+        is_enabled: bool,
+    },
     /// A change of something else, such as users, alarms or members.
     Other,
 }
@@ -131,6 +139,9 @@ struct MemberChange {
     kind: i32,
     #[prost(uint64, tag = 3)]
     member: u64,
+    /// The added member, as JSON.
+    #[prost(bytes = "bytes", tag = 4)]
+    context: Bytes,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -286,6 +297,9 @@ impl Scan {
                     term: entry.term,
                     index: entry.index,
                 };
+                if entry.kind != 0 {
+                    self.note_member_change(&entry);
+                }
                 // A new leader overwrites entries that were not committed.
                 while let Some(replaced) = self.tail.pop_if(|last| last.index >= entry.index) {
                     self.tail_bytes -= replaced.data.len() + size_of::<Entry>();
@@ -298,6 +312,19 @@ impl Scan {
             _ => {}
         }
         Ok(())
+    }
+
+    /// A new cluster begins with one entry of term 1 for each member.
+    fn note_member_change(&mut self, entry: &Entry) {
+        let founders = &mut self.log.founders;
+        let is_founding = (entry.kind, entry.term, entry.index) == (1, 1, founders.len() as u64 + 1);
+        let addition = MemberChange::decode(entry.data.clone())
+            .ok()
+            .filter(|change| is_founding && change.kind == 0);
+        match addition.and_then(|addition| serde_json::from_slice(&addition.context).ok()) {
+            Some(member) => founders.push(member),
+            None => founders.clear(),
+        }
     }
 
     fn finish(mut self) -> io::Result<Log> {
@@ -330,7 +357,7 @@ fn decode_entry(entry: &Entry) -> Result<Option<LogEntry>, prost::DecodeError> {
     let mut rest = entry.data.clone();
     if entry.kind != 0 {
         operation = Some(match MemberChange::decode(std::mem::take(&mut rest)) {
-            Ok(MemberChange { kind: 0, member }) if entry.kind == 1 => Operation::AddMember(member),
+            Ok(MemberChange { kind: 0, member, .. }) if entry.kind == 1 => Operation::AddMember(member),
             _ => Operation::Other,
         });
     }
@@ -354,6 +381,9 @@ fn decode_entry(entry: &Entry) -> Result<Option<LogEntry>, prost::DecodeError> {
                 sender = Sender::decode_length_delimited(field)?;
                 continue;
             }
+            1000 | 1011 => Operation::SwitchAuth {
+                is_enabled: tag == 1000,
+            },
             // An id, reads, logins, remaining times of leases, and versions and names of members.
             1 | 3 | 11 | 1012 | 1013 | 1102 | 1106 | 1107 | 1202 | 1300..=1302 => continue,
             _ => Operation::Other,

@@ -285,6 +285,25 @@ fn the_log_has_the_entries_that_the_database_lacks() {
 }
 
 #[test]
+fn the_first_entries_name_the_members_until_these_change() {
+    let add = |file: LogFile, term, id| {
+        let member = format!(r#"{{"id":{id},"peerURLs":["http://host:{id}"]}}"#);
+        file.record(
+            2,
+            &fields(&[1, term, id], &fields(&[0, 0, id], member.as_bytes())),
+        )
+    };
+    let founders = |file: &LogFile| {
+        let log = Log::read_files(vec![&file.bytes[..]], 2).unwrap();
+        Vec::from_iter(log.founders.iter().map(|member| member.id))
+    };
+    let founded = add(add(LogFile::new(), 1, 1), 1, 2);
+    assert_eq!(founders(&founded), [1, 2]);
+    assert_eq!(founders(&add(founded, 2, 3)), [0; 0]);
+    assert_eq!(founders(&add(LogFile::new(), 1, 2)), [0; 0]);
+}
+
+#[test]
 fn a_cut_write_ends_the_log_but_a_changed_byte_is_damage() {
     let mut file = LogFile::new().put(1, 1, "a").put(1, 2, "b");
     let length = file.bytes.len();

@@ -31,8 +31,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 const LEASES_AT_ONCE: usize = 10_000;
 
 /// The cure when the database lacks entries of the log.
-pub(super) const APPLY_THE_LOG: &str = "start etcd on all members again, stop its clients, stop etcd with SIGTERM, and remove the \
-     subdirectory `raftkv` of each data directory";
+pub(super) const APPLY_THE_LOG: &str = "start etcd on all members again, stop its clients, put any key, stop etcd with SIGTERM, and \
+     remove the subdirectory `raftkv` of each data directory";
 
 /// An open database of etcd whose changes were checked.
 pub(in crate::commands) struct Source<'a> {
@@ -158,8 +158,13 @@ impl<'a> Source<'a> {
                 let problem = format!("it lacks entry {index} of etcd's log, and {why}: {APPLY_THE_LOG}");
                 unusable(path)(io::Error::other(problem))
             };
-            if matches!(entry.operation, Operation::AddMember(id) if members.iter().any(|member| member.id == id))
-            {
+            // etcd 3.4 stores the effect of these entries without their index.
+            let is_applied = match entry.operation {
+                Operation::AddMember(id) => members.iter().any(|member| member.id == id),
+                Operation::SwitchAuth { is_enabled } => is_enabled == auth_revision.is_some(),
+                _ => false,
+            };
+            if is_applied {
                 continue;
             }
             let command = command_of(&entry.operation).filter(|_| !has_alarm);

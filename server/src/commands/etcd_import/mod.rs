@@ -77,7 +77,7 @@ impl EtcdFiles {
             return Ok(None);
         }
         let mut source = Source::open(&self.database, file)?;
-        let members = self.members(&mut source, own)?;
+        let members = self.members(&mut source, log.founders, own)?;
         // From here on other members rely on the report, so this node must notice if etcd runs again.
         FOUND.replace(&RealDisk::open(&config.data_dir)?, &Fields::of(own), "")?;
         let outcome = match members.len() {
@@ -139,12 +139,20 @@ impl EtcdFiles {
         }
     }
 
-    fn members(&self, source: &mut Source<'_>, own: Report) -> Result<Vec<EtcdMember>, ServerError> {
-        let members = source.database.members().map_err(unusable(&self.database))?;
+    fn members(
+        &self,
+        source: &mut Source<'_>,
+        founders: Vec<EtcdMember>,
+        own: Report,
+    ) -> Result<Vec<EtcdMember>, ServerError> {
+        let members = match founders.is_empty() {
+            true => source.database.members().map_err(unusable(&self.database))?,
+            false => founders,
+        };
         if !members.iter().any(|member| member.id == own.member) {
             return Err(self.refusal(
-                "its member list lacks this member: it was removed, has never caught up, or was restored by \
-                 etcd 3.4. Move the directory away, or pass its file snap/db to `server restore`"
+                "its member list lacks this member: it was removed, or has never caught up. Move the \
+                 directory away, or pass its file snap/db to `server restore`"
                     .to_owned(),
             ));
         }
