@@ -55,11 +55,13 @@ the_control_plane_runs_on_etcd() {
 it_moves_to_three_nodes() {
     local migrate before began
     start_cluster raftkv
-    migrate=("$RAFTKV_BIN_DIR/kvctl" --endpoints "${peer_address[node1]}" --timeout 60s migrate --from-etcd "${address[old1]}")
+    migrate=("$RAFTKV_BIN_DIR/kvctl" --endpoints "${peer_address[node1]}" --timeout 60s migrate --from-etcd "${address[old1]}"
+        --keep-revisions)
     start_writer copy
     start migrate "${migrate[@]}"
     eventually grep following "$work/migrate.log"
     stop_writer copy
+    state >"$work/state"
     before=$(resource_version)
     began=$SECONDS
     stop apiserver
@@ -68,7 +70,8 @@ it_moves_to_three_nodes() {
     stop old1
     start_apiserver
     echo "        outage of $((SECONDS - began)) s; resource version $before, then $(resource_version)"
-    [ "$(resource_version)" -gt "$before" ] || fail "the resource version has fallen"
+    [ "$(resource_version)" -ge "$before" ] || fail "the resource version has fallen"
+    state | diff "$work/state" - || fail "objects or resource versions have changed"
 }
 
 the_running_clients_see_new_changes() {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests `kvctl migrate` from etcd under writes. etcdctl compares the data independently.
+# Tests a `kvctl migrate` that gives new revisions, from etcd under writes. etcdctl compares the data independently.
 source "$(dirname "$0")/lib/common.sh"
 
 ctl() { "$etcd_bin/etcdctl" --dial-timeout 30s --command-timeout 30s --endpoints "$@"; }
@@ -135,7 +135,7 @@ need_certificates
 start_cluster etcd 1 old
 start_cluster etcd 1 secured https
 start_cluster raftkv
-kvctl=("$RAFTKV_BIN_DIR/kvctl" --endpoints "${peer_address[node1]}" migrate)
+kvctl=("$RAFTKV_BIN_DIR/kvctl" --endpoints "${peer_address[node1]}" migrate --new-revisions)
 check copies_and_follows_under_writes resumes_after_a_kill_without_a_second_copy survives_a_restart_of_etcd \
     needs_a_new_copy_after_a_compaction verification_finds_a_foreign_write \
     finishes_with_the_last_changes_and_the_leases reads_with_tls_and_a_password names_all_large_keys_before_the_copy

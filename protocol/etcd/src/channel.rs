@@ -75,6 +75,14 @@ impl Channel {
         self.begin(path, framed(first), false).await
     }
 
+    /// Begins a call with one request and many responses.
+    ///
+    /// # Errors
+    /// As for [`Channel::call`].
+    pub async fn download(&self, path: &str, request: &impl Message) -> Result<Streaming, Status> {
+        self.begin(path, framed(request), true).await
+    }
+
     /// Reports whether the connection can still begin calls.
     pub async fn is_open(&self) -> bool {
         self.sender.clone().ready().await.is_ok()

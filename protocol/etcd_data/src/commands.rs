@@ -38,18 +38,25 @@ impl ChangeBatch {
         self.through
     }
 
+    /// The changes, in order.
+    pub fn changes(&self) -> impl Iterator<Item = ReplayedChange<'_>> {
+        self.changes.iter().map(replayed)
+    }
+
     /// The command that applies the batch.
     #[must_use]
     pub fn replay(&self) -> Replay<'_> {
         Replay::Changes {
             after: self.after,
             through: self.through,
-            changes: self.changes.iter().map(replayed).collect(),
+            changes: self.changes().collect(),
         }
     }
 }
 
-fn replayed(kv: &KeyValue) -> ReplayedChange<'_> {
+/// The change that has left this record in etcd. Version 0 stands for a delete.
+#[must_use]
+pub fn replayed(kv: &KeyValue) -> ReplayedChange<'_> {
     ReplayedChange {
         key: &kv.key,
         revision: Revision(kv.mod_revision.cast_unsigned()),

@@ -23,7 +23,7 @@ mod tests;
 use std::io;
 
 pub use bolt::is_database;
-pub use commands::{ChangeBatch, Changes, Summary};
+pub use commands::{ChangeBatch, Changes, Summary, replayed};
 pub use database::{Database, Member};
 pub use log::{Log, LogEntry, LogPosition, Operation};
 pub use snapshot::{SnapshotContent, SnapshotRecords};

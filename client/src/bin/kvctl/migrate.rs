@@ -1,15 +1,21 @@
-//! `kvctl migrate`: copy, follow, verify.
+//! `kvctl migrate`: copy, follow, verify. A run can end at any moment, and the next one continues.
 //!
-//! The revision of etcd that was reached is stored with each batch of keys, so a run can end at any moment.
-//! Keys get their leases only at the end. Until then etcd decides when they expire.
-//! Revisions are not copied. They continue far above those of etcd, which count as compacted.
+//! A whole store is replayed under its own revisions (`replay.rs`) while the cluster is on hold (`held.rs`).
+//!
+//! A prefix, or a store that cannot be replayed, is copied with new revisions (`destination.rs`, `finish.rs`).
+//! They continue far above those of etcd, which count as compacted. The revision of etcd that was reached is stored
+//! with each batch of keys. Keys get their leases only at the end. Until then etcd decides when they expire.
 
 mod comparison;
 mod destination;
 mod finish;
+mod held;
 mod leases;
+mod replay;
 mod sizes;
+mod snapshot;
 mod source;
+mod users;
 
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
@@ -29,6 +35,8 @@ use crate::outcome::{Outcome, Trouble};
 use crate::{output, progress};
 use comparison::Comparison;
 use destination::Destination;
+use held::{Found, Held};
+use replay::Replayer;
 use sizes::Sizes;
 use source::{Source, SourceFlags};
 
@@ -38,11 +46,12 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Copy the keys of a running etcd, and follow its changes
 ///
 /// The command runs until it is interrupted, and the next run continues from there. To switch, stop the
-/// programs that write to etcd, interrupt the command, and run it with --finish. Until then, do not write to
-/// the copied keys here. Then give the programs the new address.
+/// clients of etcd, interrupt the command, and run it with --finish. Then give the clients the new address. The
+/// command needs an administrator and cluster version 2.
 ///
-/// The revision of this cluster rises above that of etcd, and its earlier history ends, for all keys. This
-/// needs an administrator and cluster version 2.
+/// A cluster that was never written takes all keys with their revisions, history and users, and refuses other
+/// writes until --finish or --abandon. Otherwise, and for a prefix, the keys get new revisions above those of
+/// etcd, and the earlier history of this cluster ends for all keys. Do not write to the copied keys then.
 ///
 /// Example: kvctl migrate --from-etcd etcd1:2379,etcd2:2379
 #[derive(Args, Debug)]
@@ -58,7 +67,7 @@ pub(crate) struct Migrate {
         hide_default_value = true
     )]
     prefix: OsString,
-    /// Copy the last changes, compare all keys, create the leases, and end
+    /// Copy the last changes, verify the keys, create the leases, and end
     #[arg(long)]
     finish: bool,
     /// Minimum time for which --finish checks that etcd is not written. Later writes are not noticed
@@ -67,6 +76,15 @@ pub(crate) struct Migrate {
     /// Begin with a new copy that replaces differing keys, and DELETES keys of the prefix that etcd does not have
     #[arg(long)]
     overwrite: bool,
+    /// Fail if the revisions of etcd cannot be kept. Default: warn, and give the keys new ones
+    #[arg(long, conflicts_with_all = ["prefix", "new_revisions"])]
+    keep_revisions: bool,
+    /// Give the keys new revisions in any case, so that this cluster accepts other writes in the meantime
+    #[arg(long)]
+    new_revisions: bool,
+    /// End an unfinished migration that keeps revisions, and accept writes again. The copied keys stay
+    #[arg(long, conflicts_with_all = ["prefix", "finish", "overwrite", "keep_revisions", "new_revisions"])]
+    abandon: bool,
 }
 
 /// Reason why a migration stops. It can be run again.
@@ -100,6 +118,29 @@ pub(crate) enum MigrationError {
     LeaseEnded,
     #[error("this cluster has another lease with the id {0}: revoke it here or in etcd, and run again")]
     OtherLease(LeaseId),
+    #[error("the revisions of etcd cannot be kept: {0}")]
+    NewRevisions(String),
+    #[error(
+        "this cluster follows all keys of etcd with their revisions: continue without --prefix and \
+         --new-revisions, or end that with --abandon"
+    )]
+    Held,
+    #[error("this cluster is not on hold for a migration, so there is nothing to abandon")]
+    NotHeld,
+    #[error(
+        "{count} keys differ from revision {revision} of etcd, the first is \"{}\": compare the members of etcd \
+         with `etcdctl endpoint hashkv`; then begin again with a new cluster, or with --abandon and --overwrite",
+        first.escape_ascii()
+    )]
+    NotIdentical {
+        count: usize,
+        first: Bytes,
+        revision: i64,
+    },
+    #[error("the users or roles of etcd were changed during --finish: run again")]
+    UsersChanged,
+    #[error("the watch of etcd has skipped or repeated changes after revision {0}: run again")]
+    Gap(i64),
 }
 
 impl From<Status> for Trouble {
@@ -114,9 +155,66 @@ impl From<Status> for Trouble {
 
 impl Migrate {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
-        let span = KeySpan::prefix(&output::argument_bytes(&self.prefix));
+        if self.abandon {
+            let Found::Held(held) = Held::find(options).await? else {
+                return Err(MigrationError::NotHeld.into());
+            };
+            return held.abandon().await.map(|()| Outcome::Done);
+        }
         let mut source = Source::connect(&self.source).await?;
         let cluster = source.header().await?.cluster_id;
+        let sizes = Sizes::of_cluster(options).await?;
+        match self.replayer(options, (&mut source, cluster), &sizes).await? {
+            Some(replayer) => replayer.run(self.finish.then_some(self.quiet_for)).await?,
+            None => {
+                self.copy_with_new_revisions(options, (source, cluster), sizes)
+                    .await?
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Begins or continues a migration that keeps revisions. `None`: the keys get new ones.
+    async fn replayer<'a>(
+        &self,
+        options: &Options,
+        (source, cluster): (&'a mut Source, u64),
+        sizes: &'a Sizes,
+    ) -> Result<Option<Replayer<'a>>, Trouble> {
+        let is_wanted = self.prefix.is_empty() && !self.new_revisions;
+        let reason = match Held::find(options).await? {
+            Found::Held(_) if !is_wanted => return Err(MigrationError::Held.into()),
+            _ if !is_wanted => return Ok(None),
+            Found::Held(held) if held.progress.etcd_cluster == cluster => {
+                return Ok(Some(Replayer::resume(source, held, sizes)));
+            }
+            Found::Held(held) if self.overwrite && !self.keep_revisions => {
+                held.abandon().await?;
+                "this cluster has followed another etcd".to_owned()
+            }
+            Found::Held(_) => return Err(MigrationError::OtherSource.into()),
+            Found::Unfit(reason) => reason,
+            Found::Empty(client) => match Replayer::begin((source, cluster), client, sizes).await {
+                Err(Trouble::Migration(MigrationError::NewRevisions(reason))) => reason,
+                outcome => return outcome.map(Some),
+            },
+        };
+        let error = MigrationError::NewRevisions(reason);
+        if self.keep_revisions {
+            return Err(error.into());
+        }
+        eprintln!("kvctl: warning: {error}");
+        eprintln!("kvctl: warning: the keys get new revisions, so watching clients must list them again");
+        Ok(None)
+    }
+
+    async fn copy_with_new_revisions(
+        &self,
+        options: &Options,
+        (source, cluster): (Source, u64),
+        sizes: Sizes,
+    ) -> Result<(), Trouble> {
+        let span = KeySpan::prefix(&output::argument_bytes(&self.prefix));
         let mut destination = Destination::open(options.lasting_client()?, span, cluster).await?;
         let copied = if self.overwrite {
             None
@@ -126,7 +224,7 @@ impl Migrate {
         let mut migration = Migration {
             source,
             destination,
-            sizes: Sizes::of_cluster(options).await?,
+            sizes,
         };
         let revision = match copied {
             Some(revision) => revision,
@@ -141,7 +239,7 @@ impl Migrate {
             );
             migration.follow(revision, i64::MAX, |_, _| {}).await?;
         }
-        Ok(Outcome::Done)
+        Ok(())
     }
 
     /// Warns if etcd has checked its clients.
@@ -179,10 +277,11 @@ impl Migration {
             .check_all(&mut self.source, &self.destination.span, revision)
             .await?;
         self.destination.stay_above(revision);
-        let mut comparison = Comparison::begin(&mut self.source, &self.destination, revision).await?;
+        let copies = (&self.destination.client, &self.destination.span);
+        let mut comparison = Comparison::begin(&mut self.source, copies, revision).await?;
         let (keys, mut written) = (comparison.keys, 0_u64);
         while let Some(pair) = comparison.next().await? {
-            if !pair.is_equal {
+            if !pair.is_equal() {
                 written += 1;
                 self.destination
                     .add(pair.key, pair.original.map(|kv| kv.value))

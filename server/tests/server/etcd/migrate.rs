@@ -1,5 +1,7 @@
 //! `kvctl migrate`, with another raftkv as the source. `tests/etcd` migrates from etcd itself.
 
+mod revisions;
+
 use futures_util::future::join_all;
 use raftkv_etcd::COMPACTED;
 use raftkv_etcd::messages::*;
@@ -9,7 +11,12 @@ use raftkv_tls::token::TokenHash;
 use super::{Etcd, filled, message, next};
 use crate::{start_nodes, start_nodes_with};
 
+/// Finishes a migration that gives the keys new revisions.
 fn finish(from: &Cluster, to: &Cluster, more: &[&str]) -> Printed {
+    finish_with(from, to, &[&["--new-revisions"], more].concat())
+}
+
+fn finish_with(from: &Cluster, to: &Cluster, more: &[&str]) -> Printed {
     Kvctl::new(&to.native_ports()).run(
         &[
             &[
@@ -52,7 +59,12 @@ fn a_migration_survives_restarts_of_both_ends_and_keeps_leases() {
         .await
         .unwrap();
     });
-    let running = Kvctl::new(&to.native_ports()).start(&["migrate", "--from-etcd", &from.url(0, "")]);
+    let running = Kvctl::new(&to.native_ports()).start(&[
+        "migrate",
+        "--new-revisions",
+        "--from-etcd",
+        &from.url(0, ""),
+    ]);
     eventually("the copy", || to.get(0, "k02499").status == 200);
     from.node_mut(0).kill9();
     from.start_node(0);
@@ -194,11 +206,16 @@ fn leased_keys_keep_their_order_and_their_leases() {
 
 #[test]
 fn a_client_that_still_puts_or_deletes_fails_the_finish() {
+    fail_the_finish("--new-revisions");
+}
+
+/// Writes to the source during a finish with this flag.
+fn fail_the_finish(kind: &'static str) {
     let (from, to) = (start_nodes(1), start_nodes(1));
     block_on(async { Etcd::of(&from, 0).await.fill(1000, 1).await });
     for is_put in [true, false] {
         let (kvctl, url) = (Kvctl::new(&to.native_ports()), from.url(0, ""));
-        let run = std::thread::spawn(move || kvctl.run(&["migrate", "--finish", "--from-etcd", &url]));
+        let run = std::thread::spawn(move || kvctl.run(&["migrate", "--finish", kind, "--from-etcd", &url]));
         for key in (0..1000)
             .take_while(|_| !run.is_finished())
             .map(|number| format!("k{number:05}"))
@@ -212,7 +229,7 @@ fn a_client_that_still_puts_or_deletes_fails_the_finish() {
         }
         assert_refused(&run.join().unwrap(), "was written in etcd");
     }
-    ok(finish(&from, &to, &[]));
+    ok(finish_with(&from, &to, &[kind]));
 }
 
 #[test]

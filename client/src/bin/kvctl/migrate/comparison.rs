@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use raftkv_client::{KeySpan, KeyValue, RangeStream};
+use raftkv_client::{Client, KeySpan, KeyValue, RangeStream, Record};
 use raftkv_etcd::messages as etcd;
 
-use super::destination::{Destination, is_checkpoint};
+use super::destination::is_checkpoint;
 use super::source::Source;
 use crate::outcome::Trouble;
 use crate::progress;
@@ -17,8 +17,39 @@ pub(super) struct Pair {
     pub(super) key: Bytes,
     /// The record in etcd.
     pub(super) original: Option<etcd::KeyValue>,
-    /// The copy has the same value, a higher revision, and no lease yet.
-    pub(super) is_equal: bool,
+    /// The record in this cluster.
+    pub(super) copy: Option<Record>,
+}
+
+impl Pair {
+    /// Returns whether the copy has the same value, a higher revision, and no lease yet.
+    pub(super) fn is_equal(&self) -> bool {
+        self.original
+            .as_ref()
+            .zip(self.copy.as_ref())
+            .is_some_and(|(original, copy)| {
+                original.value == copy.value
+                    && copy.mod_revision.0 > original.mod_revision.cast_unsigned()
+                    && copy.lease.is_none()
+            })
+    }
+
+    /// Returns whether both stores lack the key, or have the same value, revisions, version and lease.
+    pub(super) fn is_identical(&self) -> bool {
+        let (Some(original), Some(copy)) = (&self.original, &self.copy) else {
+            return self.original.is_none() && self.copy.is_none();
+        };
+        let numbers = [
+            original.create_revision,
+            original.mod_revision,
+            original.version,
+            original.lease,
+        ];
+        let lease = copy.lease.map_or(0, |id| id.0);
+        original.value == copy.value
+            && numbers.map(i64::cast_unsigned)
+                == [copy.create_revision.0, copy.mod_revision.0, copy.version, lease]
+    }
 }
 
 pub(super) struct Comparison<'s> {
@@ -38,11 +69,11 @@ impl<'s> Comparison<'s> {
     /// Compares a revision of etcd with the present state of the destination. Later writes are not seen.
     pub(super) async fn begin(
         source: &'s mut Source,
-        destination: &Destination,
+        (client, span): (&Client, &KeySpan),
         revision: i64,
     ) -> Result<Comparison<'s>, Trouble> {
-        let mut copies = destination.records();
-        let (page, unread) = source.page(destination.span.clone(), revision).await?;
+        let mut copies = client.range(span.clone()).stream();
+        let (page, unread) = source.page(span.clone(), revision).await?;
         let keys = page.count.cast_unsigned();
         Ok(Comparison {
             source,
@@ -76,16 +107,8 @@ impl<'s> Comparison<'s> {
             }
             self.shown.inc(u64::from(original.is_some()));
             if !is_checkpoint(&key) {
-                let is_equal = original.as_ref().zip(copy).is_some_and(|(original, copy)| {
-                    original.value == copy.record.value
-                        && copy.record.mod_revision.0 > original.mod_revision.cast_unsigned()
-                        && copy.record.lease.is_none()
-                });
-                return Ok(Some(Pair {
-                    key,
-                    original,
-                    is_equal,
-                }));
+                let copy = copy.map(|kv| kv.record);
+                return Ok(Some(Pair { key, original, copy }));
             }
         }
     }

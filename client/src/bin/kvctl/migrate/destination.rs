@@ -115,7 +115,7 @@ impl Destination {
         self.floor = self.floor.max(floor_for(etcd_revision));
     }
 
-    pub(super) fn records(&self) -> RangeStream {
+    fn records(&self) -> RangeStream {
         self.client.range(self.span.clone()).stream()
     }
 

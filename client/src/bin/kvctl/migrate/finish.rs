@@ -23,9 +23,13 @@ impl Migration {
         let verified = self.follow(copied, latest, |_, _| {}).await?;
         let quiet_until = Instant::now() + quiet_for;
         let (keys, mut leased) = self.verify(verified).await?;
-        let ttls = self.read_leases(&leased).await?;
+        let ids = self.lease_ids(&leased).await?;
+        let mut ttls = self.source.granted_ttls(&ids).await?;
         sleep_until(quiet_until).await;
         let revision = self.check_quiet(verified, &mut leased).await?;
+        // The client of an expired lease must not be able to renew it here.
+        let ids = self.lease_ids(&leased).await?;
+        ttls.retain(|(id, _)| ids.binary_search(id).is_ok());
 
         let leases = Leases::new(self.destination.client.clone());
         let work = async {
@@ -51,10 +55,11 @@ impl Migration {
 
     /// Compares all keys. Returns their number, and the records with a lease.
     async fn verify(&mut self, revision: i64) -> Result<(u64, Leased), Trouble> {
-        let mut comparison = Comparison::begin(&mut self.source, &self.destination, revision).await?;
+        let copies = (&self.destination.client, &self.destination.span);
+        let mut comparison = Comparison::begin(&mut self.source, copies, revision).await?;
         let (mut leased, mut count, mut first) = (Leased::new(), 0, None);
         while let Some(pair) = comparison.next().await? {
-            if !pair.is_equal {
+            if !pair.is_equal() {
                 count += 1;
                 first.get_or_insert(pair.key);
             } else if let Some(kv) = pair.original.filter(|kv| kv.lease != 0) {
@@ -69,15 +74,15 @@ impl Migration {
         }
     }
 
-    /// Returns the id and the time to live of each lease to create.
-    async fn read_leases(&mut self, leased: &Leased) -> Result<Vec<(i64, Duration)>, Trouble> {
+    /// Returns the ids of the leases to create, ascending.
+    async fn lease_ids(&mut self, leased: &Leased) -> Result<Vec<i64>, Trouble> {
         let mut ids = Vec::from_iter(leased.values().map(|kv| kv.lease));
         if self.destination.span == KeySpan::all() {
             ids.extend(self.source.leases().await?.iter().map(|lease| lease.id));
         }
         ids.sort_unstable();
         ids.dedup();
-        Ok(self.source.granted_ttls(&ids).await?)
+        Ok(ids)
     }
 
     /// Copies the changes after `revision`, and fails if there are any. Only deletes of leased keys are

@@ -69,13 +69,23 @@ impl Sizes {
         refuse(count)
     }
 
+    /// Returns whether this cluster accepts a record.
+    pub(super) fn admits(&self, key: &[u8], value: &[u8]) -> bool {
+        key.len() <= self.limits.key_bytes && value.len() <= self.limits.value_bytes
+    }
+
+    /// Returns whether etcd clients can also write it again.
+    pub(super) fn is_usual(&self, key: &[u8], value: &[u8]) -> bool {
+        self.admits(key, value) && key.len() + value.len() <= self.etcd_write_bytes
+    }
+
     /// Checks one change.
     pub(super) fn check(&self, key: &[u8], value: &[u8]) -> Result<(), Trouble> {
         refuse(usize::from(!self.fits(key, value)))
     }
 
     /// Returns whether a record can be copied, and prints any problem.
-    fn fits(&self, key: &[u8], value: &[u8]) -> bool {
+    pub(super) fn fits(&self, key: &[u8], value: &[u8]) -> bool {
         let name = key[..key.len().min(SHOWN_KEY_BYTES)].escape_ascii();
         let more = if key.len() > SHOWN_KEY_BYTES { "..." } else { "" };
         let bytes = key.len() + value.len();

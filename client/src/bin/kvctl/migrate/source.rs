@@ -1,6 +1,8 @@
 //! Reads from etcd. After a failure, calls continue at the next endpoint.
 
 use std::error::Error;
+use std::fs::File;
+use std::io::Write;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -8,19 +10,19 @@ use bytes::Bytes;
 use clap::Args;
 use raftkv_client::KeySpan;
 use raftkv_etcd::messages::{
-    AuthenticateRequest, AuthenticateResponse, Empty, Event, Lease, LeaseLeasesResponse,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, ResponseHeader,
-    WatchCreateRequest, WatchRequest, WatchResponse,
+    AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Empty, Event, KeyValue, Lease,
+    LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse,
+    ResponseHeader, SnapshotResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use raftkv_etcd::{COMPACTED, Channel, Code, Message, Status, Streaming};
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, TlsFiles};
 use tokio::net::TcpStream;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::MigrationError;
 use super::leases::CONCURRENT_LEASES;
+use crate::progress;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
@@ -35,11 +37,12 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for which failed calls are repeated.
 const PATIENCE: Duration = Duration::from_secs(90);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const SNAPSHOT_ATTEMPTS: u32 = 3;
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct SourceFlags {
     /// Client addresses of etcd, separated by commas: HOST:PORT or URLs
-    #[arg(long, value_name = "ENDPOINTS", value_delimiter = ',', required = true, value_parser = endpoint)]
+    #[arg(long, value_name = "ENDPOINTS", value_delimiter = ',', required_unless_present = "abandon", value_parser = endpoint)]
     from_etcd: Vec<Endpoint>,
     /// Authority that has signed the certificates of etcd; turns TLS on
     #[arg(long, value_name = "FILE")]
@@ -50,7 +53,7 @@ pub(super) struct SourceFlags {
     /// Private key of --etcd-cert
     #[arg(long, value_name = "FILE", requires = "etcd_cert")]
     etcd_key: Option<PathBuf>,
-    /// User of etcd, who must be allowed to read all keys
+    /// User of etcd, who must be allowed to read all keys. Revisions and users are kept only with the role root
     #[arg(
         long,
         value_name = "NAME:PASSWORD",
@@ -187,6 +190,9 @@ pub(super) struct Source {
     dialler: Dialler,
     channel: Channel,
     watch: Option<Streaming>,
+    /// Events have the former record of their key.
+    wants_previous: bool,
+    has_credentials: bool,
 }
 
 impl Source {
@@ -198,14 +204,15 @@ impl Source {
             dialler,
             channel,
             watch: None,
+            wants_previous: false,
+            has_credentials: flags.has_credentials(),
         })
     }
 
     async fn call<R: Message>(&mut self, path: &str, request: &impl Message) -> Result<R, Status> {
         let begun = Instant::now();
         loop {
-            let outcome = timeout(CALL_TIMEOUT, self.channel.call(path, request)).await;
-            match outcome.unwrap_or(Err(Status::fixed(Code::Unavailable, "the call timed out"))) {
+            match in_time(self.channel.call(path, request)).await {
                 Err(status) if is_temporary(&status) && begun.elapsed() < PATIENCE => {
                     sleep(RETRY_PAUSE).await
                 }
@@ -215,6 +222,118 @@ impl Source {
                 self.channel = channel;
             }
         }
+    }
+
+    /// Makes concurrent calls. Returns the responses in the order of the requests.
+    async fn call_all<R: Message>(
+        &mut self,
+        path: &'static str,
+        requests: &[impl Message + Clone],
+    ) -> Result<Vec<R>, Status> {
+        let mut responses = Vec::with_capacity(requests.len());
+        for requests in requests.chunks(CONCURRENT_LEASES) {
+            let calls = Vec::from_iter(requests.iter().cloned().map(|request| {
+                let channel = self.channel.clone();
+                tokio::spawn(async move { timeout(CALL_TIMEOUT, channel.call::<R>(path, &request)).await })
+            }));
+            for (request, call) in requests.iter().zip(calls) {
+                responses.push(match call.await {
+                    Ok(Ok(Ok(response))) => response,
+                    _ => self.call(path, request).await?,
+                });
+            }
+        }
+        Ok(responses)
+    }
+
+    /// Returns whether etcd has this revision and all later changes.
+    pub(super) async fn has_history_from(&mut self, revision: i64) -> Result<bool, Status> {
+        match self.call::<RangeResponse>(RANGE, &probe(revision)).await {
+            Err(status) if status == COMPACTED => Ok(false),
+            outcome => outcome.map(|_| true),
+        }
+    }
+
+    /// Reads single keys at a revision.
+    pub(super) async fn records(
+        &mut self,
+        keys: &[Bytes],
+        revision: i64,
+    ) -> Result<Vec<Option<KeyValue>>, Status> {
+        let requests = Vec::from_iter(keys.iter().map(|key| RangeRequest {
+            key: key.clone(),
+            revision,
+            ..RangeRequest::default()
+        }));
+        let responses = self.call_all::<RangeResponse>(RANGE, &requests).await?;
+        Ok(responses
+            .into_iter()
+            .map(|mut response| response.kvs.pop())
+            .collect())
+    }
+
+    /// Reads whether authentication is enabled, and the auth revision. `None`: etcd does not tell, as 3.4.
+    pub(super) async fn auth_status(&mut self) -> Result<Option<(bool, u64)>, Status> {
+        match self
+            .call::<AuthStatusResponse>("/etcdserverpb.Auth/AuthStatus", &Empty {})
+            .await
+        {
+            Ok(status) => Ok(Some((status.enabled, status.auth_revision))),
+            Err(status) if is_temporary(&status) => Err(status),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Downloads a snapshot into a temporary file without a name.
+    pub(super) async fn snapshot(&mut self) -> Result<File, MigrationError> {
+        let mut attempts_left = SNAPSHOT_ATTEMPTS;
+        loop {
+            // This finds a working endpoint, whose member then has all earlier writes.
+            self.header().await.map_err(MigrationError::Source)?;
+            attempts_left -= 1;
+            match self.download().await {
+                Err(MigrationError::Source(status)) if !is_temporary(&status) => {
+                    let reason = format!("etcd refuses a snapshot, which needs the role root ({status})");
+                    return Err(MigrationError::NewRevisions(reason));
+                }
+                Err(MigrationError::Source(_)) if attempts_left > 0 => sleep(RETRY_PAUSE).await,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn download(&self) -> Result<File, MigrationError> {
+        let unwritable = |error| {
+            let directory = std::env::temp_dir();
+            MigrationError::NewRevisions(format!(
+                "the snapshot of etcd cannot be stored in {} ({error}); set TMPDIR",
+                directory.display()
+            ))
+        };
+        let mut file = tempfile::tempfile().map_err(unwritable)?;
+        let shown = progress::bytes();
+        let begun = self
+            .channel
+            .download("/etcdserverpb.Maintenance/Snapshot", &Empty {});
+        let mut pieces = in_time(begun).await.map_err(MigrationError::Source)?;
+        while let Some(piece) = in_time(pieces.next::<SnapshotResponse>())
+            .await
+            .map_err(MigrationError::Source)?
+        {
+            file.write_all(&piece.blob).map_err(unwritable)?;
+            shown.inc(piece.blob.len() as u64);
+        }
+        Ok(file)
+    }
+
+    /// Returns whether etcd is called with a certificate or a password.
+    pub(super) fn has_credentials(&self) -> bool {
+        self.has_credentials
+    }
+
+    /// Lets the next changes begin at any revision, optionally with the former records of their keys.
+    pub(super) fn rewind(&mut self, wants_previous: bool) {
+        (self.watch, self.wants_previous) = (None, wants_previous);
     }
 
     /// Reads the id of the cluster and its latest revision.
@@ -252,6 +371,15 @@ impl Source {
     /// The watch covers all keys, so each revision has an event. Progress notifications would not do: older
     /// versions of etcd send them before the events.
     pub(super) async fn changes_after(&mut self, revision: i64) -> Result<Vec<Event>, Status> {
+        self.changes_within(revision, None).await
+    }
+
+    /// Like [`Source::changes_after`], but returns no events after the silence `wait`.
+    pub(super) async fn changes_within(
+        &mut self,
+        revision: i64,
+        wait: Option<Duration>,
+    ) -> Result<Vec<Event>, Status> {
         let mut events = Vec::new();
         while events.len() < PAGE_KEYS as usize {
             let Some(watch) = &mut self.watch else {
@@ -262,7 +390,7 @@ impl Source {
                 continue;
             };
             let patience = if events.is_empty() {
-                CALL_TIMEOUT
+                wait.unwrap_or(CALL_TIMEOUT)
             } else {
                 Duration::ZERO
             };
@@ -272,7 +400,7 @@ impl Source {
                     return Err(Status::new(Code::Canceled, response.cancel_reason));
                 }
                 Ok(Ok(Some(response))) => events.extend(response.events),
-                Err(_) if !events.is_empty() => break,
+                Err(_) if !events.is_empty() || wait.is_some() => break,
                 Ok(Ok(None) | Err(_)) | Err(_) => {
                     self.watch = None;
                     sleep(RETRY_PAUSE).await;
@@ -290,6 +418,7 @@ impl Source {
             key: ZERO,
             range_end: ZERO,
             start_revision: after + 1,
+            prev_kv: self.wants_previous,
             ..WatchCreateRequest::default()
         };
         let request = WatchRequest {
@@ -319,26 +448,23 @@ impl Source {
     /// The full time to live of each lease. One that has just ended gets etcd's minimum of two seconds.
     pub(super) async fn granted_ttls(&mut self, ids: &[i64]) -> Result<Vec<(i64, Duration)>, Status> {
         let longest = Duration::from_millis(raftkv_protocol::MAX_TTL_MS);
-        let mut ttls = Vec::with_capacity(ids.len());
-        for ids in ids.chunks(CONCURRENT_LEASES) {
-            let calls = ids.iter().map(|&id| {
-                let (channel, request) = (self.channel.clone(), LeaseTimeToLiveRequest { id, keys: false });
-                async move {
-                    let outcome = timeout(CALL_TIMEOUT, channel.call(TIME_TO_LIVE, &request)).await;
-                    (request, outcome)
-                }
-            });
-            for (request, outcome) in JoinSet::from_iter(calls).join_all().await {
-                let lease: LeaseTimeToLiveResponse = match outcome {
-                    Ok(Ok(lease)) => lease,
-                    Ok(Err(_)) | Err(_) => self.call(TIME_TO_LIVE, &request).await?,
-                };
-                let ttl = Duration::from_secs(lease.granted_ttl.max(2).cast_unsigned());
-                ttls.push((request.id, ttl.min(longest)));
-            }
-        }
-        Ok(ttls)
+        let requests = Vec::from_iter(ids.iter().map(|&id| LeaseTimeToLiveRequest { id, keys: false }));
+        let leases = self
+            .call_all::<LeaseTimeToLiveResponse>(TIME_TO_LIVE, &requests)
+            .await?;
+        let ttl =
+            |lease: &LeaseTimeToLiveResponse| Duration::from_secs(lease.granted_ttl.max(2).cast_unsigned());
+        Ok(ids
+            .iter()
+            .zip(&leases)
+            .map(|(id, lease)| (*id, ttl(lease).min(longest)))
+            .collect())
     }
+}
+
+async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let outcome = timeout(CALL_TIMEOUT, call).await;
+    outcome.unwrap_or(Err(Status::fixed(Code::Unavailable, "the call timed out")))
 }
 
 /// Returns whether a new connection or a new token may help.
