@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs Patroni with two PostgreSQL nodes: kills the primary, then the leader of the store, then switches back.
+# Runs Patroni with two PostgreSQL nodes: replaces etcd as the manual says, kills the primary, then the leader of the
+# store, then switches back.
 # PostgreSQL refuses to run as root. Root therefore runs Patroni as `nobody`, from a copy in a temporary directory.
 WORK_PARENT=${TMPDIR:-/tmp}
 source "$(dirname "$0")/lib/common.sh"
@@ -68,32 +69,55 @@ two_nodes_replicate() {
     replicates first second 1
 }
 
+raftkv_replaces_etcd_without_a_failover() {
+    local node identity='select pg_postmaster_start_time(), left(pg_walfile_name(pg_current_wal_lsn()), 8)' before
+    need_raftkv
+    mkdir "$work/bin" && ln -s "$(realpath "$RAFTKV_BIN_DIR/server")" "$work/bin/etcd"
+    before=$(sql first "$identity")
+    prints '*Success*' eval "$(from_page replacing-etcd.md Patroni 1)"
+    for node in "${nodes[@]}"; do stop "$node" TERM; done
+    sleep $((ttl + 5))
+    [ "$store" = etcd ] || etcd_bin=$work/bin
+    for node in "${nodes[@]}"; do start_node "$node"; done
+    eventually "$etcdctl" --endpoints "$endpoints" endpoint health --cluster
+    prints '*Success*' eval "$(from_page replacing-etcd.md Patroni 2)"
+    keeps_its_role first
+    replicates first second 2
+    prints "$before" sql first "$identity"
+}
+
+# keeps_its_role PRIMARY: observes it for longer than its lease lasts.
+keeps_its_role() {
+    local end=$((SECONDS + ttl + 10))
+    while [ "$SECONDS" -lt "$end" ]; do
+        has_role "$1" primary >/dev/null || fail "the primary lost its role"
+        sleep 1
+    done
+}
+
 the_replica_replaces_a_killed_primary() {
     local begin=$SECONDS
     crash first
     eventually has_role second primary
     echo "        fail-over after $((SECONDS - begin)) s, with a lease of $ttl s"
     start_patroni first
-    replicates second first 2
+    replicates second first 3
 }
 
 the_primary_survives_the_leader_of_the_store() {
-    local end=$((SECONDS + ttl + 10))
     stop "$(leader)"
-    while [ "$SECONDS" -lt "$end" ]; do
-        has_role second primary >/dev/null || fail "the primary lost its role"
-        sleep 1
-    done
-    replicates second first 3
+    keeps_its_role second
+    replicates second first 4
 }
 
 a_switchover_works_with_the_remaining_nodes() {
     prints '*Successfully switched over*' patronictl switchover --leader second --candidate first --force
-    replicates first second 4
+    replicates first second 5
 }
 
-start_cluster
+start_cluster etcd
+etcdctl=$etcd_bin/etcdctl
 configure first
 configure second
-check two_nodes_replicate the_replica_replaces_a_killed_primary the_primary_survives_the_leader_of_the_store \
-    a_switchover_works_with_the_remaining_nodes
+check two_nodes_replicate raftkv_replaces_etcd_without_a_failover the_replica_replaces_a_killed_primary \
+    the_primary_survives_the_leader_of_the_store a_switchover_works_with_the_remaining_nodes
