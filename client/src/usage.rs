@@ -84,7 +84,7 @@ impl<'a> UsageRead<'a> {
                 Answer::Range(page) if page.usage.is_some() => page,
                 other => return Err(unexpected("the sizes of folders", &other, Applied::No)),
             };
-            ranking.add(page.usage.unwrap_or_default());
+            ranking.add(page.usage.unwrap_or_default().into_vec());
             progress(ranking.keys());
             match page.cursor {
                 Some(cursor) => self.request.cursor = Some(cursor),

@@ -147,7 +147,7 @@ pub struct RangePage {
     pub remaining_ms: Option<Vec<Option<u64>>>,
     /// Sums of the keys that this page covers, if the request asked for them. Follows the page on the wire.
     #[serde(skip)]
-    pub usage: Option<Vec<UsageEntry>>,
+    pub usage: Option<Box<[UsageEntry]>>,
 }
 
 /// Position where the next page begins. Opaque to clients: the format may change.

@@ -419,7 +419,7 @@ impl Ranges {
         let remaining_ms = |deadline_us: u64| deadline_us.saturating_sub(now_us) / 1000;
         let usage = usage_below.map(|prefix_bytes| {
             let keys = std::mem::take(&mut kvs).into_iter().map(|kv| kv.key);
-            UsageEntry::of_keys(keys.zip(value_lengths), prefix_bytes as usize)
+            UsageEntry::of_keys(keys.zip(value_lengths), prefix_bytes as usize).into_boxed_slice()
         });
         let page = RangePage {
             at,

@@ -92,7 +92,7 @@ impl Count {
     }
 
     fn add(mut self, page: RangePage) -> (Bytes, Option<Count>) {
-        self.ranking.add(page.usage.unwrap_or_default());
+        self.ranking.add(page.usage.unwrap_or_default().into_vec());
         if page.cursor.is_some() {
             self.request.cursor = page.cursor;
             return (Bytes::from_static(b" "), Some(self));
