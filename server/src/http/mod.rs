@@ -32,7 +32,7 @@
 //!   ones also `Raftkv-Applied-Index` and `Raftkv-Leader-Contact-Ms`. Listings and historical reads add
 //!   `Raftkv-Read-Revision`, and with `ago` `Raftkv-Read-Time`.
 //!
-//! The API has its own thread and runtime, so that parsing JSON never delays consensus.
+//! The API has its own [`threads`], so that parsing JSON never delays consensus.
 
 mod answer;
 mod api;
@@ -73,6 +73,7 @@ mod services;
 mod short_calls;
 mod sockets;
 mod tag;
+mod threads;
 mod tls;
 mod txn;
 mod txn_body;

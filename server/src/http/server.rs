@@ -1,4 +1,4 @@
-//! The HTTP thread: accepts connections, and enforces their limits and time-outs.
+//! The HTTP server: accepts connections, and enforces their limits and time-outs.
 //!
 //! It stops in two steps. The *drain* closes the port of the API and sends its clients elsewhere, while the node
 //! still serves their calls. The *end* follows that of the node, and sends the last answers.
@@ -20,6 +20,7 @@ use super::connection_limit::{ConnectionLimit, Slot};
 use super::counts::Counts;
 use super::services::Services;
 use super::sockets::{Accepted, HttpSocket, Sockets};
+use super::threads;
 use super::tls::Transport;
 use crate::access::AccessFile;
 use crate::config::LimitFlags;
@@ -79,7 +80,7 @@ pub(crate) struct HttpPort {
     pub(crate) files: FileBudget,
 }
 
-/// The running HTTP thread.
+/// The running HTTP threads.
 #[derive(Debug)]
 pub(crate) struct HttpServer {
     steps: Steps,
@@ -113,9 +114,7 @@ impl HttpServer {
         node_handle: NodeHandle,
         answers: ReplyBatches,
     ) -> io::Result<HttpServer> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = threads::runtime(settings.flags.capacity.threads())?;
         let steps = Steps::default();
         let (drain, end) = (steps.drain.clone(), steps.end.clone());
         let of_api = ports.iter().filter(|port| port.served == Served::All);
@@ -163,7 +162,7 @@ impl HttpServer {
             drop(draining);
         });
         let thread = std::thread::Builder::new()
-            .name("http".into())
+            .name(threads::NAME.into())
             .spawn(move || runtime.block_on(end.finished(STOP_TIMEOUT)))?;
         Ok(HttpServer {
             steps,
@@ -179,7 +178,7 @@ impl HttpServer {
         let _ = self.drained.lock().map(|drained| drained.recv());
     }
 
-    /// Refuses new connections, waits for requests under way, and returns when the thread has ended.
+    /// Refuses new connections, waits for requests under way, and returns when the threads have ended.
     pub(crate) fn stop(self) {
         drop(self.steps);
         if self.thread.join().is_err() {

@@ -18,6 +18,9 @@ const END_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of the harness's own requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The variable of `--threads`.
+const THREADS: &str = "RAFTKV_THREADS";
+
 /// Number of output lines that a failing test prints for each node.
 const SHOWN_LINES: usize = 40;
 
@@ -76,10 +79,17 @@ impl Node {
 
     /// Starts the process. It may not listen yet when this call returns.
     ///
+    /// The second node of a cluster has one HTTP thread and all others have eight, so that one run tests both kinds
+    /// on any machine. The variable `RAFTKV_THREADS` sets the number for all.
+    ///
     /// # Panics
     /// Panics if the process already runs or cannot be started.
     pub fn start(&mut self) {
-        self.start_with(Command::new(&Binaries::get().server));
+        let mut command = Command::new(&Binaries::get().server);
+        if std::env::var_os(THREADS).is_none() {
+            command.env(THREADS, if self.name().ends_with('2') { "1" } else { "8" });
+        }
+        self.start_with(command);
     }
 
     /// Like [`Node::start`], with the program and the environment of `command`.

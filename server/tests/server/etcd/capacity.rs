@@ -1,7 +1,8 @@
-//! Many connections, and large responses.
+//! Many connections, several threads, and large responses.
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use raftkv_etcd::messages::*;
 use raftkv_etcd::{Channel, Json};
@@ -9,9 +10,9 @@ use raftkv_harness::{agent, block_on, eventually, get, skip};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::net::TcpStream;
 
-use super::{Etcd, filled, message, next};
+use super::{Etcd, filled, message, metrics, next};
 use crate::program::Program;
-use crate::start_nodes;
+use crate::{start_nodes, start_nodes_with};
 
 fn start(before: &str, flags: &[&str]) -> Program {
     let server = Program::start(before, &[&["--log-segment-mib=1"], flags].concat());
@@ -106,4 +107,73 @@ fn a_large_list_is_the_same_in_grpc_and_json() {
     assert_eq!(answer.headers()["transfer-encoding"], "chunked");
     let json = serde_json::from_reader(answer.body_mut().as_reader()).unwrap();
     assert!(RangeResponse::read(&json) == Ok(listed));
+}
+
+/// The CPU time of the threads whose name begins with `http`.
+fn http_threads(metrics: &str) -> Vec<(&str, f64)> {
+    let of_line = |line| {
+        let rest = str::strip_prefix(line, "raftkv_thread_cpu_seconds_total{thread=\"")?;
+        let (name, seconds) = rest.split_once("\"} ")?;
+        name.starts_with("http")
+            .then(|| (name, seconds.parse().expect("a number")))
+    };
+    metrics.lines().filter_map(of_line).collect()
+}
+
+#[test]
+fn one_thread_needs_no_pool() {
+    let metrics = metrics(&start_nodes_with(1, &["--threads=1"]));
+    assert!(matches!(http_threads(&metrics)[..], [("http", _)]), "{metrics}");
+}
+
+#[test]
+fn the_calls_of_one_connection_use_several_threads_and_all_are_counted() {
+    let cluster = start_nodes_with(1, &["--threads=4"]);
+    let calls = block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        let mut watch = etcd
+            .watch(message!(WatchCreateRequest {
+                key: "k",
+                range_end: "l"
+            }))
+            .await;
+        let (mut calls, mut seen) = (0, Vec::new());
+        let busy = || {
+            http_threads(&metrics(&cluster))
+                .iter()
+                .filter(|(_, seconds)| *seconds > 0.0)
+                .count()
+        };
+        while calls == 0 || busy() < 3 {
+            let client = async |number: i64| {
+                let key = format!("k{number}");
+                let revision = etcd.put(key.clone(), "v").await;
+                let found = etcd.range(message!(RangeRequest { key: key })).await;
+                assert_eq!(found.kvs[0].mod_revision, revision);
+            };
+            join_all((calls..calls + 500).map(client)).await;
+            calls += 500;
+        }
+        while seen.len() < calls as usize {
+            let events = next(&mut watch).await.events;
+            seen.extend(events.into_iter().map(|event| event.kv.unwrap().mod_revision));
+        }
+        assert!(seen.into_iter().eq(2..calls + 2));
+        calls
+    });
+    let metrics = metrics(&cluster);
+    let names = http_threads(&metrics).into_iter().map(|(name, _)| name);
+    assert!(
+        names.eq(["http", "http 1", "http 2", "http 3", "http 4"]),
+        "{metrics}"
+    );
+    for counter in ["started_total", "handled_total", "handling_seconds_count"] {
+        let is_of_puts =
+            |line: &&str| line.starts_with(&format!("grpc_server_{counter}")) && line.contains("\"Put\"");
+        let counts = metrics
+            .lines()
+            .filter(is_of_puts)
+            .filter_map(|line| line.rsplit(' ').next());
+        assert_eq!(Vec::from_iter(counts), [calls.to_string()], "{counter}");
+    }
 }
