@@ -1,8 +1,9 @@
-//! Reading a backup in pieces.
+//! Reading a backup in pieces, and the requests of `kvctl archive`.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_protocol::archive::{ArchiveRequest, ChangePage, ChangesRequest, Source};
 use raftkv_protocol::{Answer, BackupPiece, BackupRequest, Request};
 use tokio::time::Instant;
 
@@ -28,7 +29,11 @@ enum Ahead {
 
 impl Backup {
     pub(crate) async fn begin(client: Client) -> Result<Backup, Error> {
-        let (piece, node) = ask(&client, &Asked::Anyone, BackupRequest::Begin).await?;
+        Backup::begin_with(client, BackupRequest::Begin).await
+    }
+
+    async fn begin_with(client: Client, request: BackupRequest) -> Result<Backup, Error> {
+        let (piece, node) = ask(&client, &Asked::Anyone, request).await?;
         Ok(Backup {
             client,
             node,
@@ -52,6 +57,46 @@ impl Backup {
         };
         self.ahead = piece.next.map_or(Ahead::Nothing, Ahead::Place);
         Ok(Some(piece.bytes))
+    }
+
+    /// Ends a backup whose remaining pieces contain only history. The node counts it as complete.
+    #[doc(hidden)]
+    pub async fn skip_history(self) -> Result<(), Error> {
+        if let Ahead::Place(place) = self.ahead {
+            let request = BackupRequest::Archive(ArchiveRequest::SkipHistory(place));
+            ask(&self.client, &Asked::Node(self.node), request).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The requests of `kvctl archive`; see [`ArchiveRequest`]. They are no stable part of the library.
+impl Client {
+    /// Starts a backup of this history.
+    #[doc(hidden)]
+    pub async fn archive_backup(&self, source: Source) -> Result<Backup, Error> {
+        let request = BackupRequest::Archive(ArchiveRequest::Begin(source));
+        Backup::begin_with(self.clone(), request).await
+    }
+
+    /// Reads a page of changes.
+    #[doc(hidden)]
+    pub async fn archive_changes(&self, request: ChangesRequest) -> Result<ChangePage, Error> {
+        let request = Request::Backup(BackupRequest::Archive(ArchiveRequest::Changes(request)));
+        let deadline = Instant::now() + self.time_out();
+        let answer = self.execute_until(Kind::Read, request, deadline).await?;
+        let page = match &answer {
+            Answer::Backup(piece) => ChangePage::decode(&piece.bytes),
+            _ => None,
+        };
+        page.ok_or_else(|| unexpected("a page of changes", &answer, Applied::No))
+    }
+
+    /// Tells the first reachable endpoint the newest time that the archive can restore.
+    #[doc(hidden)]
+    pub async fn archive_report(&self, source: Source, time_us: u64) -> Result<(), Error> {
+        let request = BackupRequest::Archive(ArchiveRequest::Report { source, time_us });
+        ask(self, &Asked::Anyone, request).await.map(drop)
     }
 }
 

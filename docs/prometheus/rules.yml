@@ -131,3 +131,11 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The last complete backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
+
+      # Silent where no archiver has reported. A node that misses the reports shows too much, so the lowest value counts.
+      - alert: RaftkvArchiveLags
+        expr: min by (job) (raftkv_archive_lag_seconds) > 60
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The archive of {{ $labels.job }} lacks the last {{ $value | humanizeDuration }}: check that kvctl archive run runs, and its log."

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::archive::ArchiveRequest;
+
 /// Selects the chunk of a backup to return.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupRequest {
@@ -11,6 +13,8 @@ pub enum BackupRequest {
     /// The chunk named by [`BackupPiece::next`] of the previous one. Must go to the same node; can be
     /// repeated.
     Continue(Bytes),
+    /// A request of an archiver. An older node refuses it with `bad_request`, and the connection stays open.
+    Archive(ArchiveRequest),
 }
 
 /// A chunk of a backup.

@@ -36,9 +36,11 @@
 //! `raftkv-tls`.
 #![forbid(unsafe_code)]
 
+pub mod archive;
 mod auth;
 mod author;
 mod backup;
+pub mod backup_file;
 mod cluster_version;
 mod command;
 mod convention;

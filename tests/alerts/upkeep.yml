@@ -18,6 +18,22 @@ tests:
         exp_samples:
           - labels: '{alertname="RaftkvBackupOld",job="raftkv"}'
             value: 1
+  - name: an archiver that one node does not hear, and that ends later
+    interval: 1m
+    input_series:
+      - series: 'raftkv_archive_lag_seconds{job="raftkv",instance="n1"}'
+        values: '2+0x20 62+60x20'
+      - series: 'raftkv_archive_lag_seconds{job="raftkv",instance="n2"}'
+        values: '2+60x41'
+    promql_expr_test:
+      - expr: 'group by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 25m
+        exp_samples: []
+      - expr: 'group by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 27m
+        exp_samples:
+          - labels: '{alertname="RaftkvArchiveLags",job="raftkv"}'
+            value: 1
   - name: clients with expired certificates
     interval: 1m
     input_series:

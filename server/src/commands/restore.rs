@@ -1,4 +1,5 @@
-//! `server restore`: creates a new cluster of one node from a backup, or from a snapshot of etcd.
+//! `server restore`: creates a new cluster of one node from a backup, an extract of an archive, or a snapshot of
+//! etcd.
 //!
 //! All files are created in the given directory itself, which may be a mount point. The progress file
 //! (`startup/recovery_mark.rs`) prevents a server from starting with an incomplete directory after a crash; the
@@ -10,6 +11,7 @@ use std::io::{self, BufRead, BufReader};
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use raftkv_protocol::archive::{STATE_MAGIC, StateReader};
 use raftkv_protocol::{ClusterId, Member, NodeId};
 
 use super::etcd_import::{FOUND, Source};
@@ -24,7 +26,7 @@ use crate::startup::etcd_data;
 use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::store::base::LsmBase;
 use crate::store::history::History;
-use crate::store::snapshot::{BackupError, BackupFile, Receiver};
+use crate::store::snapshot::{BackupError, BackupFile, Receiver, load_state};
 use crate::store::{StoreNumber, make_current};
 use crate::workers::base_directory;
 
@@ -73,6 +75,22 @@ fn restore(file: &Path, id: &str, directory: &Path) -> Result<(BegunAnew, bool),
         })?;
         return Ok((begun, true));
     }
+    let failed = |error| match error {
+        BackupError::File(source) => unreadable(source),
+        BackupError::Store(source) => source.into(),
+    };
+    if input.fill_buf().map_err(unreadable)?.starts_with(STATE_MAGIC) {
+        let state = StateReader::open(input).map_err(unreadable)?;
+        let begun = create(&config, |new| {
+            // The file names no members. This one is removed like those of a backup.
+            let former = Member {
+                identity: NodeId(random()?),
+                ..new.member()
+            };
+            load_state(state, (&new.base, new.disk), former).map_err(failed)
+        })?;
+        return Ok((begun, false));
+    }
     let backup = BackupFile::open(input).map_err(unreadable)?;
     let begun = create(&config, |new| {
         let receiver = Receiver::begin(
@@ -81,11 +99,7 @@ fn restore(file: &Path, id: &str, directory: &Path) -> Result<(BegunAnew, bool),
             StoreNumber::FIRST,
             backup.last(),
         )?;
-        let received = backup.read_into(receiver).map_err(|error| match error {
-            BackupError::File(source) => unreadable(source),
-            BackupError::Store(source) => source.into(),
-        })?;
-        Ok(received.history)
+        Ok(backup.read_into(receiver).map_err(failed)?.history)
     })?;
     Ok((begun, false))
 }

@@ -215,6 +215,13 @@ impl Writer<'_> {
             "Number of active client sessions.",
             formed.sessions,
         )?;
+        if let Some(lag) = formed.archive_lag {
+            self.gauge(
+                "raftkv_archive_lag_seconds",
+                "Age of the newest state that the archive can restore, from the reports of kvctl archive run.",
+                seconds(lag),
+            )?;
+        }
         let memtables = formed.memtables;
         self.gauge(
             "raftkv_overlay_bytes",

@@ -77,6 +77,7 @@ fn leader() -> Statistics {
         },
         leases: 5,
         sessions: 6,
+        archive_lag: Some(Duration::from_millis(2500)),
         disk: DiskStatistics {
             free_bytes: Some(1 << 40),
             reserve_bytes: 1 << 20,
@@ -189,6 +190,7 @@ fn a_leader_reports_what_it_is() {
         "raftkv_writes_slowed 4",
         "raftkv_last_scrub_timestamp_seconds 1700000000",
         "raftkv_last_backup_timestamp_seconds 1700000001",
+        "raftkv_archive_lag_seconds 2.5",
         "raftkv_backups_total{result=\"incomplete\"} 0",
         "raftkv_tls_handshakes_refused_total 20",
         "raftkv_base_waiting_tables 2",

@@ -9,10 +9,12 @@
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::{Answer, BackupPiece, BackupRequest, ErrorCode};
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{EntryId, Index, Time};
 
+use super::archiving::other_history;
 use super::consistency::ReadConsistency;
 use super::core::Core;
 use super::outbox::Outbox;
@@ -115,7 +117,11 @@ impl Backups {
         out: &mut Outbox,
     ) -> Option<PendingRead> {
         let place = match request {
-            BackupRequest::Begin => {
+            BackupRequest::Archive(ArchiveRequest::Begin(source)) if *source != core.source() => {
+                out.refuse(token, core.respond(Err(other_history())));
+                return None;
+            }
+            BackupRequest::Begin | BackupRequest::Archive(ArchiveRequest::Begin(_)) => {
                 out.take_request();
                 return Some(PendingRead {
                     token,
@@ -126,6 +132,10 @@ impl Backups {
                 });
             }
             BackupRequest::Continue(place) => decode_place(place),
+            BackupRequest::Archive(ArchiveRequest::SkipHistory(place)) => {
+                decode_place(&place_after_history(place))
+            }
+            BackupRequest::Archive(_) => None,
         };
         let held = place.and_then(|(snapshot, position)| Some((self.of(snapshot)?, position)));
         let Some((backup, position)) = held else {

@@ -47,6 +47,8 @@ pub(super) struct Core {
     pub(super) quarantine: Option<Quarantine>,
     /// Latest time for which it is proven that the store contains everything acknowledged before.
     pub(super) fresh_as_of: Option<Time>,
+    /// Arrival of the last report of an archiver, and the lag of its archive then.
+    pub(super) archive_report: Option<(Time, Duration)>,
     next_page: PageNumber,
     next_snapshot: SnapshotNumber,
     /// Set by the part that finds that this node must not serve, until all parts have ended their requests.
@@ -112,6 +114,7 @@ impl Core {
             history_defaults: HistoryDefaults::default(),
             quarantine: quarantine.filter(|_| !mutant("quarantine_forgotten_at_restart")),
             fresh_as_of: None,
+            archive_report: None,
             next_page: PageNumber(1),
             // A receiver that has outlived this node's former process must not take a new snapshot for the
             // rest of an old one.

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use raftkv_protocol::archive::ChangesRequest;
 use raftkv_protocol::{
-    Answer, At, Change, Consistency, DiffPage, Difference, Failure, HistoryCursor, HistoryPage,
+    Answer, At, Change, Consistency, DiffPage, Difference, ErrorCode, Failure, HistoryCursor, HistoryPage,
     HistoryRequest, HistorySubject, KeySpan, MAX_PAGE_CHANGES, Revision,
 };
 use raftkv_raft::Time;
 
+use super::archiving;
 use super::core::Core;
 use super::page_read::{Target, check_epoch, future};
 use crate::store::history::KeyRange;
@@ -16,13 +18,26 @@ use crate::store::{BeforeFirstRecord, Changed, HistoryFound, HistoryQuery, Histo
 /// A requested page of history.
 #[derive(Debug)]
 pub(super) struct HistoryRead {
-    /// The request, with the position of its cursor.
-    request: HistoryRequest,
+    request: Asked,
     /// Counts against the limit of pending range reads while it lives.
     _place: Arc<()>,
 }
 
+#[derive(Debug)]
+enum Asked {
+    /// The request, with the position of its cursor.
+    History(HistoryRequest),
+    Archive(ChangesRequest),
+}
+
 impl HistoryRead {
+    pub(super) fn for_archive(request: ChangesRequest, place: Arc<()>) -> HistoryRead {
+        HistoryRead {
+            request: Asked::Archive(request),
+            _place: place,
+        }
+    }
+
     pub(super) fn new(
         core: &Core,
         mut request: HistoryRequest,
@@ -39,40 +54,43 @@ impl HistoryRead {
             }
         }
         Ok(HistoryRead {
-            request,
+            request: Asked::History(request),
             _place: place,
         })
     }
 
     /// Newest revision of the page; `None`: the latest one.
     pub(super) fn revision(&self) -> Option<Revision> {
-        self.request.to
+        match &self.request {
+            Asked::History(request) => request.to,
+            Asked::Archive(_) => None,
+        }
     }
 
     /// Consistency of the read. A lease would save little beside the reads from disk, so it is not used.
     pub(super) fn consistency(&self) -> Consistency {
-        match self.request.consistency {
-            Consistency::LeaderLease => Consistency::Linearizable,
-            other => other,
+        match &self.request {
+            Asked::History(request) if request.consistency.is_local() => request.consistency,
+            Asked::History(_) | Asked::Archive(_) => Consistency::Linearizable,
         }
     }
 
     /// The page to read from the present state.
     pub(super) fn wanted(&self, core: &Core, now: Time) -> Result<HistoryWanted, Failure> {
+        let request = match &self.request {
+            Asked::History(request) => request,
+            Asked::Archive(request) => return archiving::wanted(core, now, request),
+        };
         let current = core.store.revision();
         let existing = |at: Revision| match at > current {
             true => Err(future(at, current)),
             false => Ok(at),
         };
-        let query = match self.request.subject.clone() {
+        let query = match request.subject.clone() {
             HistorySubject::Key(key) => HistoryQuery::Key(key),
             HistorySubject::Changes(KeySpan { from, to }) => HistoryQuery::Changes {
                 range: KeyRange { from, to },
-                first: self
-                    .request
-                    .cursor()?
-                    .map(|cursor| cursor.key)
-                    .unwrap_or_default(),
+                first: request.cursor()?.map(|cursor| cursor.key).unwrap_or_default(),
             },
             HistorySubject::Diff { span, from } => {
                 let since = match from {
@@ -86,19 +104,23 @@ impl HistoryRead {
         };
         Ok(HistoryWanted {
             query,
-            to: existing(self.request.to.unwrap_or(current))?,
+            to: existing(request.to.unwrap_or(current))?,
             oldest_kept: core.store.oldest_kept(),
-            max_items: self.request.limit.min(MAX_PAGE_CHANGES),
+            max_items: request.limit.min(MAX_PAGE_CHANGES),
         })
     }
 
     /// Error for a page that needs revisions before `oldest`.
     pub(super) fn compacted(&self, oldest: Revision) -> Failure {
-        let from = match self.request.subject {
+        let Asked::History(request) = &self.request else {
+            let message = format!("the changes before revision {oldest} are no longer available");
+            return Failure::new(ErrorCode::Compacted, message);
+        };
+        let from = match request.subject {
             HistorySubject::Key(_) | HistorySubject::Changes(_) => At::Latest,
             HistorySubject::Diff { from, .. } => from,
         };
-        let target = match (from, self.request.to) {
+        let target = match (from, request.to) {
             (At::Ago { ago_ms }, _) => Target::Ago { ago_ms },
             (At::Revision(at), _) | (At::Latest, Some(at)) => Target::Revision(at),
             // History was trimmed beyond the snapshot view while the read waited.
@@ -108,6 +130,9 @@ impl HistoryRead {
     }
 
     pub(super) fn answer(&self, core: &Core, now: Time, found: &HistoryFound) -> Answer {
+        let Asked::History(request) = &self.request else {
+            return archiving::answer(found.archived.clone());
+        };
         let now_us = core.log_time_now_us(now);
         let remaining_ms = |stored: &Stored| Some(stored.deadline_us?.saturating_sub(now_us) / 1000);
         let record = |stored: &Stored| stored.record().expect("the lineage is resolved in a page");
@@ -130,7 +155,7 @@ impl HistoryRead {
         let (epoch, from) = (core.members.current().epoch, found.from);
         let next = found.next.clone();
         let cursor = next.map(|(key, to)| HistoryCursor { epoch, from, to, key }.encode());
-        match self.request.subject {
+        match request.subject {
             HistorySubject::Key(_) => Answer::History(HistoryPage {
                 changes: found.items.iter().map(change).collect(),
                 oldest: from,

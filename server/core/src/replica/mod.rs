@@ -89,6 +89,7 @@
 //! lookups.rs         lookups in the LSM store
 //! watches.rs         the start of a watch
 //! backups.rs         snapshots that clients read
+//! archiving.rs       pages of changes for an archiver, and the lag of its archive
 //! expiry.rs          timeouts of pending requests
 //! log_clock.rs       log time, the clock for leases and expiring keys
 //!
@@ -114,6 +115,7 @@
 //! planted.rs         names of the planted bugs
 //! ```
 
+mod archiving;
 mod attention;
 mod backups;
 mod bootstrap;

@@ -42,6 +42,8 @@ pub struct FormedStatistics {
     pub sessions: usize,
     /// Free disk space.
     pub disk: DiskStatistics,
+    /// Age of the newest state that the archive can restore; `None`: no archiver has reported to this process.
+    pub archive_lag: Option<Duration>,
 }
 
 /// Extent of a log.
@@ -129,6 +131,7 @@ impl FormedStatistics {
             leases: core.store.lease_count(),
             sessions: core.store.session_count(),
             disk: core.space.statistics(),
+            archive_lag: core.archive_lag(now),
         }
     }
 }

@@ -177,6 +177,22 @@ impl AuthState {
         self.token_hashes.values().filter_map(|hash| self.token(hash))
     }
 
+    /// Keys and values of all rows, ascending. There are none before the first change.
+    pub(super) fn rows(&self) -> Vec<(Bytes, Bytes)> {
+        let settings = Some(&*self.settings).filter(|settings| **settings != Settings::default());
+        let users = self
+            .users()
+            .map(|(name, user)| row(USER, name.as_bytes(), Some(user)));
+        let roles = self
+            .roles()
+            .map(|(name, role)| row(ROLE, name.as_bytes(), Some(&role)));
+        let tokens = self.tokens.iter();
+        let tokens = tokens.map(|(hash, token)| row(TOKEN, hash, Some(&**token)));
+        let rows = std::iter::once(row(SETTINGS, &[], settings));
+        let rows = rows.chain(users).chain(roles).chain(tokens);
+        rows.filter_map(|row| Some((row.key, row.value?))).collect()
+    }
+
     /// Replaces or deletes a user, and returns the row. The next two functions do the same for other items.
     fn set_user(&mut self, name: &str, user: Option<User>) -> Row {
         let user = user.map(Arc::new);

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use bytes::Bytes;
 use raftkv_protocol::{MAX_PAGE_BYTES, Revision};
 
+use super::archive_page::ArchiveWanted;
 use super::base::BaseView;
 use super::error::StoreError;
 use super::history::{History, HistoryError, HistoryView, KeyRange, Origin, Past, SortedKeys};
@@ -50,6 +51,8 @@ pub enum HistoryQuery {
     Key(Bytes),
     /// The keys of a range that differ from an older state, ascending.
     Diff(KeyRange, Since),
+    /// The changes of all keys, oldest first.
+    Archive(Box<ArchiveWanted>),
     /// The changes of a range, newest first.
     Changes {
         /// The range.
@@ -94,6 +97,8 @@ pub struct HistoryFound {
     pub origins: BTreeMap<Revision, Origin>,
     /// First key and newest revision of the next page; `None`: this is the last one.
     pub next: Option<(Bytes, Revision)>,
+    /// The page for an archive. It is encoded here, so that the node thread does not visit its changes.
+    pub archived: Bytes,
 }
 
 impl HistoryWanted {
@@ -110,6 +115,16 @@ impl HistoryWanted {
         let oldest_kept = self.oldest_kept.max(past.view().oldest_kept());
         let at_time = |log_time_us| past.view().revision_at(log_time_us, self.to);
         let from = match self.query {
+            HistoryQuery::Archive(ref wanted) => {
+                return Ok(HistoryFound {
+                    from: self.to,
+                    to: self.to,
+                    items: Vec::new(),
+                    origins: BTreeMap::new(),
+                    next: None,
+                    archived: wanted.read(past.view(), self.to)?.encode(),
+                });
+            }
             HistoryQuery::Key(_) | HistoryQuery::Changes { .. } => oldest_kept,
             HistoryQuery::Diff(_, Since::Revision(from)) => from,
             HistoryQuery::Diff(_, Since::LogTime(log_time_us)) => at_time(log_time_us)?,
@@ -130,6 +145,7 @@ impl HistoryWanted {
             bytes: 0,
         };
         let next = match &self.query {
+            HistoryQuery::Archive(_) => unreachable!("a page for an archive was returned above"),
             HistoryQuery::Key(key) => page.changes(key)?.map(|to| (Bytes::new(), to)),
             HistoryQuery::Changes { range, first } => page.range_changes(state, range, first)?,
             HistoryQuery::Diff(range, _) => {
@@ -144,6 +160,7 @@ impl HistoryWanted {
             origins: past.view().origins(&revisions.collect())?,
             items: page.items,
             next,
+            archived: Bytes::new(),
         })
     }
 }

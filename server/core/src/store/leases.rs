@@ -32,7 +32,7 @@ pub(super) struct StoredLease {
 
 impl StoredLease {
     /// Encodes the value of the lease's row: version, time to live, deadline; little-endian.
-    fn encode(self) -> Bytes {
+    pub(super) fn encode(self) -> Bytes {
         let mut out = BytesMut::with_capacity(17);
         out.put_u8(FORMAT_VERSION);
         out.put_u64_le(self.ttl_ms);
@@ -59,7 +59,7 @@ impl StoredLease {
 }
 
 /// Persistent map, so that a flush can read a copy taken in constant time.
-type LeaseMap = imbl::OrdMap<LeaseId, StoredLease>;
+pub(super) type LeaseMap = imbl::OrdMap<LeaseId, StoredLease>;
 
 /// All leases and their keys.
 ///
@@ -109,6 +109,11 @@ impl Leases {
         self.keys
             .iter()
             .flat_map(|(id, set)| set.keys.iter().map(|key| (*id, key)))
+    }
+
+    /// A copy of the leases without their keys. It takes constant time.
+    pub(super) fn copy(&self) -> LeaseMap {
+        self.table.clone()
     }
 
     pub(super) fn count(&self) -> usize {

@@ -79,6 +79,7 @@
 //! empty_ranges.rs  key ranges that are known to be empty
 //! page.rs          one page of a range, from a snapshot view or from history
 //! history_page.rs  one page of the changes of a key, or of a diff
+//! archive_page.rs  one page of the changes of all keys, for an archive
 //! trimmed.rs       changes that a watch may have missed before history begins
 //! summary.rs       bounded summary of all changes
 //! scrub.rs         hash of stored records, for comparison with other replicas
@@ -101,6 +102,7 @@
 //! snapshot/        copies of LSM store and history for other nodes and for backups
 //! ```
 
+mod archive_page;
 mod auth;
 mod authors;
 pub mod base;
@@ -159,6 +161,7 @@ mod values;
 mod wall_clock;
 mod written;
 
+pub use archive_page::ArchiveWanted;
 pub use auth::{AuthState, User};
 pub use authors::BatchAuthors;
 pub use config::StoreConfig;

@@ -1,6 +1,9 @@
 //! Passes requests to the parts that serve them, and ends them if this node must not serve.
 
-use raftkv_protocol::{Answer, ClusterVersion, ErrorCode, Failure, Request, RosterRequest, ScrubCommand};
+use raftkv_protocol::archive::ArchiveRequest;
+use raftkv_protocol::{
+    Answer, BackupRequest, ClusterVersion, ErrorCode, Failure, Request, RosterRequest, ScrubCommand,
+};
 use raftkv_raft::Time;
 
 use super::Formed;
@@ -124,6 +127,15 @@ impl Formed {
                 let asked = (token, deadline, leader_deadline);
                 let read = self.watches.take_request(&self.core, asked, watch, out);
                 read.into_iter().for_each(|read| self.reads.push(read));
+            }
+            Request::Backup(BackupRequest::Archive(ArchiveRequest::Changes(changes))) => {
+                let (asked, page) = ((token, deadline, leader_deadline), AskedPage::Archive(changes));
+                let read = self.ranges.take_request(&self.core, now, asked, page, out);
+                read.into_iter().for_each(|read| self.reads.push(read));
+            }
+            Request::Backup(BackupRequest::Archive(ArchiveRequest::Report { source, time_us })) => {
+                let outcome = self.core.take_archive_report(now, source, time_us);
+                out.refuse(token, self.core.respond(outcome));
             }
             Request::Backup(backup) => {
                 let deadlines = (deadline, leader_deadline);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raftkv_protocol::archive::ChangesRequest;
 use raftkv_protocol::{Consistency, ErrorCode, Failure, HistoryRequest, RangeRequest, Revision};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{buggify, mark};
@@ -20,6 +21,7 @@ use crate::replica::reads::{PendingRead, Wanted};
 pub(in crate::replica) enum AskedPage {
     Range(RangeRequest),
     History(Box<HistoryRequest>),
+    Archive(ChangesRequest),
 }
 
 impl Ranges {
@@ -81,6 +83,10 @@ impl Ranges {
                 }
                 let page = Box::new(PageRead::new(range, cursor, self.place()?));
                 Ok((page.target.revision(), consistency, Wanted::Page(page)))
+            }
+            AskedPage::Archive(changes) => {
+                let page = Box::new(HistoryRead::for_archive(changes, self.place()?));
+                Ok((page.revision(), page.consistency(), Wanted::History(page)))
             }
             AskedPage::History(history) => {
                 let page = Box::new(HistoryRead::new(core, *history, self.place()?)?);

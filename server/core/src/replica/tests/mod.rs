@@ -1,5 +1,6 @@
 //! Scenarios of whole nodes on a small deterministic harness. The large simulation is in the `tests` crate.
 
+mod archiving;
 mod backups;
 mod bootstrapping;
 mod claims;

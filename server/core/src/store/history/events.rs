@@ -129,8 +129,13 @@ impl<F: DiskFile> Events<F> {
         let event = self.advance()?.filter(|event| event.revision == revision);
         Ok(event.map(|event| Origin {
             log_time_us: event.log_time_us,
-            author: (!self.author.is_empty()).then(|| String::from_utf8_lossy(&self.author).into_owned()),
+            author: self.author(),
         }))
+    }
+
+    /// Author of the last event, if it was recorded.
+    pub(in crate::store) fn author(&self) -> Option<String> {
+        (!self.author.is_empty()).then(|| String::from_utf8_lossy(&self.author).into_owned())
     }
 
     fn end(&mut self) {

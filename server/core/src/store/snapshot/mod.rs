@@ -16,24 +16,27 @@
 //! ```text
 //! source.rs     the sender's side: returns any part by its position
 //! receiver.rs   the receiver's side: fills a new store without touching the current one
-//! part.rs       encoding of parts and positions
 //! backup.rs     backup files
+//! state_file.rs fills a store from an extract of an archive
 //! contents.rs   reads the state in a snapshot, for its conversion to another format
 //! ```
 
 mod backup;
 mod contents;
-mod part;
 mod receiver;
 mod source;
+mod state_file;
 #[cfg(test)]
 mod tests;
+
+use raftkv_protocol::backup_file as part;
 
 pub use backup::{BackupError, BackupFile, backup_title, backup_title_at};
 pub use contents::Contents;
 pub use part::{Position, positions_of};
 pub use receiver::{BATCH_BYTES, Received, Receiver, Taken, remove_history_of};
 pub use source::Source;
+pub use state_file::load_state;
 
 /// Maximum size of the rows or file data in a part, in bytes.
 pub const PART_BYTES: usize = 1 << 20;

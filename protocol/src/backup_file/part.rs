@@ -52,20 +52,25 @@ impl Position {
 
 /// Header of a part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Head {
+pub struct Head {
     /// Position of this part.
-    pub(super) position: Position,
+    pub position: Position,
     /// Position of the next part.
-    pub(super) next: Position,
-    pub(super) content: Content,
+    pub next: Position,
+    /// Kind of the data after the header.
+    pub content: Content,
 }
 
+/// Kind of the data in a part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Content {
+pub enum Content {
+    /// Rows of the LSM store, ascending.
     Rows,
-    /// A chunk of the file with this name.
+    /// A chunk of a history file.
     Piece {
+        /// Name of the file.
         name: String,
+        /// Size of the whole file.
         size_bytes: u64,
     },
     /// No data.
@@ -73,7 +78,8 @@ pub(super) enum Content {
 }
 
 /// Encodes a part.
-pub(super) fn encode(head: &Head, body: &[u8]) -> Bytes {
+#[must_use]
+pub fn encode(head: &Head, body: &[u8]) -> Bytes {
     let head = postcard::to_allocvec(head).expect("plain data always encodes");
     let mut part = BytesMut::with_capacity(8 + head.len() + body.len());
     part.put_u32_le(0);
@@ -86,7 +92,8 @@ pub(super) fn encode(head: &Head, body: &[u8]) -> Bytes {
 }
 
 /// Decodes a part; `None` if it is damaged.
-pub(super) fn decode(mut part: Bytes) -> Option<(Head, Bytes)> {
+#[must_use]
+pub fn decode(mut part: Bytes) -> Option<(Head, Bytes)> {
     if part.len() < 8 || part.get_u32_le() != crc32c::crc32c(&part) {
         return None;
     }
@@ -106,7 +113,8 @@ pub fn positions_of(part: &[u8]) -> Option<(Position, Position)> {
     Some((head.position, head.next))
 }
 
-pub(super) fn put_row(body: &mut BytesMut, key: &[u8], value: &[u8]) {
+/// Appends a row to the data of a part.
+pub fn put_row(body: &mut BytesMut, key: &[u8], value: &[u8]) {
     let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("rows are far below 4 GiB");
     body.put_u32_le(length(key));
     body.put_u32_le(length(value));
@@ -115,7 +123,8 @@ pub(super) fn put_row(body: &mut BytesMut, key: &[u8], value: &[u8]) {
 }
 
 /// The next row; `None` at the end of the data, or if the rest is not a valid row.
-pub(super) fn take_row(body: &mut Bytes) -> Option<(Bytes, Bytes)> {
+#[must_use]
+pub fn take_row(body: &mut Bytes) -> Option<(Bytes, Bytes)> {
     if body.len() < 8 {
         return None;
     }
