@@ -28,6 +28,9 @@ done
 unit=lib/systemd/system/raftkv.service
 check "the unit of the package uses /usr" grep -q '^ExecStart=/usr/bin/raftkv ' package/usr/$unit
 check "the unit of the archive uses /usr/local" grep -q '^ExecStart=/usr/local/bin/raftkv ' archive/$unit
+unit=lib/systemd/system/raftkv-archive.service
+check "the package has a unit for the archiver" grep -q '^ExecStart=/usr/bin/kvctl archive run ' package/usr/$unit
+check "that unit in the archive uses /usr/local" grep -q '^ExecStart=/usr/local/bin/kvctl archive run ' archive/$unit
 for file in package/etc/raftkv/raftkv.toml "$repository/packaging/image/raftkv.toml"; do
     check "$file is valid" prints "are valid" archive/bin/raftkv config --check --config "$file"
 done

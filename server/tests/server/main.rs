@@ -1,6 +1,7 @@
 //! Tests of whole servers with real sockets and disks. They are processes; servers in this process are only
 //! used for settings without a flag.
 
+mod archive;
 mod client;
 mod cluster_version;
 mod console;

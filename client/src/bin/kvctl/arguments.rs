@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use raftkv_client::command_line::{TlsOptions, endpoints, parse_duration, parse_endpoint};
 use raftkv_client::{Client, ClientBuilder, Consistency, Error, Writes};
 
+use crate::archive::ArchiveArguments;
 use crate::auth::{AuthArguments, RoleArguments, UserArguments, WhoAmI};
 use crate::backup::Backup;
 use crate::certificate::CertificateArguments;
@@ -143,6 +144,7 @@ pub(crate) enum Command {
     Lock(Lock),
     Elect(Elect),
     Backup(Backup),
+    Archive(ArchiveArguments),
     Export(Export),
     Import(Import),
     Migrate(Migrate),
@@ -167,6 +169,7 @@ impl Command {
     pub(crate) fn needs_login(&self) -> bool {
         match self {
             Command::Status(_) | Command::Certificate(_) | Command::Completions(_) | Command::Man(_) => false,
+            Command::Archive(archive) => archive.needs_cluster(),
             Command::Token(token) => !token.is_local(),
             _ => true,
         }

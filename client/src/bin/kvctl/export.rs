@@ -112,7 +112,8 @@ impl Export {
     }
 }
 
-fn line(kv: &KeyValue, lifetime: Lifetime) -> Vec<u8> {
+/// Formats the line of a key.
+pub(crate) fn line(kv: &KeyValue, lifetime: Lifetime) -> Vec<u8> {
     let mut object = serde_json::Map::new();
     output::insert_bytes(&mut object, "key", &kv.key);
     output::insert_bytes(&mut object, "value", &kv.record.value);

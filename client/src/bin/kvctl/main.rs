@@ -1,5 +1,6 @@
 //! `kvctl`: the command line of raftkv.
 
+mod archive;
 mod arguments;
 mod auth;
 mod backup;
@@ -90,6 +91,7 @@ fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
         Command::Lock(lock) => runtime.block_on(lock.run(options)),
         Command::Elect(elect) => runtime.block_on(elect.run(options)),
         Command::Backup(backup) => runtime.block_on(backup.run(options)),
+        Command::Archive(archive) => runtime.block_on(archive.run(options)),
         Command::Export(export) => runtime.block_on(export.run(options)),
         Command::Import(import) => runtime.block_on(import.run(options)),
         Command::Migrate(migrate) => runtime.block_on(migrate.run(options)),

@@ -11,6 +11,7 @@ use raftkv_tls::mint::MintError;
 use raftkv_tls::token::TokenError;
 use thiserror::Error;
 
+use crate::archive::ArchiveError;
 use crate::migrate::MigrationError;
 use crate::txn::SyntaxError;
 
@@ -37,6 +38,8 @@ pub(crate) enum Trouble {
     UserWithoutRoles(AuthFailure),
     #[error(transparent)]
     Migration(#[from] MigrationError),
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
     #[error("no value: give it as an argument, on standard input with -, or in a file with --file PATH")]
     NoValue,
     #[error("no value: standard input is empty; to set an empty value, give \"\" or -")]
@@ -178,6 +181,11 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
         Err(Trouble::Migration(MigrationError::Flags(_))) => Exit::Usage,
         Err(Trouble::Migration(MigrationError::Source(_))) => Exit::Unavailable,
         Err(Trouble::Migration(_)) => Exit::ConditionFailed,
+        Err(Trouble::Archive(ArchiveError::Location(_) | ArchiveError::NoArchive)) => Exit::Usage,
+        Err(Trouble::Archive(ArchiveError::Storage { .. } | ArchiveError::Temporary { .. })) => {
+            Exit::Unavailable
+        }
+        Err(Trouble::Archive(_)) => Exit::ConditionFailed,
         Err(Trouble::NotSaved { source, .. }) => match &**source {
             Trouble::Client(error) => exit_of(error),
             _ => Exit::Usage,

@@ -24,6 +24,12 @@ pub(crate) fn bytes() -> ProgressBar {
     spinner("{spinner} {bytes}  {bytes_per_sec}")
 }
 
+/// Shows an activity, and its part of a total number of bytes.
+pub(crate) fn task(name: &'static str, total_bytes: u64) -> ProgressBar {
+    let template = format!("{name} {{bar:20}} {{bytes}}/{{total_bytes}}  {{eta}} left");
+    ProgressBar::new(total_bytes).with_style(style(&template))
+}
+
 /// Shows an activity and its duration.
 pub(crate) fn activity(name: &'static str) -> ProgressBar {
     spinner(&format!("{{spinner}} {{elapsed}}  {name}"))

@@ -1,0 +1,235 @@
+//! Finds the restorable points of an archive from its listings, the trailers of its backups and a few headers.
+
+use std::collections::BTreeMap;
+
+use super::error::{ArchiveError, failed};
+use super::files::{read_header, read_identity, read_trailer};
+use super::format::{Folder, Header, Name, Trailer};
+use super::plan::{self, Chain, Target, Unusable};
+use super::storage::{ALL, Listed, Storage};
+use crate::outcome::Trouble;
+
+/// Missing and damaged files, with the reasons.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Problems(pub(super) BTreeMap<Name, &'static str>);
+
+impl Problems {
+    /// Returns the content of a file; `None` if the file is unusable, which is then noted.
+    pub(super) fn note<T>(&mut self, read: Result<T, Trouble>) -> Result<Option<T>, Trouble> {
+        match read {
+            Err(Trouble::Archive(ArchiveError::Damaged { name, reason })) => {
+                self.0.insert(name, reason);
+                Ok(None)
+            }
+            read => read.map(Some),
+        }
+    }
+
+    fn has(&self, name: Name) -> bool {
+        self.0.contains_key(&name)
+    }
+}
+
+/// The files of an archive at one moment.
+#[derive(Debug)]
+pub(super) struct Catalog {
+    /// The full backups that are not known to be damaged, ascending.
+    pub(super) backups: Vec<Trailer>,
+    pub(super) segments: Vec<Listed>,
+    pub(super) chains: Vec<Chain>,
+    /// The highest number of a file; 0 if there is none.
+    pub(super) newest: u64,
+    pub(super) problems: Problems,
+}
+
+impl Catalog {
+    /// Reads the catalog, and leaves out the files with known `problems`. With `near` it lists only the segments
+    /// from the last full backup before that target, which saves most requests.
+    pub(super) async fn read(
+        storage: &impl Storage,
+        near: Option<Target>,
+        mut problems: Problems,
+    ) -> Result<Catalog, Trouble> {
+        // In this order, the segments of each listed backup exist.
+        let files = list(storage, Folder::Full, ALL.start).await?;
+        let backups = read_backups(storage, &files, &mut problems).await?;
+        let start = near.and_then(|near| backups.iter().rfind(|backup| near.is_from(backup.point())));
+        let start = start.map_or(ALL.start, |backup| backup.number);
+        let segments = list(storage, Folder::Changes, start).await?;
+        let last = |files: &[Listed]| files.last().map_or(0, |file| file.number);
+        let mut catalog = Catalog {
+            newest: last(&files).max(last(&segments)),
+            backups,
+            segments,
+            chains: Vec::new(),
+            problems,
+        };
+        catalog.note_missing(start);
+        for backup in catalog
+            .backups
+            .clone()
+            .into_iter()
+            .filter(|backup| backup.number >= start)
+        {
+            let last = catalog.last_after(storage, &backup).await?;
+            catalog
+                .chains
+                .extend(last.and_then(|last| Chain::new(backup, last)));
+        }
+        if let Some(first) = files.first() {
+            // Retention deletes older files, also while they are being read.
+            let is_kept = |name: &Name| !matches!(name, Name::Numbered(_, number) if *number < first.number);
+            catalog.problems.0.retain(|name, _| is_kept(name));
+        }
+        Ok(catalog)
+    }
+
+    /// Like [`Catalog::read`], for an archive that must exist.
+    pub(super) async fn open(
+        storage: &impl Storage,
+        near: Option<Target>,
+        mut problems: Problems,
+    ) -> Result<Catalog, Trouble> {
+        // Each file names its cluster and format too, so a reader can do without the identity.
+        let is_absent = problems.note(read_identity(storage).await)? == Some(None);
+        let mut catalog = Catalog::read(storage, near, problems).await?;
+        match (is_absent, catalog.newest) {
+            (true, 0) => return Err(ArchiveError::NoArchive.into()),
+            (true, _) => drop(catalog.problems.0.insert(Name::Identity, MISSING)),
+            (false, _) => {}
+        }
+        Ok(catalog)
+    }
+
+    /// Notes the first segment of each hole after the first backup.
+    fn note_missing(&mut self, start: u64) {
+        let Some(first) = self.backups.iter().find(|backup| backup.number >= start) else {
+            return;
+        };
+        let mut expected = first.number;
+        let numbers = self.segments_from(expected).iter().map(|file| file.number);
+        for number in numbers.chain([self.newest + 1]).collect::<Vec<_>>() {
+            let reason = match number - expected {
+                0 => None,
+                1 => Some(MISSING),
+                _ => Some("it is missing, like the next files"),
+            };
+            let name = Folder::Changes.file(expected);
+            self.problems.0.extend(reason.map(|reason| (name, reason)));
+            expected = number + 1;
+        }
+    }
+
+    /// The listed segments from this number on.
+    pub(super) fn segments_from(&self, number: u64) -> &[Listed] {
+        &self.segments[self.segments.partition_point(|file| file.number < number)..]
+    }
+
+    /// The segments from this number up to the first that is missing or known to be damaged.
+    pub(super) fn unbroken_from(&self, number: u64) -> &[Listed] {
+        let files = self.segments_from(number);
+        let is_usable = |(file, number): &(&Listed, u64)| {
+            file.number == *number && !self.problems.has(Folder::Changes.file(*number))
+        };
+        &files[..files.iter().zip(number..).take_while(is_usable).count()]
+    }
+
+    /// The header of the last segment that continues a backup.
+    async fn last_after(
+        &mut self,
+        storage: &impl Storage,
+        backup: &Trailer,
+    ) -> Result<Option<Header>, Trouble> {
+        let known = self.chains.last().map(|chain| chain.last);
+        if let Some(last) = known.filter(|last| last.number >= backup.number) {
+            return Ok(Some(last).filter(|last| last.source == backup.source));
+        }
+        // Each damaged header shortens the files for the next search.
+        loop {
+            let found = last_of_span(storage, self.unbroken_from(backup.number), backup).await;
+            if let Some(last) = self.problems.note(found)? {
+                return Ok(last);
+            }
+        }
+    }
+
+    /// Selects the chain for a target.
+    pub(super) fn choose(&self, target: Target) -> Result<Chain, Box<Unusable>> {
+        plan::choose(&self.chains, target, self.newest).map_err(|mut unusable| {
+            let before = self
+                .chains
+                .iter()
+                .rfind(|chain| Some(chain.end()) == unusable.before);
+            let after = self
+                .chains
+                .iter()
+                .find(|chain| Some(chain.backup.point()) == unusable.after);
+            let between = before.map_or(0, |chain| chain.last.number + 1)
+                ..after.map_or(u64::MAX, |chain| chain.backup.number);
+            let mut problems = self.problems.0.iter().map(|(name, reason)| (*name, *reason));
+            unusable.cause = problems
+                .find(|(name, _)| matches!(name, Name::Numbered(_, number) if between.contains(number)));
+            unusable
+        })
+    }
+}
+
+pub(super) const MISSING: &str = "it is missing";
+
+/// Lists the files from a number on.
+pub(super) async fn list(storage: &impl Storage, folder: Folder, from: u64) -> Result<Vec<Listed>, Trouble> {
+    let files = storage.list(folder, from..ALL.end).await;
+    files.map_err(failed("list", folder.name()))
+}
+
+async fn read_backups(
+    storage: &impl Storage,
+    files: &[Listed],
+    problems: &mut Problems,
+) -> Result<Vec<Trailer>, Trouble> {
+    let mut backups = Vec::new();
+    for file in files {
+        if !problems.has(Folder::Full.file(file.number)) {
+            backups.extend(problems.note(read_trailer(storage, *file).await)?);
+        }
+    }
+    Ok(backups)
+}
+
+/// Binary search for the last of `files` in the span of a backup. It tries the last file first.
+async fn last_of_span(
+    storage: &impl Storage,
+    mut files: &[Listed],
+    backup: &Trailer,
+) -> Result<Option<Header>, Trouble> {
+    let (mut last, mut at) = (None, files.len().saturating_sub(1));
+    while let Some(file) = files.get(at) {
+        let header = read_header(storage, *file).await?;
+        match (header.source, header.span) == (backup.source, backup.span) {
+            true => (last, files) = (Some(header), &files[at + 1..]),
+            false => files = &files[..at],
+        }
+        at = files.len() / 2;
+    }
+    Ok(last)
+}
+
+/// Deletes the files that no time from `keep_from_us` on needs, and returns their number. Backups go first, so that
+/// an interruption leaves none without its segments.
+pub(super) async fn expire(storage: &impl Storage, keep_from_us: u64) -> Result<usize, Trouble> {
+    let files = list(storage, Folder::Full, ALL.start).await?;
+    let backups = read_backups(storage, &files, &mut Problems::default()).await?;
+    let Some(kept) = plan::first_kept(&backups, keep_from_us) else {
+        return Ok(0);
+    };
+    let mut deleted = 0;
+    for folder in [Folder::Full, Folder::Changes] {
+        let files = storage.list(folder, ALL.start..kept).await;
+        let files = files.map_err(failed("list", folder.name()))?;
+        deleted += files.len();
+        let numbers = files.iter().map(|file| file.number).collect();
+        let outcome = storage.delete(folder, numbers).await;
+        outcome.map_err(failed("delete files in", folder.name()))?;
+    }
+    Ok(deleted)
+}

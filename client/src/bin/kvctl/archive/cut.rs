@@ -1,0 +1,178 @@
+//! Decides which changes, leases and users belong to the state at a target.
+//!
+//! The keys are exact: a revision is included completely or not at all. Leases and users have no revisions, so they
+//! are those of the last sample before the target. The first later sample adds the leases of newer keys.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use raftkv_protocol::archive::{ArchivedChange, Moment, Source, StateSummary};
+use raftkv_protocol::{ClusterVersion, LeaseId, Revision};
+
+use super::format::{Sample, Segment};
+use super::plan::{Chain, Point, Target};
+
+/// Time to live of a lease that began and ended between two samples, in milliseconds.
+pub(super) const UNSEEN_LEASE_MS: u64 = 60_000;
+
+/// The state so far, without its keys.
+#[derive(Debug)]
+pub(super) struct Cut {
+    target: Target,
+    source: Source,
+    /// Revision of the full backup.
+    base: Revision,
+    /// The highest revision that can belong to the state.
+    limit: Revision,
+    /// The last revision whose changes are included so far, at least in part.
+    begun: Revision,
+    /// The last complete one.
+    revision: Revision,
+    /// The last moment within the state, and the first after it.
+    moment: Option<Moment>,
+    beyond: Option<Moment>,
+    is_reached: bool,
+    cluster_version: ClusterVersion,
+    last_id: u64,
+    leases: BTreeMap<LeaseId, u64>,
+    users: Vec<(Bytes, Bytes)>,
+    /// New leases of the first sample after the target, ascending.
+    later: Option<Vec<(LeaseId, u64)>>,
+}
+
+impl Cut {
+    pub(super) fn new(chain: &Chain, target: Target) -> Cut {
+        Cut {
+            target,
+            source: chain.backup.source,
+            base: chain.backup.revision,
+            limit: match target {
+                Target::Revision(revision) => revision,
+                Target::Newest | Target::Time(_) => chain.end().revision,
+            },
+            begun: Revision(0),
+            revision: Revision(0),
+            moment: None,
+            beyond: None,
+            is_reached: false,
+            cluster_version: ClusterVersion::V1,
+            last_id: 0,
+            leases: BTreeMap::new(),
+            users: Vec::new(),
+            later: None,
+        }
+    }
+
+    /// Takes the next segment of the chain. Returns its changes that the full backup lacks and the state has.
+    pub(super) fn take(&mut self, segment: Segment) -> Result<Vec<ArchivedChange>, &'static str> {
+        let (header, mut changes, sample) = (segment.header, segment.body.changes, segment.body.sample);
+        let is_first = self.moment.is_none();
+        if header.source != self.source
+            || is_first && !sample.as_ref().is_some_and(|sample| sample.is_complete)
+        {
+            return Err("it does not belong to the full backup");
+        }
+        changes.retain(|change| self.includes(change) && change.revision > self.base);
+        let through = header.through.revision;
+        if !self.is_reached {
+            self.revision = through.min(self.limit);
+            let is_late = !is_first && through >= self.base && self.is_after_target(header.time_us);
+            self.is_reached = through > self.limit || is_late && self.begun <= through;
+        }
+        match sample {
+            Some(sample) if self.is_reached => {
+                self.beyond.get_or_insert(sample.moment);
+                self.later.get_or_insert(sample.granted);
+            }
+            Some(sample) => self.apply(sample),
+            None => {}
+        }
+        let is_at_target = self.target == Target::Time(header.time_us);
+        self.is_reached |= is_at_target && through >= self.base && self.begun <= through;
+        Ok(changes)
+    }
+
+    fn is_after_target(&self, time_us: u64) -> bool {
+        matches!(self.target, Target::Time(target_us) if time_us > target_us)
+    }
+
+    /// The first change of a revision decides for all: nodes can report different times for one revision.
+    fn includes(&mut self, change: &ArchivedChange) -> bool {
+        if !self.is_reached && change.revision != self.begun {
+            let is_late = change.revision > self.base && self.is_after_target(change.moment.time_us);
+            if is_late || change.revision > self.limit {
+                (self.is_reached, self.beyond) = (true, Some(change.moment));
+                self.revision = Revision(change.revision.0 - 1).min(self.limit);
+            } else {
+                (self.begun, self.moment) = (change.revision, Some(change.moment));
+            }
+        }
+        !self.is_reached
+    }
+
+    fn apply(&mut self, sample: Sample) {
+        if sample.is_complete {
+            self.leases.clear();
+        }
+        for id in &sample.ended {
+            self.leases.remove(id);
+        }
+        self.leases.extend(sample.granted);
+        if let Some(users) = sample.users {
+            self.users = users;
+        }
+        self.moment = Some(sample.moment);
+        (self.cluster_version, self.last_id) = (sample.cluster_version, sample.last_id);
+    }
+
+    /// Returns whether the segments so far contain the state. Later ones can still improve its leases and users.
+    pub(super) fn has_state(&self) -> bool {
+        self.is_reached || self.target == Target::Revision(self.revision) && self.moment.is_some()
+    }
+
+    /// Returns whether later segments have no effect.
+    pub(super) fn is_done(&self) -> bool {
+        self.later.is_some()
+    }
+
+    pub(super) fn point(&self) -> Point {
+        Point {
+            revision: self.revision,
+            time_us: match self.target {
+                Target::Time(time_us) => time_us,
+                Target::Newest | Target::Revision(_) => self.moment.map_or(0, |moment| moment.time_us),
+            },
+        }
+    }
+
+    /// Log time of the state. It pauses without a leader, so the next known moment limits it.
+    pub(super) fn log_time_us(&self) -> u64 {
+        let Some(moment) = self.moment else { return 0 };
+        let passed_us = self.point().time_us.saturating_sub(moment.time_us);
+        let most_us = self.beyond.map_or(u64::MAX, |beyond| beyond.log_time_us);
+        moment.log_time_us + passed_us.min(most_us.saturating_sub(moment.log_time_us))
+    }
+
+    /// Adds the lease of a key of the state, unless the last sample has it.
+    pub(super) fn need_lease(&mut self, id: LeaseId) {
+        let later = self.later.as_deref().unwrap_or_default();
+        self.leases.entry(id).or_insert_with(|| {
+            let found = later.binary_search_by_key(&id, |(id, _)| *id);
+            found.map_or(UNSEEN_LEASE_MS, |at| later[at].1)
+        });
+    }
+
+    /// The leases, and the summary of a state with this many keys.
+    pub(super) fn finish(self, keys: u64) -> (BTreeMap<LeaseId, u64>, StateSummary) {
+        let summary = StateSummary {
+            source: self.source,
+            revision: self.revision,
+            log_time_us: self.log_time_us(),
+            cluster_version: self.cluster_version,
+            last_id: self.last_id,
+            items: keys + self.leases.len() as u64,
+            users: self.users,
+        };
+        (self.leases, summary)
+    }
+}

@@ -1,0 +1,86 @@
+//! Failures of `kvctl archive`.
+
+use std::io;
+use std::path::PathBuf;
+
+use raftkv_protocol::archive::Source;
+use thiserror::Error;
+
+use super::format::Name;
+use super::plan::Unusable;
+use crate::outcome::Trouble;
+
+/// Failure of a command for archives. Those of the cluster and of output files are other kinds of [`Trouble`].
+#[derive(Debug, Error)]
+pub(crate) enum ArchiveError {
+    #[error("{0}")]
+    Location(String),
+    #[error("cannot {action} {name} of the archive: {source}")]
+    Storage {
+        action: &'static str,
+        name: String,
+        source: io::Error,
+    },
+    #[error("cannot use a temporary file in {}: {source}; choose another directory with --temp-dir", directory.display())]
+    Temporary { directory: PathBuf, source: io::Error },
+    #[error("this location has no archive: check the URL, or create the archive with kvctl archive run")]
+    NoArchive,
+    #[error("{name} is unusable: {reason}")]
+    Damaged { name: Name, reason: &'static str },
+    #[error("{} is unusable: {source}", path.display())]
+    DamagedFile { path: PathBuf, source: io::Error },
+    #[error("the archive has missing or damaged files; the restorable times above do not need them")]
+    HasProblems,
+    #[error("nothing can be restored until kvctl archive run has completed a full backup")]
+    NothingRestorable,
+    #[error("{0}")]
+    Unusable(Box<Unusable>),
+    #[error("a newer version of raftkv has created this archive: use its kvctl")]
+    NewerFormat,
+    #[error(
+        "the archive belongs to cluster {} with history epoch {}, but the endpoints lead to cluster {} with epoch {}: \
+         check --endpoints; a restored or recovered cluster needs a new URL",
+        archived.cluster, archived.epoch, found.cluster, found.epoch
+    )]
+    OtherCluster { archived: Source, found: Source },
+    #[error(
+        "the cluster has lost changes that the archive has ({0}): its data was replaced by an older copy. Archive it \
+         at a new URL"
+    )]
+    Rewound(String),
+    #[error(
+        "the bucket ignores If-None-Match, so two archivers could overwrite each other's files: use a server with \
+         conditional writes"
+    )]
+    NoConditionalWrites,
+    #[error("another archiver writes to this archive")]
+    OtherWriter,
+    #[error("the cluster has sent an unusable backup: {0}")]
+    Backup(&'static str),
+}
+
+impl ArchiveError {
+    /// Returns whether another attempt of an archiver cannot succeed.
+    pub(super) fn is_final(&self) -> bool {
+        matches!(
+            self,
+            ArchiveError::NewerFormat
+                | ArchiveError::OtherCluster { .. }
+                | ArchiveError::Rewound(_)
+                | ArchiveError::NoConditionalWrites
+        )
+    }
+}
+
+/// Converts the reason why a file is unusable.
+pub(super) fn damaged(name: Name) -> impl Fn(&'static str) -> Trouble {
+    move |reason| ArchiveError::Damaged { name, reason }.into()
+}
+
+/// Converts an error of the directory or bucket.
+pub(super) fn failed(action: &'static str, name: impl ToString) -> impl FnOnce(io::Error) -> Trouble {
+    move |source| {
+        let name = name.to_string();
+        ArchiveError::Storage { action, name, source }.into()
+    }
+}

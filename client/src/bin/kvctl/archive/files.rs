@@ -1,0 +1,182 @@
+//! Reads and checks the files of an archive, with bounded memory.
+
+use std::collections::VecDeque;
+use std::io::ErrorKind;
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use raftkv_protocol::archive::{Source, StateRecord};
+
+use super::catalog::MISSING;
+use super::error::{ArchiveError, damaged, failed};
+use super::format::{self, Folder, Header, Identity, Name, Segment, TRAILER_BYTES, TRUNCATED, Trailer};
+use super::storage::{Listed, PART_BYTES, Storage};
+use crate::outcome::Trouble;
+
+/// Maximum number of segments that are requested at the same time. Most are small.
+const SEGMENTS_AT_ONCE: usize = 32;
+
+async fn read(storage: &impl Storage, name: Name, range: Range<u64>) -> Result<Bytes, Trouble> {
+    if range.is_empty() {
+        return Err(damaged(name)(TRUNCATED));
+    }
+    storage
+        .read(name, range)
+        .await
+        .map_err(|error| match error.kind() {
+            ErrorKind::NotFound => damaged(name)(MISSING),
+            _ => failed("read", name)(error),
+        })
+}
+
+/// The history that the archive belongs to; `None` if `archive.json` does not exist.
+pub(super) async fn read_identity(storage: &impl Storage) -> Result<Option<Source>, Trouble> {
+    let bytes = match storage.read(Name::Identity, 0..4096).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        bytes => bytes.map_err(failed("read", Name::Identity))?,
+    };
+    match Identity::decode(&bytes) {
+        Some(Identity::Of(source)) => Ok(Some(source)),
+        Some(Identity::Newer) => Err(ArchiveError::NewerFormat.into()),
+        None => Err(damaged(Name::Identity)(
+            "its content is invalid; delete it, and kvctl archive run writes it",
+        )),
+    }
+}
+
+pub(super) async fn read_header(storage: &impl Storage, file: Listed) -> Result<Header, Trouble> {
+    let name = Folder::Changes.file(file.number);
+    let mut start = read(storage, name, 0..file.size_bytes.min(format::HEADER_BYTES)).await?;
+    Header::decode(&mut start, file.number).map_err(damaged(name))
+}
+
+pub(super) async fn read_trailer(storage: &impl Storage, file: Listed) -> Result<Trailer, Trouble> {
+    let name = Folder::Full.file(file.number);
+    let end = read(
+        storage,
+        name,
+        file.size_bytes.saturating_sub(TRAILER_BYTES)..file.size_bytes,
+    )
+    .await?;
+    Trailer::decode(end, (file.number, file.size_bytes)).map_err(damaged(name))
+}
+
+/// Reader of segments in order. It continues after a damaged one.
+pub(super) struct Segments<'a, S> {
+    storage: &'a S,
+    files: &'a [Listed],
+    fetched: VecDeque<(Listed, Result<Bytes, Trouble>)>,
+    last: Option<Header>,
+    /// Size of the files that were returned.
+    pub(super) read_bytes: u64,
+}
+
+impl<'a, S: Storage> Segments<'a, S> {
+    pub(super) fn new(storage: &'a S, files: &'a [Listed]) -> Segments<'a, S> {
+        Segments {
+            storage,
+            files,
+            fetched: VecDeque::new(),
+            last: None,
+            read_bytes: 0,
+        }
+    }
+
+    pub(super) async fn next(&mut self) -> Option<Result<Segment, Trouble>> {
+        if self.fetched.is_empty() {
+            self.fetch().await;
+        }
+        let (file, bytes) = self.fetched.pop_front()?;
+        self.read_bytes += file.size_bytes;
+        let name = Folder::Changes.file(file.number);
+        Some(bytes.and_then(|bytes| self.check(bytes, file.number).map_err(damaged(name))))
+    }
+
+    fn check(&mut self, bytes: Bytes, number: u64) -> Result<Segment, &'static str> {
+        let segment = Segment::decode(bytes, number)?;
+        if let Some(last) = self.last.filter(|last| last.number + 1 == number) {
+            segment.header.check_after(&last)?;
+        }
+        self.last = Some(segment.header);
+        Ok(segment)
+    }
+
+    async fn fetch(&mut self) {
+        let mut bytes = 0;
+        let has_room = |file: &&Listed| {
+            let before = bytes;
+            bytes += file.size_bytes;
+            before < PART_BYTES as u64
+        };
+        let count = self
+            .files
+            .iter()
+            .take(SEGMENTS_AT_ONCE)
+            .take_while(has_room)
+            .count();
+        let (now, later) = self.files.split_at(count);
+        let get = |file: &Listed| {
+            read(
+                self.storage,
+                Folder::Changes.file(file.number),
+                0..file.size_bytes,
+            )
+        };
+        self.fetched = now
+            .iter()
+            .copied()
+            .zip(join_all(now.iter().map(get)).await)
+            .collect();
+        self.files = later;
+    }
+}
+
+/// Reader of the records of a full backup.
+pub(super) struct Records<'a, S> {
+    storage: &'a S,
+    backup: Trailer,
+    /// The fetched bytes before `read_bytes` that were not used yet.
+    buffer: Bytes,
+    pub(super) read_bytes: u64,
+}
+
+impl<'a, S: Storage> Records<'a, S> {
+    pub(super) fn new(storage: &'a S, backup: Trailer) -> Records<'a, S> {
+        Records {
+            storage,
+            backup,
+            buffer: Bytes::new(),
+            read_bytes: 0,
+        }
+    }
+
+    /// The records of the next block; `None` after the last one.
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<StateRecord>>, Trouble> {
+        let damaged = damaged(Folder::Full.file(self.backup.number));
+        if self.read_bytes == 0 {
+            self.fill(format::START_BYTES).await?;
+            format::take_backup_start(&mut self.buffer).map_err(&damaged)?;
+        }
+        if self.buffer.is_empty() && self.read_bytes == self.backup.size_bytes {
+            return Ok(None);
+        }
+        self.fill(format::BLOCK_BYTES).await?;
+        self.fill(format::block_size(&self.buffer).map_err(&damaged)?)
+            .await?;
+        format::take_records(&mut self.buffer).map(Some).map_err(damaged)
+    }
+
+    /// Fetches bytes until the buffer has this many, or the file ends.
+    async fn fill(&mut self, wanted: usize) -> Result<(), Trouble> {
+        if self.buffer.len() >= wanted {
+            return Ok(());
+        }
+        let end = self.read_bytes + (wanted - self.buffer.len()).max(PART_BYTES / 2) as u64;
+        let range = self.read_bytes..end.min(self.backup.size_bytes);
+        let more = read(self.storage, Folder::Full.file(self.backup.number), range).await?;
+        self.read_bytes += more.len() as u64;
+        self.buffer = [&self.buffer[..], &more[..]].concat().into();
+        Ok(())
+    }
+}

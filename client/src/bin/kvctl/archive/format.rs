@@ -1,0 +1,317 @@
+//! Names and contents of the files of an archive. A released format never changes.
+//!
+//! ```text
+//! archive.json     the format, the cluster and its history epoch
+//! changes/NUMBER   a segment: "raftkvAC", version u8, block of the Header, block of the compressed Body
+//! full/NUMBER      a full backup: "raftkvAF", version u8, blocks of compressed records, block of the Trailer
+//! block            length u32, CRC-32C u32, data
+//! ```
+//! Numbers in files are little-endian, structures are in postcard, and the compression is LZ4. The records of a full
+//! backup are in no particular order, and do not depend on the formats of the server's files.
+//!
+//! Segments are numbered from 1 and never replaced. The name depends only on the number, so of two archivers only
+//! one can create the next segment. A full backup has the number of the segment that was written right before it
+//! began. That segment has all leases and users, and the later ones have all changes after the backup.
+
+use std::fmt;
+
+use bytes::{Buf, BufMut, Bytes};
+use raftkv_protocol::archive::{ArchivedChange, ChangeCursor, Moment, Source, StateRecord};
+use raftkv_protocol::{ClusterId, ClusterVersion, HistoryEpoch, LeaseId, Revision};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+const VERSION: u8 = 1;
+const SEGMENT_MAGIC: &[u8; 8] = b"raftkvAC";
+const BACKUP_MAGIC: &[u8; 8] = b"raftkvAF";
+
+/// Size of the magic and the version, in bytes.
+pub(super) const START_BYTES: usize = 9;
+/// Size of a block without its data, in bytes.
+pub(super) const BLOCK_BYTES: usize = 8;
+/// Upper bound of the end of a segment's header, in bytes.
+pub(super) const HEADER_BYTES: u64 = 256;
+/// Size of the last block of a full backup, in bytes.
+pub(super) const TRAILER_BYTES: u64 = BLOCK_BYTES as u64 + 7 * 8;
+/// Upper bound of the data of a block, in bytes.
+const LONGEST_BLOCK_BYTES: usize = 96 << 20;
+
+pub(super) const TRUNCATED: &str = "it is truncated";
+const DAMAGED: &str = "its checksum is wrong";
+const INVALID: &str = "its content is invalid";
+
+/// A folder with numbered files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Folder {
+    Changes,
+    Full,
+}
+
+impl Folder {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Folder::Changes => "changes",
+            Folder::Full => "full",
+        }
+    }
+
+    pub(super) fn file(self, number: u64) -> Name {
+        Name::Numbered(self, number)
+    }
+}
+
+/// Name of a file within an archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Name {
+    Identity,
+    Numbered(Folder, u64),
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Name::Identity => f.write_str("archive.json"),
+            Name::Numbered(folder, number) => write!(f, "{}/{number:012}", folder.name()),
+        }
+    }
+}
+
+/// The number in the last part of a name; `None`: the file is no part of the archive.
+pub(super) fn number_in(name: &str) -> Option<u64> {
+    let is_number = name.len() == 12 && name.bytes().all(|byte| byte.is_ascii_digit());
+    name.parse().ok().filter(|_| is_number)
+}
+
+/// Content of `archive.json`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Identity {
+    Of(Source),
+    Newer,
+}
+
+impl Identity {
+    pub(super) fn encode(source: Source) -> Bytes {
+        let (cluster, epoch) = (source.cluster.to_string(), source.epoch.0);
+        let document = json!({ "format": VERSION, "cluster": cluster, "epoch": epoch });
+        format!("{document}\n").into()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Identity> {
+        let document: Value = serde_json::from_slice(bytes).ok()?;
+        if document["format"].as_u64()? > VERSION.into() {
+            return Some(Identity::Newer);
+        }
+        Some(Identity::Of(Source {
+            cluster: ClusterId(u64::from_str_radix(document["cluster"].as_str()?, 16).ok()?),
+            epoch: HistoryEpoch(document["epoch"].as_u64()?),
+        }))
+    }
+}
+
+/// Description of a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Header {
+    pub(super) source: Source,
+    /// Random number of the archiver, by which it recognises its own file after a lost answer.
+    pub(super) writer: u64,
+    pub(super) number: u64,
+    /// Number of the first segment after the last gap.
+    pub(super) span: u64,
+    /// Places before and after the changes.
+    pub(super) after: ChangeCursor,
+    pub(super) through: ChangeCursor,
+    /// Time up to which all changes are in the archive, in microseconds since 1970. A whole millisecond.
+    pub(super) time_us: u64,
+}
+
+impl Header {
+    /// Decodes the start of a segment.
+    pub(super) fn decode(bytes: &mut Bytes, number: u64) -> Result<Header, &'static str> {
+        take_start(bytes, SEGMENT_MAGIC)?;
+        let header: Header = decode(&take_block(bytes)?)?;
+        match header.number == number {
+            true => Ok(header),
+            false => Err("it was written under another name"),
+        }
+    }
+
+    /// Checks that this segment can follow the one with the number before.
+    pub(super) fn check_after(&self, before: &Header) -> Result<(), &'static str> {
+        let continues = self.span == before.span && self.after == before.through;
+        match self.source == before.source && (continues || self.span == self.number) {
+            true => Ok(()),
+            false => Err("it does not continue the file before it"),
+        }
+    }
+}
+
+/// Content of a segment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Body {
+    pub(super) changes: Vec<ArchivedChange>,
+    /// The tables after the changes; `None`: the cluster was further already.
+    pub(super) sample: Option<Sample>,
+}
+
+/// The leases and users at one moment, as differences from the sample before.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Sample {
+    pub(super) moment: Moment,
+    pub(super) cluster_version: ClusterVersion,
+    pub(super) last_id: u64,
+    /// True if the sample does not depend on earlier ones.
+    pub(super) is_complete: bool,
+    /// New leases, with their times to live in milliseconds.
+    pub(super) granted: Vec<(LeaseId, u64)>,
+    pub(super) ended: Vec<LeaseId>,
+    /// All rows of users, roles and tokens; `None`: they have not changed.
+    pub(super) users: Option<Vec<(Bytes, Bytes)>>,
+}
+
+/// A file with consecutive changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Segment {
+    pub(super) header: Header,
+    pub(super) body: Body,
+}
+
+impl Segment {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut file = [&SEGMENT_MAGIC[..], &[VERSION]].concat();
+        put_block(&mut file, &encode(&self.header));
+        put_compressed(&mut file, &encode(&self.body));
+        file.into()
+    }
+
+    pub(super) fn decode(mut bytes: Bytes, number: u64) -> Result<Segment, &'static str> {
+        let header = Header::decode(&mut bytes, number)?;
+        let body = decode(&take_compressed(&mut bytes)?)?;
+        match bytes.is_empty() {
+            true => Ok(Segment { header, body }),
+            false => Err("extra data follows its end"),
+        }
+    }
+}
+
+/// Description of a full backup. It is at the end of the file, because the revision is known last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Trailer {
+    pub(super) source: Source,
+    pub(super) number: u64,
+    /// See [`Header::span`].
+    pub(super) span: u64,
+    pub(super) revision: Revision,
+    /// A time at which the revision existed, in microseconds since 1970.
+    pub(super) time_us: u64,
+    /// Size of the file before the trailer.
+    pub(super) size_bytes: u64,
+}
+
+impl Trailer {
+    pub(super) fn put(&self, file: &mut Vec<u8>) {
+        let numbers = [
+            self.source.cluster.0,
+            self.source.epoch.0,
+            self.number,
+            self.span,
+            self.revision.0,
+            self.time_us,
+            self.size_bytes,
+        ];
+        put_block(file, numbers.map(u64::to_le_bytes).as_flattened());
+    }
+
+    /// Decodes the end of the file with this number and size.
+    pub(super) fn decode(mut end: Bytes, (number, size_bytes): (u64, u64)) -> Result<Trailer, &'static str> {
+        let mut block = take_block(&mut end).map_err(|_| "its end is damaged or missing")?;
+        let mut next = || block.try_get_u64_le().map_err(|_| INVALID);
+        let trailer = Trailer {
+            source: Source {
+                cluster: ClusterId(next()?),
+                epoch: HistoryEpoch(next()?),
+            },
+            number: next()?,
+            span: next()?,
+            revision: Revision(next()?),
+            time_us: next()?,
+            size_bytes: next()?,
+        };
+        match trailer.number == number && size_bytes.checked_sub(TRAILER_BYTES) == Some(trailer.size_bytes) {
+            true => Ok(trailer),
+            false => Err("it was written with another name or size"),
+        }
+    }
+}
+
+/// The first bytes of a full backup.
+pub(super) fn backup_start() -> Vec<u8> {
+    [&BACKUP_MAGIC[..], &[VERSION]].concat()
+}
+
+pub(super) fn take_backup_start(bytes: &mut Bytes) -> Result<(), &'static str> {
+    take_start(bytes, BACKUP_MAGIC)
+}
+
+fn take_start(bytes: &mut Bytes, magic: &[u8; 8]) -> Result<(), &'static str> {
+    match bytes.split_to(START_BYTES.min(bytes.len())).strip_prefix(magic) {
+        Some([VERSION]) => Ok(()),
+        Some([_]) => Err("a newer version of raftkv wrote it, or it is damaged"),
+        _ => Err("its first bytes are wrong"),
+    }
+}
+
+fn put_block(file: &mut Vec<u8>, data: &[u8]) {
+    file.put_u32_le(u32::try_from(data.len()).expect("a block is far below 4 GiB"));
+    file.put_u32_le(crc32c::crc32c(data));
+    file.put_slice(data);
+}
+
+/// Size of the block that begins with these bytes.
+pub(super) fn block_size(mut start: &[u8]) -> Result<usize, &'static str> {
+    match start.try_get_u32_le().map_err(|_| TRUNCATED)? as usize {
+        length @ ..=LONGEST_BLOCK_BYTES => Ok(BLOCK_BYTES + length),
+        _ => Err(INVALID),
+    }
+}
+
+fn take_block(bytes: &mut Bytes) -> Result<Bytes, &'static str> {
+    let size = block_size(bytes)?;
+    if bytes.len() < size {
+        return Err(TRUNCATED);
+    }
+    let mut block = bytes.split_to(size).slice(4..);
+    match block.get_u32_le() == crc32c::crc32c(&block) {
+        true => Ok(block),
+        false => Err(DAMAGED),
+    }
+}
+
+/// Appends a block of a full backup.
+pub(super) fn put_records(file: &mut Vec<u8>, records: &[StateRecord]) {
+    put_compressed(file, &encode(&records));
+}
+
+pub(super) fn take_records(bytes: &mut Bytes) -> Result<Vec<StateRecord>, &'static str> {
+    decode(&take_compressed(bytes)?)
+}
+
+fn put_compressed(file: &mut Vec<u8>, data: &[u8]) {
+    put_block(file, &lz4_flex::block::compress_prepend_size(data));
+}
+
+fn take_compressed(bytes: &mut Bytes) -> Result<Bytes, &'static str> {
+    let block = take_block(bytes)?;
+    // The size of the data precedes it in the same form as that of a block.
+    block_size(&block)?;
+    let data = lz4_flex::block::decompress_size_prepended(&block);
+    data.map(Bytes::from).map_err(|_| INVALID)
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_allocvec(value).expect("plain data always encodes")
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, &'static str> {
+    postcard::from_bytes(bytes).map_err(|_| INVALID)
+}

@@ -1,0 +1,163 @@
+//! Decisions about the files of an archive: which points they restore, which of them an extract reads, and which can
+//! be deleted.
+
+use std::fmt;
+
+use raftkv_protocol::{Revision, format_utc};
+
+use super::format::{Header, Name, Trailer};
+
+/// A restorable state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Point {
+    pub(super) revision: Revision,
+    /// Time in microseconds since 1970.
+    pub(super) time_us: u64,
+}
+
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} (revision {})", format_utc(self.time_us), self.revision)
+    }
+}
+
+/// A requested state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    Newest,
+    Revision(Revision),
+    /// The state at this time, in microseconds since 1970.
+    Time(u64),
+}
+
+impl Target {
+    /// Returns whether the target is this point or a later one.
+    pub(super) fn is_from(self, point: Point) -> bool {
+        match self {
+            Target::Newest => true,
+            Target::Revision(revision) => revision >= point.revision,
+            Target::Time(time_us) => time_us >= point.time_us,
+        }
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Target::Newest => f.write_str("the newest state"),
+            Target::Revision(revision) => write!(f, "revision {revision}"),
+            Target::Time(time_us) => write!(f, "the state of {}", format_utc(*time_us)),
+        }
+    }
+}
+
+impl Trailer {
+    pub(super) fn point(&self) -> Point {
+        Point {
+            revision: self.revision,
+            time_us: self.time_us,
+        }
+    }
+}
+
+/// A full backup, and the last of the segments that follow it without a gap or an unusable file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Chain {
+    pub(super) backup: Trailer,
+    pub(super) last: Header,
+}
+
+impl Chain {
+    /// `None` if the segments end before the revision of the backup.
+    pub(super) fn new(mut backup: Trailer, last: Header) -> Option<Chain> {
+        // The segment that gave the backup its time can be lost.
+        backup.time_us = backup.time_us.min(last.time_us);
+        (last.through.revision >= backup.revision).then_some(Chain { backup, last })
+    }
+
+    pub(super) fn end(&self) -> Point {
+        Point {
+            revision: self.last.through.revision,
+            time_us: self.last.time_us,
+        }
+    }
+
+    /// `newest` is the highest number of any file.
+    fn reaches(&self, target: Target, newest: u64) -> bool {
+        match target {
+            Target::Newest => self.last.number == newest,
+            Target::Revision(revision) => revision <= self.end().revision,
+            Target::Time(time_us) => time_us <= self.end().time_us,
+        }
+    }
+}
+
+/// The first and last point of each restorable interval. Gaps and unusable files lie between them.
+pub(super) fn intervals(chains: &[Chain]) -> Vec<(Point, Point)> {
+    let groups = chains.chunk_by(|one, next| one.last.number == next.last.number);
+    groups
+        .map(|group| (group[0].backup.point(), group[0].end()))
+        .collect()
+}
+
+/// Selects the chain with the fewest changes before the target. `chains` ascend.
+pub(super) fn choose(chains: &[Chain], target: Target, newest: u64) -> Result<Chain, Box<Unusable>> {
+    let is_begun = |chain: &&Chain| target.is_from(chain.backup.point());
+    let mut begun = chains.iter().rev().filter(is_begun);
+    if let Some(chain) = begun.clone().find(|chain| chain.reaches(target, newest)) {
+        return Ok(*chain);
+    }
+    let later = chains.iter().find(|chain| !is_begun(chain));
+    Err(Box::new(Unusable {
+        target,
+        before: begun.next().map(Chain::end),
+        after: later.map(|chain| chain.backup.point()),
+        cause: None,
+    }))
+}
+
+/// A target that cannot be restored, with the nearest points that can.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Unusable {
+    pub(super) target: Target,
+    pub(super) before: Option<Point>,
+    pub(super) after: Option<Point>,
+    /// A missing or damaged file between the two points.
+    pub(super) cause: Option<(Name, &'static str)>,
+}
+
+impl fmt::Display for Unusable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} cannot be restored: ", self.target)?;
+        match (self.cause, self.before, self.after) {
+            (Some((name, reason)), ..) => write!(f, "{name} is unusable, because {reason}")?,
+            (None, None, None) => f.write_str("the archive has no complete full backup yet")?,
+            (None, None, Some(_)) => f.write_str("the archive begins later")?,
+            (None, Some(_), Some(_)) => f.write_str("it lies in a gap of the archive")?,
+            (None, Some(_), None) if self.target == Target::Newest => {
+                f.write_str("no full backup follows the last gap")?;
+            }
+            (None, Some(_), None) => f.write_str("the archive ends earlier")?,
+        }
+        let advice = "use --at or --revision";
+        match (self.before, self.after) {
+            (Some(before), Some(after)) => write!(
+                f,
+                "; the nearest usable points are {before} and {after}: {advice}"
+            ),
+            (Some(point), None) | (None, Some(point)) => {
+                write!(f, "; the nearest usable point is {point}: {advice}")
+            }
+            (None, None) => Ok(()),
+        }
+    }
+}
+
+/// The lowest number of the files that the times from `keep_from_us` on need; `None`: all of them. `backups` are the
+/// usable ones, ascending.
+///
+/// The search ends at the first younger backup, so that one with a wrong early time cannot end those before it.
+pub(super) fn first_kept(backups: &[Trailer], keep_from_us: u64) -> Option<u64> {
+    let old = backups.iter().take_while(|backup| backup.time_us <= keep_from_us);
+    old.last().map(|backup| backup.number)
+}

@@ -1,0 +1,288 @@
+//! Sorts the records of a full backup and the later changes by key in bounded memory, and combines those of each key.
+//!
+//! Changes collect in memory, and then become a sorted run in a temporary file. [`RUNS_AT_ONCE`] runs of one level are
+//! merged into one of the next level, which limits open files and frees the space of overwritten values. A merge has
+//! only one value in memory.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use raftkv_protocol::archive::{ArchivedChange, StateRecord};
+use raftkv_protocol::{LeaseId, Record, Revision};
+use serde::{Deserialize, Serialize};
+
+/// Memory for unsorted changes, in bytes. This and the next limit are lower in tests, which have few changes.
+const MEMORY_BYTES: usize = if cfg!(test) { 1500 } else { 48 << 20 };
+const RUNS_AT_ONCE: usize = if cfg!(test) { 3 } else { 64 };
+/// Upper bound of the memory for a key in addition to its bytes and its value.
+const KEY_BYTES: usize = 320;
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// Creation revision and version of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Lineage {
+    create_revision: Revision,
+    version: u64,
+    /// True if both numbers count only the puts since an unknown state, which may have had the key.
+    is_relative: bool,
+}
+
+impl Lineage {
+    /// The lineage after the state `older`; `None`: that state lacks the key.
+    fn after(self, older: Option<Lineage>) -> Lineage {
+        match older.filter(|_| self.is_relative) {
+            Some(older) => Lineage {
+                version: older.version + self.version,
+                ..older
+            },
+            None => Lineage {
+                is_relative: false,
+                ..self
+            },
+        }
+    }
+}
+
+/// A record without its value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Put {
+    revision: Revision,
+    lineage: Lineage,
+    deadline_us: Option<u64>,
+    lease: Option<LeaseId>,
+}
+
+/// The effect of `older` and then `newer`; `None` is a delete.
+fn combined(older: Option<Put>, newer: Option<Put>) -> Option<Put> {
+    newer.map(|newer| Put {
+        lineage: newer.lineage.after(older.map(|older| older.lineage)),
+        ..newer
+    })
+}
+
+/// The effect of consecutive changes of one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Effect {
+    pub(super) key: Bytes,
+    put: Option<Put>,
+    value: Bytes,
+}
+
+impl From<StateRecord> for Effect {
+    fn from(state: StateRecord) -> Effect {
+        let put = Put {
+            revision: state.record.mod_revision,
+            lineage: Lineage {
+                create_revision: state.record.create_revision,
+                version: state.record.version,
+                is_relative: false,
+            },
+            deadline_us: state.deadline_us,
+            lease: state.record.lease,
+        };
+        Effect {
+            key: state.key,
+            put: Some(put),
+            value: state.record.value,
+        }
+    }
+}
+
+impl From<ArchivedChange> for Effect {
+    fn from(change: ArchivedChange) -> Effect {
+        let put = change.put.as_ref().map(|put| {
+            let (create_revision, version) = put.lineage.unwrap_or((change.revision, 1));
+            Put {
+                revision: change.revision,
+                lineage: Lineage {
+                    create_revision,
+                    version,
+                    is_relative: put.lineage.is_none(),
+                },
+                deadline_us: put.deadline_us,
+                lease: put.lease,
+            }
+        });
+        Effect {
+            key: change.key,
+            put,
+            value: change.put.map(|put| put.value).unwrap_or_default(),
+        }
+    }
+}
+
+impl Effect {
+    /// The record after all changes of the key.
+    pub(super) fn into_record(self) -> Option<StateRecord> {
+        let put = self.put?;
+        let record = Record {
+            value: self.value,
+            create_revision: put.lineage.create_revision,
+            mod_revision: put.revision,
+            version: put.lineage.version,
+            lease: put.lease,
+        };
+        Some(StateRecord {
+            key: self.key,
+            record,
+            deadline_us: put.deadline_us,
+        })
+    }
+}
+
+/// The changes so far. The temporary files have no names, so they disappear with the process.
+#[derive(Debug)]
+pub(super) struct Sorter {
+    directory: PathBuf,
+    memory: BTreeMap<Bytes, (Option<Put>, Bytes)>,
+    memory_bytes: usize,
+    /// The runs with their levels, oldest first. Levels do not rise.
+    runs: Vec<(u32, File)>,
+}
+
+impl Sorter {
+    pub(super) fn new(directory: &Path) -> Sorter {
+        Sorter {
+            directory: directory.to_owned(),
+            memory: BTreeMap::new(),
+            memory_bytes: 0,
+            runs: Vec::new(),
+        }
+    }
+
+    /// Adds a record of the full backup, or after those the next change.
+    pub(super) fn push(&mut self, effect: Effect) -> io::Result<()> {
+        let Effect { key, put, value } = effect;
+        self.memory_bytes += value.len();
+        match self.memory.get_mut(&key) {
+            Some(older) => {
+                self.memory_bytes -= older.1.len();
+                *older = (combined(older.0, put), value);
+            }
+            None => {
+                self.memory_bytes += KEY_BYTES + key.len();
+                self.memory.insert(key, (put, value));
+            }
+        }
+        match self.memory_bytes >= MEMORY_BYTES {
+            true => self.spill(),
+            false => Ok(()),
+        }
+    }
+
+    /// The effects, in key order.
+    pub(super) fn finish(mut self) -> io::Result<Merged> {
+        if !self.memory.is_empty() {
+            self.spill()?;
+        }
+        Merged::of(self.runs)
+    }
+
+    fn spill(&mut self) -> io::Result<()> {
+        self.memory_bytes = 0;
+        let effects = std::mem::take(&mut self.memory).into_iter();
+        let effects = effects.map(|(key, (put, value))| Ok(Effect { key, put, value }));
+        let mut level = 0;
+        self.runs.push((level, self.write_run(effects)?));
+        while let Some(first) = self.runs.len().checked_sub(RUNS_AT_ONCE)
+            && self.runs[first].0 == level
+        {
+            let merged = Merged::of(self.runs.split_off(first))?;
+            level += 1;
+            self.runs.push((level, self.write_run(merged)?));
+        }
+        Ok(())
+    }
+
+    /// Writes each effect as the length of its [`Head`], the head and the value.
+    fn write_run(&self, effects: impl Iterator<Item = io::Result<Effect>>) -> io::Result<File> {
+        let mut run = BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile_in(&self.directory)?);
+        for effect in effects {
+            let Effect { key, put, value } = effect?;
+            let head: Head = (key, put, value.len() as u32);
+            let head = postcard::to_allocvec(&head).expect("plain data always encodes");
+            run.write_all(&(head.len() as u32).to_le_bytes())?;
+            run.write_all(&head)?;
+            run.write_all(&value)?;
+        }
+        let mut run = run.into_inner().map_err(io::IntoInnerError::into_error)?;
+        run.rewind().map(|()| run)
+    }
+}
+
+/// Key, record and length of the value of an effect in a run.
+type Head = (Bytes, Option<Put>, u32);
+
+/// Iterator over the effects of several runs, in key order.
+#[derive(Debug)]
+pub(super) struct Merged {
+    /// The runs, oldest first, each with the rest of its last head. The value is read next.
+    runs: Vec<(BufReader<File>, Option<Put>, u32)>,
+    /// The next key of each run, with the position of the run.
+    keys: BinaryHeap<Reverse<(Bytes, usize)>>,
+}
+
+impl Merged {
+    fn of(runs: Vec<(u32, File)>) -> io::Result<Merged> {
+        let open = |(_, file)| (BufReader::with_capacity(BUFFER_BYTES, file), None, 0);
+        let mut merged = Merged {
+            runs: runs.into_iter().map(open).collect(),
+            keys: BinaryHeap::new(),
+        };
+        (0..merged.runs.len()).try_for_each(|run| merged.read_head(run))?;
+        Ok(merged)
+    }
+
+    fn read_head(&mut self, run: usize) -> io::Result<()> {
+        let (file, put, value_bytes) = &mut self.runs[run];
+        if file.fill_buf()?.is_empty() {
+            return Ok(());
+        }
+        let mut length = [0; 4];
+        file.read_exact(&mut length)?;
+        let head = read_bytes(file, u32::from_le_bytes(length))?;
+        let key;
+        (key, *put, *value_bytes) =
+            postcard::from_bytes::<Head>(&head).map_err(|_| io::ErrorKind::InvalidData)?;
+        self.keys.push(Reverse((key, run)));
+        Ok(())
+    }
+
+    fn key(&self) -> Option<&Bytes> {
+        self.keys.peek().map(|Reverse((key, _))| key)
+    }
+
+    fn advance(&mut self) -> io::Result<Option<Effect>> {
+        let mut older = None;
+        while let Some(Reverse((key, run))) = self.keys.pop() {
+            let is_last = self.key() != Some(&key);
+            let (file, put, value_bytes) = &mut self.runs[run];
+            let put = older.map_or(*put, |older| combined(older, *put));
+            if is_last {
+                let value = read_bytes(file, *value_bytes)?;
+                return self.read_head(run).map(|()| Some(Effect { key, put, value }));
+            }
+            file.seek_relative((*value_bytes).into())?;
+            self.read_head(run)?;
+            older = Some(put);
+        }
+        Ok(None)
+    }
+}
+
+impl Iterator for Merged {
+    type Item = io::Result<Effect>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.advance().transpose()
+    }
+}
+
+fn read_bytes(file: &mut impl Read, length: u32) -> io::Result<Bytes> {
+    let mut bytes = vec![0; length as usize];
+    file.read_exact(&mut bytes).map(|()| bytes.into())
+}

@@ -1,0 +1,222 @@
+//! An archive in a bucket of S3, or of a compatible server.
+
+use std::error::Error as _;
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::path::Path;
+use object_store::{
+    ClientConfigKey, Error, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, RetryConfig,
+};
+
+use super::{Listed, Storage, Upload};
+use crate::archive::error::ArchiveError;
+use crate::archive::format::{Folder, Name, number_in};
+
+/// Retries of one request. They are few, so that wrong settings are reported soon; an archiver begins again.
+const RETRIES: usize = 5;
+const RETRY_TIME: Duration = Duration::from_secs(40);
+
+/// Settings that name credentials. Without any, the library asks the metadata service of an EC2 instance.
+const CREDENTIALS: [Key; 6] = [
+    Key::AccessKeyId,
+    Key::SecretAccessKey,
+    Key::WebIdentityTokenFile,
+    Key::ContainerCredentialsRelativeUri,
+    Key::ContainerCredentialsFullUri,
+    Key::MetadataEndpoint,
+];
+
+/// The files below a prefix.
+#[derive(Debug)]
+pub(in crate::archive) struct Bucket {
+    store: AmazonS3,
+    prefix: Path,
+}
+
+impl Bucket {
+    /// Takes the settings from the `AWS_` variables. Sends no request.
+    pub(in crate::archive) fn open(bucket: &str, prefix: &str) -> Result<Bucket, ArchiveError> {
+        Bucket::with(AmazonS3Builder::from_env(), bucket, prefix).map_err(ArchiveError::Location)
+    }
+
+    fn with(mut builder: AmazonS3Builder, bucket: &str, prefix: &str) -> Result<Bucket, String> {
+        // The library of HTTP needs a default. An error means that there is one already.
+        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        let is_allowed = |character: char| character.is_ascii_alphanumeric() || "-._".contains(character);
+        if !bucket.chars().all(is_allowed) {
+            return Err("the name of a bucket has only letters, digits, '-', '.' and '_'".to_owned());
+        }
+        let setting = |key| builder.get_config_value(key);
+        if let Some(endpoint) = setting(&Key::S3Endpoint).or_else(|| setting(&Key::Endpoint)) {
+            let url = reqwest::Url::parse(&endpoint).ok();
+            let url = url.filter(|url| ["http", "https"].contains(&url.scheme()));
+            let url = url.ok_or("AWS_ENDPOINT_URL must have the form https://HOST[:PORT], or http://")?;
+            let is_amazon = url
+                .host_str()
+                .is_some_and(|host| host.ends_with(".amazonaws.com"));
+            if !is_amazon && CREDENTIALS.iter().all(|key| setting(key).is_none()) {
+                return Err(
+                    "the bucket needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY".into(),
+                );
+            }
+            let has_keys = setting(&Key::AccessKeyId).is_some();
+            builder = builder.with_config(Key::S3Endpoint, url.as_str().trim_end_matches('/'));
+            if url.scheme() == "http" {
+                builder = builder.with_config(Key::Client(ClientConfigKey::AllowHttp), "true");
+                // With keys, no request needs TLS. The library would fail on a system without certificates.
+                let key = Key::Client(ClientConfigKey::NoSystemCertificates);
+                builder = builder.with_config(key, has_keys.to_string());
+            }
+        }
+        let retry = RetryConfig {
+            max_retries: RETRIES,
+            retry_timeout: RETRY_TIME,
+            ..RetryConfig::default()
+        };
+        let store = builder.with_bucket_name(bucket).with_retry(retry).build();
+        Ok(Bucket {
+            store: store.map_err(|error| format!("check the AWS_ variables: {}", converted(error)))?,
+            prefix: Path::parse(prefix).map_err(|error| format!("the prefix is invalid: {error}"))?,
+        })
+    }
+
+    fn path(&self, name: &impl ToString) -> Path {
+        let name = Path::from(name.to_string());
+        self.prefix.parts().chain(name.parts()).collect()
+    }
+}
+
+impl Storage for Bucket {
+    type Upload = Box<dyn MultipartUpload>;
+
+    async fn create(&self, name: Name, bytes: Bytes) -> io::Result<()> {
+        let path = self.path(&name);
+        let put = self.store.put_opts(&path, bytes.into(), PutMode::Create.into());
+        put.await.map(drop).map_err(converted)
+    }
+
+    async fn upload(&self, name: Name) -> io::Result<Self::Upload> {
+        self.store
+            .put_multipart(&self.path(&name))
+            .await
+            .map_err(converted)
+    }
+
+    async fn read(&self, name: Name, range: Range<u64>) -> io::Result<Bytes> {
+        self.store
+            .get_range(&self.path(&name), range)
+            .await
+            .map_err(converted)
+    }
+
+    async fn list(&self, folder: Folder, numbers: Range<u64>) -> io::Result<Vec<Listed>> {
+        let before = self.path(&folder.file(numbers.start.saturating_sub(1)));
+        let path = self.path(&folder.name());
+        let (mut listing, mut files) = (self.store.list_with_offset(Some(&path), &before), Vec::new());
+        while let Some(file) = listing.try_next().await.map_err(converted)? {
+            let number = file.location.filename().and_then(number_in);
+            // Another archive can have a prefix below this folder.
+            match number.filter(|number| file.location == self.path(&folder.file(*number))) {
+                Some(number) if number >= numbers.end => break,
+                Some(number) if number >= numbers.start => files.push(Listed {
+                    number,
+                    size_bytes: file.size,
+                }),
+                _ => {}
+            }
+        }
+        files.sort_unstable();
+        Ok(files)
+    }
+
+    async fn delete(&self, folder: Folder, numbers: Vec<u64>) -> io::Result<()> {
+        // One request deletes up to 1000 files.
+        for numbers in numbers.chunks(1000) {
+            let paths = numbers.iter().map(|number| Ok(self.path(&folder.file(*number))));
+            let mut results = self
+                .store
+                .delete_stream(stream::iter(Vec::from_iter(paths)).boxed());
+            while let Some(result) = results.next().await {
+                match result {
+                    Ok(_) | Err(Error::NotFound { .. }) => {}
+                    Err(error) => return Err(converted(error)),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Upload for Box<dyn MultipartUpload> {
+    async fn push(&mut self, part: Bytes) -> io::Result<()> {
+        self.as_mut().put_part(part.into()).await.map_err(converted)
+    }
+
+    async fn complete(&mut self) -> io::Result<()> {
+        self.as_mut().complete().await.map(drop).map_err(converted)
+    }
+
+    async fn abort(mut self) {
+        // During an outage the parts remain, until a lifecycle rule of the bucket removes them.
+        let _ = self.as_mut().abort().await;
+    }
+}
+
+/// Converts an error. The text of the library lacks the first cause, such as a refused connection.
+#[expect(clippy::needless_pass_by_value, reason = "the argument of `map_err`")]
+fn converted(error: Error) -> io::Error {
+    let kind = match error {
+        Error::NotFound { .. } => ErrorKind::NotFound,
+        Error::AlreadyExists { .. } => ErrorKind::AlreadyExists,
+        _ => ErrorKind::Other,
+    };
+    let mut text = error.to_string();
+    let cause = std::iter::successors(error.source(), |&cause| cause.source()).last();
+    if let Some(cause) = cause
+        .map(ToString::to_string)
+        .filter(|cause| !text.contains(cause))
+    {
+        text = format!("{text}: {cause}");
+    }
+    io::Error::new(kind, text.split_whitespace().collect::<Vec<_>>().join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// No test here sends a request, or reads the environment.
+    fn settings(endpoint: &str) -> AmazonS3Builder {
+        let builder = AmazonS3Builder::new().with_endpoint(endpoint);
+        builder.with_access_key_id("id").with_secret_access_key("secret")
+    }
+
+    #[test]
+    fn wrong_settings_are_refused_without_a_request() {
+        const LOCAL: &str = "http://127.0.0.1:1";
+        let anonymous = || AmazonS3Builder::new().with_endpoint(LOCAL);
+        for (builder, bucket, prefix, reason) in [
+            (anonymous(), "b", "", "set AWS_ACCESS_KEY_ID"),
+            (anonymous().with_access_key_id("id"), "b", "", "SecretAccessKey"),
+            (settings("127.0.0.1:1"), "b", "", "AWS_ENDPOINT_URL"),
+            (settings(LOCAL), "user:secret@b", "", "name of a bucket"),
+            (settings(LOCAL), "b", "a/../b", "prefix"),
+        ] {
+            let error = Bucket::with(builder, bucket, prefix).expect_err(reason);
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn names_follow_the_prefix() {
+        for (prefix, path) in [("", "full/000000000007"), ("a/b c/", "a/b c/full/000000000007")] {
+            let bucket = Bucket::with(settings("http://127.0.0.1:1"), "b", prefix).expect("valid");
+            assert_eq!(bucket.path(&Folder::Full.file(7)).as_ref(), path);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! An archive in a directory. A file is written in the folder `unfinished`, synced, and then gets its name.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use tempfile::NamedTempFile;
+
+use super::{Listed, Storage, Upload};
+use crate::archive::format::{Folder, Name, number_in};
+
+const UNFINISHED: &str = "unfinished";
+
+/// The directory. Only its owner can read new files, because they contain the stored data.
+#[derive(Clone, Debug)]
+pub(in crate::archive) struct Directory(pub(in crate::archive) PathBuf);
+
+impl Directory {
+    fn path(&self, name: Name) -> PathBuf {
+        self.0.join(name.to_string())
+    }
+}
+
+impl Storage for Directory {
+    type Upload = Unfinished;
+
+    /// No other call creates a folder, so nothing is written below the mount point of a missing disk.
+    async fn prepare(&self) -> io::Result<()> {
+        let root = self.0.clone();
+        blocking(move || {
+            let mut builder = DirBuilder::new();
+            #[cfg(unix)]
+            std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+            for folder in [Folder::Changes.name(), Folder::Full.name(), UNFINISHED] {
+                builder.recursive(true).create(root.join(folder))?;
+            }
+            sync_directory(&root)?;
+            // The archiver may lack the right to open the parent, which it then has not changed.
+            sync_directory(&root.join("..")).or_else(|error| unless(ErrorKind::PermissionDenied, error))
+        })
+        .await
+    }
+
+    async fn tidy(&self) -> io::Result<()> {
+        let folder = self.0.join(UNFINISHED);
+        blocking(move || fs::read_dir(folder)?.try_for_each(|entry| remove(&entry?.path()))).await
+    }
+
+    async fn create(&self, name: Name, bytes: Bytes) -> io::Result<()> {
+        let mut file = self.upload(name).await?;
+        file.push(bytes).await?;
+        file.complete().await
+    }
+
+    async fn upload(&self, name: Name) -> io::Result<Unfinished> {
+        let folder = self.0.join(UNFINISHED);
+        let file = blocking(move || NamedTempFile::new_in(folder)).await?;
+        Ok(Unfinished {
+            file: Some(file),
+            path: self.path(name),
+        })
+    }
+
+    async fn read(&self, name: Name, range: Range<u64>) -> io::Result<Bytes> {
+        let path = self.path(name);
+        // Allocated here: the memory of each blocking thread would be freed into an arena of its own.
+        let mut bytes = Vec::with_capacity((range.end - range.start).min(32 << 20) as usize);
+        blocking(move || {
+            let mut file = File::open(path)?;
+            file.seek(SeekFrom::Start(range.start))?;
+            file.take(range.end - range.start).read_to_end(&mut bytes)?;
+            Ok(bytes.into())
+        })
+        .await
+    }
+
+    async fn list(&self, folder: Folder, numbers: Range<u64>) -> io::Result<Vec<Listed>> {
+        let folder = self.0.join(folder.name());
+        blocking(move || {
+            let mut files = Vec::new();
+            let entries = match fs::read_dir(folder) {
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(files),
+                entries => entries?,
+            };
+            for entry in entries {
+                let entry = entry?;
+                let number = entry.file_name().to_str().and_then(number_in);
+                let Some(number) = number.filter(|number| numbers.contains(number)) else {
+                    continue;
+                };
+                match entry.metadata().map(|metadata| metadata.len()) {
+                    Ok(size_bytes) => files.push(Listed { number, size_bytes }),
+                    Err(error) => unless(ErrorKind::NotFound, error)?,
+                }
+            }
+            files.sort_unstable();
+            Ok(files)
+        })
+        .await
+    }
+
+    async fn delete(&self, folder: Folder, numbers: Vec<u64>) -> io::Result<()> {
+        let directory = self.clone();
+        blocking(move || {
+            for number in numbers {
+                remove(&directory.path(folder.file(number)))?;
+            }
+            sync_directory(&directory.0.join(folder.name()))
+        })
+        .await
+    }
+}
+
+/// A file without its name. It is removed when it is dropped.
+#[derive(Debug)]
+pub(in crate::archive) struct Unfinished {
+    /// `None` after a failure.
+    file: Option<NamedTempFile>,
+    path: PathBuf,
+}
+
+impl Unfinished {
+    fn take(&mut self) -> io::Result<NamedTempFile> {
+        self.file
+            .take()
+            .ok_or_else(|| io::Error::other("an earlier write has failed"))
+    }
+}
+
+impl Upload for Unfinished {
+    async fn push(&mut self, part: Bytes) -> io::Result<()> {
+        let mut file = self.take()?;
+        let written = blocking(move || {
+            file.write_all(&part)?;
+            file.as_file().sync_data().map(|()| file)
+        });
+        self.file = Some(written.await?);
+        Ok(())
+    }
+
+    async fn complete(&mut self) -> io::Result<()> {
+        let (file, path) = (self.take()?, self.path.clone());
+        blocking(move || {
+            let named = file.persist_noclobber(&path).map_err(|error| error.error);
+            // An earlier attempt can have failed between these two steps, so an existing name is synced too.
+            sync_directory(path.parent().unwrap_or(&path))?;
+            named.map(drop)
+        })
+        .await
+    }
+
+    async fn abort(self) {}
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(io::Error::other)?
+}
+
+fn unless(harmless: ErrorKind, error: io::Error) -> io::Result<()> {
+    match error.kind() == harmless {
+        true => Ok(()),
+        false => Err(error),
+    }
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_file(path).or_else(|error| unless(ErrorKind::NotFound, error))
+}
+
+/// Only Unix can open a directory to sync it.
+fn sync_directory(path: &Path) -> io::Result<()> {
+    match cfg!(unix) {
+        true => File::open(path)?.sync_all(),
+        false => Ok(()),
+    }
+}

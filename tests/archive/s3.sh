@@ -1,0 +1,115 @@
+#!/usr/bin/env bash
+# Tests `kvctl archive` with a real S3 server on loopback: SeaweedFS. The settings of tests/etcd/README.md apply.
+#   WEED   the program of SeaweedFS. By default micromamba installs it from conda-forge.
+source "$(dirname "$0")/../etcd/lib/common.sh"
+
+from_conda_forge() { micromamba create --quiet --yes --prefix "$PWD/env" --override-channels --channel conda-forge "$@"; }
+
+weed=${WEED:-$cache/seaweedfs/env/bin/weed}
+[ -n "${WEED:-}" ] || cached seaweedfs from_conda_forge seaweedfs=4 ||
+    skip "SeaweedFS is missing: install micromamba, or set WEED"
+
+weed_flags=(-ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -s3.port.iceberg=0 -s3.iam=false)
+for service in master volume filer s3; do
+    free_port port && weed_flags+=("-$service.port.grpc=$port")
+    free_port port && weed_flags+=("-$service.port=$port")
+done
+# Without an endpoint and keys, the library would call Amazon or the metadata service of a cloud.
+unset "${!AWS_@}" "${!WEED_@}"
+export AWS_ENDPOINT_URL=http://127.0.0.1:$port AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=secret AWS_REGION=us-east-1
+url=s3://backups/of/raftkv
+
+s3() { curl -sSf --max-time 10 --aws-sigv4 aws:amz:us-east-1:s3 --user test:secret "${@:2}" "$AWS_ENDPOINT_URL/$1"; }
+
+start_s3() {
+    mkdir -p "$work/s3"
+    start s3 env --chdir="$work/s3" HOME="$work/s3" "$weed" -logtostderr server -s3 -dir=. "${weed_flags[@]}" \
+        -filer.localSocket=filer.sock -s3.localSocket=s3.sock -master.electionTimeout=500ms \
+        -master.volumeSizeLimitMB=256 -volume.max=30 -volume.minFreeSpace=0
+    eventually s3 ''
+}
+
+kvctl() { "$RAFTKV_BIN_DIR/kvctl" --endpoints "${peer_address[node1]}" --timeout 60s "$@"; }
+
+# start_archiver NAME [FLAG...]
+start_archiver() {
+    start "$1" "$RAFTKV_BIN_DIR/kvctl" --endpoints "${peer_address[node1]}" archive run "$url" --interval 100ms "${@:2}"
+}
+
+revision() { gateway node1 kv/range '{"key":"AA=="}' | grep -oP '"revision":"\K\d+'; }
+is_current() { [[ $(kvctl archive status "$url") == *"to "*"(revision $(revision))"* ]]; }
+has_logged() { grep -q "$2" "$work/$1.log"; }
+files() { s3 "backups?list-type=2&prefix=of%2Fraftkv%2F$1" | grep -oP '<Key>\K[^<]*'; }
+is_deleted() { [[ $(files full) == ?* && $(files full) != *"$1"* ]]; }
+
+# extract_is_exact [PREFIX]
+extract_is_exact() {
+    eventually is_current
+    prints '*extracted*' kvctl archive extract "$url" "$work/extract" --prefix "${1:-}"
+    prints '*exported*' kvctl export "$work/export" --prefix "${1:-}"
+    cmp "$work/extract" "$work/export" || fail "the extract differs from the cluster"
+}
+
+a_full_backup_is_uploaded_in_parts() {
+    # 18 MB that cannot be compressed, which is more than one part.
+    for number in $(seq 9); do
+        head -c 2000000 /dev/urandom | prints 'revision*' kvctl set "large/$number" -
+    done
+    start_archiver first
+    eventually has_logged first 'full backup of revision'
+    [[ $(s3 "backups/$(files full)" --head) == *[Ee][Tt]ag:*-2\"* ]] || fail "the full backup does not have two parts"
+    prints '*extracted 9 keys*' kvctl archive extract "$url" "$work/state"
+    prints '*only member*' "$RAFTKV_BIN_DIR/server" restore "$work/state" --id restored --data-dir "$work/restored"
+    extract_is_exact large/9
+    prints 'deleted*' kvctl delete --prefix large/
+}
+
+a_listing_has_several_pages() {
+    # These 1000 files fill the first page, and sort between the first two files of changes.
+    echo other >"$work/other"
+    s3 'backups/of/raftkv/changes/000000000001.[1-1000]' --upload-file "$work/other" --no-progress-meter \
+        --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' --parallel --parallel-max 8 >/dev/null
+    prints '*<IsTruncated>true*' s3 'backups?list-type=2&prefix=of%2Fraftkv%2Fchanges'
+    prints 'revision*' kvctl set paged 1
+    extract_is_exact
+}
+
+an_outage_and_a_kill_leave_no_gap() {
+    stop s3
+    prints 'revision*' kvctl set during-outage 1
+    eventually has_logged first 'keeps trying'
+    start_s3
+    eventually has_logged first 'up to date again'
+    stop first
+    prints 'revision*' kvctl set after-kill 1
+    start_archiver second
+    extract_is_exact
+    prints '*put*during-outage*' kvctl archive log "$url" --prefix during
+    [[ $(kvctl archive verify "$url") != *gap* ]] || fail "the archive has a gap"
+}
+
+a_second_archiver_excludes_the_first_and_deletes_old_files() {
+    local oldest
+    oldest=$(files full)
+    start_archiver third --full-every 500ms --keep 1ms
+    eventually has_logged second 'another archiver'
+    stop second
+    eventually is_deleted "$oldest"
+    prints 'revision*' kvctl set last 1
+    eventually is_current
+    stop third TERM
+    extract_is_exact
+    prints '*restorable*' kvctl archive verify "$url"
+}
+
+wrong_settings_are_named() {
+    SSL_CERT_FILE=/dev/null SSL_CERT_DIR=/nonexistent refuses 'no archive' kvctl archive status s3://backups/elsewhere
+    refuses NoSuchBucket kvctl archive status s3://missing/raftkv
+    AWS_SECRET_ACCESS_KEY=wrong refuses 403 kvctl archive run "$url"
+}
+
+start_s3
+start_cluster raftkv 1
+eventually s3 backups --request PUT
+check a_full_backup_is_uploaded_in_parts a_listing_has_several_pages an_outage_and_a_kill_leave_no_gap \
+    a_second_archiver_excludes_the_first_and_deletes_old_files wrong_settings_are_named
