@@ -1,10 +1,10 @@
-//! Verification of immutable files: the log, completed files of history, and the LSM store's list of tables.
-//! Damage in them shows late: at a lagging follower, in a historical read, or at the next start. So with each
+//! Verification of immutable files: the log, completed files of history, and the LSM store's list of tables and
+//! value files. Damage in them shows late: at a lagging follower, in a historical read, or at the next start. So with each
 //! pass of the scrub every node reads its own files and verifies all checksums (R47).
 //!
 //! **Damage is reported, and the node keeps running.** Every reader of these files verifies the checksums,
-//! too, so damaged data is never returned to a client. Current data is not in these files, but in memory and
-//! in the LSM store, which the scrub itself compares. The operator decides whether to replace a node with a
+//! too, so damaged data is never returned to a client. The scrub itself compares the current data.
+//! A read of a damaged value stops the node, like that of a damaged table. The operator decides whether to replace a node with a
 //! failing disk.
 
 use std::ops::ControlFlow;

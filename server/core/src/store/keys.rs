@@ -1,5 +1,6 @@
 //! Ascending scan of the keys of a snapshot view, for counts. It decodes no record and allocates nothing for a key.
 
+use std::iter::Peekable;
 use std::ops::ControlFlow;
 
 use super::base::{BaseView, KeyVisitor};
@@ -39,26 +40,34 @@ pub(super) fn visit_keys<'s>(
 ) -> Result<(), StoreError> {
     let runs = runs.filter_map(|mut rest| Some((rest.next()?, rest))).collect();
     let mut memory = MemoryRows { runs }.peekable();
-    let size_of = |row: &HeldRow| row.held.slot.live().map(|_| 0);
     let end = range.to.as_deref().map(rows::record_row);
     let end = end.as_deref().unwrap_or(rows::RECORDS_END);
     let mut flow = ControlFlow::Continue(());
     view.visit_keys(&rows::record_row(&range.from), end, &mut |row_key, size| {
-        let key = &row_key[1..];
-        let mut visit_through_key = || {
-            while let Some(row) = memory.next_if(|row| row.key.as_bytes() <= key) {
-                visit(row.key.as_bytes(), size_of(row))?;
-                if row.key.as_bytes() == key {
-                    return ControlFlow::Continue(());
-                }
-            }
-            visit(key, size)
-        };
-        flow = visit_through_key();
+        flow = visit_through(&mut memory, (&row_key[1..], size), visit);
         flow
     })?;
     if flow.is_continue() {
-        let _ = memory.try_for_each(|row| visit(row.key.as_bytes(), size_of(row)));
+        let _ = memory.try_for_each(|row| visit(row.key.as_bytes(), size_in_memory(row)));
     }
     Ok(())
+}
+
+/// Visits the rows in memory up to a key of the LSM store, and then that key, unless memory has replaced it.
+fn visit_through(
+    memory: &mut Peekable<MemoryRows<'_>>,
+    (key, size): (&[u8], Option<usize>),
+    visit: KeyVisitor<'_>,
+) -> ControlFlow<()> {
+    while let Some(row) = memory.next_if(|row| row.key.as_bytes() <= key) {
+        visit(row.key.as_bytes(), size_in_memory(row))?;
+        if row.key.as_bytes() == key {
+            return ControlFlow::Continue(());
+        }
+    }
+    visit(key, size)
+}
+
+fn size_in_memory(row: &HeldRow) -> Option<usize> {
+    row.held.slot.live().map(|_| 0)
 }

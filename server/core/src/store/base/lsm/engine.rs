@@ -51,6 +51,7 @@ struct Shared {
     next_number: SequenceNumberCounter,
     directory: PathBuf,
     strategy: Arc<Leveled>,
+    level_zero_tables: usize,
     tables: Arc<tables::Shared>,
     values: Arc<ValueDirectory>,
     pacing: Arc<Pacing>,
@@ -87,6 +88,12 @@ struct Views {
 /// list of tables.
 const MANY_RUNS: usize = 128;
 const MOST_RUNS: usize = 250;
+
+/// With values stored apart, a flush adds a small table, but its merge still rewrites all of level 1. Up to this
+/// number of tables therefore wait, until they are [`WORTH_A_MERGE`] of the tree.
+const MOST_SMALL_TABLES: usize = 12;
+/// See [`MOST_SMALL_TABLES`]; a fraction of the size of all tables.
+const WORTH_A_MERGE: u64 = 8;
 
 /// Returns whether the disk is full or the quota is used up.
 fn is_full(error: &io::Error) -> bool {
@@ -175,6 +182,7 @@ impl LsmBase {
                 next_number,
                 directory: directory.to_owned(),
                 strategy: Arc::new(strategy),
+                level_zero_tables: config.level_zero_tables.into(),
                 tables,
                 values,
                 pacing,
@@ -203,7 +211,7 @@ impl LsmBase {
     }
 
     /// Number of overlapping tables that wait for a compaction. If it stays above
-    /// [`BaseConfig::level_zero_tables`], compaction is lagging.
+    /// [`BaseConfig::level_zero_tables`], or above 12 in a store with value files, compaction is lagging.
     #[must_use]
     pub fn waiting_tables(&self) -> usize {
         lock(&self.shared.views)
@@ -307,6 +315,9 @@ impl LsmBase {
         let _one = lock(&shared.compacting);
         // Reset before the compaction, so that a concurrent ingestion can set it again.
         shared.compaction_due.store(false, Ordering::Release);
+        if shared.waits_for_more_tables() {
+            return Ok(CompactionStep::Nothing);
+        }
         let before = shared.lower_levels();
         // A newer row replaces older ones below this sequence number. Views keep their own tables, so all
         // older rows can be dropped.
@@ -450,6 +461,15 @@ impl Shared {
         )?;
         self.compaction_due.store(true, Ordering::Release);
         self.refresh()
+    }
+
+    /// Returns whether the next compaction would merge too little of level 0; see [`MOST_SMALL_TABLES`].
+    fn waits_for_more_tables(&self) -> bool {
+        let held = self.newest();
+        let waiting = held.tables().first().map_or(0, Vec::len);
+        !held.value_files().is_empty()
+            && (self.level_zero_tables..MOST_SMALL_TABLES).contains(&waiting)
+            && held.waiting_bytes() < held.statistics().bytes / WORTH_A_MERGE
     }
 
     /// Tables of level 1 and below.

@@ -180,6 +180,13 @@ impl Held {
         &self.tables
     }
 
+    /// Size of the tables in level 0, in bytes.
+    pub(super) fn waiting_bytes(&self) -> u64 {
+        let waiting = self.tables.first().into_iter().flatten();
+        let readers = waiting.filter_map(|number| self.readers.get(number));
+        readers.map(|reader| tables::file_bytes(reader.table())).sum()
+    }
+
     /// Memory use of the indexes and filters of all tables, in bytes.
     pub(super) fn index_bytes(&self) -> u64 {
         self.readers.values().map(|reader| reader.index_bytes()).sum()

@@ -164,3 +164,16 @@ fn a_damaged_or_missing_file_is_named() {
     fs::remove_file(directory.path().join("current")).unwrap();
     assert!(is_named(open(), "current") && file.exists());
 }
+
+#[test]
+fn small_tables_wait_longer_for_their_merge_into_a_large_tree() {
+    let directory = tempfile::tempdir().unwrap();
+    let base = LsmBase::open(directory.path(), &config()).unwrap();
+    write(&base, 0..10_000, |_| Some(Bytes::from("value")));
+    base.compact_all().unwrap();
+    for tables in 1..=12 {
+        write(&base, 5..6, |number| Some(random(number)));
+        while base.compact_step().unwrap() == CompactionStep::Done {}
+        assert_eq!(base.waiting_tables(), tables % 12);
+    }
+}
