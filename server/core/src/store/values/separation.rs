@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
 use raftkv_protocol::{ClusterVersion, Revision};
+use raftkv_raft::simulation::buggify;
 
 use super::{Phase, Progress, REPLACED, is_large, replaced_in, value_key, value_row};
 use crate::store::base::{BaseView, Row};
@@ -60,7 +61,11 @@ impl<'m> Separation<'m> {
     /// Takes the value of a new record if it is large.
     pub(in crate::store) fn add(&mut self, key: &'m [u8], record: SlotRef<'m>) -> Option<ValueRef> {
         let reference = match record {
-            SlotRef::Live { value, .. } if is_large(key, value) => self.progress.assign(value),
+            SlotRef::Live { value, .. }
+                if is_large(key, value) || buggify("a small value is stored apart") =>
+            {
+                self.progress.assign(value)
+            }
             SlotRef::Live { .. } | SlotRef::Deleted(_) => return None,
         };
         self.added.push((reference.number, key, record));
