@@ -6,11 +6,20 @@ use crate::simulation::{mark, mutant};
 use crate::{Campaign, EntryId, Message, NodeId, Term, Time, Verdict};
 
 impl Raft {
-    /// Answers whether this node would vote for `from` in `campaign_term`. Changes nothing here (R8).
+    /// Answers whether this node would vote for `from` in `campaign_term`. Changes neither term, vote nor timer
+    /// (R8).
     pub(crate) fn answer_pre_vote(&mut self, now: Time, from: NodeId, campaign_term: Term, last: EntryId) {
         let verdict = self.pre_verdict(now, from, campaign_term, last);
         if mutant("X05_timer_restarted_by_pre_vote_grant") && verdict == Verdict::Granted {
             self.shared.restart_election_timer(now);
+        }
+        // Two nodes whose requests cross would both campaign and split the votes, which costs a whole time-out.
+        // Delays make that likely, because they wake both nodes together. So the one with the higher id yields.
+        if let Role::PreCandidate(candidate) = &mut self.role
+            && verdict == Verdict::Granted
+            && from < self.shared.id
+        {
+            candidate.yield_term(campaign_term);
         }
         let reply = Message::PreVoteReply {
             campaign_term,

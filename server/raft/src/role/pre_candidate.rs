@@ -8,6 +8,8 @@ use crate::{Campaign, Message, NodeId, Term, Time, Transition, Verdict};
 pub(crate) struct PreCandidate {
     campaign_term: Term,
     votes: Votes,
+    /// Whether this node leaves the term to a rival that asks at the same time.
+    has_yielded: bool,
 }
 
 impl PreCandidate {
@@ -21,6 +23,7 @@ impl PreCandidate {
         let mut candidate = PreCandidate {
             campaign_term,
             votes: Votes::default(),
+            has_yielded: false,
         };
         // Its own pre-vote counts if it is a voter. Nothing has to be durable, because a pre-vote promises
         // nothing.
@@ -41,6 +44,11 @@ impl PreCandidate {
         (candidate, next)
     }
 
+    /// Ends this attempt, if it is for the term that a rival has got this node's pre-vote for.
+    pub(crate) fn yield_term(&mut self, campaign_term: Term) {
+        self.has_yielded |= campaign_term == self.campaign_term;
+    }
+
     /// Handles an answer. Answers to other campaigns are ignored (R8).
     pub(crate) fn answered(
         &mut self,
@@ -49,7 +57,7 @@ impl PreCandidate {
         campaign_term: Term,
         verdict: Verdict,
     ) -> Next {
-        if campaign_term != self.campaign_term {
+        if campaign_term != self.campaign_term || self.has_yielded {
             return Next::Stay;
         }
         self.votes.note(shared.configuration(), from, verdict);
