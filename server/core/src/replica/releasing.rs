@@ -2,13 +2,13 @@
 //! data, a write would be lost with a single disk.
 
 use raftkv_protocol::{CheckedCommand, Command, Hold, Limits, Promotion, Replay};
-use raftkv_raft::{RoleName, Term, Time};
+use raftkv_raft::{EntryId, RoleName, Time};
 
 use super::core::Core;
 
-/// The term in which this node has proposed the release.
+/// The release that this node has proposed.
 #[derive(Debug, Default)]
-pub(super) struct Releasing(Option<Term>);
+pub(super) struct Releasing(Option<EntryId>);
 
 impl Releasing {
     /// Proposes the release, if this node leads and it is due.
@@ -17,11 +17,12 @@ impl Releasing {
             self.0 = None;
             return;
         }
-        let term = Some(core.raft.term());
         let Some(applied) = core.store.applied() else {
             return;
         };
-        if core.raft.role() != RoleName::Leader || self.0 == term {
+        // A hold that exists after the release was applied is a new one.
+        let is_pending = |release: EntryId| release.term == core.raft.term() && release.index > applied;
+        if core.raft.role() != RoleName::Leader || self.0.is_some_and(is_pending) {
             return;
         }
         let list = core
@@ -39,7 +40,7 @@ impl Releasing {
         {
             let release = Command::Replay(Replay::Release(Hold::Members));
             let release = CheckedCommand::new(&release, &Limits::default()).expect("it has no arguments");
-            self.0 = core.propose_own(now, &release).ok().and(term);
+            self.0 = core.propose_own(now, &release).ok().map(|()| core.raft.last());
         }
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, CheckedCommand, Command, ErrorCode, Keys, LeaseId, LeaseQuery, LeaseState, Lifetime, Limits,
-    Once, Op, OpResult, Previous, Request, Response, Revision, SessionId, Test, Txn,
+    Answer, CheckedCommand, Command, ErrorCode, Hold, Keys, LeaseId, LeaseQuery, LeaseState, Lifetime,
+    Limits, Once, Op, OpResult, Previous, Replay, Request, Response, Revision, SessionId, Test, Txn,
 };
 
 use super::cluster::{Cluster, code};
@@ -95,6 +95,11 @@ fn a_lease_ends_on_all_nodes_without_any_request_and_takes_its_keys_along() {
     let state = lease(&mut cluster, 2, id).expect("it is there");
     assert_eq!(state.keys, [Bytes::from_static(b"a"), Bytes::from_static(b"b")]);
     assert!(state.remaining_ms <= 2000);
+    let (from, limit) = (Bytes::new(), 0);
+    let counted = cluster.call(2, Request::LeaseKeys { id, from, limit }).outcome;
+    assert!(
+        matches!(counted, Ok(Answer::Lease(Some(state))) if state.key_count == 2 && state.keys.is_empty())
+    );
 
     cluster.run_for(Duration::from_millis(1500));
     let renew = Command::RenewLeases {
@@ -187,4 +192,22 @@ fn a_command_under_an_idempotency_key_is_executed_once() {
         code(&cluster.call(0, conflict)),
         Some(ErrorCode::IdempotencyConflict)
     );
+}
+
+#[test]
+fn a_hold_that_is_applied_together_with_a_release_is_released_too() {
+    let mut cluster = Cluster::ready(5);
+    let leader = cluster.leader().unwrap();
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    let hold = write(&Command::Replay(Replay::Hold(Hold::Members)));
+    let is_held = |cluster: &Cluster| cluster.node(leader).store().unwrap().hold().is_some();
+    cluster.ask(leader, hold.clone());
+    cluster.run_until("the hold", is_held);
+    followers.iter().for_each(|machine| cluster.isolate(*machine));
+    // The followers store the release, but their acknowledgements are lost.
+    cluster.run_for(Duration::from_millis(1));
+    followers.iter().for_each(|machine| cluster.rejoin(*machine));
+    cluster.call(leader, hold).outcome.unwrap();
+    assert!(is_held(&cluster));
+    cluster.run_until("the second release", |cluster| !is_held(cluster));
 }
