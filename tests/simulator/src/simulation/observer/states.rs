@@ -163,14 +163,20 @@ impl Observer {
         }
     }
 
-    /// Checks the leases in memory and the number of keys attached to each.
+    /// Checks the hold, the leases in memory and the number of keys attached to each.
     fn check_leases(&self, applied: u64, store: &Store) -> Result<(), String> {
+        if store.hold().is_some() != self.model.is_held_at(applied) {
+            return Err(format!("has the hold {:?}, unlike the log", store.hold()));
+        }
         let held = store.leases_after(LeaseId(0), store.log_time_us());
         let held = held.into_iter();
         let held = held.map(|lease| (lease.id, lease.ttl_ms, lease.remaining_ms, lease.key_count));
         let (revision, now_us) = (store.revision().0, store.log_time_us());
         let expected = self.model.leases_at(applied).map(|(id, lease)| {
-            let remaining_ms = lease.deadline_us.saturating_sub(now_us) / 1000;
+            let remaining_ms = match self.model.is_held_at(applied) {
+                true => lease.ttl_ms,
+                false => lease.deadline_us.saturating_sub(now_us) / 1000,
+            };
             let keys = self.model.keys_on(*id, revision).len() as u64;
             (*id, lease.ttl_ms, remaining_ms, keys)
         });

@@ -7,11 +7,13 @@
 //! ```text
 //! txn.rs      transactions
 //! history.rs  compactions, and watches that must resume
+//! hold.rs     holds and their release
 //! tenure.rs   leases, sessions and idempotency keys
 //! users.rs    users, roles, tokens and guards
 //! ```
 
 mod history;
+mod hold;
 mod tenure;
 mod txn;
 mod users;
@@ -131,6 +133,7 @@ pub(super) struct Model {
     /// Idempotency keys, by the index of the executed entry.
     names: Versions<u64, Named>,
     users: Versions<(), Users>,
+    hold: Versions<(), ()>,
     done: HashMap<ProposalId, Vec<Done>>,
     /// Moment of the entry that is being applied.
     moment: Moment,
@@ -153,6 +156,7 @@ impl Model {
             sessions: Versions::default(),
             names: Versions::default(),
             users: Versions::default(),
+            hold: Versions::default(),
             done: HashMap::new(),
             moment: Moment {
                 term: 0,
@@ -242,11 +246,8 @@ impl Model {
                 self.oldest_kept = self.oldest_kept.max(oldest.0.min(self.revision));
                 return None;
             }
-            Command::Replay(_)
-            | Command::Tick
-            | Command::WallTime { .. }
-            | Command::Authors { .. }
-            | Command::Scrub { .. } => {
+            Command::Replay(ref step) => self.replay(step),
+            Command::Tick | Command::WallTime { .. } | Command::Authors { .. } | Command::Scrub { .. } => {
                 return None;
             }
         })

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use raftkv_protocol::{
-    Answer, Command, ErrorCode, LeaseId, Once, Revision, SESSION_WINDOW, SessionId, decode_command,
+    Answer, Command, ErrorCode, LeaseId, MAX_TTL_MS, Once, Revision, SESSION_WINDOW, SessionId,
+    decode_command,
 };
 use raftkv_raft::Entry;
 use raftkv_raft::simulation::mark;
@@ -146,7 +147,7 @@ impl Model {
 
     /// Executes the command of an entry as a write of the session in its stamp.
     pub(super) fn execute_entry(&mut self, entry: &Entry, command: &Command<'_>) -> Option<Outcome> {
-        self.passes_guard(entry, command).then_some(())?;
+        (self.passes_guard(entry, command) && self.passes_hold(command)).then_some(())?;
         let stamp = &entry.stamp;
         if stamp.session == 0 {
             return self.execute(command);
@@ -229,9 +230,10 @@ impl Model {
     }
 
     fn let_lease_live(&mut self, id: LeaseId, ttl_ms: u64, granted_in: u64) {
+        let lives_ms = if self.is_held() { MAX_TTL_MS } else { ttl_ms };
         let lease = Lease {
             ttl_ms,
-            deadline_us: self.log_time_us + ttl_ms * 1000,
+            deadline_us: self.log_time_us + lives_ms * 1000,
             renewed: self.moment,
             granted_in,
         };

@@ -1,7 +1,7 @@
 //! Requests of tenants. Each is built once, so all its copies are equal.
 
 use raftkv_protocol::{
-    CheckedCommand, Command, Consistency, LeaseId, LeaseQuery, Once, Owner, Request, SessionId,
+    CheckedCommand, Command, Consistency, Hold, LeaseId, LeaseQuery, Once, Owner, Replay, Request, SessionId,
 };
 
 use super::commands::{Material, checked, number_key, text_key};
@@ -29,7 +29,13 @@ impl World {
         let may_import = plan.upgrade_pause_us == 0 && plan.seed % 4 == 3;
         // Users need it as well. Writes under changing rights often fail, so most runs have none.
         let has_users = plan.upgrade_pause_us == 0 && plan.seed % 4 == 1;
+        let has_fixed_members = plan.operators.changes_per_minute == 0 && plan.operators.spares == 0;
+        // A hold needs version 2 too. The leader releases it at once, unless a learner is missing.
+        let has_holds = plan.upgrade_pause_us == 0 && plan.seed % 4 == 2 && has_fixed_members;
         let command = match call {
+            Call::Transact { draw } if has_holds && draw % 3 == 0 => {
+                checked(&Command::Replay(Replay::Hold(Hold::Members)))
+            }
             Call::Transact { draw } if has_users && draw % 3 > 0 => users::change(draw),
             Call::Transact { draw } => material.transact(draw, may_import, plan.upgrade_pause_us == 0),
             Call::Increment { key } => material.increment(key),
