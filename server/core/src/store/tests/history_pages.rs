@@ -92,7 +92,7 @@ fn pages(applier: &Applier, query: HistoryQuery, to: u64) -> Result<Vec<HistoryF
         match &mut wanted.query {
             HistoryQuery::Diff(range, _) => range.from = key,
             HistoryQuery::Changes { first, .. } => *first = key,
-            HistoryQuery::Key(_) => {}
+            HistoryQuery::Key(_) | HistoryQuery::Archive(_) => {}
         }
     }
 }
