@@ -333,25 +333,17 @@ impl<D: Disk, B: Base> Records for Now<'_, D, B> {
         if let Some(loaded) = self.loaded.get(&change) {
             return Ok(loaded.clone());
         }
-        let replaced = self
-            .reader
-            .recent()
-            .replaced(&change)
-            .map(Option::<&Stored>::cloned);
-        let stored = match replaced {
-            Some(stored) => stored,
-            None => self.read_before(key, revision)?,
-        };
-        stored
+        if let Some(previous) = self.reader.recent().previous(&change) {
+            return Ok(previous);
+        }
+        self.read_before(key, revision)?
             .map(|stored| self.completed(key, &stored, revision))
             .transpose()
     }
 
     fn has_previous(&self, event: &Event) -> bool {
-        let recent = self.reader.recent();
-        let replaced = recent.replaced(&(event.revision, event.key.clone()));
-        replaced
-            .is_some_and(|stored| stored.is_none_or(|stored| recent.resolved(&event.key, stored).is_some()))
+        let change = (event.revision, event.key.clone());
+        self.reader.recent().previous(&change).is_some()
     }
 }
 

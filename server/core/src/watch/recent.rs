@@ -119,8 +119,14 @@ impl Recent {
     }
 
     /// The record that a change has replaced. `Some(None)`: the key did not exist. `None`: it is not here.
-    pub(super) fn replaced(&self, change: &Change) -> Option<Option<&Stored>> {
-        self.replaced.get(change).map(|replaced| replaced.record.as_ref())
+    ///
+    /// A record with an unknown lineage counts as missing. It can belong to an earlier memtable than the change, and
+    /// history may no longer have the records beneath it.
+    pub(super) fn previous(&self, change: &Change) -> Option<Option<Record>> {
+        match &self.replaced.get(change)?.record {
+            Some(stored) => self.resolved(&change.1, stored).map(Some),
+            None => Some(None),
+        }
     }
 
     /// The complete record, if that needs no read.

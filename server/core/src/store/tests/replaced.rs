@@ -236,6 +236,28 @@ fn blind_puts_of_a_cold_key_read_only_at_first() {
 }
 
 #[test]
+fn a_previous_record_is_right_after_the_history_of_its_memtable_has_ended() {
+    let mut w = Watched::new(HubSettings::default());
+    let write = |w: &mut Watched| w.apply(&put(b"k", b"v", Condition::Always, None));
+    w.update("k", b"v");
+    w.flush();
+    let other = w.watch("other", None);
+    write(&mut w);
+    w.a.freeze();
+    w.update("unwatched", b"v");
+    let expected = w.a.get(b"k");
+    write(&mut w);
+    let revision = w.a.store.revision();
+    w.a.flush_memtable();
+    w.flush();
+    w.a.history().trim(revision).unwrap();
+    let id = w.watch("k", Some(revision.0));
+    while w.step() {}
+    assert_eq!(previous_of(&w.received[&id][0]), expected.as_ref());
+    assert!(w.received[&other].is_empty());
+}
+
+#[test]
 fn catching_up_reads_each_previous_record_once() {
     const KEYS: u64 = 600;
     let mut w = Watched::new(HubSettings::default());
