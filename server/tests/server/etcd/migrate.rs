@@ -222,12 +222,12 @@ fn fail_the_finish(kind: &'static str) {
         {
             match is_put {
                 true => _ = from.set(0, &key, "late"),
-                false => _ = from.node(0).http().delete(&key).unwrap(),
+                false => _ = from.node(0).http().delete(&key).expect("the source answers"),
             }
             // The pace of the client: a comparison of the keys fits between two writes.
             std::thread::sleep(std::time::Duration::from_millis(500));
         }
-        assert_refused(&run.join().unwrap(), "was written in etcd");
+        assert_refused(&run.join().expect("kvctl ends"), "was written in etcd");
     }
     ok(finish_with(&from, &to, &[kind]));
 }
