@@ -12,7 +12,16 @@ use raftkv_protocol::{
 
 use super::cluster::{Cluster, code, delete, put};
 use super::flushes::{tiny, write_many};
+use super::past_by_age::{timed, usual};
 use super::tenure::write;
+use crate::replica::NodeConfig;
+
+/// A cluster whose leader has recorded the time of day.
+fn ready(configs: Vec<NodeConfig>) -> Cluster {
+    let mut cluster = timed(configs);
+    cluster.run_for(Duration::from_secs(1));
+    cluster
+}
 
 fn request(request: ArchiveRequest) -> Request {
     Request::Backup(BackupRequest::Archive(request))
@@ -61,7 +70,7 @@ fn done(cluster: &mut Cluster, request: Request) {
 
 #[test]
 fn pages_have_each_change_once_also_within_a_large_revision() {
-    let mut cluster = Cluster::ready(1);
+    let mut cluster = ready(usual());
     let source = source(&mut cluster);
     let keys: Vec<String> = (0..20).map(|number| format!("k{number:02}")).collect();
     let puts = keys.iter().map(|key| Op::Put {
@@ -89,9 +98,7 @@ fn pages_have_each_change_once_also_within_a_large_revision() {
 
 #[test]
 fn a_compaction_leaves_the_changes_readable_until_their_files_are_deleted() {
-    let mut cluster = Cluster::new((1..=3).map(tiny).collect(), 2);
-    (0..3).for_each(|machine| cluster.start(machine));
-    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    let mut cluster = ready((1..=3).map(tiny).collect());
     let source = source(&mut cluster);
     (0..3).for_each(|_| done(&mut cluster, put("k", "v")));
     let oldest = Revision(4);
@@ -107,7 +114,7 @@ fn a_compaction_leaves_the_changes_readable_until_their_files_are_deleted() {
 
 #[test]
 fn the_leases_are_sent_when_one_begins_or_ends_but_not_for_a_renewal() {
-    let mut cluster = Cluster::ready(3);
+    let mut cluster = ready(usual());
     let mut known = None;
     let mut leases = |cluster: &mut Cluster| {
         let page = page(cluster, 1, ChangesRequest { after: None, known });
@@ -128,7 +135,7 @@ fn the_leases_are_sent_when_one_begins_or_ends_but_not_for_a_renewal() {
 
 #[test]
 fn an_archiver_of_another_cluster_gets_no_data() {
-    let mut cluster = Cluster::ready(4);
+    let mut cluster = ready(usual());
     let own = source(&mut cluster);
     let other = Source {
         cluster: ClusterId(own.cluster.0 ^ 1),
@@ -151,7 +158,7 @@ fn an_archiver_of_another_cluster_gets_no_data() {
 
 #[test]
 fn no_request_of_an_archiver_adds_a_log_entry() {
-    let mut cluster = Cluster::ready(5);
+    let mut cluster = ready(usual());
     let source = source(&mut cluster);
     done(&mut cluster, put("k", "v"));
     cluster.run_for(Duration::from_secs(1));

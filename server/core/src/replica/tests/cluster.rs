@@ -693,8 +693,10 @@ impl Cluster {
     /// Removes a key's record from the machine's LSM store, or changes its value (`Rot::Changed`).
     pub(super) fn rot(&mut self, machine: usize, key: &str, rot: Rot) {
         let base = &self.machines[machine].disk.base;
+        let stored = crate::store::record_in(&base.view().unwrap(), key.as_bytes()).unwrap();
+        let mut value = Vec::new();
+        stored.expect("it is stored").borrowed().encode(&mut value);
         let key: Bytes = [b"\x01", key.as_bytes()].concat().into();
-        let value = base.view().unwrap().get(&key).unwrap().expect("it is stored");
         let value = match rot {
             Rot::Lost => None,
             Rot::Changed => Some([&value[..value.len() - 1], b"?"].concat().into()),

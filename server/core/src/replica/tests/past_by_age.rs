@@ -30,7 +30,7 @@ fn values(response: &Response) -> Vec<&[u8]> {
 }
 
 /// A cluster whose machines know the wall-clock time from the start.
-fn timed(configs: Vec<NodeConfig>) -> Cluster {
+pub(super) fn timed(configs: Vec<NodeConfig>) -> Cluster {
     let mut cluster = Cluster::new(configs, 5);
     for machine in 0..3 {
         start(&mut cluster, machine);
@@ -49,7 +49,7 @@ fn start(cluster: &mut Cluster, machine: usize) {
     );
 }
 
-fn usual() -> Vec<NodeConfig> {
+pub(super) fn usual() -> Vec<NodeConfig> {
     (1..=3).map(|number| config(number, &[1, 2, 3])).collect()
 }
 
