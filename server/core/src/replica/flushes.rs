@@ -74,6 +74,8 @@ pub(super) struct FlushCycle {
     /// Time of the last freeze (or of the process start), and the last applied entry at that time.
     frozen_at: Time,
     frozen_through: Index,
+    /// Oldest revision of history at that time.
+    frozen_oldest: Revision,
     /// Bytes of the entries applied since then, and since the process started.
     log_bytes: u64,
     total_log_bytes: u64,
@@ -102,6 +104,7 @@ impl FlushCycle {
             phase: Phase::Idle,
             frozen_at: now,
             frozen_through: applied,
+            frozen_oldest: core.store.oldest_kept(),
             log_bytes: 0,
             total_log_bytes: 0,
             log_writes: 0,
@@ -233,7 +236,9 @@ impl FlushCycle {
             || now >= self.next_freeze(core)
             || wanted > Some(self.frozen_through)
             || self.takes_too_much_away(core)
-            || (core.space.is_low() && self.log_bytes > 0 && self.is_history_given_up(core));
+            || (core.space.is_low() && self.log_bytes > 0 && self.is_history_given_up(core))
+            // Only a flush frees the large values that a trim has dropped.
+            || (core.space.is_recovering() && core.store.oldest_kept() > self.frozen_oldest);
         if !is_due {
             return;
         }
@@ -242,6 +247,7 @@ impl FlushCycle {
         mark("memtable frozen");
         self.frozen_at = now;
         self.frozen_through = core.applied();
+        self.frozen_oldest = core.store.oldest_kept();
         self.log_bytes = 0;
         self.log_writes = 0;
         self.mark(core.applied());
@@ -390,7 +396,7 @@ impl FlushCycle {
             // Members need the new state soon, for example to choose the next leader.
             core.presences.tell_now();
         }
-        if !core.space.is_low() {
+        if !core.space.is_recovering() {
             return;
         }
         if !self.is_history_given_up(core) {

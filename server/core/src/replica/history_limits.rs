@@ -41,8 +41,9 @@ struct Leeway {
 /// The oldest revision that the limits leave; `None` if they hold already.
 pub(super) fn oldest_within_limits(core: &Core, now: Time, history: &HistoryStatistics) -> Option<Revision> {
     let (mut limits, now_us) = (core.config.retention.history, core.store.log_time_us());
-    if core.space.is_low() {
+    if core.space.is_recovering() {
         limits.max_bytes = 0;
+        return oldest_within(history, limits, u64::MAX, now_us);
     }
     if core.store.cluster_version() < ClusterVersion::V2 || core.space.is_low_anywhere(now) {
         return oldest_within(history, limits, u64::MAX, now_us);

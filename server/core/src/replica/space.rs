@@ -21,6 +21,9 @@ const MOST_IMAGES_OF_RESERVE: u64 = 4;
 /// History beyond its default limits leaves this fraction of its possible space to data and to merges of tables.
 const LEFT_BY_HISTORY: u64 = 4;
 
+/// A disk that was nearly full has recovered at this multiple of the reserve, or with the next put.
+const RECOVERED_RESERVES: u64 = 4;
+
 /// Free space, as far as the acceptance of writes is concerned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Room {
@@ -41,6 +44,7 @@ pub(super) struct Space {
     reserve_bytes: u64,
     /// Time until which the disk of another member counts as nearly full.
     member_low_until: Time,
+    is_recovering: bool,
 }
 
 impl Space {
@@ -52,6 +56,7 @@ impl Space {
             spent_bytes: 0,
             reserve_bytes,
             member_low_until: Time(0),
+            is_recovering: false,
         }
     }
 
@@ -65,6 +70,19 @@ impl Space {
             Room::Doubtful | Room::Low if free_bytes < self.enough_bytes() => Room::Low,
             Room::Enough | Room::Doubtful | Room::Low => Room::Enough,
         };
+        self.is_recovering &= free_bytes < self.reserve_bytes.saturating_mul(RECOVERED_RESERVES);
+        self.is_recovering |= self.is_low();
+    }
+
+    /// Returns whether history is given up for space. That outlasts the refusal of puts: an operator who deletes keys
+    /// on a full disk wants their space, and history would keep all large values after the first few.
+    pub(super) fn is_recovering(self) -> bool {
+        self.is_recovering
+    }
+
+    /// Records that a put was accepted.
+    pub(super) fn note_put(&mut self) {
+        self.is_recovering = false;
     }
 
     fn enough_bytes(self) -> u64 {

@@ -372,6 +372,9 @@ impl Writes {
                 out.finish(write.token, core.refusal(ErrorCode::NoSpace, &explanation));
             }
         }
+        if core.space.is_recovering() && batch.iter().any(|write| write.command.grows_the_store()) {
+            core.space.note_put();
+        }
         let (_, active) = core.store.memtables_bytes();
         let filled = if flush.is_some() { active } else { 0 };
         let limit = core.config.store.memtable_bytes();
