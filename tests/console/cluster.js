@@ -95,6 +95,8 @@ export default () => {
     await ui.sees('Tolerated failures 0 1');
     await ui.confirm('Replace');
     await ui.sees(`node4 voter ready ${second.address}`);
+    // The replaced member is removed after its successor votes.
+    await ui.lists('button[aria-label="Remove: node4"]', ['Remove']);
     await ui.click('Remove: node4');
     await ui.sees('Voters 4 3');
     await ui.confirm('Remove');
