@@ -12,7 +12,7 @@ use crate::cold_files::FilesChecked;
 use crate::membership::Membership;
 use crate::recovery::configuration_at;
 use crate::replica::{Effect, Event, ForwardOutcome, Hop, LogEvent, Node, NodeConfig, Token};
-use crate::store::base::{Base, BaseView, Row};
+use crate::store::base::{Base, Row};
 use crate::store::history::HistoryStatistics;
 use crate::store::snapshot::{Position, Source};
 
