@@ -27,6 +27,7 @@ const WAITING: usize = 4;
 
 /// Reply that a client receives.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly every reply is an answer")]
 pub(super) enum Reply {
     /// The node answered.
     Answered { by: usize, response: Response },
