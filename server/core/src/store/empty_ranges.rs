@@ -227,7 +227,10 @@ impl EmptyFinder {
 
     /// Counts a tombstone.
     pub(super) fn passed(&mut self) {
-        self.passed += 1;
+        self.passed += match buggify("a deleted key counts as many") {
+            true => LEAST_PASSED,
+            false => 1,
+        };
     }
 
     /// Records that the scan skipped a known empty range.
