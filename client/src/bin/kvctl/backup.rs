@@ -12,7 +12,7 @@ use crate::outcome::{Outcome, Trouble};
 use crate::progress;
 
 /// Minimum time-out: the server sends the first piece only after it has flushed its memory to disk.
-const LEAST_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const LEAST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Write a backup of the whole store to a file, for `raftkv restore`
 ///

@@ -82,9 +82,7 @@ impl Export {
             Some(copy) => copy,
             None => Copy::open(self.file.as_deref())?,
         };
-        copy.push(&output::document(
-            &json!({ END: { "keys": exported, "revision": at.0 } }),
-        ))?;
+        copy.push(&last_line(exported, at))?;
         copy.finish()?;
         bar.finish_and_clear();
         eprintln!("kvctl: exported {exported} keys as of revision {at}");
@@ -110,6 +108,11 @@ impl Export {
             None => range,
         }
     }
+}
+
+/// The line that marks the end of an export.
+pub(crate) fn last_line(keys: u64, at: Revision) -> Vec<u8> {
+    output::document(&json!({ END: { "keys": keys, "revision": at.0 } }))
 }
 
 /// Formats the line of a key.

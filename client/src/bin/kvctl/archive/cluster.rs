@@ -11,9 +11,8 @@ use raftkv_client::{Address, Backup, Client, Error};
 use raftkv_protocol::archive::{ChangePage, ChangesRequest, Source};
 
 use crate::arguments::Options;
+use crate::backup;
 
-/// Minimum time-out for a backup: the server sends the first piece only after it has flushed its memory to disk.
-const BACKUP_TIMEOUT: Duration = Duration::from_secs(120);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The cluster that is archived. No call changes it.
@@ -48,7 +47,7 @@ impl Nodes<'_> {
         Ok(Nodes {
             options,
             client: options.lasting_client()?,
-            for_backups: options.client_with_time(BACKUP_TIMEOUT)?,
+            for_backups: options.client_with_time(backup::LEAST_TIMEOUT)?,
             members: RefCell::default(),
         })
     }

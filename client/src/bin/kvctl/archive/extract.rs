@@ -7,7 +7,6 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 use raftkv_client::{KeyValue, Lifetime};
 use raftkv_protocol::archive::{StatePart, StateRecord};
-use serde_json::json;
 
 use super::catalog::{Catalog, Problems};
 use super::cut::Cut;
@@ -19,7 +18,7 @@ use super::sorter::{Effect, Sorter};
 use super::storage::{Listed, Storage};
 use crate::copy::Copy;
 use crate::outcome::Trouble;
-use crate::{export, output, progress};
+use crate::{export, progress};
 
 /// Size of the records in a part of a state file, in bytes, and the number of its leases.
 const PART_BYTES: usize = 1 << 20;
@@ -201,8 +200,7 @@ impl<'a> Output<'a> {
     fn finish(mut self) -> Result<Extracted, Trouble> {
         let Extracted { point, keys, .. } = self.extracted;
         if self.is_export {
-            let end = json!({ export::END: { "keys": keys, "revision": point.revision.0 } });
-            self.copy.push(&output::document(&end))?;
+            self.copy.push(&export::last_line(keys, point.revision))?;
         } else {
             self.write_records()?;
             let (leases, summary) = self.cut.finish(keys);
