@@ -28,6 +28,7 @@ use raftkv_tls::{ClientCertificates, TlsFiles};
 
 pub use address::{HostPort, InvalidAddress};
 pub use capacity_flags::CapacityFlags;
+pub(crate) use capacity_flags::available_cores;
 use endpoints::{Endpoint, Endpoints, first_tcp};
 pub use error::ConfigError;
 pub(crate) use etcd::SUBDIRECTORY as ETCD_SUBDIRECTORY;

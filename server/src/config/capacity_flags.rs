@@ -25,13 +25,16 @@ pub struct CapacityFlags {
 }
 
 impl CapacityFlags {
-    /// Number of threads for work that can run in parallel. The default follows the cores that the process may
-    /// use, by its CPU affinity and the quota of its control group.
+    /// Number of threads for work that can run in parallel. The default follows the available cores.
     #[must_use]
     pub fn threads(&self) -> usize {
-        let cores = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        self.threads.unwrap_or_else(|| default_threads(cores()))
+        self.threads.unwrap_or_else(|| default_threads(available_cores()))
     }
+}
+
+/// Number of cores that the process may use, by its CPU affinity and the quota of its control group.
+pub(crate) fn available_cores() -> usize {
+    std::thread::available_parallelism().map_or(1, NonZeroUsize::get)
 }
 
 /// One core is left to the node thread, on which all calls depend.

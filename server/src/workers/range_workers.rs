@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 
 use super::pool::Pool;
 use super::store_workers::StoreFiles;
+use crate::config::available_cores;
 use crate::error::ServerError;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::Event;
@@ -23,9 +24,7 @@ enum RangeJob {
 /// Number of pages of listings that are read at the same time. With few cores it still lets a short listing pass
 /// some that wait for the disk.
 pub(crate) fn page_readers() -> usize {
-    std::thread::available_parallelism()
-        .map_or(1, usize::from)
-        .clamp(4, 16)
+    available_cores().clamp(4, 16)
 }
 
 /// Queue of the threads, which end when this is dropped.
