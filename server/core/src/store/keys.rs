@@ -20,7 +20,7 @@ impl<'s> Iterator for MemoryRows<'s> {
     type Item = &'s HeldRow;
 
     fn next(&mut self) -> Option<&'s HeldRow> {
-        // Of equal keys, the first one counts as the minimum.
+        // The newest memtable wins a tie, because `min_by_key` returns the first minimum.
         let firsts = self.runs.iter().map(|(first, _)| *first);
         let lowest = firsts.min_by_key(|row| row.key.as_bytes())?;
         self.runs.retain_mut(|(first, rest)| {
