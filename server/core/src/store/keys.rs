@@ -1,73 +1,123 @@
 //! Ascending scan of the keys of a snapshot view, for counts. It decodes no record and allocates nothing for a key.
 
-use std::iter::Peekable;
+use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
-use super::base::{BaseView, KeyVisitor};
+use raftkv_protocol::Revision;
+
+use super::base::BaseView;
 use super::error::StoreError;
 use super::held_rows::HeldRow;
 use super::history::KeyRange;
 use super::layer::SortedRows;
+use super::memtable::Held;
+use super::record::Lineage;
 use super::rows;
 
-/// The newest row of each key in the memtables.
-struct MemoryRows<'s> {
-    /// The first row and the rest of each run, newest memtable first.
-    runs: Vec<(&'s HeldRow, SortedRows<'s>)>,
+/// State of a key at the revision of a scan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Presence {
+    /// The key existed. Its value has this size in the tables, or 0 in memory.
+    Live(usize),
+    /// The key has a tombstone, or was created later.
+    Deleted,
+    /// A memtable changed the key both before and after the revision, so only history has its state.
+    Unknown,
 }
 
-impl<'s> Iterator for MemoryRows<'s> {
-    type Item = &'s HeldRow;
+/// Receives the keys of a scan.
+pub(super) type PresenceVisitor<'v> = &'v mut dyn FnMut(&[u8], Presence) -> ControlFlow<()>;
 
-    fn next(&mut self) -> Option<&'s HeldRow> {
-        // The newest memtable wins a tie, because `min_by_key` returns the first minimum.
-        let firsts = self.runs.iter().map(|(first, _)| *first);
-        let lowest = firsts.min_by_key(|row| row.key.as_bytes())?;
-        self.runs.retain_mut(|(first, rest)| {
-            first.key != lowest.key || rest.next().map(|next| *first = next).is_some()
-        });
-        Some(lowest)
+/// The rows of all memtables, by key.
+struct MemoryRows<'s> {
+    /// The first row and the rest of each run, in descending order. Among equal keys the newest memtable is last.
+    runs: Vec<Cursor<'s>>,
+    at: Revision,
+}
+
+struct Cursor<'s> {
+    /// Key of `row`, and the position of its run among all.
+    order: (&'s [u8], usize),
+    row: &'s HeldRow,
+    rest: SortedRows<'s>,
+}
+
+impl<'s> MemoryRows<'s> {
+    fn insert(&mut self, position: usize, mut rest: SortedRows<'s>) {
+        let Some(row) = rest.next() else { return };
+        let order = (row.key.as_bytes(), position);
+        // The few long runs have most rows, so their place is near the end.
+        let above = self.runs.iter().rposition(|run| run.order > order);
+        let place = above.map_or(0, |above| above + 1);
+        self.runs.insert(place, Cursor { order, row, rest });
+    }
+
+    fn peek(&self) -> Option<&'s [u8]> {
+        self.runs.last().map(|run| run.order.0)
+    }
+
+    /// Moves past `key`, which must be the lowest. `None`: all its changes in memory are later than the revision.
+    fn take(&mut self, key: &[u8]) -> Option<Presence> {
+        let mut presence = None;
+        while let Some(run) = self.runs.pop_if(|run| run.order.0 == key) {
+            presence = presence.or_else(|| presence_at(&run.row.held, self.at));
+            self.insert(run.order.1, run.rest);
+        }
+        presence
     }
 }
 
-/// Visits the keys of `range` in the memtables and the LSM store, including tombstones. The size of a record in
-/// memory is 0. `runs` must begin with the newest memtable.
+fn presence_at(held: &Held, at: Revision) -> Option<Presence> {
+    let is_old = held.slot.mod_revision() <= at;
+    Some(match held.slot.live().map(|stored| stored.lineage) {
+        _ if held.first_revision > at => return None,
+        Some(_) if is_old => Presence::Live(0),
+        None if is_old => Presence::Deleted,
+        Some(Lineage::Known { create_revision, .. }) if create_revision <= at => Presence::Live(0),
+        Some(_) | None => Presence::Unknown,
+    })
+}
+
+/// Visits the keys of `range` in the memtables and the LSM store, as of revision `at`. `runs` must begin with the
+/// newest memtable, and the LSM store must have no later revision.
 pub(super) fn visit_keys<'s>(
     runs: impl Iterator<Item = SortedRows<'s>>,
     view: &impl BaseView,
-    range: &KeyRange,
-    visit: KeyVisitor<'_>,
+    (range, at): (&KeyRange, Revision),
+    visit: PresenceVisitor<'_>,
 ) -> Result<(), StoreError> {
-    let runs = runs.filter_map(|mut rest| Some((rest.next()?, rest))).collect();
-    let mut memory = MemoryRows { runs }.peekable();
+    let mut memory = MemoryRows { runs: Vec::new(), at };
+    for (position, run) in runs.enumerate() {
+        memory.insert(position, run);
+    }
     let end = range.to.as_deref().map(rows::record_row);
     let end = end.as_deref().unwrap_or(rows::RECORDS_END);
     let mut flow = ControlFlow::Continue(());
     view.visit_keys(&rows::record_row(&range.from), end, &mut |row_key, size| {
-        flow = visit_through(&mut memory, (&row_key[1..], size), visit);
+        let presence = size.map_or(Presence::Deleted, Presence::Live);
+        flow = visit_through(&mut memory, (&row_key[1..], presence), visit);
         flow
     })?;
-    if flow.is_continue() {
-        let _ = memory.try_for_each(|row| visit(row.key.as_bytes(), size_in_memory(row)));
+    while flow.is_continue()
+        && let Some(key) = memory.peek()
+    {
+        flow = visit(key, memory.take(key).unwrap_or(Presence::Deleted));
     }
     Ok(())
 }
 
-/// Visits the rows in memory up to a key of the LSM store, and then that key, unless memory has replaced it.
+/// Visits the rows in memory up to a key of the LSM store, and then that key.
 fn visit_through(
-    memory: &mut Peekable<MemoryRows<'_>>,
-    (key, size): (&[u8], Option<usize>),
-    visit: KeyVisitor<'_>,
+    memory: &mut MemoryRows<'_>,
+    (key, flushed): (&[u8], Presence),
+    visit: PresenceVisitor<'_>,
 ) -> ControlFlow<()> {
-    while let Some(row) = memory.next_if(|row| row.key.as_bytes() <= key) {
-        visit(row.key.as_bytes(), size_in_memory(row))?;
-        if row.key.as_bytes() == key {
-            return ControlFlow::Continue(());
+    while let Some(in_memory) = memory.peek() {
+        match in_memory.cmp(key) {
+            Ordering::Less => visit(in_memory, memory.take(in_memory).unwrap_or(Presence::Deleted))?,
+            Ordering::Equal => return visit(key, memory.take(key).unwrap_or(flushed)),
+            Ordering::Greater => break,
         }
     }
-    visit(key, size)
-}
-
-fn size_in_memory(row: &HeldRow) -> Option<usize> {
-    row.held.slot.live().map(|_| 0)
+    visit(key, flushed)
 }

@@ -20,6 +20,7 @@ use super::empty_ranges::{EmptyFinder, EmptyRange};
 use super::error::StoreError;
 use super::history::{Direction, History, HistoryError, KeyRange, Layers, Past};
 use super::history_page::{HistoryFound, HistoryWanted};
+use super::keys::Presence;
 use super::record::{LazyRecord, Stored};
 use super::scan::Scanned;
 use super::state::{MemoryView, State};
@@ -40,7 +41,10 @@ const MOST_READ_BYTES: usize = 1 << 20;
 /// Minimum that each key counts towards [`MOST_READ_BYTES`], which gives at most 8,192 keys.
 const LEAST_READ_BYTES: usize = 128;
 
-/// Number of tombstones in a row at which [`count_present`] ends. Lower in tests, which have few keys.
+/// Amount that a search in history counts towards [`MOST_READ_BYTES`].
+const SEARCH_BYTES: usize = 4 << 10;
+
+/// Number of tombstones in a row at which [`count`] ends. Lower in tests, which have few keys.
 const MOST_PASSED_IN_A_ROW: u32 = if cfg!(test) { 2 } else { 64 };
 
 /// Identifies a page read and the snapshot view kept after it. Never reused within a process.
@@ -256,10 +260,22 @@ pub fn read_page<V: BaseView, D: Disk>(
         PageAt::Revision(at) => at,
         PageAt::LogTime(log_time_us) => history.view().revision_at(log_time_us, state.revision())?,
     };
+    let is_count = (wanted.shape, wanted.direction) == (Shape::CountOnly, Direction::Ascending);
     if at == state.revision() || mutant("page_read_from_a_newer_state") {
+        let existed = |_: &[u8]| unreachable!("no memtable has a change after the view's revision");
+        if is_count && let Some(page) = count(state, state.revision(), wanted, existed)? {
+            return Ok(Page { at, ..page });
+        }
         return gather_present(state, at, wanted).map_err(HistoryError::from);
     }
     let past = Past::new(history, state.clone(), state.revision());
+    past.check(at)?;
+    if is_count
+        && state.flushed() <= at
+        && let Some(page) = count(state, at, wanted, |key| Ok(past.stored_at(key, at)?.is_some()))?
+    {
+        return Ok(page);
+    }
     if let Some(key) = wanted.range.only_key() {
         let mut page = Gathering::new(state, at, wanted);
         if let Some(stored) = past.stored_at(&key, at)? {
@@ -286,11 +302,6 @@ fn gather_present<V: BaseView>(
     at: Revision,
     wanted: &PageWanted,
 ) -> Result<Page, StoreError> {
-    if (wanted.shape, wanted.direction) == (Shape::CountOnly, Direction::Ascending)
-        && let Some(page) = count_present(state, at, wanted)?
-    {
-        return Ok(page);
-    }
     let mut page = Gathering::new(state, at, wanted);
     let mut finder = EmptyFinder::new(&wanted.range, wanted.direction);
     let mut end = None;
@@ -320,16 +331,29 @@ fn gather_present<V: BaseView>(
 }
 
 /// Counts keys up to the limits or the first run of tombstones. `None`: the range begins with such a run, which a
-/// full scan can skip or remember.
-fn count_present<V: BaseView>(
+/// full scan can skip or remember. `existed` searches history for a key that the view does not determine.
+fn count<V: BaseView>(
     state: &State<V>,
     at: Revision,
     wanted: &PageWanted,
-) -> Result<Option<Page>, StoreError> {
+    existed: impl Fn(&[u8]) -> Result<bool, HistoryError>,
+) -> Result<Option<Page>, HistoryError> {
     let mut page = Gathering::new(state, at, wanted).page;
     let most_bytes = MOST_READ_BYTES.max(wanted.max_bytes as usize);
     let (mut read_bytes, mut passed, mut last) = (0, 0, Vec::new());
-    state.visit_keys(&wanted.range, &mut |key, size| {
+    let mut failure = None;
+    state.visit_keys(&wanted.range, at, &mut |key, presence| {
+        let size = match presence {
+            Presence::Live(size) => Some(size),
+            Presence::Deleted => None,
+            Presence::Unknown => match existed(key) {
+                Ok(existed) => existed.then_some(SEARCH_BYTES),
+                Err(error) => {
+                    failure = Some(error);
+                    return ControlFlow::Break(());
+                }
+            },
+        };
         read_bytes += LEAST_READ_BYTES.max(key.len() + size.unwrap_or(0));
         passed = if size.is_none() { passed + 1 } else { 0 };
         let has_enough = size.is_some() && page.count >= u64::from(wanted.max_keys);
@@ -343,7 +367,7 @@ fn count_present<V: BaseView>(
         }
         ControlFlow::Continue(())
     })?;
-    Ok((page.count > 0 || page.last.is_none()).then_some(page))
+    failure.map_or(Ok((page.count > 0 || page.last.is_none()).then_some(page)), Err)
 }
 
 fn known(stored: &Stored) -> Record {

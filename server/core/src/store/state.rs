@@ -7,12 +7,12 @@ use bytes::Bytes;
 use raftkv_protocol::Revision;
 use raftkv_raft::simulation::mutant;
 
-use super::base::{BaseView, KeyVisitor, RowAndTombstoneIter};
+use super::base::{BaseView, RowAndTombstoneIter};
 use super::empty_ranges::EmptyRanges;
 use super::error::StoreError;
 use super::flush_metadata::{self, FlushMetadata};
 use super::history::{Direction, KeyRange, Known, Layers, SortedKeys};
-use super::keys::visit_keys;
+use super::keys::{PresenceVisitor, visit_keys};
 use super::layer::Layer;
 use super::machine::Store;
 use super::memtable::Held;
@@ -246,11 +246,16 @@ impl<V: BaseView> State<V> {
         Merged::new(runs, base)
     }
 
-    /// Visits the keys of a range in ascending order, including tombstones, with their sizes in the tables.
-    pub(super) fn visit_keys(&self, range: &KeyRange, visit: KeyVisitor<'_>) -> Result<(), StoreError> {
+    /// Visits the keys of a range in ascending order, as of a revision from [`State::flushed`] on.
+    pub(super) fn visit_keys(
+        &self,
+        range: &KeyRange,
+        at: Revision,
+        visit: PresenceVisitor<'_>,
+    ) -> Result<(), StoreError> {
         let layers = self.layers.iter();
         let runs = layers.flat_map(|layer| layer.range(&range.from, range.to.as_deref()));
-        visit_keys(runs, &self.view, range, visit)
+        visit_keys(runs, &self.view, (range, at), visit)
     }
 
     /// Sorted lists with the keys of a range that the memtables may have changed after `from` up to `to`.

@@ -95,7 +95,7 @@ impl<F: DiskFile, L: Layers> Past<F, L> {
         &self.view
     }
 
-    fn check(&self, at: Revision) -> Result<(), HistoryError> {
+    pub(in crate::store) fn check(&self, at: Revision) -> Result<(), HistoryError> {
         let oldest_kept = self.view.oldest_kept();
         if at < oldest_kept {
             return Err(HistoryError::Compacted { oldest_kept });

@@ -255,6 +255,27 @@ impl<B: Base> World<B> {
         let kept: Vec<_> = self.open.iter().map(|(listing, _)| listing.number).collect();
         kept.into_iter().for_each(|number| self.reader.release(number));
         assert_eq!(self.reader.kept(), 0);
+        for (at, map) in &self.then {
+            assert_eq!(self.count_at(*at), map.len() as u64, "at revision {at}");
+        }
+    }
+
+    fn count_at(&self, at: Revision) -> u64 {
+        let mut wanted = PageWanted {
+            range: KeyRange::all(),
+            direction: Direction::Ascending,
+            shape: Shape::CountOnly,
+            max_keys: 5,
+            max_bytes: 0,
+            at: PageAt::Revision(at),
+        };
+        let (state, mut count) = (self.applier.hold(), 0);
+        loop {
+            let page = read_page(&state, self.applier.history(), &wanted).expect("the page is read");
+            count += page.count;
+            let Some(last) = page.last else { return count };
+            wanted.range.from = [&last[..], &[0]].concat().into();
+        }
     }
 }
 
