@@ -7,6 +7,7 @@
 //! all later readers share a sorted run, and only new rows need sorting.
 
 use std::collections::BTreeMap;
+use std::hint::black_box;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -15,6 +16,9 @@ use super::memtable::Held;
 
 /// Minimum size of a shared run, in rows. The remaining last rows are sorted by each reader.
 const SMALLEST_RUN: usize = 64;
+
+/// Number of rows that an ascending reader prefetches at a time.
+const PREFETCHED_ROWS: usize = 32;
 
 /// Positions of rows, sorted by key.
 type Run = Arc<[u32]>;
@@ -198,10 +202,28 @@ pub(super) struct SortedRows<'l> {
     run: &'l [u32],
 }
 
+impl SortedRows<'_> {
+    /// Loads the next rows, and then their keys, into the processor's cache. They are scattered in memory, and
+    /// independent loads run in parallel (`prefetch.rs`).
+    fn prefetch(&self) {
+        let next = self.run.iter().take(PREFETCHED_ROWS);
+        let rows = next.map(|&at| &self.rows[at as usize]);
+        for row in rows.clone() {
+            black_box((row.held.first_revision, row.held.slot.mod_revision()));
+        }
+        for key in rows.map(|row| row.key.as_bytes()) {
+            black_box((key.first().copied(), key.last().copied()));
+        }
+    }
+}
+
 impl<'l> Iterator for SortedRows<'l> {
     type Item = &'l HeldRow;
 
     fn next(&mut self) -> Option<&'l HeldRow> {
+        if self.run.len().is_multiple_of(PREFETCHED_ROWS) {
+            self.prefetch();
+        }
         let at = self.run.split_off_first()?;
         self.rows.get(*at as usize)
     }
