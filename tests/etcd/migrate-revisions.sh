@@ -97,6 +97,7 @@ copies_history_under_writes_and_refuses_other_writes() {
         prints "$(old get early --rev "$at" | xargs)" new get early --rev "$at"
     done
     refuses 503 gateway node1 kv/put '{"key":"AA=="}'
+    eventually prints '*follows etcd*' "$RAFTKV_BIN_DIR/kvctl" --endpoints "${peer_address[node1]}" status
 }
 
 resumes_after_a_kill_without_a_second_snapshot() {

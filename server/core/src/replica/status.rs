@@ -155,11 +155,11 @@ impl Core {
 
     /// Problem that an operator should fix although the node is ready.
     fn hindrance(&self) -> Option<String> {
-        self.space.is_low().then(|| {
+        let disk = self.space.is_low().then_some(
             "its disk is nearly full: puts are refused while this node leads, so another node should lead; \
-             free disk space"
-                .to_owned()
-        })
+             free disk space",
+        );
+        disk.or_else(|| self.store.hold_explanation()).map(str::to_owned)
     }
 
     fn role(&self) -> RoleName {

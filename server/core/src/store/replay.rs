@@ -96,6 +96,15 @@ fn missing_parts() -> Failure {
     )
 }
 
+fn explanation(hold: Hold) -> &'static str {
+    match hold {
+        Hold::Replay => {
+            "this cluster follows etcd, and accepts writes after `kvctl migrate --finish` or `--abandon`"
+        }
+        _ => "this cluster accepts writes when a majority of its members has the data of etcd",
+    }
+}
+
 impl Table for HoldTable {
     fn key_spaces(&self) -> &'static [u8] {
         &[rows::HOLD]
@@ -136,7 +145,7 @@ impl Store {
 
     /// Refuses a command that must wait for the end of the hold.
     pub(super) fn check_hold(&self, command: &Command<'_>) -> Result<(), Failure> {
-        let message = match (self.hold(), command) {
+        match (self.hold(), command) {
             (None, _)
             | (
                 Some(_),
@@ -152,13 +161,14 @@ impl Store {
                 | Command::RenewSession { .. }
                 | Command::CloseSession { .. },
             )
-            | (Some(Hold::Replay), Command::Auth(_) | Command::Compact { .. }) => return Ok(()),
-            (Some(Hold::Replay), _) => {
-                "this cluster follows etcd, and accepts writes after `kvctl migrate --finish` or `--abandon`"
-            }
-            (Some(_), _) => "this cluster accepts writes when a majority of its members has the data of etcd",
-        };
-        Err(Failure::new(ErrorCode::NotServing, message))
+            | (Some(Hold::Replay), Command::Auth(_) | Command::Compact { .. }) => Ok(()),
+            (Some(hold), _) => Err(Failure::new(ErrorCode::NotServing, explanation(hold))),
+        }
+    }
+
+    /// Explains why clients cannot write; `None` if they can.
+    pub(crate) fn hold_explanation(&self) -> Option<&'static str> {
+        self.hold().map(explanation)
     }
 
     /// Executes a step of a replay.
