@@ -198,8 +198,17 @@ fn address(endpoint: &str, has_tls: bool) -> Result<Address, Error> {
     match is_host_and_port(text) || Url::parse(text).is_some_and(|url| url.has_tls == has_tls) {
         true => Ok(Address::from(text)),
         false => Err(Error::InvalidEndpoint {
-            endpoint: endpoint.to_owned(),
+            endpoint: without_login(endpoint),
         }),
+    }
+}
+
+/// Hides the user and password of a URL, because errors are logged.
+fn without_login(endpoint: &str) -> String {
+    match (endpoint.split_once("://"), endpoint.rsplit_once('@')) {
+        (Some((scheme, _)), Some((_, host))) if !scheme.contains('@') => format!("{scheme}://***@{host}"),
+        (_, Some((_, host))) => format!("***@{host}"),
+        (_, None) => endpoint.to_owned(),
     }
 }
 
@@ -236,6 +245,18 @@ mod tests {
                 matches!(address(invalid), Err(Error::InvalidEndpoint { .. })),
                 "{invalid}"
             );
+        }
+    }
+
+    #[test]
+    fn the_error_for_an_endpoint_does_not_repeat_a_password() {
+        for endpoint in ["http://ann:se@cret@host:80", "https://ann:secret@host"] {
+            let message = address(endpoint, false).expect_err("a login").to_string();
+            assert!(
+                message.contains("***@host") && message.contains("--user"),
+                "{message}"
+            );
+            assert!(!message.contains("cret"), "{message}");
         }
     }
 

@@ -62,7 +62,7 @@ pub enum Error {
         after: Duration,
     },
     /// No server that was asked knew a leader, within the allowed time and attempts.
-    #[error("the cluster has no leader: {}", .0.message)]
+    #[error("{}: {}", describe_unserved(.0), .0.message)]
     NoLeader(Failure),
     /// The servers repeatedly rejected the request without processing it, because their queues are full.
     #[error("the cluster is overloaded: {}; send fewer requests at the same time, or try again later", .0.message)]
@@ -201,9 +201,17 @@ impl Error {
 fn describe_endpoint(endpoint: &str) -> &'static str {
     match Url::parse(endpoint) {
         Some(url) => url.tls_mismatch(),
+        None if endpoint.contains('@') => "contains a login: remove it, and use --user or a token",
         None => {
             "is not of the form host:port, such as 127.0.0.1:7001, or a URL such as http://127.0.0.1:8080"
         }
+    }
+}
+
+fn describe_unserved(failure: &Failure) -> &'static str {
+    match failure.code {
+        ErrorCode::NotServing => "no node served the request",
+        _ => "the cluster has no leader",
     }
 }
 
@@ -233,6 +241,13 @@ mod tests {
         };
         assert!(message("https://a:1").contains("--tls-ca FILE"));
         assert!(message("a").contains("such as 127.0.0.1:7001"));
+    }
+
+    #[test]
+    fn a_node_that_does_not_serve_is_not_reported_as_a_missing_leader() {
+        let message = |code| Error::from_failure(Failure::new(code, "why")).to_string();
+        assert_eq!(message(ErrorCode::NotServing), "no node served the request: why");
+        assert_eq!(message(ErrorCode::NoLeader), "the cluster has no leader: why");
     }
 
     #[test]
