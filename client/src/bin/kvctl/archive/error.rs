@@ -10,6 +10,10 @@ use super::format::Name;
 use super::plan::Unusable;
 use crate::outcome::Trouble;
 
+/// Advice for an archive without a usable point.
+pub(super) const NEW_BACKUP: &str =
+    "recover the files from a copy, or run kvctl archive run with an empty location";
+
 /// Failure of a command for archives. Those of the cluster and of output files are other kinds of [`Trouble`].
 #[derive(Debug, Error)]
 pub(crate) enum ArchiveError {
@@ -31,6 +35,8 @@ pub(crate) enum ArchiveError {
     DamagedFile { path: PathBuf, source: io::Error },
     #[error("the archive has missing or damaged files; the restorable times above do not need them")]
     HasProblems,
+    #[error("nothing can be restored, because files are missing or damaged; {NEW_BACKUP}")]
+    NothingLeft,
     #[error("nothing can be restored until kvctl archive run has completed a full backup")]
     NothingRestorable,
     #[error("{0}")]

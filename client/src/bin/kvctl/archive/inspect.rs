@@ -61,9 +61,14 @@ pub(super) fn print(catalog: &Catalog, format: Format) -> Result<(), Trouble> {
         Format::Json => output::document(&document(catalog)),
         Format::Text | Format::Table => text(catalog).into_bytes(),
     })?;
+    Ok(verdict(catalog)?)
+}
+
+pub(super) fn verdict(catalog: &Catalog) -> Result<(), ArchiveError> {
     match (catalog.problems.0.is_empty(), catalog.chains.is_empty()) {
-        (false, _) => Err(ArchiveError::HasProblems.into()),
-        (true, true) => Err(ArchiveError::NothingRestorable.into()),
+        (false, false) => Err(ArchiveError::HasProblems),
+        (false, true) => Err(ArchiveError::NothingLeft),
+        (true, true) => Err(ArchiveError::NothingRestorable),
         (true, false) => Ok(()),
     }
 }

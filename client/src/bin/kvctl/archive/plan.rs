@@ -148,6 +148,9 @@ impl fmt::Display for Unusable {
             (Some(point), None) | (None, Some(point)) => {
                 write!(f, "; the nearest usable point is {point}: {advice}")
             }
+            (None, None) if self.cause.is_some() => {
+                write!(f, "; no other point is usable: {}", super::error::NEW_BACKUP)
+            }
             (None, None) => Ok(()),
         }
     }

@@ -68,6 +68,23 @@ async fn an_older_full_backup_replaces_a_damaged_one() {
 }
 
 #[tokio::test]
+async fn an_archive_without_a_usable_full_backup_is_reported_as_lost() {
+    let (storage, world) = archived(2).await;
+    for backup in catalog(&storage).await.backups {
+        let name = Folder::Full.file(backup.number);
+        let mut file = storage.files.borrow()[&name].to_vec();
+        file[20] ^= 1;
+        storage.files.borrow_mut().insert(name, file.into());
+    }
+    let verified = inspect::verify(&storage).await.expect("an archive");
+    let verdict = inspect::verdict(&verified).expect_err("it is damaged");
+    assert!(verdict.to_string().starts_with("nothing can be restored"));
+    let unusable = check(&storage, &world, Target::Newest).await;
+    let message = unusable.expect("it is damaged").to_string();
+    assert!(message.contains("no other point is usable"), "{message}");
+}
+
+#[tokio::test]
 async fn an_archiver_takes_a_full_backup_after_a_damaged_last_segment() {
     let (storage, world) = archived(3).await;
     let name = Folder::Changes.file(catalog(&storage).await.newest);
