@@ -93,7 +93,14 @@ impl Cluster for Nodes<'_> {
 
     async fn report(&self, source: Source, time_us: u64) {
         if let Ok(status) = self.client.status().await {
-            self.follow(status.members.into_iter().map(|member| member.address));
+            // The addresses of the members may be unreachable for an archiver that was given URLs.
+            let urls = self
+                .options
+                .endpoints()
+                .into_iter()
+                .filter(|endpoint| endpoint.contains("://"));
+            let members = status.members.into_iter().map(|member| member.address);
+            self.follow(members.chain(urls.map(|url| Address::from(&*url))));
         }
         let members: Vec<Client> = self.members.borrow().values().cloned().collect();
         let reports = members
