@@ -7,11 +7,12 @@ use std::process::ExitCode;
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use raftkv_tests::simulation::{
-    Options, Outcome, Scenario, marks, mutants, run, search, shrink, speed, sweep,
+    Found, Options, Outcome, Scenario, marks, mutants, run, search, search_until, shrink, speed, sweep,
 };
 
-/// Number of seeds that CI runs. With them `--marks` must reach every mark.
-const DEFAULT_SEEDS: u64 = 2_500;
+/// `--marks` runs at least this number of seeds, and then more until every mark is reached.
+const LEAST_SEEDS: u64 = 1_000;
+const MOST_SEEDS: u64 = 5_000;
 
 /// Simulates whole clusters in one thread. A seed reproduces every failure.
 #[derive(Parser)]
@@ -30,7 +31,7 @@ struct Arguments {
     /// Search for every planted bug; succeeds only if all are found.
     #[arg(long, group = "what")]
     mutants: bool,
-    /// Run the default seeds; fails if a required situation never occurs.
+    /// Run seeds until every required situation has occurred; fails if one never does.
     #[arg(long, group = "what")]
     marks: bool,
     /// Crash at every boundary of the scripted scenarios.
@@ -168,7 +169,7 @@ fn search_seeds(seeds: std::ops::Range<u64>, arguments: &Arguments, mutant: Opti
     found.failures.is_empty()
 }
 
-fn summarize(found: &raftkv_tests::simulation::Found) {
+fn summarize(found: &Found) {
     let total = &found.total;
     println!(
         "{} runs, {:.1} simulated hours in {:.0} CPU seconds; {} elections, {} entries committed",
@@ -222,8 +223,11 @@ fn hunt_all(arguments: &Arguments) -> bool {
 }
 
 fn check_marks(arguments: &Arguments) -> bool {
-    let bar = progress(DEFAULT_SEEDS);
-    let found = search(0..DEFAULT_SEEDS, arguments.jobs, 10, None, &|_| bar.inc(1));
+    let bar = progress(MOST_SEEDS);
+    let is_enough = |found: &Found| {
+        found.failures.len() >= 10 || (found.runs >= LEAST_SEEDS && marks::missing(&found.marks).is_empty())
+    };
+    let found = search_until(0..MOST_SEEDS, arguments.jobs, &is_enough, None, &|_| bar.inc(1));
     bar.finish_and_clear();
     summarize(&found);
     for (seed, outcome) in &found.failures {

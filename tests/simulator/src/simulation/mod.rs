@@ -91,6 +91,6 @@ pub use plan::{
 };
 pub use run::{Options, Outcome, Statistics, run};
 pub use schedule::{Action, Asked, DiskCall, LeaderFault, NodeSet, Remains, Scenario, ScheduleError, Step};
-pub use search::{Found, search};
+pub use search::{Found, search, search_until};
 pub use shrink::shrink;
 pub use tenants::{Call, TenantPlan};

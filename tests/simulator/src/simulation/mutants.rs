@@ -38,6 +38,16 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "a watch must begin at the one event without its before-image: one in 1300 seeds",
     ),
     (
+        "empty_range_reported_late_believed",
+        "store::tests::empty::an_empty_range_that_outlives_a_put_is_seen in the server",
+        "a put must fall into a range while a scan finds it empty: one in 600 seeds",
+    ),
+    (
+        "older_build_admitted",
+        "replica::tests::planted::every_planted_bug_is_caught in the server",
+        "an older build must join after the cluster version was raised: one in 500 seeds",
+    ),
+    (
         "X09_ack_of_another_session_accepted",
         "replication::r22_acks_of_another_stay_are_dropped",
         "needs an identity that is added twice: the replica never admits one again (R63)",

@@ -36,19 +36,26 @@ pub fn search(
     mutant: Option<&'static str>,
     progress: &(dyn Fn(&Outcome) + Sync),
 ) -> Found {
+    let is_enough = |found: &Found| found.failures.len() >= most_failures;
+    search_until(seeds, jobs, &is_enough, mutant, progress)
+}
+
+/// Like [`search`], but ends when `is_enough` accepts the result so far.
+#[must_use]
+pub fn search_until(
+    seeds: Range<u64>,
+    jobs: usize,
+    is_enough: &(dyn Fn(&Found) -> bool + Sync),
+    mutant: Option<&'static str>,
+    progress: &(dyn Fn(&Outcome) + Sync),
+) -> Found {
     let next = AtomicU64::new(seeds.start);
     let found = Mutex::new(Found::default());
     thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
                 let cpu_before = thread_cpu_seconds();
-                while found
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .failures
-                    .len()
-                    < most_failures
-                {
+                while !is_enough(&found.lock().unwrap_or_else(PoisonError::into_inner)) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= seeds.end {
                         break;

@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use raftkv_raft::simulation::set_mutant;
 
-use super::{backups, bootstrapping, flushes, forced, reads, scrub, ttl, writes};
+use super::{backups, bootstrapping, cluster_version, flushes, forced, reads, scrub, ttl, writes};
 use crate::replica::planted::MUTANTS;
 
 /// The scenario that must fail with the planted bug.
@@ -18,6 +18,7 @@ fn catcher(mutant: &str) -> fn() {
             writes::forwarded_write_lost_on_the_way_is_unknown_and_never_sent_again
         }
         "forming_without_every_peer" => bootstrapping::two_of_three_do_not_form_and_say_who_is_missing,
+        "older_build_admitted" => cluster_version::an_old_build_is_admitted_only_after_its_upgrade,
         "force_ignored" => {
             forced::r64_forced_removal_is_proposed_and_completes_once_the_nodes_it_needs_are_back
         }
@@ -38,9 +39,8 @@ fn every_planted_bug_is_caught() {
     // Planted bugs that only the simulator catches (`sim --mutants`). Those of flushes need crashes and
     // paused scans; those of pages, sessions, leases and transactions need a model of the expected results.
     // Those of the cluster version need mixed builds.
-    const ELSEWHERE: [&str; 33] = [
+    const ELSEWHERE: [&str; 32] = [
         "raised_without_every_member",
-        "older_build_admitted",
         "founded_above_a_founder",
         "new_command_at_version_1",
         "version_forgotten_at_restart",
