@@ -18,9 +18,10 @@ base_port=${BASE_PORT:-7471}       # native ports: base, +1, +2; HTTP: +10, +11,
 #   rate=N             open loop: N operations per second, latency measured from the scheduled start of each
 matrix=${MATRIX:-"put:1 put:16 put:64 put:256 put:1024 get:1 get:64 get:256 mixed:256"}
 
-cargo build --profile dist --quiet --package raftkv-server --bin server --package raftkv-client --bin kvbench --bin kvctl \
-    ${FEATURES:+--features "$FEATURES"}   # features of kvbench
-bin=${CARGO_TARGET_DIR:-target}/dist
+bin=${RAFTKV_BIN_DIR:-${CARGO_TARGET_DIR:-target}/dist}   # another build, for a comparison
+[ -n "${RAFTKV_BIN_DIR:-}" ] ||
+    cargo build --profile dist --quiet --package raftkv-server --bin server --package raftkv-client --bin kvbench --bin kvctl \
+        ${FEATURES:+--features "$FEATURES"}   # features of kvbench
 mkdir -p "${CARGO_TARGET_DIR:-target}"
 # The directory is below target/. /tmp may be in memory, where a sync costs nothing, which would distort the results.
 work=$(mktemp -d "${CARGO_TARGET_DIR:-target}/three-nodes.XXXXXX")
