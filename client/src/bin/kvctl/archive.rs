@@ -217,10 +217,9 @@ impl Extract {
             temporary: &self.temporary(),
         };
         let extracted = request.run(storage).await?;
-        eprintln!(
-            "kvctl: extracted {} keys as of {}",
-            extracted.keys, extracted.point
-        );
+        let (keys, point) = (extracted.keys, extracted.point);
+        let noun = if keys == 1 { "key" } else { "keys" };
+        eprintln!("kvctl: extracted {keys} {noun} as of {point}");
         if extracted.left_out > 0 {
             let count = extracted.left_out;
             eprintln!(
