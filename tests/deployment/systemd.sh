@@ -68,6 +68,15 @@ echo RAFTKV_OVERLAY_MIB=1 >"$root/etc/default/raftkv"
 run systemctl start raftkv
 check "flushes work within the restrictions of the unit" \
     run kvbench put --operations 200 --value-bytes 32768 --clients 2 --warmup 0s --verify
+echo ARCHIVE_URL=/var/lib/raftkv-archive >"$root/etc/default/raftkv-archive"
+check "the unit of the archiver is valid" run systemd-analyze verify --man=no raftkv-archive.service
+run systemctl start raftkv-archive
+check "the archiver completes a full backup" eventually run kvctl archive verify /var/lib/raftkv-archive
+run kvctl set archived last
+run systemctl stop raftkv-archive
+check "the archiver stops within the time limit" has Result=success raftkv-archive
+check "it has archived the last change" prints archived inside kvctl archive log /var/lib/raftkv-archive --prefix archived
+run rm -r /etc/default/raftkv-archive /var/lib/raftkv-archive
 check "a backup succeeds" run kvctl backup /srv/monday.backup
 run rm /etc/default/raftkv
 restore="$(sed -n '/^## Restore of the service/,/^## /s/^sudo //p' "$repository/docs/deployment.md")"
