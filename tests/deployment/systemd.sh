@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Tests the package and the archive in a clean Debian with a real systemd: installation, restarts, watchdog,
-# removal, an upgrade from commit 57e2480, and a cluster of three. The container has no network to the outside.
+# removal, an upgrade from commit 57e2480, the replacement of Debian's etcd, and a cluster of three. The container has
+# no network to the outside.
 #
 # Usage, as root:  apt-get install debootstrap systemd-container dpkg-dev && tests/deployment/systemd.sh
 #   RELEASED_BINARIES   programs of 57e2480 (default: built by tests/released/build.sh)
@@ -15,9 +16,11 @@ root="$work/root"
 if [[ -n "${CLEAN_ROOT:-}" ]]; then
     cp -a "$CLEAN_ROOT" "$root"
 else
-    debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,curl \
+    debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,curl,ca-certificates,etcd-server,etcd-client \
         "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" "$root" >/dev/null
 fi
+# etcd listens on this name by default.
+echo '127.0.0.1 localhost' >"$root/etc/hosts"
 "$repository/packaging/build" --binaries "$binaries" --out "$work" >/dev/null
 mv "$work"/raftkv_*.deb "$root/srv/current.deb"
 mv "$work"/raftkv-*.tar.gz "$root/srv/current.tar.gz"
@@ -83,6 +86,15 @@ restore="$(sed -n '/^## Restore of the service/,/^## /s/^sudo //p' "$repository/
 check "the restore works as the manual prints it" run sh -ec "cd /srv; ${restore/-u raftkv/runuser -u raftkv --}"
 run rm -r /var/lib/raftkv.old
 check "the service uses the restored backup" reads first
+
+check "Debian's etcd starts" run sh -c 'systemctl start etcd || { journalctl --unit etcd; false; }'
+check "Debian's etcd stores a key" run etcdctl put greeting from-etcd
+drop_in="$(sed -n '/^mkdir -p .*etcd.service.d/,/^systemctl restart/p' "$repository/docs/replacing-etcd.md")"
+check "the drop-in installs as the manual prints it" run sh -ec "$drop_in"
+check "raftkv is ready in the unit of etcd" eventually prints "is ready" inside systemctl show --property=StatusText etcd
+check "it runs as the user etcd" prints "owner etcd" inside stat -c 'owner %U' /var/lib/etcd/default/raftkv
+check "it serves the key of etcd" prints from-etcd inside etcdctl get greeting
+run systemctl stop etcd
 run dpkg --purge raftkv
 run rm -r /var/lib/raftkv
 
