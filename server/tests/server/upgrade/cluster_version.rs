@@ -146,7 +146,8 @@ fn released_server_does_not_join(cluster: &mut Cluster, load: &Load) {
     eventually("a ready learner", || {
         run(client.status()).is_ok_and(|status| status.ready)
     });
-    cluster.node_mut(node).kill9();
+    // The snapshot can precede the raise, and a ready node may not have synced the later entries. A stop does that.
+    cluster.stop(node);
     assert_start_is_refused(cluster, node);
     ok(kvctl(cluster, load, 0, &["member", "remove", name]));
 }
