@@ -217,9 +217,8 @@ impl Extract {
             temporary: &self.temporary(),
         };
         let extracted = request.run(storage).await?;
-        let (keys, point) = (extracted.keys, extracted.point);
-        let noun = if keys == 1 { "key" } else { "keys" };
-        eprintln!("kvctl: extracted {keys} {noun} as of {point}");
+        let (keys, point) = (output::number_of_keys(extracted.keys), extracted.point);
+        eprintln!("kvctl: extracted {keys} as of {point}");
         if extracted.left_out > 0 {
             let count = extracted.left_out;
             eprintln!(

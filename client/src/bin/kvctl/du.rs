@@ -55,9 +55,12 @@ impl Du {
             ),
             false => String::new(),
         };
-        let (size, keys, at) = (self.size(usage.bytes), usage.keys, usage.at);
-        let noun = if keys == 1 { "key" } else { "keys" };
-        eprintln!("kvctl: {size} in {keys} {noun} at revision {at}{cut}");
+        let (size, keys, at) = (
+            self.size(usage.bytes),
+            output::number_of_keys(usage.keys),
+            usage.at,
+        );
+        eprintln!("kvctl: {size} in {keys} at revision {at}{cut}");
         Ok(Outcome::Done)
     }
 

@@ -189,6 +189,11 @@ pub(crate) fn list_end(at: Option<Revision>, is_empty: bool) -> Vec<u8> {
     format!("{before}],\"revision\":{revision}}}\n").into_bytes()
 }
 
+/// Formats a number of keys.
+pub(crate) fn number_of_keys(count: u64) -> String {
+    format!("{count} key{}", if count == 1 { "" } else { "s" })
+}
+
 /// Formats the number of keys in a listing.
 pub(crate) fn count(format: Format, keys: u64) -> Vec<u8> {
     match format {

@@ -106,7 +106,7 @@ impl Diff {
         if options.output != Format::Json {
             eprintln!(
                 "kvctl: {} changed from revision {from} to {to}",
-                format::keys(report.count())
+                output::number_of_keys(report.count())
             );
         }
         Ok(Outcome::Done)

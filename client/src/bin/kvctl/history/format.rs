@@ -74,11 +74,6 @@ impl Report {
     }
 }
 
-/// Formats a number of keys.
-pub(super) fn keys(count: u64) -> String {
-    format!("{count} key{}", if count == 1 { "" } else { "s" })
-}
-
 pub(super) fn is_creation(change: &Change) -> bool {
     change.record.as_ref().is_some_and(|record| record.version == 1)
 }

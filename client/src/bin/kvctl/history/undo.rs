@@ -19,6 +19,7 @@ use super::values;
 use crate::arguments::{Format, Options};
 use crate::escape::escaped;
 use crate::outcome::{Outcome, Trouble};
+use crate::output;
 use crate::running::signals::{Asked, Signals};
 use crate::{confirm, progress};
 use advice::quoted;
@@ -360,7 +361,7 @@ impl<'a> Run<'a> {
         if self.totals.conflicts == 0 {
             return Ok(Outcome::Done);
         }
-        let keys = format::keys(self.totals.conflicts);
+        let keys = output::number_of_keys(self.totals.conflicts);
         eprintln!("kvctl: skipped {keys} that changed after revision {until}; --force overwrites such keys");
         Ok(Outcome::ConditionFailed)
     }

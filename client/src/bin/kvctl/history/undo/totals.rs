@@ -2,7 +2,7 @@
 
 use raftkv_client::{UndoAction, UndoPage};
 
-use crate::history::format;
+use crate::output;
 
 /// Totals of the pages so far.
 #[derive(Default)]
@@ -37,7 +37,7 @@ impl Totals {
 
     /// Formats the numbers of keys with these forms of "restore" and "delete".
     pub(super) fn effect(&self, restore: &str, delete: &str) -> String {
-        let [restored, deleted] = [self.restored, self.deleted].map(format::keys);
+        let [restored, deleted] = [self.restored, self.deleted].map(output::number_of_keys);
         format!("{restore} {restored} and {delete} {deleted}")
     }
 }
