@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Upgrades a cluster of a release to this source tree, one node at a time and under load. Then goes back, upgrades again,
-# and raises the cluster version. The checks are in server/tests/server/upgrade.rs.
+# and raises the cluster version if the release has a lower one. The checks are in server/tests/server/upgrade.rs.
 #
-#   upgrade.sh [COMMIT]   5f48e0e for version 0.2 (default), or 57e2480 for 0.1
+#   upgrade.sh [COMMIT]   1c00d3f for version 0.3 (default), 5f48e0e for 0.2, or 57e2480 for 0.1
 #   RELEASED_BINARIES     directory with the programs of that commit (default: built once by build.sh)
 set -euo pipefail
-commit="${1:-5f48e0e}"
+commit="${1:-1c00d3f}"
 released="${RELEASED_BINARIES:-$("$(dirname "$0")/build.sh" "$commit")}"
 RELEASED_BINARIES="$(realpath "$released")"
 export RELEASED_BINARIES
@@ -17,5 +17,7 @@ if git show "$commit:$golden" | grep -vxFf "$golden"; then
     echo "$golden has lost the lines above" >&2
     exit 1
 fi
-cargo build -p raftkv-server -p raftkv-client --bins
-cargo test --test server upgrade:: -- --ignored --nocapture --test-threads=1
+# The test of the limits needs a release of cluster version 1.
+skipped=()
+[[ "$("$RELEASED_BINARIES/server" --version)" == *" 0.1.0" ]] || skipped=(--skip upgrade::limits)
+cargo test --workspace --test server upgrade:: -- --ignored --nocapture --test-threads=1 "${skipped[@]}"

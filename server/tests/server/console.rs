@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use raftkv_harness::{Binaries, Certificates, Cluster, Links, TLS_FLAGS, agent, eventually, get, post};
+use raftkv_harness::{Certificates, Cluster, Links, TLS_FLAGS, agent, eventually, get, post};
 
 use crate::start_nodes;
 
@@ -72,7 +72,6 @@ fn one_node_reports_all_members_also_without_a_majority() {
 
 #[test]
 fn members_are_asked_with_the_certificate_of_the_node() {
-    Binaries::use_server(env!("CARGO_BIN_EXE_server"));
     let flags = [&TLS_FLAGS[..], &["--log-segment-mib", "1"]].concat();
     let mut cluster = Cluster::prepare_with(2, Links::Direct, &flags);
     let certificates = Certificates::make(&cluster.directory().join("certificates"));

@@ -82,7 +82,6 @@ fn commands_work_through_the_http_port_of_a_follower() {
 
 #[test]
 fn certificates_and_tokens_identify_a_client_of_https() {
-    Binaries::use_server(env!("CARGO_BIN_EXE_server"));
     let directory = tempfile::tempdir().expect("a directory");
     let files = Certificates::make(directory.path());
     let rules = format!(

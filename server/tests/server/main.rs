@@ -37,16 +37,15 @@ mod users_library;
 mod watch;
 mod watch_http;
 
-use raftkv_harness::{Binaries, Cluster, Links};
+use raftkv_harness::{Cluster, Links};
 
-/// Starts a cluster of the server that cargo has built for these tests, and waits until all nodes are ready.
+/// Starts a cluster, and waits until all nodes are ready.
 fn start_nodes(count: usize) -> Cluster {
     start_nodes_with(count, &[])
 }
 
 /// Like [`start_nodes`], with more flags.
 fn start_nodes_with(count: usize, flags: &[&str]) -> Cluster {
-    Binaries::use_server(env!("CARGO_BIN_EXE_server"));
     // Preallocating the usual 64 MiB for each log would only make the tests slow.
     let flags = [&["--log-segment-mib", "1"], flags].concat();
     let mut cluster = Cluster::prepare_with(count, Links::Direct, &flags);

@@ -134,7 +134,6 @@ fn receive_until(socket: &UnixDatagram, text: &str) -> String {
 
 #[test]
 fn systemd_receives_readiness_liveness_and_the_stop() {
-    Binaries::use_server(env!("CARGO_BIN_EXE_server"));
     let mut cluster = Cluster::prepare_with(2, Links::Direct, &["--log-segment-mib", "1"]);
     let path = cluster.directory().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");

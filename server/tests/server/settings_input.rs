@@ -14,7 +14,6 @@ const NODE: &str = "--id n1 --listen 127.0.0.1:0 --log-segment-mib 1 --stop-with
 
 /// A directory in which the server is `./raftkv`.
 fn installation() -> TempDir {
-    Binaries::use_server(env!("CARGO_BIN_EXE_server"));
     let directory = tempfile::tempdir().expect("a directory");
     std::os::unix::fs::symlink(&Binaries::get().server, directory.path().join("raftkv")).expect("a link");
     directory

@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread;
 
-use raftkv_client::{Client, KeySpan, Revision, WatchEvent, WatchItem};
+use raftkv_client::{Client, ClusterVersion, KeySpan, Revision, WatchEvent, WatchItem};
 use raftkv_harness::{
     Binaries, Certificates, Cluster, Deadline, Links, PATIENCE, TLS_FLAGS, eventually, wait_for,
 };
@@ -31,6 +31,20 @@ fn released(program: &str) -> Command {
     Command::new(PathBuf::from(directory).join(program))
 }
 
+fn released_cluster_version() -> ClusterVersion {
+    let version = released("server")
+        .arg("--version")
+        .output()
+        .expect("it runs")
+        .stdout;
+    // Version 0.2 prints the number of 0.1.
+    if version.ends_with(b" 0.1.0\n") {
+        ClusterVersion::V1
+    } else {
+        ClusterVersion::V2
+    }
+}
+
 fn current() -> Command {
     Command::new(&Binaries::get().server)
 }
@@ -49,6 +63,8 @@ fn deadline() -> Deadline {
 struct Load {
     endpoints: Vec<String>,
     certificates: Option<Certificates>,
+    /// Whether the release has a lower cluster version than this build.
+    needs_raise: bool,
     /// Completed rounds of each writer.
     rounds: [AtomicI64; WRITERS],
 }
@@ -197,7 +213,7 @@ fn replace_all(cluster: &mut Cluster, load: &Load, build: Build) {
             Build::Current => (node, (node + 1..NODES).collect()),
             Build::Released => (node + 1, (0..=node).collect()),
         };
-        if node + 1 < NODES {
+        if node + 1 < NODES && load.needs_raise {
             cluster_version::assert_raise_is_refused(cluster, load, leader, &old, "upgrade it");
         }
     }
@@ -207,6 +223,7 @@ fn upgrade_return_and_raise(mut cluster: Cluster, certificates: Option<Certifica
     let load = &Load {
         endpoints: cluster.endpoints(),
         certificates,
+        needs_raise: released_cluster_version() < ClusterVersion::HIGHEST,
         rounds: Default::default(),
     };
     (0..NODES).for_each(|node| cluster.node_mut(node).start_with(released("server")));
@@ -217,7 +234,9 @@ fn upgrade_return_and_raise(mut cluster: Cluster, certificates: Option<Certifica
                 replace_all(&mut cluster, load, build);
                 verify_all(&cluster, load);
             }
-            cluster_version::complete_upgrade(&mut cluster, load);
+            if load.needs_raise {
+                cluster_version::complete_upgrade(&mut cluster, load);
+            }
         });
         let is_over = || operator.is_finished();
         thread::scope(|scope| {
@@ -259,7 +278,6 @@ fn verify_all(cluster: &Cluster, load: &Load) {
 }
 
 fn prepare(flags: &[&str]) -> Cluster {
-    Binaries::use_server(env!("CARGO_BIN_EXE_server"));
     Cluster::prepare_with(NODES, Links::Direct, &[&SMALL, flags].concat())
 }
 

@@ -20,22 +20,6 @@ pub struct Binaries {
 static BINARIES: OnceLock<Binaries> = OnceLock::new();
 
 impl Binaries {
-    /// Uses this server, which cargo has built for the tests of its package, and the clients beside it.
-    /// `RAFTKV_BIN_DIR` takes precedence.
-    pub fn use_server(path: &str) {
-        if std::env::var_os("RAFTKV_BIN_DIR").is_some() {
-            return;
-        }
-        BINARIES.get_or_init(|| {
-            let server = PathBuf::from(path);
-            Binaries {
-                kvctl: server.with_file_name("kvctl"),
-                kvbench: server.with_file_name("kvbench"),
-                server,
-            }
-        });
-    }
-
     /// Returns the programs in `RAFTKV_BIN_DIR`. Without this variable, builds the product of this source
     /// tree on first use.
     ///
@@ -70,9 +54,8 @@ fn find_or_build() -> Result<Binaries, HarnessError> {
     })
 }
 
-/// Builds only the crates of the product. With `raftkv-tests` among them, cargo would unify its feature
-/// `simulation` into them. The build uses the target directory of the tests, because both share most of their
-/// dependencies. Cargo leaves there the variant of each program that was built last.
+/// Builds the programs in the target directory of the tests, and with the features of `cargo test --workspace`. After
+/// that command nothing is compiled again.
 fn build() -> Result<PathBuf, HarnessError> {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
     let workspace = workspace.unwrap_or(Path::new("."));
@@ -89,15 +72,10 @@ fn build() -> Result<PathBuf, HarnessError> {
         cargo.env_remove(name);
     }
     let status = cargo
-        .args([
-            "build",
-            "--quiet",
-            "-p",
-            "raftkv-server",
-            "-p",
-            "raftkv-client",
-            "--bins",
-        ])
+        .args(["build", "--quiet", "--workspace"])
+        .args(["--bin", "server", "--bin", "kvctl", "--bin", "kvbench"])
+        // With examples among the targets, cargo also counts the features of the development dependencies.
+        .arg("--examples")
         .arg("--manifest-path")
         .arg(workspace.join("Cargo.toml"))
         .arg("--target-dir")

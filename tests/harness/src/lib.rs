@@ -4,9 +4,8 @@
 //! in temporary directories, and on ports that no other test process uses at the same time. Every wait is for
 //! a condition, with a deadline. A failing test prints the end of each node's output and keeps its directory.
 //!
-//! The processes are those of the product. [`Binaries`] builds `server`, `kvctl` and `kvbench` separately, so
-//! they never contain the feature `simulation`, which `raftkv-tests` enables for its own copy of the
-//! server's library. The server's own tests use the program that cargo has built for them.
+//! [`Binaries`] builds `server`, `kvctl` and `kvbench` from this source tree, so no test runs an outdated program. They
+//! share their libraries with the tests, and so contain the planted bugs, all switched off.
 //!
 //! ```text
 //! cluster.rs       several nodes

@@ -1,36 +1,44 @@
-//! Test that the product contains no planted bug.
+//! Tests that the product contains no planted bug.
 //!
-//! A planted bug is enabled by its name, so a binary that contains one also contains the name. The same
-//! search must find the names in a binary with planted bugs. Otherwise it would prove nothing.
+//! The server of the tests has them, switched off. Each is enabled by its name, so a program that contains one also
+//! contains the name. CI gives a build of the product to `packaging/build`, which looks for such a name.
 
-use std::path::Path;
+use std::process::{Command, Output};
 
 use raftkv_tests::harness::Binaries;
-use raftkv_tests::simulation::mutants;
 
-/// Returns the binary as text. Names in it are preserved.
-fn text_of(binary: &Path) -> String {
-    let bytes = std::fs::read(binary).expect("a binary that can be read");
-    String::from_utf8_lossy(&bytes).into_owned()
+fn run(program: &str, arguments: &[&str]) -> Output {
+    let mut command = Command::new(program);
+    command
+        .args(arguments)
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+    command.output().expect("the program runs")
 }
 
 #[test]
-fn product_holds_no_planted_bug_and_this_test_does() {
-    let names: Vec<&str> = mutants::known().into_iter().map(|(name, _)| name).collect();
-    assert!(names.len() >= 20, "{} planted bugs", names.len());
-    let own = text_of(&std::env::current_exe().expect("this test's own binary"));
-    let product = text_of(&Binaries::get().server);
-    for name in &names {
-        assert!(own.contains(name), "{name} must be in this binary");
-        assert!(
-            !product.contains(name),
-            "{name} is in {}",
-            Binaries::get().server.display()
-        );
-    }
-    println!(
-        "{} planted bugs, none of them in {}",
-        names.len(),
-        Binaries::get().server.display()
+fn only_a_build_of_the_whole_workspace_has_the_feature_for_planted_bugs() {
+    let has_feature = |selection: &[&str]| {
+        let tree = ["tree", "--offline", "--edges=normal,build", "--format={p} [{f}]"];
+        let output = run(env!("CARGO"), &[&tree, selection].concat());
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).contains("simulation")
+    };
+    assert!(has_feature(&["--workspace"]));
+    assert!(!has_feature(&[]));
+}
+
+#[test]
+fn a_server_with_planted_bugs_is_not_packaged() {
+    let programs = Binaries::get().server.parent().expect("a directory");
+    let out = tempfile::tempdir().expect("a directory");
+    let (programs, out) = (programs.to_string_lossy(), out.path().to_string_lossy());
+    let output = run(
+        "packaging/build",
+        &["--tar-only", "--binaries", &programs, "--out", &out],
+    );
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && message.contains("planted bugs"),
+        "{output:?}"
     );
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raftkv_etcd::messages::*;
 use raftkv_etcd::{Code, Status, Streaming};
-use raftkv_harness::{Binaries, Cluster, Deadline, Links, PATIENCE, block_on};
+use raftkv_harness::{Cluster, Deadline, Links, PATIENCE, block_on};
 use tokio::task::JoinHandle;
 
 use super::{Etcd, WATCH, filled, message, next};
@@ -14,7 +14,6 @@ use crate::start_nodes;
 
 /// Starts three nodes behind proxies. Returns them with the leader and a follower.
 fn start_with_proxies(request_timeout_ms: &str) -> (Cluster, usize, usize) {
-    Binaries::use_server(env!("CARGO_BIN_EXE_server"));
     let flags = [
         ["--log-segment-mib", "1"],
         ["--request-timeout-ms", request_timeout_ms],

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use raftkv_etcd::messages::*;
 use raftkv_etcd::{COMPACTED, Channel, Code, Status};
-use raftkv_harness::{Binaries, Deadline, Node, NodeFlags, PortBlock, block_on};
+use raftkv_harness::{Deadline, Node, NodeFlags, PortBlock, block_on};
 use tokio::net::TcpStream;
 
 use super::{Etcd, filled, message};
@@ -334,7 +334,6 @@ fn records_beyond_the_limit_of_the_store_are_read_from_history() {
 
 #[test]
 fn version_1_serves_what_a_native_transaction_can_express() {
-    Binaries::use_server(env!("CARGO_BIN_EXE_server"));
     let (directory, ports) = (tempfile::tempdir().unwrap(), PortBlock::take().unwrap());
     // The data of a release has cluster version 1.
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released/5f48e0e.tar.gz");

@@ -252,7 +252,6 @@ fn a_watch_beyond_the_limit_of_the_node_is_refused_and_its_stream_continues() {
 
 #[test]
 fn watches_of_a_stream_begin_together_and_are_answered_in_order() {
-    Binaries::use_server(env!("CARGO_BIN_EXE_server"));
     let flags = [
         "--log-segment-mib=1",
         "--request-timeout-ms=60s",

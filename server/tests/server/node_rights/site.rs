@@ -4,7 +4,7 @@ use std::fs;
 
 use bytes::BytesMut;
 use raftkv_client::{Client, Error, ErrorCode};
-use raftkv_harness::{Binaries, Deadline, Node, NodeFlags, PATIENCE, PortBlock, block_on, dial, wait_for};
+use raftkv_harness::{Deadline, Node, NodeFlags, PATIENCE, PortBlock, block_on, dial, wait_for};
 use raftkv_protocol::{
     FrameDecoder, HandshakeReply, Hello, MemberCommand, NodeId, Speaker, decode_handshake_reply, encode_hello,
 };
@@ -23,7 +23,6 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn new(access: &str) -> Site {
-        Binaries::use_server(env!("CARGO_BIN_EXE_server"));
         let site = Site {
             directory: tempfile::tempdir().expect("a directory"),
             ports: PortBlock::take().expect("ports"),
