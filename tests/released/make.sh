@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Makes an archive of this folder with the programs of a released version: a data directory that a `kill -9` left, a backup,
 # an export, and the answers of that version. The test `released` opens them with the current programs and compares the
-# answers. The script needs version 0.2 or later; the archive of 0.1 has neither an export nor authors.
+# answers. The script needs version 0.3 or later, and `etcd` on the PATH. The archive of 0.2 has no value files, users or
+# directory of etcd, and that of 0.1 also neither an export nor authors.
 #
 #   make.sh BIN_DIR ARCHIVE     BIN_DIR holds `server` and `kvctl` of the released version; ARCHIVE is COMMIT.tar.gz
 set -euo pipefail
@@ -34,6 +35,15 @@ ctl import first.jsonl >/dev/null
 ctl set "$(printf 'long/%4091s' end | tr ' ' x)" "a key of 4096 bytes" >/dev/null
 ask "/v1/kv/binary%00%ff" -X PUT --data-binary $'\x01\x02\xfe' >/dev/null
 ctl set empty "" >/dev/null
+# Values of this size are stored apart from their keys. One of them cannot be compressed.
+for name in kept replaced deleted; do ctl set "big/$name" "$(printf "$name-%.0s" {1..300})" >/dev/null; done
+ctl set big/random "$(openssl rand -base64 1500)" >/dev/null
+# Users are stored while authentication is disabled.
+ctl user add root --no-password --role root >/dev/null
+ctl token issue root --name released >root.token 2>/dev/null
+ctl role add fruit >/dev/null
+ctl role grant fruit read --prefix fruit/ >/dev/null
+echo "password of alice" | ctl user add alice --role fruit >/dev/null
 ctl backup early.backup 2>/dev/null # flushes memory to the tables
 first="$(revision)"
 
@@ -43,6 +53,8 @@ for i in $(seq -w 1 7 600); do
 done >second.jsonl
 ctl import second.jsonl >/dev/null
 ctl delete --prefix fruit/05 >/dev/null
+ctl set big/replaced "$(printf 'new-%.0s' {1..300})" >/dev/null
+ctl delete big/deleted >/dev/null
 lease="$(ctl lease grant 1d | tr -d '[:space:]')"
 ctl set leased/a 1 --lease "$lease" >/dev/null
 ctl set leased/b 2 --lease "$lease" >/dev/null
@@ -65,7 +77,7 @@ last="$(revision)"
 for at in "$first" "$saved" "$last"; do
     ask "/v1/kv?prefix=&revision=$at" -H 'Accept: application/x-ndjson' >"$at.ndjson"
 done
-for key in fruit/001 fruit/002 fruit/050 sold etcd txn/a; do
+for key in fruit/001 fruit/002 fruit/050 sold etcd txn/a big/replaced big/deleted; do
     ask "/v1/history?key=$key"
 done >history.ndjson
 ctl export export.jsonl 2>/dev/null
@@ -74,5 +86,22 @@ printf '{"first":%s,"saved":%s,"last":%s,"lease":"%s","once":%s}\n' \
 
 kill -9 "$node"
 wait "$node" 2>/dev/null || true
-tar --create --gzip --sparse --file "$archive" --owner=0 --group=0 node backup facts.json export.jsonl ./*.ndjson
+
+# A directory in which etcd and then `server etcd` have each written one key.
+# write_as_etcd KEY SIGNAL PROGRAM...
+write_as_etcd() {
+    RAFTKV_LOG_SEGMENT_MIB=1 "${@:3}" --name n1 --data-dir etcd --initial-cluster "n1=http://127.0.0.1:$native" \
+        --{listen,advertise}-client-urls="http://127.0.0.1:$http" \
+        --{listen,initial-advertise}-peer-urls="http://127.0.0.1:$native" 2>>server.log &
+    node=$!
+    until curl -sf "http://127.0.0.1:$http/v3/kv/range" -d '{"key":"AA=="}' >/dev/null; do sleep 0.1; done
+    curl -sSf "http://127.0.0.1:$http/v3/kv/put" -d "{\"key\":\"$(printf %s "$1" | base64)\",\"value\":\"MQ==\"}" >/dev/null
+    kill "-$2" "$node"
+    wait "$node" 2>/dev/null || true
+}
+write_as_etcd by-etcd TERM etcd
+write_as_etcd by-raftkv KILL "$bin/server" etcd
+
+tar --create --gzip --sparse --file "$archive" --owner=0 --group=0 \
+    node etcd backup facts.json export.jsonl root.token ./*.ndjson
 ls -l "$archive"

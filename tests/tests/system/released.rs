@@ -13,10 +13,15 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// The commits whose formats are released.
-const RELEASED: [&str; 2] = ["57e2480", WITH_AUTHORS];
+const RELEASED: [&str; 3] = [FIRST, WITH_AUTHORS, WITH_USERS];
+
+const FIRST: &str = "57e2480";
 
 /// The first release whose archive has an export, and histories with authors and times.
 const WITH_AUTHORS: &str = "5f48e0e";
+
+/// The first release with cluster version 2. Its archive has value files, users and a directory of `server etcd`.
+const WITH_USERS: &str = "1c00d3f";
 
 const READY_SECONDS: u64 = 60;
 
@@ -64,6 +69,21 @@ impl Released {
     fn serve(&self, data: &str) -> Node {
         let (native, http) = (self.ports.port(0), self.ports.port(1));
         let flags = format!("--id n1 --listen 127.0.0.1:{native} --http 127.0.0.1:{http} --data-dir {data}");
+        self.start(&flags)
+    }
+
+    /// Starts `server etcd` on the directory that the same command of the release has left.
+    fn serve_as_etcd(&self) -> Node {
+        let url = |port| format!("http://127.0.0.1:{}", self.ports.port(port));
+        let (peers, clients) = (url(0), url(1));
+        self.start(&format!(
+            "etcd --name n1 --data-dir etcd --listen-peer-urls {peers} --initial-advertise-peer-urls {peers} \
+             --listen-client-urls {clients} --advertise-client-urls {clients}"
+        ))
+    }
+
+    fn start(&self, flags: &str) -> Node {
+        let (native, http) = (self.ports.port(0), self.ports.port(1));
         let flags = NodeFlags {
             name: "n1".to_owned(),
             arguments: flags.split(' ').map(str::to_owned).collect(),
@@ -115,9 +135,14 @@ fn cluster_version(node: &Node) -> Value {
     lines(&ok(kvctl(node).run(&["cluster-version", "-o", "json"])))[0]["cluster_version"].take()
 }
 
-/// Runs `check` at cluster version 1, after the raise, after a replay of the log, and after a flush.
-fn before_and_after_the_raise(mut node: Node, mut check: impl FnMut(&Node)) {
-    assert_eq!(cluster_version(&node), ClusterVersion::V1.0);
+/// Runs `check` at the cluster version of the release, after the raise, after a replay of the log, and after a flush.
+fn before_and_after_the_raise(commit: &str, mut node: Node, mut check: impl FnMut(&Node)) {
+    let version = if commit == WITH_USERS {
+        ClusterVersion::V2
+    } else {
+        ClusterVersion::V1
+    };
+    assert_eq!(cluster_version(&node), version.0);
     check(&node);
     ok(kvctl(&node).run(&["cluster-version", "raise"]));
     check(&node);
@@ -184,9 +209,9 @@ fn data_directories_of_released_versions_open_whole() {
     for commit in RELEASED {
         let released = Released::unpack(commit);
         let mut revisions = (released.fact("last") + 1..).step_by(2);
-        before_and_after_the_raise(released.serve("node"), |node| {
+        before_and_after_the_raise(commit, released.serve("node"), |node| {
             assert_same_state(node, &released);
-            if commit == WITH_AUTHORS {
+            if commit != FIRST {
                 assert_same_histories(node, &released);
             }
             assert_eq!(write(node), revisions.next());
@@ -203,10 +228,41 @@ fn backups_of_released_versions_are_restored_whole() {
             .current_dir(released.directory.path())
             .status();
         assert!(restored.expect("the server runs").success());
-        before_and_after_the_raise(released.serve("restored"), |node| {
+        before_and_after_the_raise(commit, released.serve("restored"), |node| {
             assert_same_records(&listing(node, ""), &released.records(released.fact("saved")));
             assert!(write(node) > Some(released.fact("saved")));
         });
+    }
+}
+
+#[test]
+fn users_of_a_released_version_log_in() {
+    let released = Released::unpack(WITH_USERS);
+    let node = released.serve("node");
+    let token = format!("--token={}", released.read("root.token").trim());
+    let run = |line: &str| {
+        let arguments: Vec<&str> = line.split(' ').chain(["--timeout=60s"]).collect();
+        kvctl(&node).run_with_input(&arguments, b"password of alice\n")
+    };
+    ok(run("auth enable"));
+    assert_eq!(ok(run(&format!("{token} get sold"))), "5\n");
+    let alice = "--user alice --password-file -";
+    assert_eq!(ok(run(&format!("{alice} get fruit/001"))), "only in the log\n");
+    let refused = run(&format!("{alice} get sold"));
+    assert!(refused.stderr.contains("alice may not"), "{refused:?}");
+}
+
+#[test]
+fn a_directory_of_server_etcd_opens_with_the_keys_of_both_stores() {
+    let released = Released::unpack(WITH_USERS);
+    let node = released.serve_as_etcd();
+    for (key, revision) in [("by-etcd", 2), ("by-raftkv", 3)] {
+        let got = node.http().get(key).expect("an answer");
+        assert_eq!(
+            (got.body["value"].as_str(), got.revision()),
+            (Some("1"), Some(revision)),
+            "{key}"
+        );
     }
 }
 
