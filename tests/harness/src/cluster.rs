@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use raftkv_protocol::NodeId;
 use tempfile::TempDir;
 
-use super::{Binaries, DataFiles, Deadline, Exit, Node, NodeFlags, PortBlock, Reply, Status, wait_for};
+use super::{
+    Binaries, DataFiles, Deadline, Exit, Kvctl, Node, NodeFlags, PortBlock, Reply, Status, ok, wait_for,
+};
 use crate::proxy::Network;
 
 /// Names of the nodes, in order.
@@ -34,6 +36,7 @@ pub struct Cluster {
     directory: TempDir,
     /// Additional flags of every node.
     more_flags: Vec<String>,
+    token: Option<String>,
 }
 
 impl Cluster {
@@ -112,6 +115,7 @@ impl Cluster {
             ports,
             directory,
             more_flags: more.iter().map(|&flag| flag.to_owned()).collect(),
+            token: None,
         }
     }
 
@@ -122,6 +126,30 @@ impl Cluster {
                 node.start();
             }
         }
+    }
+
+    /// Adds the user `root` and enables authentication. The HTTP client of each node then has a token of that user.
+    ///
+    /// # Panics
+    /// Panics if the cluster refuses.
+    pub fn enable_users(&mut self) {
+        let kvctl = Kvctl::new(&self.native_ports());
+        let run =
+            |line: &str| ok(kvctl.run(&line.split(' ').chain(["--timeout", "60s"]).collect::<Vec<_>>()));
+        run("user add root --no-password --role root");
+        let token = run("token issue root --name tests").trim().to_owned();
+        run("auth enable");
+        for node in &mut self.nodes {
+            node.use_token(Some(&token));
+        }
+        self.token = Some(token);
+        self.wait_until_caught_up();
+    }
+
+    /// Returns the token of `root` after [`Cluster::enable_users`].
+    #[must_use]
+    pub fn token(&self) -> Option<&str> {
+        self.token.as_deref()
     }
 
     /// Returns all nodes.
@@ -236,7 +264,9 @@ impl Cluster {
             .arguments
             .extend(["--join".to_owned(), self.endpoints()[at].clone()]);
         flags.arguments.extend(self.more_flags.iter().cloned());
-        self.nodes.push(Node::new(flags, self.directory.path()));
+        let mut node = Node::new(flags, self.directory.path());
+        node.use_token(self.token());
+        self.nodes.push(node);
         number
     }
 

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
-use ureq::Agent;
-use ureq::http::{HeaderMap, Response};
+use ureq::http::header::AUTHORIZATION;
+use ureq::http::{HeaderMap, HeaderValue, Request, Response};
+use ureq::middleware::MiddlewareNext;
+use ureq::{Agent, SendBody};
 
 use super::PATIENCE;
 
@@ -68,11 +70,20 @@ pub struct Status {
 /// Returns an HTTP client that treats every status as an answer.
 #[must_use]
 pub fn agent() -> Agent {
-    agent_with(PATIENCE)
+    agent_with(PATIENCE, None)
 }
 
-fn agent_with(timeout: Duration) -> Agent {
-    let config = Agent::config_builder().http_status_as_error(false).proxy(None);
+fn agent_with(timeout: Duration, token: Option<&str>) -> Agent {
+    let mut config = Agent::config_builder().http_status_as_error(false).proxy(None);
+    if let Some(token) = token {
+        let field = HeaderValue::try_from(format!("Bearer {token}")).expect("a token is text");
+        config = config.middleware(
+            move |mut request: Request<SendBody<'_>>, next: MiddlewareNext<'_>| {
+                request.headers_mut().insert(AUTHORIZATION, field.clone());
+                next.handle(request)
+            },
+        );
+    }
     config.timeout_global(Some(timeout)).build().into()
 }
 
@@ -112,8 +123,14 @@ impl HttpClient {
     /// Returns a client of `127.0.0.1:port` that waits at most `timeout` for each answer.
     #[must_use]
     pub fn new(port: u16, timeout: Duration) -> HttpClient {
+        HttpClient::with_token(port, timeout, None)
+    }
+
+    /// Like [`HttpClient::new`], with a token for all requests.
+    #[must_use]
+    pub fn with_token(port: u16, timeout: Duration, token: Option<&str>) -> HttpClient {
         HttpClient {
-            agent: agent_with(timeout),
+            agent: agent_with(timeout, token),
             base: format!("http://127.0.0.1:{port}"),
         }
     }

@@ -182,6 +182,11 @@ impl Node {
         }
     }
 
+    /// Makes the client of [`Node::http`] send this token.
+    pub(crate) fn use_token(&mut self, token: Option<&str>) {
+        self.http = HttpClient::with_token(self.flags.http_port, REQUEST_TIMEOUT, token);
+    }
+
     /// Returns the name of the node.
     #[must_use]
     pub fn name(&self) -> &str {

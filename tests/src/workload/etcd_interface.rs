@@ -13,9 +13,13 @@ use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 
 use super::interface::{Ended, Interface};
+use crate::harness::{Cluster, Node};
 use crate::linearizability::{Action, Outcome};
 
+/// As both key and range end, it selects all keys.
+pub(super) const ALL: Bytes = Bytes::from_static(b"\0");
 pub(super) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(super) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const PUT: &str = "/etcdserverpb.KV/Put";
 const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
 const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -23,7 +27,7 @@ const TXN: &str = "/etcdserverpb.KV/Txn";
 /// The etcd API of one node, over gRPC and without retries.
 #[derive(Debug)]
 pub struct EtcdInterface {
-    port: u16,
+    port: Port,
     timeout: Duration,
     channel: Option<Channel>,
     runtime: Runtime,
@@ -32,12 +36,8 @@ pub struct EtcdInterface {
 }
 
 impl EtcdInterface {
-    /// Returns a client of this HTTP port of 127.0.0.1. It connects when necessary.
-    ///
-    /// # Panics
-    /// Panics if the system refuses the resources for a runtime.
-    #[must_use]
-    pub fn new(port: u16, timeout: Duration) -> EtcdInterface {
+    /// Returns a client of this port. It connects when necessary.
+    pub(super) fn new(port: Port, timeout: Duration) -> EtcdInterface {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         EtcdInterface {
             port,
@@ -54,7 +54,7 @@ impl Interface for EtcdInterface {
         self.uses_txn = !self.uses_txn;
         let reconnect = || {
             self.runtime
-                .block_on(within(self.timeout, connect(self.port)))
+                .block_on(within(self.timeout, self.port.connect()))
                 .ok()
         };
         let Some(channel) = self.channel.take().or_else(reconnect) else {
@@ -71,13 +71,37 @@ impl Interface for EtcdInterface {
     }
 }
 
-pub(super) async fn connect(port: u16) -> Result<Channel, Status> {
-    let unavailable = |error: std::io::Error| Status::new(Code::Unavailable, error.to_string());
-    let stream = TcpStream::connect(("127.0.0.1", port))
-        .await
-        .map_err(unavailable)?;
-    stream.set_nodelay(true).map_err(unavailable)?;
-    Channel::new(stream, format!("http://127.0.0.1:{port}")).await
+/// HTTP port of 127.0.0.1, and the token for its calls.
+#[derive(Clone, Debug)]
+pub(super) struct Port {
+    pub(super) number: u16,
+    pub(super) token: Option<String>,
+}
+
+impl Port {
+    /// Returns the ports of all nodes.
+    pub(super) fn all(cluster: &Cluster) -> Vec<Port> {
+        let of = |node: &Node| Port {
+            number: node.http_port(),
+            token: cluster.token().map(str::to_owned),
+        };
+        cluster.nodes().iter().map(of).collect()
+    }
+
+    pub(super) async fn connect(&self) -> Result<Channel, Status> {
+        let unavailable = |error: std::io::Error| Status::new(Code::Unavailable, error.to_string());
+        let stream = TcpStream::connect(("127.0.0.1", self.number))
+            .await
+            .map_err(unavailable)?;
+        stream.set_nodelay(true).map_err(unavailable)?;
+        let mut channel = Channel::new(stream, format!("http://127.0.0.1:{}", self.number)).await?;
+        if let Some(token) = &self.token {
+            channel
+                .metadata
+                .insert("token", token.parse().expect("a token is text"));
+        }
+        Ok(channel)
+    }
 }
 
 pub(super) async fn within<T>(

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use bytes::Bytes;
 use raftkv_etcd::messages::{
     CompactionRequest, Done, Empty, RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest,
     WatchResponse,
@@ -14,12 +13,10 @@ use raftkv_etcd::{COMPACTED, Channel, Status};
 use tokio::sync::watch as latest;
 
 use super::etcd_cache::Cache;
-use super::etcd_interface::{RANGE, connect, ended, revision_in, within};
-use crate::harness::{Cluster, Deadline, Node, block_on, wait_for};
+use super::etcd_interface::{ALL, Port, RANGE, WATCH, ended, revision_in, within};
+use crate::harness::{Cluster, Deadline, block_on, wait_for};
 use crate::linearizability::History;
 
-/// As both key and range end, it selects all keys.
-const ALL: Bytes = Bytes::from_static(b"\0");
 /// Silence after which a client gives up its connection.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval of new connections and of progress requests.
@@ -33,19 +30,19 @@ type Last = latest::Receiver<Option<i64>>;
 /// Running watchers of all keys: one that stays at each node, and one that changes nodes.
 #[derive(Debug)]
 pub struct EtcdWatchers {
-    ports: Vec<u16>,
+    ports: Vec<Port>,
     last: latest::Sender<Option<i64>>,
     watchers: Vec<JoinHandle<Cache>>,
-    compactor: Option<JoinHandle<Vec<i64>>>,
+    compactor: Option<Compactor>,
 }
 
 impl EtcdWatchers {
     /// Starts the watchers at the first revision.
     #[must_use]
     pub fn start(cluster: &Cluster) -> EtcdWatchers {
-        let ports: Vec<u16> = cluster.nodes().iter().map(Node::http_port).collect();
+        let ports = Port::all(cluster);
         let last = latest::Sender::new(None);
-        let start = |ports: &[u16]| spawn(follow(ports.to_vec(), last.subscribe()));
+        let start = |ports: &[Port]| spawn(follow(ports.to_vec(), last.subscribe()));
         let watchers = ports.chunks(1).chain([&ports[..]]).map(start).collect();
         EtcdWatchers {
             ports,
@@ -58,11 +55,7 @@ impl EtcdWatchers {
     /// Adds a client that compacts the whole history whenever it has this number of revisions.
     #[must_use]
     pub fn compacting_every(mut self, revisions: i64) -> EtcdWatchers {
-        self.compactor = Some(spawn(compact(
-            self.ports.clone(),
-            revisions,
-            self.last.subscribe(),
-        )));
+        self.compactor = Some(Compactor::at(self.ports.clone(), revisions));
         self
     }
 
@@ -115,10 +108,10 @@ impl EtcdWatchers {
         let deadline = Deadline::after(END_TIMEOUT);
         let mut stored = Cache::new();
         stored.replace(wait_for("a listing", deadline, || {
-            block_on(async { list(&connect(self.ports[0]).await?).await })
+            block_on(async { list(&self.ports[0].connect().await?).await })
         }));
         self.last.send_replace(Some(stored.revision));
-        let compactions = self.compactor.map(|compactor| join(compactor, deadline));
+        let compactions = self.compactor.map(Compactor::finish);
         // A late watcher reads the whole history, or learns that it was compacted.
         self.watchers
             .push(spawn(follow(self.ports, self.last.subscribe())));
@@ -127,7 +120,38 @@ impl EtcdWatchers {
     }
 }
 
-fn spawn<T: Send + 'static>(client: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+/// Running client that compacts the whole history.
+#[derive(Debug)]
+pub struct Compactor {
+    is_over: latest::Sender<bool>,
+    client: JoinHandle<Vec<i64>>,
+}
+
+impl Compactor {
+    /// Starts a client that compacts whenever the history has this number of revisions.
+    #[must_use]
+    pub fn start(cluster: &Cluster, every: i64) -> Compactor {
+        Compactor::at(Port::all(cluster), every)
+    }
+
+    fn at(ports: Vec<Port>, every: i64) -> Compactor {
+        let is_over = latest::Sender::new(false);
+        let client = spawn(compact(ports, every, is_over.subscribe()));
+        Compactor { is_over, client }
+    }
+
+    /// Stops the client after at least one compaction. Returns the revisions of all attempts.
+    ///
+    /// # Panics
+    /// Panics if the client got an invalid answer, or if no compaction succeeds.
+    #[must_use]
+    pub fn finish(self) -> Vec<i64> {
+        self.is_over.send_replace(true);
+        join(self.client, Deadline::after(END_TIMEOUT))
+    }
+}
+
+pub(super) fn spawn<T: Send + 'static>(client: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     thread::spawn(|| runtime.expect("a runtime for a client").block_on(client))
 }
@@ -163,11 +187,11 @@ fn is_complete(cache: &Cache, last: &Last) -> bool {
     last.has_changed().is_err() || last.borrow().is_some_and(|last| cache.revision >= last)
 }
 
-async fn follow(ports: Vec<u16>, last: Last) -> Cache {
+async fn follow(ports: Vec<Port>, last: Last) -> Cache {
     let mut cache = Cache::new();
     // A watcher with a choice of nodes also leaves healthy ones, so that it arrives at nodes that lag.
     let responses = if ports.len() > 1 { 20 } else { usize::MAX };
-    for &port in ports.iter().cycle() {
+    for port in ports.iter().cycle() {
         let attempt = watch(port, responses, &mut cache, &last).await;
         if is_complete(&cache, &last) {
             break;
@@ -180,7 +204,7 @@ async fn follow(ports: Vec<u16>, last: Last) -> Cache {
 }
 
 /// Updates the cache with up to this number of responses of one node.
-async fn watch(port: u16, responses: usize, cache: &mut Cache, last: &Last) -> Result<(), Status> {
+async fn watch(port: &Port, responses: usize, cache: &mut Cache, last: &Last) -> Result<(), Status> {
     let create = WatchRequest {
         create_request: Some(WatchCreateRequest {
             key: ALL,
@@ -195,8 +219,8 @@ async fn watch(port: u16, responses: usize, cache: &mut Cache, last: &Last) -> R
         progress_request: Some(Empty {}),
         ..Default::default()
     };
-    let channel = within(TIMEOUT, connect(port)).await?;
-    let mut stream = within(TIMEOUT, channel.stream("/etcdserverpb.Watch/Watch", &create)).await?;
+    let channel = within(TIMEOUT, port.connect()).await?;
+    let mut stream = within(TIMEOUT, channel.stream(WATCH, &create)).await?;
     let mut ticks = tokio::time::interval(INTERVAL);
     for _ in 0..responses {
         let next = async {
@@ -222,17 +246,27 @@ async fn watch(port: u16, responses: usize, cache: &mut Cache, last: &Last) -> R
 }
 
 /// Compacts through the nodes in turn, and at least once. Returns the revisions of all attempts.
-async fn compact(ports: Vec<u16>, every: i64, last: Last) -> Vec<i64> {
+async fn compact(ports: Vec<Port>, every: i64, end: latest::Receiver<bool>) -> Vec<i64> {
     let mut attempts = Vec::new();
     let mut compacted = 0;
-    for &port in ports.iter().cycle() {
-        let is_over = last.borrow().is_some();
-        if last.has_changed().is_err() || (is_over && compacted > 0) {
+    for port in ports.iter().cycle() {
+        let is_over = *end.borrow();
+        if end.has_changed().is_err() || (is_over && compacted > 0) {
             break;
         }
         let attempt = async {
-            let channel = connect(port).await?;
-            let revision = revision_in(list(&channel).await?.header.as_ref());
+            let channel = port.connect().await?;
+            let request = RangeRequest {
+                key: ALL,
+                ..Default::default()
+            };
+            let revision = revision_in(
+                channel
+                    .call::<RangeResponse>(RANGE, &request)
+                    .await?
+                    .header
+                    .as_ref(),
+            );
             if is_over || revision >= compacted + every {
                 attempts.push(revision);
                 match channel

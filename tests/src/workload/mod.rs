@@ -10,16 +10,20 @@
 //! etcd_interface.rs    the etcd API
 //! etcd_watchers.rs     etcd clients that watch and compact
 //! etcd_cache.rs        rules for their events
+//! anonymous.rs         clients without a login
+//! setup.rs             clusters for tests with faults
 //! mix.rs               distribution of the operations
 //! tests.rs             clients with a simulated store
 //! ```
 
+mod anonymous;
 mod etcd_cache;
 mod etcd_interface;
 mod etcd_watchers;
 mod interface;
 mod mix;
 mod native_interface;
+mod setup;
 #[cfg(test)]
 mod tests;
 
@@ -31,16 +35,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_protocol::Revision;
 
-use crate::harness::{Cluster, Deadline, HttpClient, Node, wait_for};
+use crate::harness::{Cluster, Deadline, HttpClient, wait_for};
 use crate::linearizability::{
     Action, ClientId, History, Operation, Outcome, SharedRecorder, StepLimit, check,
 };
 
+pub use anonymous::AnonymousClients;
 pub use etcd_interface::EtcdInterface;
-pub use etcd_watchers::EtcdWatchers;
+use etcd_interface::Port;
+pub use etcd_watchers::{Compactor, EtcdWatchers};
 pub use interface::{Ended, HttpInterface, Interface};
 pub use mix::Mix;
-pub use native_interface::NativeInterface;
+pub use native_interface::{NativeInterface, client};
+pub use setup::Setup;
 
 /// Load from the clients.
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +58,8 @@ pub struct Plan {
     pub keys: Keys,
     /// Operations that they draw.
     pub mix: Mix,
+    /// Every second value has a random length up to this one. The others have a few bytes.
+    pub value_bytes: usize,
     /// Seed of all random decisions of the clients. Their answers do not depend on it.
     pub seed: u64,
 }
@@ -170,6 +179,18 @@ const MOVES: f64 = 0.1;
 const REFUSED_WAIT: Duration = Duration::from_millis(5);
 
 impl Client {
+    /// Returns a value that begins with `unique`. The rest cannot be compressed.
+    fn value(&mut self, mut unique: String) -> Bytes {
+        if self.plan.value_bytes > 0 && self.rng.bool() {
+            let more = self
+                .rng
+                .usize(..self.plan.value_bytes)
+                .saturating_sub(unique.len());
+            unique.extend(std::iter::repeat_with(|| self.rng.alphanumeric()).take(more));
+        }
+        Bytes::from(unique)
+    }
+
     fn run(mut self, stop: &AtomicBool) {
         let mut interface = self.rng.usize(0..self.interfaces.len());
         let mut seen_revision = 0;
@@ -181,7 +202,7 @@ impl Client {
                 Keys::Shared(keys) => format!("key{}", self.rng.u64(0..keys)),
                 Keys::OwnEach => format!("key{unique}"),
             });
-            let value = Bytes::from(unique);
+            let value = self.value(unique);
             let action = self.plan.mix.draw(&mut self.rng, value, seen_revision);
             let id = self.recorder.invoke(self.id, key.clone(), action.clone());
             match self.interfaces[interface].execute(&key, &action) {
@@ -209,12 +230,18 @@ impl Client {
 /// of all nodes, the client library, which knows the whole cluster, and the etcd API of all nodes.
 #[must_use]
 pub fn interfaces(cluster: &Cluster, client: ClientId, timeout: Duration) -> Vec<Box<dyn Interface>> {
-    let ports = cluster.nodes().iter().map(Node::http_port);
-    let http = |port| Box::new(HttpInterface(HttpClient::new(port, timeout))) as Box<dyn Interface>;
+    let (ports, token) = (Port::all(cluster).into_iter(), cluster.token());
+    let http = |port: Port| {
+        Box::new(HttpInterface(HttpClient::with_token(port.number, timeout, token))) as Box<dyn Interface>
+    };
     let etcd = |port| Box::new(EtcdInterface::new(port, timeout)) as Box<dyn Interface>;
     match client.0 % 3 {
         0 => ports.map(http).collect(),
-        1 => vec![Box::new(NativeInterface::new(&cluster.native_ports(), timeout))],
+        1 => vec![Box::new(NativeInterface::with_token(
+            &cluster.native_ports(),
+            timeout,
+            token,
+        ))],
         _ => ports.map(etcd).collect(),
     }
 }

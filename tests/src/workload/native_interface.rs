@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_client::{Applied, Client, Error};
+use raftkv_client::{Applied, Client, ClientBuilder, Error};
 use raftkv_protocol::Condition;
 use tokio::runtime::Runtime;
 
@@ -24,14 +24,32 @@ impl NativeInterface {
     /// Panics if the system refuses the resources for a runtime.
     #[must_use]
     pub fn new(native_ports: &[u16], timeout: Duration) -> NativeInterface {
-        let endpoints = native_ports.iter().map(|port| format!("127.0.0.1:{port}"));
-        let client = Client::builder().endpoints(endpoints).timeout(timeout).build();
+        NativeInterface::with_token(native_ports, timeout, None)
+    }
+
+    pub(super) fn with_token(
+        native_ports: &[u16],
+        timeout: Duration,
+        token: Option<&str>,
+    ) -> NativeInterface {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         NativeInterface {
-            client: client.expect("addresses of this form are valid"),
+            client: client(native_ports, timeout, token),
             runtime: runtime.expect("a runtime for a client"),
         }
     }
+}
+
+/// Returns a client of these native ports of 127.0.0.1.
+///
+/// # Panics
+/// Panics if there is no port, or if the token has a wrong form.
+#[must_use]
+pub fn client(native_ports: &[u16], timeout: Duration, token: Option<&str>) -> Client {
+    let endpoints = native_ports.iter().map(|port| format!("127.0.0.1:{port}"));
+    let builder = Client::builder().endpoints(endpoints).timeout(timeout);
+    let builder = token.into_iter().fold(builder, ClientBuilder::token);
+    builder.build().expect("addresses of this form are valid")
 }
 
 impl Interface for NativeInterface {

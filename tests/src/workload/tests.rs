@@ -114,6 +114,7 @@ fn history_of(defect: Defect) -> History {
         clients: 4,
         keys: Keys::Shared(3),
         mix: Mix::EVERYTHING,
+        value_bytes: 0,
         seed: 1,
     };
     let store = MapInterface::new(defect);
@@ -144,6 +145,7 @@ fn keys_of_their_own_are_never_used_twice() {
         clients: 4,
         keys: Keys::OwnEach,
         mix: Mix::PUTS,
+        value_bytes: 0,
         seed: 1,
     };
     let store = MapInterface::new(Defect::None);

@@ -2,12 +2,16 @@
 //! separated from each other. Afterwards an order must explain all answers. The clients use the HTTP API, the
 //! client library and the etcd API. Further etcd clients watch all keys and compact the history.
 //!
+//! Each scenario runs in both kinds of [`Setup`].
+//!
 //! `FAULT_ROUNDS` sets the number of faults of each kind per test (default 3).
 
 use std::time::Duration;
 
-use raftkv_tests::harness::{Cluster, Deadline, wait_for};
-use raftkv_tests::workload::{EtcdWatchers, Keys, Mix, Plan, Workload, assert_linearizable, interfaces};
+use raftkv_tests::harness::{Cluster, Deadline, Kvctl, Links, ok, wait_for};
+use raftkv_tests::workload::{
+    AnonymousClients, EtcdWatchers, Keys, Mix, Plan, Setup, Workload, assert_linearizable, interfaces,
+};
 
 /// Short timeout, so that clients of a paused node soon contact another one.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,16 +28,18 @@ struct Scene {
     cluster: Cluster,
     load: Workload,
     watchers: EtcdWatchers,
+    anonymous: Option<AnonymousClients>,
 }
 
 impl Scene {
-    fn start(seed: u64) -> Scene {
-        let cluster = Cluster::start_with_proxies(3);
+    fn start(setup: Setup, seed: u64) -> Scene {
+        let (cluster, anonymous) = setup.start(Links::Proxied);
         let watchers = EtcdWatchers::start(&cluster).compacting_every(100);
         let plan = Plan {
             clients: CLIENTS,
             keys: Keys::Shared(4),
             mix: Mix::EVERYTHING,
+            value_bytes: setup.value_bytes(),
             seed,
         };
         let load = Workload::start(plan, |client| interfaces(&cluster, client, REQUEST_TIMEOUT));
@@ -41,6 +47,7 @@ impl Scene {
             cluster,
             load,
             watchers,
+            anonymous,
         };
         scene.wait_for_progress();
         scene
@@ -94,12 +101,12 @@ impl Scene {
         }
         assert_linearizable(&history);
         self.watchers.assert_consistent(&history);
+        Setup::assert_held(&self.cluster, self.anonymous);
     }
 }
 
-#[test]
-fn killed_leaders_leave_a_linearizable_history() {
-    let mut scene = Scene::start(1);
+fn killed_leaders_leave_a_linearizable_history(setup: Setup) {
+    let mut scene = Scene::start(setup, 1);
     for _ in 0..rounds() {
         let leader = scene.leader();
         scene.cluster.node_mut(leader).kill9();
@@ -111,9 +118,8 @@ fn killed_leaders_leave_a_linearizable_history() {
     scene.end();
 }
 
-#[test]
-fn paused_leaders_leave_a_linearizable_history() {
-    let scene = Scene::start(2);
+fn paused_leaders_leave_a_linearizable_history(setup: Setup) {
+    let scene = Scene::start(setup, 2);
     for _ in 0..rounds() {
         let leader = scene.leader();
         scene.cluster.node(leader).pause();
@@ -126,9 +132,8 @@ fn paused_leaders_leave_a_linearizable_history() {
     scene.end();
 }
 
-#[test]
-fn isolated_leaders_leave_a_linearizable_history() {
-    let scene = Scene::start(3);
+fn isolated_leaders_leave_a_linearizable_history(setup: Setup) {
+    let scene = Scene::start(setup, 3);
     for _ in 0..rounds() {
         let leader = scene.leader();
         scene.cluster.network().isolate(leader);
@@ -140,9 +145,8 @@ fn isolated_leaders_leave_a_linearizable_history() {
     scene.end();
 }
 
-#[test]
-fn leaders_that_can_not_be_heard_leave_a_linearizable_history() {
-    let scene = Scene::start(4);
+fn leaders_that_can_not_be_heard_leave_a_linearizable_history(setup: Setup) {
+    let scene = Scene::start(setup, 4);
     for _ in 0..rounds() {
         let leader = scene.leader();
         for other in (0..3).filter(|&node| node != leader) {
@@ -156,9 +160,8 @@ fn leaders_that_can_not_be_heard_leave_a_linearizable_history() {
     scene.end();
 }
 
-#[test]
-fn leaders_that_can_not_hear_leave_a_linearizable_history() {
-    let scene = Scene::start(5);
+fn leaders_that_can_not_hear_leave_a_linearizable_history(setup: Setup) {
+    let scene = Scene::start(setup, 5);
     for _ in 0..rounds() {
         let leader = scene.leader();
         for other in (0..3).filter(|&node| node != leader) {
@@ -174,9 +177,8 @@ fn leaders_that_can_not_hear_leave_a_linearizable_history() {
     scene.end();
 }
 
-#[test]
-fn node_that_only_the_leader_can_not_reach_does_not_stop_the_cluster() {
-    let scene = Scene::start(6);
+fn node_that_only_the_leader_can_not_reach_does_not_stop_the_cluster(setup: Setup) {
+    let scene = Scene::start(setup, 6);
     for _ in 0..rounds() {
         let leader = scene.leader();
         let other = (leader + 1) % 3;
@@ -188,9 +190,8 @@ fn node_that_only_the_leader_can_not_reach_does_not_stop_the_cluster() {
     scene.end();
 }
 
-#[test]
-fn slow_and_reset_connections_leave_a_linearizable_history() {
-    let scene = Scene::start(7);
+fn slow_and_reset_connections_leave_a_linearizable_history(setup: Setup) {
+    let scene = Scene::start(setup, 7);
     let mut rng = fastrand::Rng::with_seed(7);
     for _ in 0..rounds() {
         for (from, to) in [(0, 1), (1, 2), (2, 0), (1, 0), (2, 1), (0, 2)] {
@@ -208,9 +209,8 @@ fn slow_and_reset_connections_leave_a_linearizable_history() {
     scene.end();
 }
 
-#[test]
-fn mixed_faults_leave_a_linearizable_history() {
-    let mut scene = Scene::start(8);
+fn mixed_faults_leave_a_linearizable_history(setup: Setup) {
+    let mut scene = Scene::start(setup, 8);
     let mut rng = fastrand::Rng::with_seed(8);
     for _ in 0..2 * rounds() {
         let node = rng.usize(0..3);
@@ -236,4 +236,47 @@ fn mixed_faults_leave_a_linearizable_history() {
         scene.cluster.wait_until_ready();
     }
     scene.end();
+}
+
+/// A node that misses the end of the log needs a snapshot, and so does a new one.
+fn stopped_and_joining_nodes_leave_a_linearizable_history(setup: Setup) {
+    let mut scene = Scene::start(setup, 9);
+    for node in (0..3).cycle().take(rounds()) {
+        scene.cluster.stop(node);
+        for _ in 0..4 {
+            scene.wait_for_progress();
+        }
+        scene.cluster.start_all();
+        scene.cluster.wait_until_ready();
+    }
+    let new = scene.cluster.prepare_joining(0);
+    if let Some(anonymous) = &mut scene.anonymous {
+        anonymous.add(scene.cluster.node(new));
+    }
+    scene.cluster.start_node(new);
+    let token = scene.cluster.token().map(|token| format!("--token={token}"));
+    let add = ["member", "add", scene.cluster.node(new).name(), "--timeout=60s"];
+    let add: Vec<&str> = add.into_iter().chain(token.as_deref()).collect();
+    ok(Kvctl::new(&scene.cluster.native_ports()[..new]).run(&add));
+    scene.end();
+}
+
+in_both_setups! {
+    killed_leaders_leave_a_linearizable_history,
+    paused_leaders_leave_a_linearizable_history,
+    isolated_leaders_leave_a_linearizable_history,
+    leaders_that_can_not_be_heard_leave_a_linearizable_history,
+    leaders_that_can_not_hear_leave_a_linearizable_history,
+    node_that_only_the_leader_can_not_reach_does_not_stop_the_cluster,
+    slow_and_reset_connections_leave_a_linearizable_history,
+    mixed_faults_leave_a_linearizable_history,
+    stopped_and_joining_nodes_leave_a_linearizable_history,
+}
+
+/// Without this test, clients that can read nothing anyway would pass for refused ones.
+#[test]
+fn anonymous_clients_read_in_each_way_while_users_are_disabled() {
+    let cluster = Cluster::start(1);
+    assert_eq!(cluster.set(0, "key0", "open").status, 200);
+    AnonymousClients::start(&cluster).assert_served();
 }

@@ -1,5 +1,7 @@
 //! Tests of `kill -9` under load: no acknowledged write is ever lost.
 //!
+//! Each scenario runs in both kinds of [`Setup`].
+//!
 //! `KILL_ROUNDS` sets the number of rounds per test (default 3; the long test uses 20).
 
 use std::sync::Arc;
@@ -7,10 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use raftkv_client::Client;
-use raftkv_tests::harness::{Cluster, Deadline, Node, wait_for};
+use raftkv_tests::harness::{Cluster, Deadline, Links, Node, wait_for};
 use raftkv_tests::linearizability::SharedRecorder;
 use raftkv_tests::workload::{
-    AcknowledgedPut, Keys, Mix, Plan, Workload, acknowledged_puts, assert_linearizable, interfaces,
+    AcknowledgedPut, Compactor, Keys, Mix, Plan, Setup, Workload, acknowledged_puts, assert_linearizable,
+    client, interfaces,
 };
 use tokio::task::JoinSet;
 
@@ -22,11 +25,17 @@ fn rounds() -> u64 {
     rounds.map_or(3, |rounds| rounds.parse().expect("KILL_ROUNDS is a number"))
 }
 
-fn writers(cluster: &Cluster, round: u64, recorder: Arc<SharedRecorder>) -> Workload {
+fn compactor(setup: Setup, cluster: &Cluster) -> Option<Compactor> {
+    (setup == Setup::Secured).then(|| Compactor::start(cluster, 50))
+}
+
+fn writers(cluster: &Cluster, setup: Setup, round: u64, recorder: Arc<SharedRecorder>) -> Workload {
     let plan = Plan {
         clients: 8,
         keys: Keys::OwnEach,
         mix: Mix::PUTS,
+        // All values stay, and each node returns them several times.
+        value_bytes: setup.value_bytes() / 4,
         seed: round,
     };
     Workload::resume(plan, recorder, |client| {
@@ -57,13 +66,13 @@ fn assert_nothing_missing(node: &Node, puts: &[AcknowledgedPut]) {
     );
 }
 
-#[test]
-fn killed_leader_under_load_costs_no_acknowledged_write() {
-    let mut cluster = Cluster::start(3);
+fn killed_leader_under_load_costs_no_acknowledged_write(setup: Setup) {
+    let (mut cluster, anonymous) = setup.start(Links::Direct);
+    let compactor = compactor(setup, &cluster);
     let recorder: Arc<SharedRecorder> = Arc::default();
     let mut checked = 0;
     for round in 0..rounds() {
-        let load = writers(&cluster, round, Arc::clone(&recorder));
+        let load = writers(&cluster, setup, round, Arc::clone(&recorder));
         load.wait_for_answers(1000, Deadline::seconds(PROGRESS_SECONDS));
         let killed = cluster.wait_for_leader(Deadline::seconds(PROGRESS_SECONDS));
         cluster.node_mut(killed).kill9();
@@ -96,15 +105,17 @@ fn killed_leader_under_load_costs_no_acknowledged_write() {
         assert_nothing_missing(node, &acknowledged_puts(&recorder.history()));
     }
     assert_linearizable(&recorder.history());
+    compactor.map(Compactor::finish);
+    Setup::assert_held(&cluster, anonymous);
 }
 
-#[test]
-fn killing_all_nodes_at_once_under_load_costs_no_acknowledged_write() {
-    let mut cluster = Cluster::start(3);
+fn killing_all_nodes_at_once_under_load_costs_no_acknowledged_write(setup: Setup) {
+    let (mut cluster, anonymous) = setup.start(Links::Direct);
+    let compactor = compactor(setup, &cluster);
     let recorder: Arc<SharedRecorder> = Arc::default();
     let mut checked = 0;
     for round in 0..rounds() {
-        let load = writers(&cluster, round, Arc::clone(&recorder));
+        let load = writers(&cluster, setup, round, Arc::clone(&recorder));
         load.wait_for_answers(1000, Deadline::seconds(PROGRESS_SECONDS));
         cluster.kill9_all();
         let puts = acknowledged_puts(&load.finish().history());
@@ -121,6 +132,8 @@ fn killing_all_nodes_at_once_under_load_costs_no_acknowledged_write() {
         assert_nothing_missing(node, &acknowledged_puts(&recorder.history()));
     }
     assert_linearizable(&recorder.history());
+    compactor.map(Compactor::finish);
+    Setup::assert_held(&cluster, anonymous);
 }
 
 /// Adds 1 to one key from many tasks until it is stopped, and returns the answers in ascending order.
@@ -147,17 +160,13 @@ fn count_up(client: &Client, is_over: &Arc<AtomicBool>, answered: &Arc<AtomicU64
     })
 }
 
-#[test]
-fn each_increment_of_a_client_as_it_comes_is_applied_once_though_leaders_are_killed() {
-    let mut cluster = Cluster::start(3);
-    let endpoints: Vec<String> = cluster
-        .native_ports()
-        .iter()
-        .map(|port| format!("127.0.0.1:{port}"))
-        .collect();
-    let timeout = Duration::from_secs(PROGRESS_SECONDS);
-    let client = Client::builder().endpoints(endpoints).timeout(timeout);
-    let client = client.build().expect("endpoints");
+fn each_increment_of_a_client_as_it_comes_is_applied_once_though_leaders_are_killed(setup: Setup) {
+    let (mut cluster, anonymous) = setup.start(Links::Direct);
+    let client = client(
+        &cluster.native_ports(),
+        Duration::from_secs(PROGRESS_SECONDS),
+        cluster.token(),
+    );
     let (is_over, answered) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
     let load = std::thread::spawn({
         let (is_over, answered) = (Arc::clone(&is_over), Arc::clone(&answered));
@@ -188,4 +197,13 @@ fn each_increment_of_a_client_as_it_comes_is_applied_once_though_leaders_are_kil
     let expected: Vec<i64> = (1..=sums.len() as i64).collect();
     assert_eq!(sums, expected);
     println!("{} increments, each applied once", sums.len());
+    if let Some(anonymous) = anonymous {
+        anonymous.assert_refused();
+    }
+}
+
+in_both_setups! {
+    killed_leader_under_load_costs_no_acknowledged_write,
+    killing_all_nodes_at_once_under_load_costs_no_acknowledged_write,
+    each_increment_of_a_client_as_it_comes_is_applied_once_though_leaders_are_killed,
 }

@@ -1,5 +1,24 @@
 //! Tests of the whole product, with real processes or the simulator. They are one program, which is linked once.
 
+/// Makes the tests `plain::NAME` and `secured::NAME` of each function that takes a `Setup`.
+macro_rules! in_both_setups {
+    ($($scenario:ident),* $(,)?) => {
+        mod plain {
+            $(#[test]
+            fn $scenario() {
+                super::$scenario(super::Setup::Plain);
+            })*
+        }
+
+        mod secured {
+            $(#[test]
+            fn $scenario() {
+                super::$scenario(super::Setup::Secured);
+            })*
+        }
+    };
+}
+
 mod access;
 mod backup;
 mod catch_up;

@@ -367,6 +367,7 @@ fn recorded_load(nodes: &[Node]) -> Workload {
         clients: 3,
         keys: Keys::Shared(4),
         mix: Mix::EVERYTHING,
+        value_bytes: 0,
         seed: 5,
     };
     Workload::start(plan, |client| {

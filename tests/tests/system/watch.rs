@@ -118,6 +118,7 @@ fn watchers_see_the_history_once_and_in_order_while_nodes_are_killed() {
             clients: 8,
             keys: Keys::Shared(200),
             mix,
+            value_bytes: 0,
             seed: round,
         };
         let load = Workload::resume(plan, Arc::clone(&recorder), |client| {
