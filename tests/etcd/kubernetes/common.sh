@@ -6,8 +6,6 @@
 objects=${OBJECTS:-3000}
 patience=300
 
-from_conda_forge() { micromamba create --quiet --yes --prefix "$PWD/env" --override-channels --channel conda-forge "$@"; }
-
 kubernetes_bin=${KUBERNETES_BIN_DIR:-$cache/kubernetes/env/bin}
 [ -n "${KUBERNETES_BIN_DIR:-}" ] || cached kubernetes from_conda_forge kubernetes-{server,client}=1.34 ||
     skip "Kubernetes is missing: install micromamba, or set KUBERNETES_BIN_DIR"

@@ -16,6 +16,8 @@ cached() {
 pip() { python3 -m pip --quiet --disable-pip-version-check "$@"; }
 from_pypi() { PIP_ROOT_USER_ACTION=ignore pip install --target . --no-compile --no-warn-conflicts "$@"; }
 
+from_conda_forge() { micromamba create --quiet --yes --prefix "$PWD/env" --override-channels --channel conda-forge "$@"; }
+
 # python_with NAME ARGUMENT...: runs Python with the packages in $cache/NAME and no others.
 python_with() { PYTHONPATH=$cache/$1 python3 -S "${@:2}"; }
 
