@@ -4,6 +4,7 @@ FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --profile dist --locked --bin server --bin kvctl
+# The image also gets the certificate authorities of this stage.
 RUN packaging/image/root target/dist /image
 
 # Replaces the image of etcd, which runs as root. kubeadm's keys and data belong to root.

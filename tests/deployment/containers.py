@@ -5,15 +5,18 @@ Each node runs in the read-only file system of the image and in its own network 
 point, variables, volume and health checks of these files. A hosts file stands for DNS.
 
 Usage, as root:  pip install pyyaml kubernetes-validate && tests/deployment/containers.py
-Also needs Docker Compose (no engine), iproute2 and curl. BINARIES is as in common.sh.
+Also needs Docker Compose (no engine), iproute2, openssl and curl. BINARIES is as in common.sh.
 """
+import http.server
 import json
 import os
 import re
 import shutil
+import ssl
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from pathlib import Path
 
@@ -141,6 +144,41 @@ def check(nodes):
         node.stop()
 
 
+class EmptyBucket(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        body = b"<ListBucketResult></ListBucketResult>"
+        self.send_response(200 if "list-type" in self.path else 404)
+        self.send_header("Content-Length", len(body))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_):
+        pass
+
+
+def check_authorities():
+    """The image has the public authorities, and kvctl reads their file without a variable."""
+    bundle = Path("image/etc/ssl/certs/ca-certificates.crt")
+    assert "ISRG Root X1" in run("openssl", "storeutl", "-noout", "-text", bundle)
+    run("sh", "-ec", """
+        ip link set lo up
+        openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=127.0.0.1 -keyout s3.key -out s3.pem 2>/dev/null""")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain("s3.pem", "s3.key")
+    server = http.server.HTTPServer(("127.0.0.1", 0), EmptyBucket)
+    server.socket = context.wrap_socket(server.socket, server_side=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    variables = {"AWS_ENDPOINT_URL": f"https://127.0.0.1:{server.server_port}",
+                 "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "secret"}
+    command = [shutil.which("chroot"), f"--userspec={IMAGE['USER']}", "image",
+               "/usr/bin/kvctl", "archive", "status", "s3://b"]
+    for added, expected in ("", "set AWS_CA_BUNDLE"), (Path("s3.pem").read_text(), "has no archive"):
+        bundle.write_text(bundle.read_text() + added)
+        printed = subprocess.run(command, env=variables, stderr=subprocess.PIPE, text=True).stderr
+        assert expected in printed, printed
+    print("ok      kvctl archive trusts the authorities of the image")
+
+
 def check_all(work):
     binaries = Path(os.environ.get("BINARIES", REPOSITORY / "target/release")).resolve()
     os.chdir(work)
@@ -151,6 +189,7 @@ def check_all(work):
         mount -t tmpfs tmpfs /run
         ip link add switch up type bridge
         ip address add {NETWORK}.254/24 dev switch""")
+    check_authorities()
     for deployment in image_alone, compose, kubernetes:
         try:
             check(list(deployment()))
