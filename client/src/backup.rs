@@ -59,6 +59,16 @@ impl Backup {
         Ok(Some(piece.bytes))
     }
 
+    /// Keeps the node from closing an idle backup: requests the next piece, and discards it.
+    #[doc(hidden)]
+    pub async fn keep_open(&self) -> Result<(), Error> {
+        if let Ahead::Place(place) = &self.ahead {
+            let asked = Asked::Node(Arc::clone(&self.node));
+            ask(&self.client, &asked, BackupRequest::Continue(place.clone())).await?;
+        }
+        Ok(())
+    }
+
     /// Ends a backup whose remaining pieces contain only history. The node counts it as complete.
     #[doc(hidden)]
     pub async fn skip_history(self) -> Result<(), Error> {

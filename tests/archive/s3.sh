@@ -91,7 +91,7 @@ an_outage_and_a_kill_leave_no_gap() {
 a_second_archiver_excludes_the_first_and_deletes_old_files() {
     local oldest
     oldest=$(files full)
-    start_archiver third --full-every 500ms --keep 1ms
+    start_archiver third --full-every 500ms --keep 1ms --force
     eventually has_logged second 'another archiver'
     stop second
     eventually is_deleted "$oldest"
@@ -100,6 +100,27 @@ a_second_archiver_excludes_the_first_and_deletes_old_files() {
     stop third TERM
     extract_is_exact
     prints '*restorable*' kvctl archive verify "$url"
+}
+
+a_lost_file_of_changes_is_repaired() {
+    start_archiver fourth
+    eventually has_logged fourth 'archiving the changes'
+    local lost
+    lost=$(files full | tail -n 1)
+    s3 "backups/${lost/full/changes}" --request DELETE
+    eventually has_logged fourth 'the archive has lost changes/'
+    eventually has_logged fourth 'full backup of revision'
+    prints 'revision*' kvctl set repaired 1
+    extract_is_exact
+    stop fourth TERM
+}
+
+checksums_are_accepted() {
+    url=s3://backups/with/checksums
+    AWS_CHECKSUM_ALGORITHM=sha256 start_archiver fifth
+    eventually has_logged fifth 'full backup of revision'
+    extract_is_exact
+    stop fifth TERM
 }
 
 wrong_settings_are_named() {
@@ -112,4 +133,5 @@ start_s3
 start_cluster raftkv 1
 eventually s3 backups --request PUT
 check a_full_backup_is_uploaded_in_parts a_listing_has_several_pages an_outage_and_a_kill_leave_no_gap \
-    a_second_archiver_excludes_the_first_and_deletes_old_files wrong_settings_are_named
+    a_second_archiver_excludes_the_first_and_deletes_old_files a_lost_file_of_changes_is_repaired \
+    checksums_are_accepted wrong_settings_are_named

@@ -1,4 +1,9 @@
-//! `kvctl archive` with a directory and real servers. tests/archive/s3.sh covers buckets.
+//! `kvctl archive` with a directory and real servers. tests/archive/s3.sh covers a real S3 server.
+
+mod buckets;
+mod logged;
+mod mistakes;
+mod mock;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -145,6 +150,10 @@ fn extracts_equal_the_cluster_after_kills_an_outage_and_a_leader_change() -> Out
     let seed = std::env::var("ARCHIVE_SEED").map_or(Ok(1), |seed| seed.parse())?;
     let (mut cluster, mut rng) = (start_nodes(3), fastrand::Rng::with_seed(seed));
     let (client, archive) = (client(&cluster), Archive::of(&cluster));
+    // During the outage this link leads nowhere.
+    let disk = cluster.directory().join("disk");
+    fs::create_dir(&disk)?;
+    std::os::unix::fs::symlink(&disk, &archive.url)?;
     let flags = ["--full-every", "500ms"];
     let mut archiver = archive.start(&flags);
     archive.wait_for(Revision(1));
@@ -164,8 +173,8 @@ fn extracts_equal_the_cluster_after_kills_an_outage_and_a_leader_change() -> Out
                     let leader = cluster.wait_for_leader(Deadline::after(PATIENCE));
                     cluster.node_mut(leader).kill9();
                 }
-                2 => fs::rename(&archive.url, &away)?,
-                3 => fs::rename(&away, &archive.url)?,
+                2 => fs::rename(&disk, &away)?,
+                3 => fs::rename(&away, &disk)?,
                 _ => {}
             }
         }

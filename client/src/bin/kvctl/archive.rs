@@ -5,6 +5,7 @@
 //! recorder.rs   segments for the pages of the cluster       pure
 //! plan.rs       restorable points, choice of files, expiry  pure
 //! cut.rs        changes, leases and users up to a point     pure
+//! doubts.rs     probable typing errors
 //! sorter.rs     records and changes by key, in temporary files
 //! storage.rs    a directory or a bucket
 //! cluster.rs    requests to the cluster
@@ -16,6 +17,7 @@
 mod catalog;
 mod cluster;
 mod cut;
+mod doubts;
 mod error;
 mod extract;
 mod files;
@@ -31,6 +33,7 @@ mod storage;
 mod tests;
 
 use std::ffi::OsString;
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -40,7 +43,8 @@ use raftkv_client::command_line::parse_duration;
 
 use crate::arguments::Options;
 use crate::outcome::{Outcome, Trouble};
-use crate::output;
+use crate::running::signals::{Asked, Signals};
+use crate::{output, times};
 pub(crate) use error::ArchiveError;
 use plan::Target;
 use storage::{Bucket, Directory, Location, Storage};
@@ -48,9 +52,9 @@ use storage::{Bucket, Directory, Location, Storage};
 /// Keep a continuous backup, and restore any second from it
 ///
 /// URL is a directory or s3://BUCKET/PREFIX. A bucket takes its settings from AWS_ACCESS_KEY_ID,
-/// AWS_SECRET_ACCESS_KEY, AWS_REGION and, for another server than Amazon's, AWS_ENDPOINT_URL. Only run needs a
-/// cluster. Exit code 4 means that a point cannot be restored, that a file is unusable, or that the archive belongs to
-/// another cluster.
+/// AWS_SECRET_ACCESS_KEY, AWS_REGION and, for another server than Amazon's, AWS_ENDPOINT_URL. AWS_CA_BUNDLE names a
+/// file with private authorities. Only run needs a cluster. Exit code 4 means that a point cannot be restored, that a
+/// file is unusable, or that the archive belongs to another cluster.
 ///
 /// Example: kvctl archive run s3://backups/raftkv --keep 30d
 #[derive(Args, Debug)]
@@ -109,6 +113,9 @@ struct Run {
     /// Time between two copies of the new changes
     #[arg(long, value_name = "DURATION", value_parser = parse_positive, default_value = "2s")]
     interval: Duration,
+    /// Accept a --keep below --full-every, and an unusual directory, without a question
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Args, Debug)]
@@ -153,6 +160,16 @@ impl ArchiveArguments {
     }
 
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+        let outcome = self.open_and_run(options).await;
+        if outcome.is_err()
+            && matches!(&self.command, Command::Extract(extract) if extract.file == Path::new("-"))
+        {
+            mark_failed_extract();
+        }
+        outcome.map(|()| Outcome::Done)
+    }
+
+    async fn open_and_run(&self, options: &Options) -> Result<(), Trouble> {
         let (Command::Run(Run { url, .. })
         | Command::Extract(Extract { url, .. })
         | Command::Status { url }
@@ -160,31 +177,40 @@ impl ArchiveArguments {
         | Command::Log(Log { url, .. })) = &self.command;
         match Location::parse(url)? {
             Location::Bucket { bucket, prefix } => {
-                self.run_on(&Bucket::open(&bucket, &prefix)?, options).await?
+                let bucket = Bucket::open(&bucket, &prefix)?;
+                let place = format!("{url} at {}", bucket.server());
+                self.run_on(&bucket, &place, options).await
             }
             Location::Directory(path) if path.is_dir() || !path.exists() => {
-                self.run_on(&Directory(path), options).await?;
+                doubts::refuse_mistyped_bucket(&path)?;
+                let absolute = std::path::absolute(&path).map_err(error::failed("find", "the directory"))?;
+                if matches!(self.command, Command::Run(Run { force: false, .. })) {
+                    doubts::confirm_directory(&path, &absolute)?;
+                }
+                let place = format!("the directory {}", absolute.display());
+                self.run_on(&Directory::new(absolute), &place, options).await
             }
             Location::Directory(path) => match self.command {
-                Command::Verify { .. } => inspect::verify_file(&path, options.output)?,
-                _ => {
-                    return Err(Trouble::Usage(
-                        "the URL names a file, but an archive is a directory",
-                    ));
-                }
+                Command::Verify { .. } => inspect::verify_file(&path, options.output),
+                _ => Err(Trouble::Usage(
+                    "the URL names a file, but an archive is a directory",
+                )),
             },
         }
-        Ok(Outcome::Done)
     }
 
-    async fn run_on(&self, storage: &impl Storage, options: &Options) -> Result<(), Trouble> {
+    async fn run_on(&self, storage: &impl Storage, place: &str, options: &Options) -> Result<(), Trouble> {
         match &self.command {
             Command::Run(run) => {
                 let settings = run::Settings {
                     interval: run.interval,
                     full_every: run.full_every,
-                    keep: run.keep,
+                    keep: match run.keep {
+                        Some(keep) if !run.force => doubts::confirm_keep(keep, run.full_every)?,
+                        keep => keep,
+                    },
                 };
+                run::say(&format!("the archive is {place}"));
                 let nodes = cluster::Nodes::new(options)?;
                 run::Archiver::run((storage, &nodes), settings, stop_requested()).await
             }
@@ -239,19 +265,26 @@ impl Extract {
     }
 }
 
+/// Returns whether a command line that could not be parsed is meant as an extract to standard output.
+pub(crate) fn is_extract_to_output(line: &[OsString]) -> bool {
+    ["archive", "extract", "-"]
+        .iter()
+        .all(|word| line.iter().any(|typed| typed == word))
+}
+
+/// Ends standard output with a line that `kvctl import` refuses. A pipeline has the exit code of its last command.
+pub(crate) fn mark_failed_extract() {
+    if !io::stdout().is_terminal() {
+        // The reader can have ended already.
+        let _ = writeln!(io::stdout(), r#"{{"error":"kvctl archive extract has failed"}}"#);
+    }
+}
+
 /// Waits for Ctrl-C or `SIGTERM`. Without a handler, either ends the process at once, which does no harm.
 async fn stop_requested() {
-    let terminated = async {
-        #[cfg(unix)]
-        if let Ok(mut signal) = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()) {
-            signal.recv().await;
-            return;
-        }
-        std::future::pending().await
-    };
-    tokio::select! {
-        Ok(()) = tokio::signal::ctrl_c() => {}
-        () = terminated => {}
+    match Signals::listen() {
+        Ok(mut signals) => while signals.next().await == Asked::HangUp {},
+        Err(_) => std::future::pending().await,
     }
 }
 
@@ -262,18 +295,15 @@ fn parse_positive(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Parses a time of RFC 3339 or a duration before the present. Returns microseconds since 1970.
+/// Parses a time, or a duration before the present. Returns microseconds since 1970.
 fn parse_time(text: &str) -> Result<u64, String> {
-    let time_us = match parse_duration(text) {
-        Ok(ago) => {
-            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-            u64::try_from(now.saturating_sub(ago).as_micros()).ok()
-        }
-        Err(_) => chrono::DateTime::parse_from_rfc3339(text)
-            .ok()
-            .and_then(|time| u64::try_from(time.timestamp_micros()).ok()),
+    let since_1970 = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let time = match parse_duration(text.strip_suffix(" ago").unwrap_or(text)) {
+        Ok(ago) => since_1970(SystemTime::now()).saturating_sub(ago),
+        Err(_) => since_1970(
+            times::parse_time(text)
+                .map_err(|advice| format!("{advice}; or give a duration before now, such as 10m"))?,
+        ),
     };
-    let advice = "give a time with its zone, such as 2026-03-01T12:00:00Z or 2026-03-01T13:00:00+01:00, or a \
-                  duration before now, such as 10m";
-    time_us.ok_or_else(|| advice.to_owned())
+    Ok(run::microseconds(time))
 }

@@ -7,6 +7,10 @@ use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 
 /// Words of other programs, and their equivalent. The first match counts.
 const HINTS: &[(&[&str], &str)] = &[
+    (
+        &["archive restore"],
+        "kvctl archive extract URL FILE && raftkv restore FILE --id node1 --data-dir NEW_DIRECTORY",
+    ),
     // A restore verifies a backup and does not change it.
     (
         &[
@@ -94,7 +98,7 @@ fn hint(kind: ErrorKind, invalid: &str, line: &[OsString]) -> Option<String> {
     let matches =
         |phrase: &&str| phrase.split(' ').any(|word| word == invalid) && phrase.split(' ').all(is_typed);
     let (_, equivalent) = HINTS.iter().find(|(phrases, _)| phrases.iter().any(matches))?;
-    let note = match equivalent.starts_with("raftkv ") {
+    let note = match equivalent.contains("raftkv ") {
         true => " (a Cargo build names the program 'server')",
         false => "",
     };

@@ -41,6 +41,7 @@ mod set;
 mod span;
 mod status;
 mod table;
+mod times;
 mod token;
 mod txn;
 mod watch;
@@ -53,7 +54,12 @@ use crate::outcome::{Outcome, Trouble};
 fn main() -> ExitCode {
     let line: Vec<_> = std::env::args_os().collect();
     let parsed = prefix_switch::parse(&line);
-    let arguments: Arguments = parsed.unwrap_or_else(|error| hints::with_hint(error, &line).exit());
+    let arguments: Arguments = parsed.unwrap_or_else(|error| {
+        if error.use_stderr() && archive::is_extract_to_output(&line) {
+            archive::mark_failed_extract();
+        }
+        hints::with_hint(error, &line).exit()
+    });
     let outcome = run(&arguments);
     if let Err(trouble) = &outcome {
         eprintln!("kvctl: {}", escape::for_terminal(trouble.to_string().as_bytes()));

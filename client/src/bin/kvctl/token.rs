@@ -11,6 +11,7 @@ use serde_json::json;
 
 use crate::arguments::{Format, Options};
 use crate::outcome::{Outcome, Trouble};
+use crate::times::parse_time;
 use crate::{auth, output};
 
 /// Create, list and revoke tokens, with which clients log in
@@ -171,8 +172,8 @@ fn parse_name(text: &str) -> Result<String, &'static str> {
 
 fn parse_expiry(text: &str) -> Result<Expiry, String> {
     let now = SystemTime::now();
-    let expiry = match text.contains('-') {
-        true => text.parse(),
+    let expiry = match text.contains(['-', ':', '@']) {
+        true => Expiry::at(parse_time(text)?),
         false => Expiry::at(now + parse_duration(text)?),
     };
     match expiry.map_err(|error| error.to_string())? {
@@ -201,6 +202,10 @@ mod tests {
         assert!(parse_expiry("23h").unwrap().time() < tomorrow);
         assert!(parse_expiry("25h").unwrap().time() > tomorrow);
         assert!(parse_expiry("2999-01-31T12:00:00Z").is_ok());
+        assert_eq!(
+            parse_expiry("2999-01-31 13:00 +0100"),
+            parse_expiry("2999-01-31T12:00:00Z")
+        );
         for text in ["0s", "90", "2001-01-31T12:00:00Z"] {
             assert!(parse_expiry(text).is_err(), "{text}");
         }

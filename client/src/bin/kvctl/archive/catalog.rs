@@ -222,14 +222,21 @@ pub(super) async fn expire(storage: &impl Storage, keep_from_us: u64) -> Result<
     let Some(kept) = plan::first_kept(&backups, keep_from_us) else {
         return Ok(0);
     };
-    let mut deleted = 0;
-    for folder in [Folder::Full, Folder::Changes] {
-        let files = storage.list(folder, ALL.start..kept).await;
-        let files = files.map_err(failed("list", folder.name()))?;
-        deleted += files.len();
-        let numbers = files.iter().map(|file| file.number).collect();
-        let outcome = storage.delete(folder, numbers).await;
-        outcome.map_err(failed("delete files in", folder.name()))?;
+    let (backups, mut needed) = (delete_before(storage, Folder::Full, kept).await, kept);
+    if backups.is_err() {
+        // A bucket can lock its younger files. The older ones still go.
+        let left = list(storage, Folder::Full, ALL.start).await?;
+        needed = left.first().map_or(ALL.start, |file| file.number.min(kept));
     }
-    Ok(deleted)
+    let segments = delete_before(storage, Folder::Changes, needed).await;
+    Ok(backups? + segments?)
+}
+
+async fn delete_before(storage: &impl Storage, folder: Folder, end: u64) -> Result<usize, Trouble> {
+    let files = storage.list(folder, ALL.start..end).await;
+    let files = files.map_err(failed("list", folder.name()))?;
+    let numbers = files.iter().map(|file| file.number).collect();
+    let outcome = storage.delete(folder, numbers).await;
+    outcome.map_err(failed("delete files in", folder.name()))?;
+    Ok(files.len())
 }

@@ -26,6 +26,9 @@ pub(super) trait Cluster {
     /// The next piece of a backup; `None` after the last one.
     async fn piece(&self, backup: &mut Self::Backup) -> Result<Option<Bytes>, Error>;
 
+    /// Tells the node that a backup is still needed.
+    async fn keep_open(&self, backup: &Self::Backup);
+
     /// Ends a backup whose rows were read.
     async fn end_backup(&self, backup: Self::Backup);
 
@@ -84,6 +87,11 @@ impl Cluster for Nodes<'_> {
 
     async fn piece(&self, backup: &mut Backup) -> Result<Option<Bytes>, Error> {
         backup.next().await
+    }
+
+    async fn keep_open(&self, backup: &Backup) {
+        // The request for the next piece reports a lasting failure.
+        let _ = backup.keep_open().await;
     }
 
     async fn end_backup(&self, backup: Backup) {

@@ -61,6 +61,8 @@ pub(crate) enum ArchiveError {
     NoConditionalWrites,
     #[error("another archiver writes to this archive")]
     OtherWriter,
+    #[error("the archive has lost {0}, which the backup needs")]
+    Lost(Name),
     #[error("the cluster has sent an unusable backup: {0}")]
     Backup(&'static str),
 }
@@ -75,6 +77,11 @@ impl ArchiveError {
                 | ArchiveError::Rewound(_)
                 | ArchiveError::NoConditionalWrites
         )
+    }
+
+    /// Returns whether an archiver must stop writing, for good or until another one has ended.
+    pub(super) fn ends_writer(&self) -> bool {
+        self.is_final() || matches!(self, ArchiveError::OtherWriter)
     }
 }
 

@@ -2,10 +2,12 @@
 //! be deleted.
 
 use std::fmt;
+use std::ops::Range;
 
 use raftkv_protocol::{Revision, format_utc};
 
 use super::format::{Header, Name, Trailer};
+use super::storage::PAGE_FILES;
 
 /// A restorable state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,6 +156,21 @@ impl fmt::Display for Unusable {
             (None, None) => Ok(()),
         }
     }
+}
+
+/// The part of the `needed` segments that a check lists. It begins at `next`, or again at the first one.
+pub(super) fn window(needed: Range<u64>, next: u64) -> Range<u64> {
+    let start = if needed.contains(&next) {
+        next
+    } else {
+        needed.start
+    };
+    start..needed.end.min(start + PAGE_FILES)
+}
+
+/// The first of the `expected` numbers that their ascending listing lacks.
+pub(super) fn first_missing(mut expected: Range<u64>, mut listed: impl Iterator<Item = u64>) -> Option<u64> {
+    expected.find(|number| listed.next() != Some(*number))
 }
 
 /// The lowest number of the files that the times from `keep_from_us` on need; `None`: all of them. `backups` are the

@@ -7,10 +7,11 @@
 //! until the archive has been silent for some time.
 
 mod backups;
+mod checks;
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,12 +20,11 @@ use raftkv_protocol::archive::{ChangesRequest, Source};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::catalog::{Catalog, Problems, list};
+use super::catalog::list;
 use super::cluster::Cluster;
 use super::error::{ArchiveError, failed};
 use super::files::{read_header, read_identity};
 use super::format::{Folder, Header, Identity, Name, Segment, Trailer};
-use super::plan::Target;
 use super::recorder::Recorder;
 use super::storage::Storage;
 use crate::escape::for_terminal;
@@ -38,6 +38,8 @@ const SILENT_HEARTBEATS: u32 = 3;
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 /// Minimum time between two messages about a lasting failure.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Number of attempts to create or read `archive.json`.
+const CLAIM_ATTEMPTS: usize = 5;
 /// Maximum time for the last changes after a request to stop.
 const STOP_TIME: Duration = Duration::from_secs(5);
 
@@ -65,8 +67,11 @@ pub(super) struct Archiver<'a, S, C> {
     written: watch::Sender<Option<Header>>,
     /// The last full backup that has all its segments.
     backup: Cell<Option<Trailer>>,
-    /// The newest time that can be restored, or the start of a new archive, in microseconds since 1970.
+    /// The newest time that can be restored, or the start of a new archive, in microseconds since 1970. It is 0 if
+    /// the archive has files, but no restorable time.
     restorable_us: Cell<u64>,
+    /// False while the check of the files fails. The restorable time does not advance then.
+    is_checked: Cell<bool>,
     demands: RefCell<Vec<Demand>>,
     demanded: Notify,
     warned_at: Cell<Option<Instant>>,
@@ -88,6 +93,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
             written: watch::Sender::new(None),
             backup: Cell::new(None),
             restorable_us: Cell::new(page.present.map_or(0, |present| present.moment.time_us)),
+            is_checked: Cell::new(true),
             demands: RefCell::default(),
             demanded: Notify::new(),
             warned_at: Cell::new(None),
@@ -114,6 +120,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         loop {
             let Err(trouble) = tokio::select! {
                 failed = self.copy_changes(recorder) => failed,
+                trouble = self.check_files() => Err(trouble),
                 never = self.take_backups() => match never {},
                 never = self.report() => match never {},
             };
@@ -145,7 +152,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         if let Some(archived) = read_identity(self.storage).await? {
             self.check_source(archived)?;
         }
-        let mut catalog = Catalog::read(self.storage, Some(Target::Newest), Problems::default()).await?;
+        let mut catalog = self.newest_files().await?;
         let last = match catalog.segments.last() {
             Some(file) if file.number == catalog.newest => {
                 catalog.problems.note(read_header(self.storage, *file).await)?
@@ -159,10 +166,10 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         for (name, reason) in &catalog.problems.0 {
             say(&format!("{name} is unusable: {reason}"));
         }
-        self.backup
-            .set(catalog.choose(Target::Newest).ok().map(|chain| chain.backup));
-        if let Some(chain) = catalog.chains.last() {
-            self.restorable_us.set(chain.end().time_us);
+        if catalog.newest > 0 {
+            self.rely_on(&catalog, catalog.newest);
+        } else {
+            self.backup.set(None);
         }
         let heartbeat_us = microseconds(self.settings.interval * HEARTBEAT_INTERVALS);
         let (writer, next) = ((self.source, fastrand::u64(..)), (catalog.newest + 1, last));
@@ -171,20 +178,27 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
 
     /// Creates `archive.json`. A second attempt must fail, which shows that the storage can exclude other writers.
     async fn claim(&self) -> Result<(), Trouble> {
-        for _ in 0..2 {
+        let mut is_created = false;
+        for _ in 0..CLAIM_ATTEMPTS {
             match self
                 .storage
                 .create(Name::Identity, Identity::encode(self.source))
                 .await
             {
+                Ok(()) if is_created => return Err(ArchiveError::NoConditionalWrites.into()),
+                Ok(()) => is_created = true,
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                    let archived = read_identity(self.storage).await?;
-                    return self.check_source(archived.ok_or(ArchiveError::OtherWriter)?);
+                    match read_identity(self.storage).await? {
+                        Some(archived) => return self.check_source(archived),
+                        // S3 also reports a conflict with a request that is still running, and that can fail.
+                        None => sleep(self.settings.interval.min(LONGEST_PAUSE)).await,
+                    }
                 }
-                created => created.map_err(failed("write", Name::Identity))?,
+                Err(error) => return Err(failed("write", Name::Identity)(error)),
             }
         }
-        Err(ArchiveError::NoConditionalWrites.into())
+        let conflict = io::Error::other("the storage reports a conflict, but has no such file");
+        Err(failed("write", Name::Identity)(conflict))
     }
 
     async fn wait_for_silence(&self) {
@@ -244,6 +258,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         self.store(recorder.take(page, is_demanded)).await?;
         if let Some((last, backup)) = self.written.borrow().zip(self.backup.get())
             && last.span == backup.span
+            && self.is_checked.get()
         {
             self.restorable_us.set(now_us.unwrap_or(last.time_us));
         }
@@ -289,11 +304,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
     async fn persist<T>(&self, attempt: impl AsyncFn() -> Result<T, Trouble>) -> Result<T, Trouble> {
         loop {
             match attempt().await {
-                Err(Trouble::Archive(error))
-                    if error.is_final() || matches!(error, ArchiveError::OtherWriter) =>
-                {
-                    return Err(error.into());
-                }
+                Err(Trouble::Archive(error)) if error.ends_writer() => return Err(error.into()),
                 Err(trouble) => self.warn(&trouble),
                 done => return done,
             }
@@ -337,11 +348,11 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
     }
 }
 
-fn microseconds(duration: Duration) -> u64 {
+pub(super) fn microseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-fn say(message: &str) {
+pub(super) fn say(message: &str) {
     let line = format!("kvctl: {}\n", for_terminal(message.as_bytes()));
     match cfg!(test) {
         true => eprint!("{line}"),

@@ -1,7 +1,9 @@
 //! The place of an archive: a directory or a bucket.
 
+mod authorities;
 mod bucket;
 mod directory;
+mod transport;
 
 use std::io;
 use std::ops::Range;
@@ -17,6 +19,9 @@ pub(super) use directory::Directory;
 /// Size of each part of an upload except the last, in bytes. S3 allows 10,000 parts.
 pub(super) const PART_BYTES: usize = if cfg!(test) { 300 } else { 16 << 20 };
 
+/// Number of files that one request lists. S3 returns 1,000, and the last one shows the end of the range.
+pub(super) const PAGE_FILES: u64 = if cfg!(test) { 30 } else { 999 };
+
 /// The numbers of all files.
 pub(super) const ALL: Range<u64> = 1..u64::MAX;
 
@@ -31,7 +36,7 @@ pub(super) struct Listed {
 pub(super) trait Storage {
     type Upload: Upload;
 
-    /// Prepares the location for its first files.
+    /// Prepares the location for its first files, also after it was emptied.
     async fn prepare(&self) -> io::Result<()> {
         Ok(())
     }

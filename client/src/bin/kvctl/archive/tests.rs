@@ -2,6 +2,7 @@
 
 mod damage;
 mod fixture;
+mod losses;
 mod world;
 
 use std::collections::BTreeMap;
@@ -332,6 +333,25 @@ async fn an_outage_stops_the_reading_and_shows_as_lag() {
 }
 
 #[tokio::test]
+async fn the_node_is_asked_for_its_backup_during_a_slow_upload() {
+    let (storage, world) = (Memory::new(9), World::new(9));
+    (0..40).for_each(|_| world.model.borrow_mut().write());
+    storage.holds_uploads.set(true);
+    let work = async {
+        let much_later_us = world.model.borrow().now_us + 100_000;
+        while world.backup_asked_us.get() < much_later_us {
+            sleep(Duration::from_millis(1)).await;
+        }
+        storage.holds_uploads.set(false);
+        caught_up(&storage, &world).await;
+    };
+    timeout(Duration::from_secs(60), during(&storage, &world, work))
+        .await
+        .expect("it is asked");
+    assert_eq!(check(&storage, &world, Target::Newest).await, None);
+}
+
+#[tokio::test]
 async fn a_waiting_archiver_takes_over_when_the_other_one_ends() {
     let (storage, world) = (Memory::new(4), World::new(4));
     let work = async {
@@ -415,10 +435,12 @@ fn a_time_has_a_zone_or_is_a_duration() {
         "1970-01-01T01:00:01.5+01:00",
         "1970-01-01T00:00:01.500Z",
         "1970-01-01 00:00:01.5Z",
+        "1970-01-01 00:00:01.5 UTC",
     ] {
         assert_eq!(parse_time(text), Ok(1_500_000), "{text}");
     }
     let (earlier, later) = (parse_time("2h").expect("valid"), parse_time("1h").expect("valid"));
+    assert!(parse_time("1h ago").expect("valid") >= later);
     assert!((3600..3660).contains(&((later - earlier) / 1_000_000)));
     for text in [
         "",

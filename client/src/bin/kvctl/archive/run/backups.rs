@@ -21,6 +21,8 @@ use crate::progress;
 
 /// Longest pause after a failed backup. Each attempt makes a node flush its memory.
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+/// Time between two requests for a backup while a part is uploaded. A node closes a backup after 60 s without one.
+const KEEP_OPEN_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 20_000 });
 /// Time between two searches for old files, unless a backup comes first.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -104,6 +106,13 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
         };
         trailer.put(&mut file.buffer);
         file.send_from(1).await?;
+        let needed = first.number..self.last_number().unwrap_or(reached.number) + 1;
+        if let Some(name) = self
+            .persist(async || self.missing_segment(needed.clone()).await)
+            .await?
+        {
+            return Err(ArchiveError::Lost(name).into());
+        }
         file.upload.complete().await.map_err(failed("write", file.name))?;
         Ok(trailer)
     }
@@ -115,24 +124,34 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
         file: &mut Parts<'_, S::Upload>,
     ) -> Result<Revision, Trouble> {
         let bar = progress::bytes();
-        let mut next = async || {
-            let piece = self.cluster.piece(&mut backup).await?;
+        let next = async |backup: &mut C::Backup| {
+            let piece = self.cluster.piece(backup).await?;
             Ok::<_, Trouble>(piece.ok_or(ArchiveError::Backup(format::TRUNCATED))?)
         };
-        Title::decode(&next().await?).map_err(ArchiveError::Backup)?;
+        Title::decode(&next(&mut backup).await?).map_err(ArchiveError::Backup)?;
         let mut reader = RecordReader::default();
         while reader.has_more_rows() {
-            let part = next().await?;
+            let part = next(&mut backup).await?;
             bar.inc(part.len() as u64);
             let records = reader.read(part).map_err(ArchiveError::Backup)?;
             if !records.is_empty() {
                 format::put_records(&mut file.buffer, &records);
             }
-            file.send_from(PART_BYTES).await?;
+            tokio::select! {
+                sent = file.send_from(PART_BYTES) => sent?,
+                never = self.keep_open(&backup) => match never {},
+            }
         }
         bar.finish_and_clear();
         self.cluster.end_backup(backup).await;
         Ok(reader.revision().map_err(ArchiveError::Backup)?)
+    }
+
+    async fn keep_open(&self, backup: &C::Backup) -> Infallible {
+        loop {
+            sleep(KEEP_OPEN_INTERVAL).await;
+            self.cluster.keep_open(backup).await;
+        }
     }
 
     async fn delete_old_files(&self, last: &Header) {

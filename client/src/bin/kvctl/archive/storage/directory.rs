@@ -1,5 +1,6 @@
 //! An archive in a directory. A file is written in the folder `unfinished`, synced, and then gets its name.
 
+use std::cell::Cell;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
@@ -8,43 +9,77 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use tempfile::NamedTempFile;
 
-use super::{Listed, Storage, Upload};
+use super::{Listed, PAGE_FILES, Storage, Upload};
 use crate::archive::format::{Folder, Name, number_in};
 
 const UNFINISHED: &str = "unfinished";
 
 /// The directory. Only its owner can read new files, because they contain the stored data.
 #[derive(Clone, Debug)]
-pub(in crate::archive) struct Directory(pub(in crate::archive) PathBuf);
+pub(in crate::archive) struct Directory {
+    root: PathBuf,
+    /// The file system on which the folders were last seen.
+    device: Cell<Option<u64>>,
+}
 
 impl Directory {
-    fn path(&self, name: Name) -> PathBuf {
-        self.0.join(name.to_string())
+    pub(in crate::archive) fn new(root: PathBuf) -> Directory {
+        let device = Cell::new(None);
+        Directory { root, device }
     }
+
+    fn path(&self, name: Name) -> PathBuf {
+        self.root.join(name.to_string())
+    }
+}
+
+/// Creates the missing folders, and returns their file system. Lost ones are only created on the `known` file system,
+/// so nothing is written below the mount point of a missing disk.
+fn create_folders(root: &Path, known: Option<u64>) -> io::Result<u64> {
+    let folders = [Folder::Changes.name(), Folder::Full.name(), UNFINISHED].map(|name| root.join(name));
+    if known.is_some() && folders.iter().all(|folder| folder.is_dir()) {
+        return device(root);
+    }
+    if known.is_some() && known != root.ancestors().find_map(|path| device(path).ok()) {
+        return Err(io::Error::other(
+            "their file system is missing: mount it, or restart the archiver to use the present one",
+        ));
+    }
+    let mut builder = DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    for folder in folders {
+        builder.recursive(true).create(folder)?;
+    }
+    sync_directory(root)?;
+    // The archiver may lack the right to open the parent, which it then has not changed.
+    sync_directory(&root.join("..")).or_else(|error| unless(ErrorKind::PermissionDenied, error))?;
+    device(root)
+}
+
+#[cfg(unix)]
+fn device(path: &Path) -> io::Result<u64> {
+    fs::metadata(path).map(|metadata| std::os::unix::fs::MetadataExt::dev(&metadata))
+}
+
+#[cfg(not(unix))]
+fn device(path: &Path) -> io::Result<u64> {
+    fs::metadata(path).map(|_| 0)
 }
 
 impl Storage for Directory {
     type Upload = Unfinished;
 
-    /// No other call creates a folder, so nothing is written below the mount point of a missing disk.
+    /// No other call creates a folder.
     async fn prepare(&self) -> io::Result<()> {
-        let root = self.0.clone();
-        blocking(move || {
-            let mut builder = DirBuilder::new();
-            #[cfg(unix)]
-            std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-            for folder in [Folder::Changes.name(), Folder::Full.name(), UNFINISHED] {
-                builder.recursive(true).create(root.join(folder))?;
-            }
-            sync_directory(&root)?;
-            // The archiver may lack the right to open the parent, which it then has not changed.
-            sync_directory(&root.join("..")).or_else(|error| unless(ErrorKind::PermissionDenied, error))
-        })
-        .await
+        let (root, known) = (self.root.clone(), self.device.get());
+        self.device
+            .set(Some(blocking(move || create_folders(&root, known)).await?));
+        Ok(())
     }
 
     async fn tidy(&self) -> io::Result<()> {
-        let folder = self.0.join(UNFINISHED);
+        let folder = self.root.join(UNFINISHED);
         blocking(move || fs::read_dir(folder)?.try_for_each(|entry| remove(&entry?.path()))).await
     }
 
@@ -55,7 +90,7 @@ impl Storage for Directory {
     }
 
     async fn upload(&self, name: Name) -> io::Result<Unfinished> {
-        let folder = self.0.join(UNFINISHED);
+        let folder = self.root.join(UNFINISHED);
         let file = blocking(move || NamedTempFile::new_in(folder)).await?;
         Ok(Unfinished {
             file: Some(file),
@@ -77,25 +112,20 @@ impl Storage for Directory {
     }
 
     async fn list(&self, folder: Folder, numbers: Range<u64>) -> io::Result<Vec<Listed>> {
-        let folder = self.0.join(folder.name());
+        let directory = self.clone();
         blocking(move || {
-            let mut files = Vec::new();
-            let entries = match fs::read_dir(folder) {
-                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(files),
-                entries => entries?,
+            // A folder can have millions of files, so a few numbers are looked up by their names.
+            let numbers = match numbers.end.saturating_sub(numbers.start) <= PAGE_FILES {
+                true => numbers.collect(),
+                false => numbers_in(&directory.root.join(folder.name()), &numbers)?,
             };
-            for entry in entries {
-                let entry = entry?;
-                let number = entry.file_name().to_str().and_then(number_in);
-                let Some(number) = number.filter(|number| numbers.contains(number)) else {
-                    continue;
-                };
-                match entry.metadata().map(|metadata| metadata.len()) {
+            let mut files = Vec::new();
+            for number in numbers {
+                match fs::metadata(directory.path(folder.file(number))).map(|metadata| metadata.len()) {
                     Ok(size_bytes) => files.push(Listed { number, size_bytes }),
                     Err(error) => unless(ErrorKind::NotFound, error)?,
                 }
             }
-            files.sort_unstable();
             Ok(files)
         })
         .await
@@ -107,10 +137,25 @@ impl Storage for Directory {
             for number in numbers {
                 remove(&directory.path(folder.file(number)))?;
             }
-            sync_directory(&directory.0.join(folder.name()))
+            sync_directory(&directory.root.join(folder.name()))
         })
         .await
     }
+}
+
+/// The numbers of a folder's files within a range, ascending.
+fn numbers_in(folder: &Path, range: &Range<u64>) -> io::Result<Vec<u64>> {
+    let mut numbers = Vec::new();
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(numbers),
+        entries => entries?,
+    };
+    for entry in entries {
+        let number = entry?.file_name().to_str().and_then(number_in);
+        numbers.extend(number.filter(|number| range.contains(number)));
+    }
+    numbers.sort_unstable();
+    Ok(numbers)
 }
 
 /// A file without its name. It is removed when it is dropped.
@@ -176,5 +221,27 @@ fn sync_directory(path: &Path) -> io::Result<()> {
     match cfg!(unix) {
         true => File::open(path)?.sync_all(),
         false => Ok(()),
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_folders_are_created_only_on_their_file_system() {
+        let parent = tempfile::tempdir().unwrap();
+        let root = parent.path().join("disk/archive");
+        let known = create_folders(&root, None).unwrap();
+        fs::remove_dir_all(parent.path().join("disk")).unwrap();
+        let error = create_folders(&root, Some(known + 1)).unwrap_err();
+        assert!(
+            error.to_string().contains("mount it") && !root.exists(),
+            "{error}"
+        );
+        assert_eq!(create_folders(&root, Some(known)).unwrap(), known);
+        assert!(root.join(UNFINISHED).is_dir());
+        // A disk can get another number when it is mounted again.
+        assert_eq!(create_folders(&root, Some(known + 1)).unwrap(), known);
     }
 }

@@ -10,7 +10,7 @@ use super::*;
 use crate::archive::storage::Directory;
 
 fn fixture() -> Directory {
-    Directory(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/archive_format_1"))
+    Directory::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/archive_format_1"))
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use fastrand::Rng;
@@ -16,6 +17,7 @@ use raftkv_protocol::archive::{
 use raftkv_protocol::backup_file::{self as file, Content, Head, Position, Title};
 use raftkv_protocol::{ClusterId, ClusterVersion, HistoryEpoch, LeaseId, Record, Revision};
 use tokio::task::yield_now;
+use tokio::time::sleep;
 
 use crate::archive::cluster::Cluster;
 use crate::archive::format::{Folder, Name};
@@ -55,6 +57,11 @@ pub(super) struct Memory {
     pub(super) files: Rc<RefCell<BTreeMap<Name, Bytes>>>,
     pub(super) faults: Rc<Faults>,
     pub(super) overwrites: bool,
+    /// Number of files in each listing.
+    pub(super) listings: Rc<RefCell<Vec<usize>>>,
+    pub(super) refuses_listings: Rc<Cell<bool>>,
+    /// While this is true, no part of an upload arrives.
+    pub(super) holds_uploads: Rc<Cell<bool>>,
 }
 
 impl Memory {
@@ -63,6 +70,9 @@ impl Memory {
             files: Rc::default(),
             faults: Rc::new(Faults::new(seed)),
             overwrites: false,
+            listings: Rc::default(),
+            refuses_listings: Rc::default(),
+            holds_uploads: Rc::default(),
         }
     }
 
@@ -103,6 +113,9 @@ impl Storage for Memory {
 
     async fn list(&self, folder: Folder, numbers: Range<u64>) -> io::Result<Vec<Listed>> {
         self.step().await?;
+        if self.refuses_listings.get() {
+            return Err(ErrorKind::PermissionDenied.into());
+        }
         let files = self.files.borrow();
         let listed = |(name, file): (&Name, &Bytes)| match *name {
             Name::Numbered(_, number) => Listed {
@@ -111,10 +124,13 @@ impl Storage for Memory {
             },
             Name::Identity => unreachable!("the range has numbers"),
         };
-        Ok(files
-            .range(folder.file(numbers.start)..folder.file(numbers.end))
-            .map(listed)
-            .collect())
+        let files = Vec::from_iter(
+            files
+                .range(folder.file(numbers.start)..folder.file(numbers.end))
+                .map(listed),
+        );
+        self.listings.borrow_mut().push(files.len());
+        Ok(files)
     }
 
     async fn delete(&self, folder: Folder, numbers: Vec<u64>) -> io::Result<()> {
@@ -129,6 +145,9 @@ impl Storage for Memory {
 impl Upload for (Memory, Name, Vec<u8>) {
     async fn push(&mut self, part: Bytes) -> io::Result<()> {
         yield_now().await;
+        while self.0.holds_uploads.get() {
+            sleep(Duration::from_millis(1)).await;
+        }
         self.2.extend(part);
         Ok(())
     }
@@ -332,6 +351,10 @@ fn row(state: &StateRecord) -> (Vec<u8>, Vec<u8>) {
 pub(super) struct World {
     pub(super) model: RefCell<Model>,
     pub(super) faults: Faults,
+    /// While this is true, no backup gets its next piece.
+    pub(super) holds_backups: Cell<bool>,
+    /// Time of the last request to keep a backup open.
+    pub(super) backup_asked_us: Cell<u64>,
 }
 
 impl World {
@@ -353,6 +376,8 @@ impl World {
         World {
             model: RefCell::new(model),
             faults: Faults::new(!seed),
+            holds_backups: Cell::new(false),
+            backup_asked_us: Cell::new(0),
         }
     }
 
@@ -379,7 +404,14 @@ impl Cluster for World {
 
     async fn piece(&self, backup: &mut Self::Backup) -> Result<Option<Bytes>, Error> {
         yield_now().await;
+        while self.holds_backups.get() {
+            sleep(Duration::from_millis(1)).await;
+        }
         Ok(backup.pop_front())
+    }
+
+    async fn keep_open(&self, _: &Self::Backup) {
+        self.backup_asked_us.set(self.model.borrow().now_us);
     }
 
     async fn end_backup(&self, _: Self::Backup) {}
