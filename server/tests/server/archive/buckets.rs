@@ -33,7 +33,6 @@ fn filled(values: usize) -> Cluster {
 }
 
 #[test]
-#[ignore = "takes 90 s"]
 fn a_part_can_take_longer_than_a_node_keeps_an_idle_backup() -> Outcome {
     let (cluster, mock) = (filled(11), Mock::start(None)?);
     mock.state().bytes_per_second = Some(250_000);

@@ -10,7 +10,7 @@ use super::format::Name;
 use crate::confirm;
 use crate::outcome::Trouble;
 
-/// Up to this length, `--keep` probably has a wrong unit, such as `m` for months.
+/// Below this length, `--keep` probably has a wrong unit, such as `m` for months.
 const SHORT_KEEP: Duration = Duration::from_secs(3600);
 
 /// Refuses a directory that is a mistyped URL of a bucket. An archive that exists there stays usable.
@@ -57,7 +57,7 @@ pub(super) fn confirm_keep(keep: Duration, full_every: Duration) -> Result<Optio
         format_duration(keep),
         format_duration(full_every)
     );
-    let is_short = keep <= SHORT_KEEP;
+    let is_short = keep < SHORT_KEEP;
     let effect = if is_short {
         "no file is deleted"
     } else {
