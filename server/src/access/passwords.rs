@@ -14,7 +14,7 @@ use raftkv_protocol::{ErrorCode, Failure, MAX_PASSWORD_BYTES, PasswordHash, ROOT
 use ring::hmac;
 use tokio::sync::Semaphore;
 
-use super::throttle::Throttle;
+use super::throttle::{Guess, Throttle};
 
 /// Cost of new hashes, which is etcd's default: about 60 ms.
 const COST: u32 = 10;
@@ -30,6 +30,8 @@ const RESCUE_FILE: &str = "root.password";
 /// Time after its last change for which the file counts.
 const RESCUE_TIME: Duration = Duration::from_secs(3600);
 const MIN_RESCUE_BYTES: usize = 16;
+/// Interval between log lines about an unusable file. A client can repeat its password at any rate.
+const RESCUE_WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An attempt to log in.
 #[derive(Clone, Copy)]
@@ -46,6 +48,26 @@ impl Attempt<'_> {
     fn significant(&self) -> &[u8] {
         &self.password[..self.password.len().min(MAX_PASSWORD_BYTES)]
     }
+
+    /// The digest depends on the stored hash, so a wrong password is checked again after a change.
+    fn guess(&self) -> Guess {
+        let hash = self.hash.map_or("", |hash| &hash.0);
+        let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, hash.as_bytes()));
+        for part in [
+            &self.name.len().to_be_bytes(),
+            self.name.as_bytes(),
+            self.password,
+        ] {
+            context.update(part);
+        }
+        Guess(
+            *context
+                .sign()
+                .as_ref()
+                .first_chunk()
+                .expect("a digest has 32 bytes"),
+        )
+    }
 }
 
 /// The workers, and what they have found.
@@ -60,6 +82,7 @@ struct Known {
     /// For each user the stored hash, and the digest of the password that matches it.
     right: HashMap<String, (PasswordHash, hmac::Tag)>,
     throttle: Throttle,
+    rescue_warned: Option<Instant>,
 }
 
 impl Default for Passwords {
@@ -95,17 +118,19 @@ impl Passwords {
     /// # Errors
     /// `overloaded` after too many failures from this address. The password is not checked then.
     pub(super) async fn check(&self, attempt: Attempt<'_>) -> Result<bool, Failure> {
-        let is_right = match self.recall(attempt)? {
+        let guess = attempt.guess();
+        let is_right = match self.recall(attempt, guess)? {
             Some(is_right) => is_right,
-            None => self.verify(attempt).await?,
+            None => self.verify(attempt, guess).await?,
         };
         Ok(is_right || (attempt.name == ROOT && self.rescues(attempt.password).await?))
     }
 
-    /// Decides without bcrypt if that is possible, and counts a failure.
-    fn recall(&self, attempt: Attempt<'_>) -> Result<Option<bool>, Failure> {
+    /// Decides without bcrypt if that is possible, and counts a new wrong guess.
+    fn recall(&self, attempt: Attempt<'_>, guess: Guess) -> Result<Option<bool>, Failure> {
         let (known, now) = (&mut *self.known(), Instant::now());
         let source = known.throttle.source(attempt.from, now);
+        // The limits come first. Otherwise the answer would reveal whether another client has tried this password.
         if !source.allows_name(attempt.name, now) {
             return Err(throttled());
         }
@@ -113,22 +138,29 @@ impl Passwords {
             .right
             .get(attempt.name)
             .filter(|(hash, _)| Some(hash) == attempt.hash);
-        let is_right = match remembered {
-            Some((hash, digest)) => hmac::verify(&key(hash), attempt.significant(), digest.as_ref()).is_ok(),
+        match remembered {
+            Some((hash, digest))
+                if hmac::verify(&key(hash), attempt.significant(), digest.as_ref()).is_ok() =>
+            {
+                return Ok(Some(true));
+            }
             None if !source.allows_any(now) => return Err(throttled()),
-            None if attempt.hash.is_some() => return Ok(None),
-            None => false,
-        };
-        if !is_right {
-            source.note_failure(attempt.name, now);
+            _ => {}
         }
-        Ok(Some(is_right))
+        if !source.repeats(guess) {
+            if remembered.is_none() && attempt.hash.is_some() {
+                return Ok(None);
+            }
+            source.note_failure(attempt.name, now);
+            source.note_wrong(guess);
+        }
+        Ok(Some(false))
     }
 
-    async fn verify(&self, attempt: Attempt<'_>) -> Result<bool, Failure> {
+    async fn verify(&self, attempt: Attempt<'_>, guess: Guess) -> Result<bool, Failure> {
         let turn = Arc::clone(&self.known().throttle.source(attempt.from, Instant::now()).turn);
         let turn = turn.lock_owned().await;
-        let recalled = self.recall(attempt)?;
+        let recalled = self.recall(attempt, guess)?;
         let (None, Some(hash)) = (recalled, attempt.hash) else {
             return Ok(recalled == Some(true));
         };
@@ -145,6 +177,12 @@ impl Passwords {
             }
             let digest = hmac::sign(&key(hash), attempt.significant());
             right.insert(attempt.name.to_owned(), (hash.clone(), digest));
+        } else {
+            let mut known = self.known();
+            known
+                .throttle
+                .source(attempt.from, Instant::now())
+                .note_wrong(guess);
         }
         drop(unproven);
         Ok(is_right)
@@ -160,23 +198,24 @@ impl Passwords {
         else {
             return Ok(false);
         };
-        let password = password.to_vec();
-        self.work(move || {
-            let file = path.display();
-            match matches_file(&path, &password) {
-                Ok(false) => false,
-                Ok(true) => {
-                    tracing::warn!(%file, "root has logged in with the temporary password: set a new one, then delete the file");
-                    true
-                }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-                Err(error) => {
+        let (password, read) = (password.to_vec(), path.clone());
+        let file = path.display();
+        match self.work(move || matches_file(&read, &password)).await? {
+            Ok(false) => {}
+            Ok(true) => {
+                tracing::warn!(%file, "root has logged in with the temporary password: set a new one, then delete the file");
+                return Ok(true);
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => {
+                let warned = &mut self.known().rescue_warned;
+                if warned.is_none_or(|warned| warned.elapsed() >= RESCUE_WARNING_INTERVAL) {
+                    *warned = Some(Instant::now());
                     tracing::warn!(%file, %error, "the temporary password of root is ignored");
-                    false
                 }
             }
-        })
-        .await
+        }
+        Ok(false)
     }
 
     async fn work<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
@@ -279,7 +318,8 @@ mod tests {
     #[tokio::test]
     async fn parallel_failures_are_limited_too() {
         let (passwords, hash, began) = (Passwords::default(), hash("right"), Instant::now());
-        let all = join_all((0..200).map(|_| passwords.check(attempt("wrong", &hash)))).await;
+        let guesses: Vec<_> = (0..200).map(|number| number.to_string()).collect();
+        let all = join_all(guesses.iter().map(|guess| passwords.check(attempt(guess, &hash)))).await;
         let checked = all.iter().filter(|outcome| **outcome == Ok(false)).count() as u64;
         assert!(
             (10..=11 + began.elapsed().as_secs()).contains(&checked),
@@ -298,12 +338,41 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_repeated_wrong_password_locks_nobody_out() {
+        let (passwords, new) = (Passwords::default(), hash("new"));
+        let deleted = Attempt {
+            name: "deleted",
+            hash: None,
+            ..attempt("old", &new)
+        };
+        // The second round finds the right password remembered.
+        for _ in 0..2 {
+            for wrong in [attempt("old", &new), attempt("older", &new), deleted] {
+                let all = join_all((0..200).map(|_| passwords.check(wrong))).await;
+                assert_eq!(all, vec![Ok(false); 200]);
+            }
+            assert_eq!(passwords.check(attempt("new", &new)).await, Ok(true));
+        }
+        assert_eq!(passwords.check(attempt("old", &hash("old"))).await, Ok(true));
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_attempt_does_not_make_its_password_wrong() {
+        let (passwords, hash) = (Passwords::default(), hash("right"));
+        let busy = passwords.workers.acquire_many(WORKERS as u32).await;
+        assert_eq!(passwords.check(attempt("right", &hash)).now_or_never(), None);
+        drop(busy);
+        assert_eq!(passwords.check(attempt("right", &hash)).await, Ok(true));
+    }
+
+    #[tokio::test]
     async fn the_temporary_password_is_long_recent_and_only_for_root() {
         let (passwords, hash, directory) = (Passwords::default(), hash("lost"), tempfile::tempdir().unwrap());
         passwords.rescue_from(directory.path());
         let (path, secret) = (directory.path().join(RESCUE_FILE), "0123456789abcdef");
         std::fs::write(&path, "short\n").unwrap();
         assert_eq!(passwords.check(attempt("short", &hash)).await, Ok(false));
+        assert_eq!(passwords.check(attempt(secret, &hash)).await, Ok(false));
         std::fs::write(&path, format!("{secret}\n")).unwrap();
         assert_eq!(passwords.check(attempt(secret, &hash)).await, Ok(true));
         assert_eq!(

@@ -1,6 +1,7 @@
 //! Limits of failed logins, for each client address. They slow down guessing, and leave other addresses alone.
+//! Only a new guess counts, so a client that repeats an old password does not lock out others at its address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,6 +18,13 @@ const FOR_ALL_NAMES: Rate = Rate(100, Duration::from_millis(200));
 
 /// Number of remembered addresses.
 const MAX_SOURCES: usize = 4096;
+
+/// Number of wrong guesses that are remembered for one address.
+const MAX_GUESSES: usize = 128;
+
+/// Short digest of a name and a password, and of the stored hash that it was compared with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Guess(pub(super) [u8; 8]);
 
 /// Time at which all recorded failures are forgotten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +45,8 @@ impl Debt {
 pub(super) struct Source {
     all: Debt,
     by_name: BTreeMap<Owner, Debt>,
+    /// The wrong guesses, with the most recently used one last.
+    wrong: VecDeque<Guess>,
     /// Held while a hash is computed for this address. So parallel attempts cannot pass the limits together,
     /// and one address cannot occupy all workers.
     pub(super) turn: Arc<Mutex<()>>,
@@ -50,6 +60,21 @@ impl Source {
 
     pub(super) fn allows_any(&self, now: Instant) -> bool {
         self.all.allows(FOR_ALL_NAMES, now)
+    }
+
+    /// Returns whether this guess has been found wrong before.
+    pub(super) fn repeats(&mut self, guess: Guess) -> bool {
+        let place = self.wrong.iter().position(|wrong| *wrong == guess);
+        let known = place.and_then(|place| self.wrong.remove(place));
+        self.wrong.extend(known);
+        known.is_some()
+    }
+
+    pub(super) fn note_wrong(&mut self, guess: Guess) {
+        if self.wrong.len() == MAX_GUESSES {
+            self.wrong.pop_front();
+        }
+        self.wrong.push_back(guess);
     }
 
     pub(super) fn note_failure(&mut self, name: &str, now: Instant) {
@@ -85,6 +110,7 @@ impl Throttle {
         self.0.entry(address).or_insert_with(|| Source {
             all: Debt(now),
             by_name: BTreeMap::new(),
+            wrong: VecDeque::new(),
             turn: Arc::default(),
         })
     }
@@ -133,5 +159,19 @@ mod tests {
         }
         assert!(throttle.0.len() <= MAX_SOURCES);
         assert!(!throttle.source(None, now).allows_name("root", now));
+    }
+
+    #[test]
+    fn few_guesses_are_remembered_and_a_repeated_one_stays() {
+        let mut throttle = Throttle::default();
+        let source = throttle.source(None, Instant::now());
+        let guess = |number: usize| Guess((number as u64).to_be_bytes());
+        for number in 0..3 * MAX_GUESSES {
+            assert!(!source.repeats(guess(number)));
+            source.note_wrong(guess(number));
+            assert!(source.repeats(guess(0)));
+        }
+        assert_eq!(source.wrong.len(), MAX_GUESSES);
+        assert!(!source.repeats(guess(1)));
     }
 }

@@ -340,9 +340,16 @@ fn failed_logins_are_limited_without_locking_out_others() {
     block_on(async {
         let etcd = enable(&cluster, 0).await;
         let root = etcd.as_user("root").await;
+        for _ in 0..200 {
+            assert_eq!(etcd.log_in("alice", "old").await.unwrap_err(), WRONG_PASSWORD);
+        }
         let mut failures = 0;
         let refused = loop {
-            match etcd.log_in("root", "wrong").await.unwrap_err() {
+            match etcd
+                .log_in("root", &format!("wrong {failures}"))
+                .await
+                .unwrap_err()
+            {
                 error if error == WRONG_PASSWORD && failures < 1000 => failures += 1,
                 error => break error,
             }
