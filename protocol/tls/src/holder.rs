@@ -29,6 +29,19 @@ pub enum NodeUse {
     Minted,
 }
 
+/// The kind of authority that has signed a certificate for a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Signer {
+    /// An authority that may sign both nodes and clients.
+    Shared,
+    /// An authority that signs only nodes.
+    OfNodes,
+    /// An authority of clients that is also listed for nodes, while this node has a certificate of another one.
+    /// This is the state of a cluster that moves to a separate authority.
+    OfClients,
+}
+
 /// Holder of a certificate that a handshake has verified.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -39,17 +52,20 @@ pub struct Subject {
     pub name: Option<String>,
     /// Suitability of the certificate for a node.
     pub node_use: NodeUse,
+    /// Its authority. It has no meaning with [`NodeUse::Excluded`].
+    pub signer: Signer,
 }
 
 impl Subject {
-    /// `is_server`: an authority of nodes has signed the certificate, and it is valid for a server.
-    pub(crate) fn of(certificate: &CertificateDer<'static>, is_server: bool) -> Subject {
+    /// `signer`: the authority of nodes that has signed the certificate, if it is valid for a server.
+    pub(crate) fn of(certificate: &CertificateDer<'static>, signer: Option<Signer>) -> Subject {
         Subject {
             certificate: certificate.clone(),
             name: common_name(certificate),
             node_use: node_use(certificate)
-                .filter(|_| is_server)
+                .filter(|_| signer.is_some())
                 .unwrap_or(NodeUse::Excluded),
+            signer: signer.unwrap_or(Signer::Shared),
         }
     }
 

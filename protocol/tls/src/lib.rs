@@ -14,6 +14,7 @@
 
 pub mod access_file;
 mod addresses;
+mod authorities;
 mod curve_p521;
 mod error;
 mod files;
@@ -32,7 +33,7 @@ pub mod token;
 pub use addresses::{Addresses, RESOLUTION_TIMEOUT};
 pub use error::{HandshakeError, TlsError};
 pub use files::{FileStamp, TlsFiles};
-pub use holder::{NodeUse, Subject, common_name};
+pub use holder::{NodeUse, Signer, Subject, common_name};
 pub use read_size::ReadSize;
 pub use reload::Reload;
 pub use rustls::pki_types::CertificateDer;

@@ -15,9 +15,9 @@ use x509_cert::certificate::Rfc5280;
 use x509_cert::crl::CertificateList;
 use x509_cert::der::{self, Decode};
 
+use crate::authorities::judge_server;
 use crate::files::roots;
 use crate::holder::MINTED_AUTHORITY;
-use crate::settings::judge_server;
 
 /// Lifetime of an authority. Long, because replacing an authority requires changes on every machine.
 const AUTHORITY_LIFETIME: Duration = Duration::from_secs(20 * 365 * 86_400);

@@ -4,19 +4,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
+use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
 
-use crate::files::{Identity, Material, authorities};
-use crate::holder::{Subject, excludes_servers, is_for_both_ends};
+use crate::authorities::{NodeAuthorities, leaf_and_between};
+use crate::files::{Identity, Material};
+use crate::holder::{Signer, Subject, excludes_servers, is_for_both_ends};
 use crate::provider::{WithStandIns, certified_key, provider, with_tls12_suites};
 use crate::reload::{Reload, Reloading};
-use crate::stand_in::stand_in;
 use crate::{HandshakeError, Stream, TlsError, TlsFiles};
 
 /// Requirement for client certificates.
@@ -38,6 +38,9 @@ pub enum Peers {
     Separate(PathBuf),
     /// There are no other nodes, so any server certificate suits this one.
     Absent,
+    /// The authorities in this file, which may sign clients too. [`Subject::signer`] tells whether they do, by
+    /// the present content of the files.
+    Listed(PathBuf),
 }
 
 /// TLS configuration of a node. It uses one certificate to accept connections and to dial other nodes.
@@ -58,30 +61,6 @@ struct Node {
     judge: Option<Arc<dyn ClientCertVerifier>>,
     own: Subject,
     expires: SystemTime,
-}
-
-/// Authorities that sign nodes.
-#[derive(Debug)]
-struct NodeAuthorities {
-    roots: Arc<RootCertStore>,
-    /// Authorities of clients, if they are separate. What they have signed is no node, even if they are
-    /// subordinate to `roots`.
-    of_clients: Option<Arc<RootCertStore>>,
-}
-
-impl NodeAuthorities {
-    fn judge(&self, chain: &[CertificateDer<'static>]) -> Result<(), rustls::Error> {
-        if self
-            .of_clients
-            .as_ref()
-            .is_some_and(|roots| judge_server(roots, chain).is_ok())
-        {
-            let reason = "an authority of clients has signed it: with --tls-peer-ca, a node needs a certificate of \
-                          that authority, and --tls-ca must not contain it";
-            return Err(rustls::Error::General(reason.to_owned()));
-        }
-        judge_server(&self.roots, chain)
-    }
 }
 
 impl ServerTls {
@@ -119,7 +98,7 @@ impl ServerTls {
     ) -> Result<ServerTls, TlsError> {
         let http = tls12_suites.map_or_else(provider, |names| with_tls12_suites(&names));
         let also = match &peers {
-            Peers::Separate(path) => Some(path.clone()),
+            Peers::Separate(path) | Peers::Listed(path) => Some(path.clone()),
             Peers::Shared | Peers::Absent => None,
         };
         if clients == ClientCertificates::Required && files.authorities.is_none() {
@@ -153,12 +132,11 @@ impl ServerTls {
     /// Holder of a chain that a handshake has accepted; `None`: the chain is empty.
     #[must_use]
     pub fn subject(&self, chain: &[CertificateDer<'static>]) -> Option<Subject> {
-        Some(Subject::of(chain.first()?, self.is_server(chain)))
+        Some(Subject::of(chain.first()?, self.signer(chain)))
     }
 
-    fn is_server(&self, chain: &[CertificateDer<'static>]) -> bool {
-        let nodes = &self.reloading.current().authorities;
-        nodes.as_ref().is_some_and(|nodes| nodes.judge(chain).is_ok())
+    fn signer(&self, chain: &[CertificateDer<'static>]) -> Option<Signer> {
+        self.reloading.current().authorities.as_ref()?.judge(chain).ok()
     }
 
     /// Earliest expiry of this node's certificate and its intermediate certificates.
@@ -205,7 +183,14 @@ impl ServerTls {
     /// handshake must already have accepted it for a client.
     #[must_use]
     pub fn is_nodes(&self, chain: &[CertificateDer<'static>]) -> bool {
-        self.is_server(chain) && chain.first().is_some_and(is_for_both_ends)
+        self.signer(chain).is_some() && chain.first().is_some_and(is_for_both_ends)
+    }
+
+    /// Returns whether every connection needs a certificate.
+    #[must_use]
+    pub fn needs_certificates(&self) -> bool {
+        let judge = &self.reloading.current().judge;
+        judge.as_ref().is_some_and(|judge| judge.client_auth_mandatory())
     }
 
     /// Returns whether a chain would be accepted now: it is signed by the authorities, not revoked and not
@@ -217,25 +202,6 @@ impl ServerTls {
             Some(judge) => judge_client(&**judge, chain).is_ok(),
         }
     }
-}
-
-/// Splits a chain into the holder's certificate and the intermediate certificates.
-fn leaf_and_between<'a>(
-    chain: &'a [CertificateDer<'static>],
-) -> Result<(&'a CertificateDer<'static>, &'a [CertificateDer<'static>]), rustls::Error> {
-    chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)
-}
-
-/// Verifies a chain for server use, without checking the host name.
-pub(crate) fn judge_server(
-    roots: &RootCertStore,
-    chain: &[CertificateDer<'static>],
-) -> Result<(), rustls::Error> {
-    let (leaf, between) = leaf_and_between(chain)?;
-    let algorithms = provider().signature_verification_algorithms.all;
-    let leaf = stand_in(leaf);
-    let leaf = ParsedCertificate::try_from(&leaf)?;
-    verify_server_cert_signed_by_trust_anchor(&leaf, roots, between, UnixTime::now(), algorithms)
 }
 
 /// Verifies a chain for client use.
@@ -258,7 +224,7 @@ fn judge_own(
 ) -> Result<(), TlsError> {
     use rustls::CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
     let as_server = nodes.judge(&identity.chain);
-    let as_both = as_server.and_then(|()| judge_client(clients, &identity.chain));
+    let as_both = as_server.and_then(|_| judge_client(clients, &identity.chain));
     match as_both {
         Ok(())
         | Err(rustls::Error::InvalidCertificate(
@@ -343,24 +309,10 @@ fn node(
     let Some(identity) = &read.identity else {
         return Err(TlsError::HalfIdentity);
     };
-    let nodes = match peers {
-        Peers::Separate(path) => Some(NodeAuthorities {
-            roots: Arc::new(authorities(path)?),
-            of_clients: read.authorities.clone(),
-        }),
-        Peers::Shared | Peers::Absent => read.authorities.clone().map(|roots| NodeAuthorities {
-            roots,
-            of_clients: None,
-        }),
-    };
-    let judge = nodes.as_ref().map(|nodes| {
-        let all = nodes
-            .of_clients
-            .iter()
-            .chain([&nodes.roots])
-            .flat_map(|store| store.roots.clone());
-        judge_of_clients(files, read, &Arc::new(all.collect()), clients)
-    });
+    let nodes = NodeAuthorities::read(peers, read.authorities.as_ref(), &identity.chain)?;
+    let judge = nodes
+        .as_ref()
+        .map(|nodes| judge_of_clients(files, read, &Arc::new(nodes.with_those_of_clients()), clients));
     let judge = judge.transpose()?;
     if let (Some(nodes), Some(judge)) = (&nodes, &judge)
         && (*peers != Peers::Absent || excludes_servers(&identity.chain[0]))
@@ -376,7 +328,7 @@ fn node(
         dial: dial.transpose()?.map(Arc::new),
         authorities: nodes,
         judge,
-        own: Subject::of(&identity.chain[0], true),
+        own: Subject::of(&identity.chain[0], Some(Signer::Shared)),
         expires: identity.expires,
     })
 }

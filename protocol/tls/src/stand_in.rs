@@ -100,8 +100,8 @@ mod tests {
     use rustls::pki_types::pem::PemObject;
 
     use super::*;
+    use crate::authorities::judge_server;
     use crate::files::roots;
-    use crate::settings::judge_server;
 
     fn read(name: &str) -> CertificateDer<'static> {
         CertificateDer::from_pem_file(format!("tests/certificates/{name}.pem")).expect("a certificate")

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftkv_protocol::{
     Address, JoinRequestPath, Member, MembershipMessage, NodeId, NodeName, PeerMessage, VersionMessage,
 };
-use raftkv_tls::{NodeUse, Subject};
+use raftkv_tls::{NodeUse, Signer, Subject};
 
 use crate::membership::Membership;
 
@@ -17,7 +17,7 @@ const MAX_PRESENTED: usize = 256;
 /// The operator's rule for the certificates of nodes.
 #[derive(Clone, Debug)]
 pub(crate) enum NodeRule {
-    /// The default: certificates of known nodes.
+    /// The default: certificates of known nodes, and all server certificates of an authority that signs only nodes.
     Known,
     /// All server certificates of the peer authority.
     Authority,
@@ -150,8 +150,13 @@ impl KnownNodes {
                 .chain([own])
         };
         // This comes first, so that no line of the access file can split a cluster.
-        if presented().any(|node| node.certificate == subject.certificate) {
+        if subject.signer == Signer::OfNodes
+            || presented().any(|node| node.certificate == subject.certificate)
+        {
             return Standing::Node;
+        }
+        if subject.signer == Signer::OfClients {
+            return Standing::Client;
         }
         let name = subject.name.as_deref();
         // A client that may do everything could also add itself as a member.

@@ -33,9 +33,9 @@ pub struct Flags {
     #[arg(long, value_name = "NAME")]
     pub id: Option<String>,
 
-    /// Address of the HTTP API. Without a host (:8080) it is reachable from this machine only; [::]:8080 is
-    /// every interface. Several addresses are separated by commas; each can begin with http:// or https:// to
-    /// choose TLS, or be unix://PATH or unixs://PATH. Default: no HTTP API.
+    /// Address of the HTTP API. Without a host (:8080) it is this machine only, but every interface with
+    /// --tls-cert; [::]:8080 is always every interface. Several addresses are separated by commas; each can begin
+    /// with http:// or https:// to choose TLS, or be unix://PATH or unixs://PATH. Default: no HTTP API.
     #[allow(
         rustdoc::broken_intra_doc_links,
         reason = "the help shows this text, in which [::] is an address"

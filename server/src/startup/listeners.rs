@@ -11,6 +11,7 @@ use super::storage::full_path;
 use crate::config::{Config, HostPort};
 use crate::error::ServerError;
 use crate::http::Bound;
+use crate::transport::{Exposure, Port, PortTls};
 
 /// Maximum number of connections that wait to be accepted. With a short queue, simultaneous clients lose
 /// their first packet and retry a second later. The system may enforce a lower limit (`net.core.somaxconn`).
@@ -121,7 +122,7 @@ pub(super) fn announce(
     native: SocketAddr,
     http: Option<SocketAddr>,
     probes: Option<SocketAddr>,
-    (all, has_peer_tls): (&AllListeners, bool),
+    (all, tls): (&AllListeners, &PortTls),
 ) {
     let data = full_path(&config.data_dir);
     match http {
@@ -136,62 +137,49 @@ pub(super) fn announce(
         tracing::info!(%probes, "probes and metrics are served without TLS at this address, to everyone who \
              can reach it");
     }
-    if config.tls.is_none() && config.access_without_tls.is_some() && !has_peer_tls {
+    if config.tls.is_none() && config.access_without_tls.is_some() && tls.nodes.is_none() {
         tracing::warn!(
             "--access without TLS: tokens are accepted only from this machine, and any program on it can act \
              as a node on the port of --listen"
         );
     }
+    if let Some(addresses) = tls.exposure.plain() {
+        tracing::warn!(
+            addresses,
+            "other machines can connect without TLS: run this server only in a trusted network"
+        );
+    }
+    match &config.tls {
+        Some(tls) if tls.clients == ClientCertificates::Required => {
+            tracing::info!("connections use TLS and require a certificate of the authority");
+        }
+        Some(tls) if tls.access.is_some() => {
+            tracing::info!("connections use TLS, and clients log in with a token or a certificate");
+        }
+        _ if tls.exposure.is_empty() => tracing::info!(
+            "only this machine can connect; to serve others, set addresses: --http [::]:8080 --listen \
+             HOST:PORT"
+        ),
+        // The node warns when it is ready, if the cluster has no users.
+        Some(_) => tracing::info!("connections use TLS, and clients need no certificate"),
+        None => {}
+    }
+}
+
+/// Returns the addresses that other machines can reach, with their protection.
+pub(super) fn exposure(all: &AllListeners, tls: &PortTls) -> Exposure {
     let native = all
         .native
         .iter()
-        .map(|listener| ("--listen", listener, has_peer_tls));
+        .map(|listener| (Port::Native, listener, tls.of_native_port()));
     let http = all.http.iter().filter_map(|socket| match &socket.bound {
-        Bound::Tcp(listener) => Some(("--http", listener, socket.has_tls)),
+        Bound::Tcp(listener) => Some((Port::Http, listener, tls.of_http_port(socket.has_tls))),
         Bound::Unix(_) => None,
     });
-    let (mut plain, mut encrypted) = (Vec::new(), Vec::new());
-    for (flag, listener, has_tls) in native.chain(http) {
-        if let Some(address) = listener
-            .local_addr()
-            .ok()
-            .filter(|address| !address.ip().is_loopback())
-        {
-            if has_tls { &mut encrypted } else { &mut plain }.push(format!("{flag} {address}"));
-        }
-    }
-    let warn = |addresses: &[String], protection: &str| {
-        if !addresses.is_empty() {
-            tracing::warn!(
-                addresses = addresses.join(", "),
-                "other machines can connect, {protection}"
-            );
-        }
-    };
-    warn(
-        &plain,
-        "without TLS or a password: run this server only in a trusted network",
-    );
-    match &config.tls {
-        Some(tls) if tls.clients == ClientCertificates::Required => {
-            return tracing::info!("connections use TLS and require a certificate of the authority");
-        }
-        Some(tls) if tls.access.is_some() => {
-            return tracing::info!("connections use TLS, and clients log in with a token or a certificate");
-        }
-        Some(_) => warn(
-            &encrypted,
-            "with TLS, but clients need no certificate: run this server only in a trusted network, or see \
-             --tls-ca",
-        ),
-        None => {}
-    }
-    if plain.is_empty() && encrypted.is_empty() {
-        tracing::info!(
-            "only this machine can connect; to serve others, set addresses: --http [::]:8080 --listen \
-             HOST:PORT"
-        );
-    }
+    let both = native.chain(http);
+    Exposure::of(
+        both.filter_map(|(port, listener, protection)| Some((port, listener.local_addr().ok()?, protection))),
+    )
 }
 
 #[cfg(test)]

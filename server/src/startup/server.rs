@@ -82,10 +82,11 @@ impl Server {
         let (node_handle, calls) = NodeHandle::new(event_queue.clone());
         let users = &node_handle.state().users;
         users.passwords.rescue_from(&config.data_dir);
-        let tls = PortTls::new(config, &more.trust, access.as_ref(), users)?;
+        let mut tls = PortTls::new(config, &more.trust, access.as_ref(), users)?;
         let listeners = AllListeners::bind(listeners, &more.endpoints, tls.clients.is_some())?;
+        tls.exposure = listeners::exposure(&listeners, &tls);
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
-        listeners::announce(config, native, http, probes, (&listeners, tls.nodes.is_some()));
+        listeners::announce(config, native, http, probes, (&listeners, &tls));
         let storage = storage::open(config)?;
         let members = storage
             .membership

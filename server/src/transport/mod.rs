@@ -19,12 +19,14 @@
 //! credentials.rs   identity of a client         inquiry.rs         certificates of members
 //! plain_http.rs    answer to misdirected HTTP   survey.rs          status of other members
 //! port_tls.rs      the certificates of each port
+//! exposure.rs      what other machines can do at the ports
 //! tunnels.rs       native connections that arrive at the HTTP port
 //! ```
 
 mod backoff;
 mod credentials;
 mod dial;
+mod exposure;
 mod forward_link;
 pub(crate) mod handshake;
 mod inquiry;
@@ -42,6 +44,7 @@ mod tunnels;
 
 pub(crate) use credentials::credentials;
 pub(crate) use dial::Dialer;
+pub(crate) use exposure::{Exposure, Port, Protection};
 pub(crate) use forward_link::{Forward, ForwardLinks};
 pub(crate) use inquiry::inquire;
 pub(crate) use node_context::{Identity, NodeContext, Open};

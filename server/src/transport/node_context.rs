@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use raftkv_protocol::{
     Address, AdmittedSizes, Answer, Availability, ClusterId, HistoryEpoch, Limits, NodeId, NodeName,
-    Response, Speaker,
+    Response, RuleSource, Speaker,
 };
 
 use super::inquiry::Inquiries;
@@ -106,7 +106,18 @@ impl NodeContext {
         }
         if has_users && self.tls.is_none() {
             info.warnings.push(PORT_UNPROTECTED.to_owned());
+        } else {
+            info.warnings.extend(self.open_ports());
         }
+    }
+
+    /// Describes how other machines can read and change all data; `None`: they can not.
+    pub(crate) fn open_ports(&self) -> Option<String> {
+        self.ports.exposure.warning(match &self.access {
+            _ if self.users.is_enabled() => RuleSource::Users,
+            Some(_) => RuleSource::File,
+            None => RuleSource::None,
+        })
     }
 
     /// Cluster of this node; `None`: it belongs to none yet.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftkv_tls::{CertificateDer, ClientCertificates, Peers, ServerTls, TlsError, TlsFiles};
 
-use super::Tls;
+use super::{Exposure, Protection, Tls};
 use crate::access::{AccessFile, NodeRule, Standing, Users};
 use crate::config::{Config, NodeTrustFlags};
 use crate::error::ServerError;
@@ -18,6 +18,8 @@ pub(crate) struct PortTls {
     /// TLS of the HTTP port.
     pub(crate) clients: Option<Arc<Tls>>,
     needs_client_certificate: bool,
+    /// The addresses that other machines can reach.
+    pub(crate) exposure: Exposure,
 }
 
 impl PortTls {
@@ -49,7 +51,26 @@ impl PortTls {
                 .tls
                 .as_ref()
                 .is_some_and(|tls| tls.clients == ClientCertificates::Required),
+            exposure: Exposure::default(),
         })
+    }
+
+    /// Protection of the native port.
+    pub(crate) fn of_native_port(&self) -> Protection {
+        match &self.nodes {
+            None => Protection::None,
+            Some(tls) if tls.node().needs_certificates() => Protection::Certificates,
+            Some(_) => Protection::Encryption,
+        }
+    }
+
+    /// Protection of an address of the HTTP port.
+    pub(crate) fn of_http_port(&self, has_tls: bool) -> Protection {
+        match (has_tls, self.needs_client_certificate) {
+            (false, _) => Protection::None,
+            (true, false) => Protection::Encryption,
+            (true, true) => Protection::Certificates,
+        }
     }
 
     /// TLS of the HTTP port, if it is not that of the native port.
@@ -144,11 +165,9 @@ impl Reader<'_> {
         };
         let (authorities, clients, rule) = match (trust.tls_peer_ca.clone(), of_clients) {
             (Some(peers), Some((authorities, clients))) => {
-                match self.read(&files(Some(authorities)), clients, Peers::Separate(peers.clone())) {
-                    // One authority signs nodes and clients, as with kubeadm. So it alone proves no node.
-                    Err(TlsError::Unfit { .. }) => (Some(peers), clients, NodeRule::Known),
-                    read => return Ok(Some((read?, self.rule(NodeRule::Authority)))),
-                }
+                let read = self.read(&files(Some(authorities)), clients, Peers::Listed(peers.clone()));
+                let tls = self.or_alone(read, &files(Some(peers)), clients)?;
+                return Ok(Some((tls, self.rule(NodeRule::Known))));
             }
             (Some(peers), None) => (Some(peers), ClientCertificates::Required, NodeRule::Authority),
             (None, Some((authorities, clients))) => (Some(authorities), clients, NodeRule::Known),
@@ -176,10 +195,19 @@ impl Reader<'_> {
         ServerTls::with_suites(files.clone(), clients, peers, self.trust.tls12_suites())
     }
 
-    /// A node without `--peers` and `--join` can do with a certificate that suits only a server.
     fn read_shared(&self, files: &TlsFiles, clients: ClientCertificates) -> Result<ServerTls, TlsError> {
+        self.or_alone(self.read(files, clients, Peers::Shared), files, clients)
+    }
+
+    /// A node without `--peers` and `--join` can do with a certificate that suits only a server.
+    fn or_alone(
+        &self,
+        read: Result<ServerTls, TlsError>,
+        files: &TlsFiles,
+        clients: ClientCertificates,
+    ) -> Result<ServerTls, TlsError> {
         let is_alone = self.config.peers.is_empty() && self.config.join.is_none();
-        match self.read(files, clients, Peers::Shared) {
+        match read {
             Err(reason @ TlsError::Unfit { .. }) if is_alone => self
                 .read(files, clients, Peers::Absent)
                 .inspect(|_| tracing::warn!(%reason, "this node works only as a cluster of one")),

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use raftkv_protocol::Address;
-use raftkv_tls::{CertificateDer, HandshakeError, Reload, ServerTls, Stream, Subject, TlsError};
+use raftkv_tls::{CertificateDer, HandshakeError, NodeUse, Reload, ServerTls, Stream, Subject, TlsError};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::rustls;
@@ -155,7 +155,8 @@ impl Tls {
     pub(super) async fn dial(&self, tcp: TcpStream, address: &Address) -> Result<Stream, HandshakeError> {
         let stream = self.node.dial(tcp, &address.0).await?;
         let subject = self.subject(&stream).filter(|subject| {
-            matches!(self.rule, NodeRule::Known) || self.standing(subject) == Standing::Node
+            let is_proof = matches!(self.rule, NodeRule::Known) && subject.node_use != NodeUse::Excluded;
+            is_proof || self.standing(subject) == Standing::Node
         });
         let reason = "its certificate is not that of a node: check --tls-node-names and --tls-peer-ca";
         let subject = subject.ok_or_else(|| rustls::Error::General(reason.to_owned()))?;
@@ -235,7 +236,11 @@ impl Trust {
     /// Waits until `chain` is not accepted any more, or not in the same role.
     pub(crate) async fn lost(self, chain: Option<Vec<CertificateDer<'static>>>) -> io::Error {
         if let (Trust(Some((tls, mut renewals))), Some(chain)) = (self, chain) {
-            let role = || tls.node.subject(&chain).map(|subject| subject.node_use);
+            let role = || {
+                tls.node
+                    .subject(&chain)
+                    .map(|subject| (subject.node_use, subject.signer))
+            };
             let first_role = role();
             while renewals.changed().await.is_ok() {
                 if !tls.node.still_accepts(&chain) || role() != first_role {

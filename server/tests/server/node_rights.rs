@@ -1,5 +1,6 @@
 //! The certificates that have the rights of a node. All certificates here cover the host of the nodes.
 
+mod renewals;
 mod site;
 
 use bytes::BytesMut;

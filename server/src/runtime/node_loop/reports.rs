@@ -138,6 +138,10 @@ impl NodeLoop {
                 after_ms = u64::try_from(after_ms).unwrap_or(u64::MAX),
                 "ready: this node serves requests"
             );
+            // Only now does the node know whether the cluster has users.
+            if let Some(warning) = self.context.open_ports() {
+                tracing::warn!("{warning}");
+            }
         }
     }
 

@@ -1,6 +1,8 @@
 //! Nodes and clients with certificates of authorities that have one profile for all holders.
 
 use std::fs;
+use std::ops::Range;
+use std::time::SystemTime;
 
 use bytes::BytesMut;
 use raftkv_client::{Client, Error, ErrorCode};
@@ -32,7 +34,11 @@ impl Site {
         site
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub(super) fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.directory.path().join(name)).expect("a file")
+    }
+
+    pub(super) fn write(&self, name: &str, text: &str) {
         fs::write(self.directory.path().join(name), text).expect("a file");
     }
 
@@ -53,6 +59,26 @@ impl Site {
                 &(certificate.pem() + &key.serialize_pem()),
             );
         }
+    }
+
+    /// Creates an authority below `parent`.
+    pub(super) fn subordinate(&self, file: &str, name: &str, parent: &Authority) -> Authority {
+        let (mut params, key) = named(name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        self.write(file, &params.signed_by(&key, parent).expect("signed").pem());
+        Issuer::new(params, key)
+    }
+
+    /// Issues a certificate for both ends of TLS that is valid for this time.
+    pub(super) fn issue_for(&self, authority: &Authority, name: &str, valid: Range<SystemTime>) {
+        let (mut params, key) = named(name);
+        params.extended_key_usages = super::BOTH.to_vec();
+        (params.not_before, params.not_after) = (valid.start.into(), valid.end.into());
+        let certificate = params.signed_by(&key, authority).expect("signed");
+        self.write(
+            &format!("{name}.pem"),
+            &(certificate.pem() + &key.serialize_pem()),
+        );
     }
 
     pub(super) fn address(&self, number: usize) -> String {
