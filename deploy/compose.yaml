@@ -11,8 +11,8 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   healthcheck:
-    # A linearizable read at this node. No key needs to exist.
-    test: [CMD, kvctl, get, --prefix, health, --count-only]
+    # At a URL, the list comes only from this node, and only while it is ready. It needs no login.
+    test: [CMD, kvctl, member, list, --endpoints, "http://127.0.0.1:8080"]
     interval: 5s
     start_period: 60s
 

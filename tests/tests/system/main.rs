@@ -16,6 +16,7 @@ mod kvbench;
 mod kvctl;
 mod kvctl_input;
 mod lateness;
+mod lockout;
 mod locks;
 mod members;
 mod partitions;

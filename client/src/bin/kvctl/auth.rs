@@ -2,6 +2,8 @@
 
 mod format;
 mod import;
+mod lockout;
+mod mistyped;
 mod role;
 mod user;
 mod whoami;
@@ -14,6 +16,7 @@ use serde_json::json;
 
 pub(crate) use self::format::{changed, listing, name, time};
 use self::import::ImportAccess;
+pub(crate) use self::lockout::{Change, Lockout};
 pub(crate) use self::role::RoleArguments;
 pub(crate) use self::user::UserArguments;
 pub(crate) use self::whoami::WhoAmI;
@@ -35,7 +38,7 @@ enum Action {
     /// Print whether authentication is enabled, and the keys that all clients may read
     Status,
     /// Make the users decide about all requests. Needs the user root with the role root
-    Enable,
+    Enable(Lockout),
     /// Return to the file of --access, or to no rules. Users, roles and tokens stay stored
     Disable,
     /// Set the keys that all clients may read, also anonymous ones. The list replaces the previous one
@@ -49,6 +52,9 @@ enum Action {
         /// All keys
         #[arg(long)]
         all: bool,
+        /// Do not ask or warn about a prefix with * or a comma
+        #[arg(long)]
+        force: bool,
     },
     Import(ImportAccess),
 }
@@ -62,16 +68,22 @@ impl AuthArguments {
                 return Ok(Outcome::Done);
             }
             Action::Import(import) => return import.run(&auth, options.output).await,
-            Action::Enable => auth.enable().await?,
+            Action::Enable(lockout) => {
+                lockout.check(&auth, Change::Enable).await?;
+                auth.enable().await?
+            }
             Action::Disable => auth.disable().await?,
             Action::Public { all: true, .. } => auth.set_public(&[KeySpan::all()]).await?,
-            Action::Public { prefixes, .. } => {
+            Action::Public { prefixes, force, .. } => {
                 if prefixes.iter().any(|prefix| prefix.is_empty()) {
                     confirm::wide_write("this lets every client read all keys")?;
                 }
                 let span = |prefix: &OsString| KeySpan::prefix(prefix.as_encoded_bytes());
-                auth.set_public(&prefixes.iter().map(span).collect::<Vec<_>>())
-                    .await?
+                let spans: Vec<_> = prefixes.iter().map(span).collect();
+                if !force {
+                    spans.iter().try_for_each(mistyped::check)?;
+                }
+                auth.set_public(&spans).await?
             }
         };
         changed(options.output, revision)

@@ -1,4 +1,5 @@
-//! The guard of writes to a range with an empty prefix or start, which is often an unset shell variable.
+//! The guard of changes that are probably mistakes, such as a write to an empty prefix, which is often an unset
+//! shell variable.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal};
@@ -8,16 +9,29 @@ use crate::outcome::Trouble;
 /// Asks on a terminal whether a write with this effect is intended. Without a terminal it prints a warning.
 /// Commands skip this call if they have the flag `--all`.
 pub(crate) fn wide_write(effect: &str) -> Result<(), Trouble> {
+    ask(effect, "--all", "nothing was changed; --all skips this question")
+}
+
+/// Like [`wide_write`] for any other change that is probably a mistake. Its flag is `--force`.
+pub(crate) fn doubtful_change(effect: &str) -> Result<(), Trouble> {
+    ask(
+        effect,
+        "--force",
+        "nothing was changed; --force skips this question",
+    )
+}
+
+fn ask(effect: &str, flag: &str, declined: &'static str) -> Result<(), Trouble> {
     // Standard input may carry the text of a transaction.
     let terminal = io::stderr().is_terminal().then(|| File::open("/dev/tty"));
     let Some(Ok(terminal)) = terminal else {
-        eprintln!("kvctl: warning: {effect}; add --all if that is intended");
+        eprintln!("kvctl: warning: {effect}; add {flag} if that is intended");
         return Ok(());
     };
     eprint!("kvctl: {effect}. Continue? [y/N] ");
     let answer = BufReader::new(terminal).lines().next().and_then(Result::ok);
     match answer.unwrap_or_default().trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(Trouble::Usage("nothing was changed; --all skips this question")),
+        _ => Err(Trouble::Usage(declined)),
     }
 }

@@ -10,6 +10,7 @@ use raftkv_tls::token::{Expiry, Token, TokenHash};
 use serde_json::json;
 
 use crate::arguments::{Format, Options};
+use crate::auth::{Change, Lockout};
 use crate::outcome::{Outcome, Trouble};
 use crate::{auth, output};
 
@@ -54,6 +55,8 @@ enum Action {
     Revoke {
         /// Name of the token, as shown by list
         name: String,
+        #[command(flatten)]
+        lockout: Lockout,
     },
 }
 
@@ -80,7 +83,11 @@ impl TokenArguments {
                 print_issued(options.output, &name, holder, &token, *expires)
             }
             Action::List => list(options.output, &auth()?.tokens().await?),
-            Action::Revoke { name } => auth::changed(options.output, auth()?.revoke_token(name).await?),
+            Action::Revoke { name, lockout } => {
+                let auth = auth()?;
+                lockout.check(&auth, Change::RevokeToken(name)).await?;
+                auth::changed(options.output, auth.revoke_token(name).await?)
+            }
         }
     }
 }

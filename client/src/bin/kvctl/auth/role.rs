@@ -7,10 +7,11 @@ use raftkv_client::{KeySpan, Permission, PermissionKind, Role};
 use serde_json::json;
 
 use super::format::{self, changed, listing, permission_json};
+use super::mistyped;
 use crate::arguments::{Format, Options};
-use crate::confirm;
 use crate::outcome::{Outcome, Trouble};
 use crate::span::{SpanArguments, keys_up_to};
+use crate::{confirm, output};
 
 /// List, add or change roles, which are named sets of permissions
 ///
@@ -53,6 +54,9 @@ enum Action {
         access: PermissionKind,
         #[command(flatten)]
         keys: Keys,
+        /// Do not ask or warn about a key that ends in /, or a key or prefix with * or a comma
+        #[arg(long)]
+        force: bool,
     },
     /// Remove the permission for exactly these keys
     #[command(
@@ -99,17 +103,45 @@ impl RoleArguments {
             Action::Get { name } => return print(options.output, &[auth.role(name).await?]),
             Action::Add { name } => auth.add_role(name).await?,
             Action::Delete { name } => auth.delete_role(name).await?,
-            Action::Grant { name, access, keys } => {
+            Action::Grant {
+                name,
+                access,
+                keys,
+                force,
+            } => {
                 let span = keys.span()?;
                 if span.from.is_empty() && !keys.all {
                     confirm::wide_write(&format!("this permits {}", keys_up_to(&span)))?;
                 }
-                auth.grant_permission(name, *access, &span).await?
+                if !force {
+                    mistyped::check(&span)?;
+                }
+                let revision = auth.grant_permission(name, *access, &span).await?;
+                return print_granted(options.output, revision, name, &Permission::new(*access, &span));
             }
             Action::Revoke { name, keys } => auth.revoke_permission(name, &keys.span()?).await?,
         };
         changed(options.output, revision)
     }
+}
+
+fn print_granted(
+    format: Format,
+    revision: u64,
+    role: &str,
+    granted: &Permission,
+) -> Result<Outcome, Trouble> {
+    output::write_change(&match format {
+        Format::Text | Format::Table => {
+            let (access, keys) = (format::kind(granted.kind), format::keys(&granted.span()));
+            let role = format::name(role);
+            format!("auth revision {revision}\nrole {role} may {access} {keys}\n").into_bytes()
+        }
+        Format::Json => output::document(
+            &json!({"auth_revision": revision, "role": role, "permission": permission_json(granted)}),
+        ),
+    })?;
+    Ok(Outcome::Done)
 }
 
 /// Accepts the spellings of the access file and of etcdctl.

@@ -6,6 +6,7 @@ use raftkv_protocol::ROOT;
 use serde_json::json;
 
 use super::format::{changed, listing, name, names};
+use super::{Change, Lockout};
 use crate::arguments::{Format, Options};
 use crate::outcome::{Outcome, Trouble};
 use crate::password::NewPassword;
@@ -46,11 +47,15 @@ enum Action {
         name: String,
         #[command(flatten)]
         password: NewPassword,
+        #[command(flatten)]
+        lockout: Lockout,
     },
     /// Delete a user and the user's tokens
     Delete {
         /// Name of the user
         name: String,
+        #[command(flatten)]
+        lockout: Lockout,
     },
     /// Give a role to a user
     #[command(alias = "grant-role")]
@@ -67,6 +72,8 @@ enum Action {
         name: String,
         /// Name of the role
         role: String,
+        #[command(flatten)]
+        lockout: Lockout,
     },
 }
 
@@ -81,12 +88,28 @@ impl UserArguments {
                 roles,
                 password,
             } => add(&auth, name, roles, password).await?,
-            Action::Passwd { name, password } => {
-                auth.set_password(name, password.read(name)?.as_deref()).await?
+            Action::Passwd {
+                name,
+                password,
+                lockout,
+            } => {
+                let password = password.read(name)?;
+                if password.is_none() {
+                    lockout.check(&auth, Change::RemovePassword(name)).await?;
+                }
+                auth.set_password(name, password.as_deref()).await?
             }
-            Action::Delete { name } => auth.delete_user(name).await?,
+            Action::Delete { name, lockout } => {
+                lockout.check(&auth, Change::Dismiss(name)).await?;
+                auth.delete_user(name).await?
+            }
             Action::Grant { name, role } => auth.grant_role(name, role).await?,
-            Action::Revoke { name, role } => auth.revoke_role(name, role).await?,
+            Action::Revoke { name, role, lockout } => {
+                if role == ROOT {
+                    lockout.check(&auth, Change::Dismiss(name)).await?;
+                }
+                auth.revoke_role(name, role).await?
+            }
         };
         changed(options.output, revision)
     }
