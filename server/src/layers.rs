@@ -21,6 +21,7 @@ const LAYERS: &[&[&str]] = &[
     &["metrics"],
     &["logging"],
     &["access", "config"],
+    &["sync"],
     // The crate raftkv-core: the node without threads and connections.
     &["recovery"],
     &["data_directory"],

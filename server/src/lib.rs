@@ -18,6 +18,7 @@ mod native;
 mod queues;
 mod runtime;
 mod startup;
+mod sync;
 mod transport;
 mod workers;
 

@@ -2,35 +2,39 @@
 //! version 2 on, whoever may write all keys of such a lease can use it.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError};
 
 use raftkv_protocol::{LeaseId, Owner};
 
+use crate::sync::{Mutex, MutexGuard};
+
 /// The present state, common to all permissions of one file. Its changes end no login, so all values are equal.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SharedLeases(Arc<State>);
+pub(super) struct SharedLeases(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    is_allowed: AtomicBool,
-    owners: RwLock<BTreeSet<Owner>>,
+    is_allowed: bool,
+    owners: BTreeSet<Owner>,
 }
 
 impl SharedLeases {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn allow(&self) {
-        self.0.is_allowed.store(true, Ordering::Release);
+        self.state().is_allowed = true;
     }
 
     pub(super) fn set_owners(&self, owners: BTreeSet<Owner>) {
-        *self.0.owners.write().unwrap_or_else(PoisonError::into_inner) = owners;
+        self.state().owners = owners;
     }
 
     /// Returns whether the lease is shared. A chosen or migrated id can have the form of an owned one by chance.
     pub(super) fn contains(&self, id: LeaseId) -> bool {
-        let owners = || self.0.owners.read().unwrap_or_else(PoisonError::into_inner);
-        self.0.is_allowed.load(Ordering::Acquire)
-            && Owner::of_lease(id).is_none_or(|owner| !owners().contains(&owner))
+        let state = self.state();
+        state.is_allowed && Owner::of_lease(id).is_none_or(|owner| !state.owners.contains(&owner))
     }
 }
 
@@ -41,3 +45,24 @@ impl PartialEq for SharedLeases {
 }
 
 impl Eq for SharedLeases {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn in_any_order_a_reload_does_not_share_the_lease_of_a_name_that_stays() {
+        crate::sync::check(|| {
+            let (leases, [alice, bob]) = (SharedLeases::default(), ["alice", "bob"].map(Owner::of));
+            leases.set_owners([alice, bob].into());
+            let (node, file) = (leases.clone(), leases.clone());
+            let node = shuttle::thread::spawn(move || node.allow());
+            let file = shuttle::thread::spawn(move || file.set_owners([alice].into()));
+            assert!(!leases.contains(LeaseId(alice.id(1))));
+            [node, file]
+                .into_iter()
+                .for_each(|thread| thread.join().expect("no panic"));
+            assert!(leases.contains(LeaseId(bob.id(1))));
+        });
+    }
+}

@@ -8,12 +8,13 @@
 //! connection for ever and do not repeat a write that meets its end.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::task::AbortHandle;
 
+use crate::sync::{AtomicU64, Mutex, MutexGuard};
 use crate::transport::{FileBudget, FilePermit};
 
 /// Time-out of idle connections. It is longer than that of most client pools (60 to 90 s), so that the client
@@ -127,19 +128,12 @@ impl Drop for Slot {
     }
 }
 
-/// The stage of a connection. Atomic numbers, because each request updates them and a lock would cost more.
+/// What a connection is doing.
 #[derive(Debug)]
 pub(super) struct Activity {
     began: Instant,
-    stage: AtomicU8,
-    /// The connection uses HTTP/2.
-    is_multiplexed: AtomicBool,
-    /// Number of HTTP/2 requests under way. They do not change `stage`, because one can end on another thread
-    /// while the next one begins.
-    streams: AtomicU64,
-    /// Start of the stage, in milliseconds after the start of the connection. Not updated while a request is
-    /// under way.
-    since_ms: AtomicU64,
+    /// A packed [`State`]. Each request updates it, and a lock would cost more.
+    state: AtomicU64,
     task: OnceLock<AbortHandle>,
     /// The signal for the endless answer that is being sent.
     client: Mutex<ClientEnd>,
@@ -167,17 +161,66 @@ const ANSWERED: u8 = 3;
 /// An endless answer is being sent, and the client has sent nothing more.
 const ENDLESS: u8 = 4;
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct State {
+    stage: u8,
+    /// The connection uses HTTP/2.
+    is_multiplexed: bool,
+    /// Number of HTTP/2 requests under way. They do not change `stage`, because one can end on another thread
+    /// while the next one begins.
+    streams: u64,
+    /// Start of the stage, in milliseconds after the start of the connection. Not updated while a request is
+    /// under way.
+    since_ms: u64,
+}
+
+impl State {
+    /// The fields have 3, 1, 20 and 40 bits: enough for a million streams, and for 34 years.
+    fn pack(self) -> u64 {
+        u64::from(self.stage) | u64::from(self.is_multiplexed) << 3 | self.streams << 4 | self.since_ms << 24
+    }
+
+    fn unpack(bits: u64) -> State {
+        State {
+            stage: (bits & 0b111) as u8,
+            is_multiplexed: bits & 0b1000 != 0,
+            streams: bits >> 4 & 0xf_ffff,
+            since_ms: bits >> 24,
+        }
+    }
+
+    /// Idle time of a connection of this age. `None`: a request is under way.
+    fn waited(self, age: Duration) -> Option<Duration> {
+        let waits = self.stage < ASKED && self.streams == 0;
+        waits.then(|| age.saturating_sub(Duration::from_millis(self.since_ms)))
+    }
+}
+
 impl Activity {
     fn new(began: Instant) -> Activity {
         Activity {
             began,
-            stage: AtomicU8::new(WAITING),
-            is_multiplexed: AtomicBool::new(false),
-            streams: AtomicU64::new(0),
-            since_ms: AtomicU64::new(0),
+            state: AtomicU64::new(State::default().pack()),
             task: OnceLock::new(),
             client: Mutex::default(),
         }
+    }
+
+    fn state(&self) -> State {
+        State::unpack(self.state.load(Ordering::Relaxed))
+    }
+
+    /// Changes the state in one step. `change` can run several times.
+    fn update(&self, change: impl Fn(&mut State)) {
+        let changed = |bits| {
+            let mut state = State::unpack(bits);
+            change(&mut state);
+            Some(state.pack()).filter(|new| *new != bits)
+        };
+        // An error means that nothing has changed.
+        let _ = self
+            .state
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, changed);
     }
 
     /// Sets the task that serves the connection; aborting it closes the connection.
@@ -188,11 +231,11 @@ impl Activity {
 
     /// The client has chosen HTTP/2.
     pub(super) fn multiplex(&self) {
-        self.is_multiplexed.store(true, Ordering::Relaxed);
+        self.update(|state| state.is_multiplexed = true);
     }
 
     pub(super) fn is_multiplexed(&self) -> bool {
-        self.is_multiplexed.load(Ordering::Relaxed)
+        self.state().is_multiplexed
     }
 
     /// Bytes have arrived.
@@ -202,11 +245,10 @@ impl Activity {
 
     /// The header of a request is complete.
     pub(super) fn asked(&self) {
-        if self.is_multiplexed() {
-            self.streams.fetch_add(1, Ordering::Relaxed);
-        } else {
-            self.stage.store(ASKED, Ordering::Relaxed);
-        }
+        self.update(|state| match state.is_multiplexed {
+            true => state.streams += 1,
+            false => state.stage = ASKED,
+        });
     }
 
     /// The answer is endless, or can take for ever: `client` is set when the client sends nothing more.
@@ -216,18 +258,18 @@ impl Activity {
             return;
         }
         *self.client() = client;
-        self.stage.store(ENDLESS, Ordering::Relaxed);
+        self.update(|state| state.stage = ENDLESS);
     }
 
     /// Is it necessary to check whether the client still sends?
     pub(super) fn is_endless(&self) -> bool {
-        self.stage.load(Ordering::Relaxed) == ENDLESS
+        self.state().stage == ENDLESS
     }
 
     /// The client has shut down its sending side.
     pub(super) fn client_ended(&self) {
         self.client().0.store(true, Ordering::Relaxed);
-        self.stage.store(ASKED, Ordering::Relaxed);
+        self.update(|state| state.stage = ASKED);
     }
 
     fn client(&self) -> MutexGuard<'_, ClientEnd> {
@@ -236,11 +278,11 @@ impl Activity {
 
     /// The end of the answer was passed to hyper.
     pub(super) fn answered(&self) {
-        if !self.is_multiplexed() {
-            self.stage.store(ANSWERED, Ordering::Relaxed);
-        } else if self.streams.fetch_sub(1, Ordering::Relaxed) == 1 {
-            self.note_time();
-        }
+        self.update(|state| match state.streams {
+            _ if !state.is_multiplexed => state.stage = ANSWERED,
+            0 | 1 => (state.streams, state.since_ms) = (0, self.age_ms()),
+            _ => state.streams -= 1,
+        });
     }
 
     /// Everything that was passed to hyper is sent.
@@ -249,28 +291,31 @@ impl Activity {
     }
 
     fn pass(&self, from: u8, to: u8) {
-        if self.stage.load(Ordering::Relaxed) == from {
-            self.note_time();
-            self.stage.store(to, Ordering::Relaxed);
-        }
+        self.update(|state| {
+            if state.stage == from {
+                (state.stage, state.since_ms) = (to, self.age_ms());
+            }
+        });
     }
 
-    fn note_time(&self) {
-        let since_ms = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.since_ms.store(since_ms, Ordering::Relaxed);
+    fn age_ms(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Idle time of the connection. `None`: a request is under way.
     fn waited(&self, now: Instant) -> Option<Duration> {
-        let since = self.began + Duration::from_millis(self.since_ms.load(Ordering::Relaxed));
-        let waits = self.stage.load(Ordering::Relaxed) < ASKED && self.streams.load(Ordering::Relaxed) == 0;
-        waits.then(|| now.saturating_duration_since(since))
+        self.state().waited(now.saturating_duration_since(self.began))
     }
 
     fn is_overdue(&self, now: Instant) -> bool {
-        let is_begun = self.stage.load(Ordering::Relaxed) == HEADER;
-        let timeout = if is_begun { HEADER_TIMEOUT } else { IDLE_TIMEOUT };
-        !self.is_multiplexed() && self.waited(now).is_some_and(|waited| waited >= timeout)
+        let state = self.state();
+        let timeout = if state.stage == HEADER {
+            HEADER_TIMEOUT
+        } else {
+            IDLE_TIMEOUT
+        };
+        let waited = state.waited(now.saturating_duration_since(self.began));
+        !state.is_multiplexed && waited.is_some_and(|waited| waited >= timeout)
     }
 
     fn end(&self) {
@@ -343,5 +388,74 @@ mod tests {
         activity.sent();
         assert!(!activity.is_overdue(now + 119 * SECOND));
         assert!(activity.is_overdue(now + 121 * SECOND));
+    }
+
+    #[test]
+    fn the_fields_of_a_state_do_not_overlap() {
+        let idle = State::default();
+        for state in [
+            State {
+                stage: ENDLESS,
+                ..idle
+            },
+            State {
+                is_multiplexed: true,
+                ..idle
+            },
+            State {
+                streams: (1 << 20) - 1,
+                ..idle
+            },
+            State {
+                since_ms: (1 << 40) - 1,
+                ..idle
+            },
+        ] {
+            assert_eq!(State::unpack(state.pack()), state);
+        }
+    }
+
+    #[test]
+    fn in_any_order_the_end_of_a_long_request_is_no_idle_time() {
+        for streams in [0, 2] {
+            crate::sync::check(move || {
+                let (now, limit) = (Instant::now(), ConnectionLimit::new(1, FileBudget::new(9)));
+                let slot = limit.take(now - 2 * IDLE_TIMEOUT).expect("a place");
+                if streams > 0 {
+                    slot.activity().multiplex();
+                }
+                let request = |_| {
+                    let activity = slot.activity().clone();
+                    activity.asked();
+                    move || {
+                        activity.answered();
+                        activity.sent();
+                    }
+                };
+                let requests: Vec<_> = (0..streams.max(1)).map(request).collect();
+                let requests: Vec<_> = requests.into_iter().map(shuttle::thread::spawn).collect();
+                limit.end_overdue(now);
+                assert!(limit.take(now).is_none(), "the connection was closed");
+                requests
+                    .into_iter()
+                    .for_each(|request| request.join().expect("no panic"));
+                assert!(slot.activity().waited(now).is_some());
+            });
+        }
+    }
+
+    #[test]
+    fn in_any_order_one_idle_connection_gives_way_to_one_new_one() {
+        crate::sync::check(|| {
+            let (now, files) = (Instant::now(), FileBudget::new(9));
+            let limit = ConnectionLimit::new(1, files);
+            let idle = limit.take(now).expect("a place");
+            let new = [limit.clone(), limit.clone()]
+                .map(|limit| shuttle::thread::spawn(move || limit.take(now + SECOND)));
+            drop(idle);
+            let new = new.map(|new| new.join().expect("no panic"));
+            assert_eq!(new.iter().flatten().count(), 1);
+            assert!(limit.are_taken());
+        });
     }
 }

@@ -1,19 +1,20 @@
 //! Queue of events from other threads.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_protocol::RequestId;
 use raftkv_raft::WriteNumber;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 use crate::disk::{RealDisk, SmallFileError};
 use crate::log::{Log, LogError};
 use crate::metrics::Statistics;
 use crate::replica::Event;
 use crate::store::StoreError;
+use crate::sync::{Mutex, Notify};
 use crate::watch::ConnectionId;
 
 /// Message from another thread to the event loop.
@@ -107,5 +108,25 @@ impl EventQueue {
 impl fmt::Debug for EventQueue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("EventQueue")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn in_any_order_the_loop_is_woken_for_every_event() {
+        crate::sync::check(|| {
+            let queue = EventQueue::default();
+            for worker in [queue.clone(), queue.clone()] {
+                shuttle::thread::spawn(move || worker.send(LoopEvent::Stop));
+            }
+            let mut taken = Vec::new();
+            while taken.len() < 2 {
+                shuttle::future::block_on(queue.wait());
+                queue.take_into(&mut taken);
+            }
+        });
     }
 }

@@ -3,12 +3,14 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::task::unconstrained;
+
+use crate::sync::AtomicBool;
 
 /// Creates a future in its box. `Box::pin` would copy all of it there, although most is not initialised yet.
 pub(crate) fn boxed<'a, F: Future + Send + 'a>(create: impl FnOnce() -> F) -> BoxFuture<'a, F::Output> {
@@ -110,5 +112,20 @@ mod tests {
         };
         assert_eq!(tokio::join!(when_woken(counted), work).0, Ok(7));
         assert_eq!(polls.get(), 2);
+    }
+
+    #[test]
+    fn in_any_order_no_wakeup_of_a_signal_is_lost() {
+        crate::sync::check(|| {
+            let signals = Arc::new(crate::sync::Semaphore::new(0));
+            let sender = signals.clone();
+            shuttle::thread::spawn(move || (0..2).for_each(|_| sender.add_permits(1)));
+            let both = pin!(async {
+                for _ in 0..2 {
+                    signals.acquire().await.expect("never closed").forget();
+                }
+            });
+            shuttle::future::block_on(when_woken(both));
+        });
     }
 }

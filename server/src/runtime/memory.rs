@@ -12,14 +12,15 @@
 mod ledger;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Instant;
 
 use bytes::Bytes;
 use raftkv_protocol::RangePage;
-use tokio::sync::{Notify, Semaphore};
 
 use ledger::{CHECK_INTERVAL, Claim, Ledger};
+
+use crate::sync::{Mutex, MutexGuard, Notify, Semaphore};
 
 /// Size up to which a message is not counted. The state of its call takes about as much.
 pub(crate) const UNCOUNTED_BYTES: usize = 4 << 10;
@@ -283,5 +284,32 @@ struct Unsent<H> {
 impl<H> AsRef<[u8]> for Unsent<H> {
     fn as_ref(&self) -> &[u8] {
         &self.data
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicUsize;
+
+    use super::*;
+
+    #[test]
+    fn in_any_order_large_responses_keep_to_the_budget_and_all_finish() {
+        // The room holds one of them, and one more can overdraw.
+        const BYTES: usize = 40 << 20;
+        crate::sync::check(|| {
+            let (budget, holders) = (MemoryBudget::default(), Arc::new(AtomicUsize::new(0)));
+            let call = |_| {
+                let (mut reservation, holders) = (budget.response(), holders.clone());
+                shuttle::thread::spawn(move || {
+                    shuttle::future::block_on(reservation.resize(BYTES));
+                    assert!(holders.fetch_add(1, Ordering::Relaxed) < 2);
+                    assert!(!reservation.is_exceeded());
+                    holders.fetch_sub(1, Ordering::Relaxed);
+                })
+            };
+            let calls: [_; 4] = std::array::from_fn(call);
+            calls.into_iter().for_each(|call| call.join().expect("no panic"));
+        });
     }
 }

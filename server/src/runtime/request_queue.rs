@@ -6,10 +6,9 @@
 //! the node thread once for all of them. In a pool of threads, it waits for the tasks of the thread that has woken it.
 
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, PoisonError};
 
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Notify;
 
 use super::inbox::{Asked, Inbox};
 use super::node_handle::{Call, CallAnswer};
@@ -17,6 +16,7 @@ use super::node_state::NodeState;
 use super::pending::Origin;
 use crate::access::Admitted;
 use crate::replica::Hop;
+use crate::sync::{Mutex, MutexGuard, Notify};
 
 /// Maximum number of queued requests. The node thread takes all of them at once, so a full queue means that
 /// the node is overloaded. Tens of thousands of connections can each send one during a single batch.
@@ -253,5 +253,35 @@ mod tests {
         drop(calls);
         assert!(!requests.is_open());
         assert_eq!(requests.put(call()), Err(PutError::Closed));
+    }
+
+    #[test]
+    fn in_any_order_the_node_is_woken_for_every_call() {
+        crate::sync::check(|| {
+            let (requests, mut calls) = request_queue();
+            let waker = shuttle::future::spawn(requests.clone().wake_the_node());
+            for requests in [requests.clone(), requests] {
+                shuttle::thread::spawn(move || put(&requests, 2));
+            }
+            let mut count = 0;
+            while count < 4 {
+                let mut taken = Vec::new();
+                shuttle::future::block_on(calls.take(&mut taken));
+                count += taken.len();
+            }
+            waker.abort();
+        });
+    }
+
+    #[test]
+    fn in_any_order_no_call_stays_in_the_queue_of_a_stopped_node() {
+        crate::sync::check(|| {
+            let (requests, calls) = request_queue();
+            let node = shuttle::thread::spawn(move || drop(calls));
+            let number = requests.put(call());
+            node.join().expect("no panic");
+            assert!(requests.queue.waiting().calls.is_empty());
+            assert!(!number.is_ok_and(|number| requests.was_taken(number)));
+        });
     }
 }

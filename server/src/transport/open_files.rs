@@ -7,9 +7,11 @@
 //! ```
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::sync::AtomicUsize;
 
 /// Minimum number of clients' connections, even if the limit is lower than any node needs.
 const LEAST_FOR_CLIENTS: usize = 16;
@@ -102,9 +104,12 @@ impl FileBudget {
 
     /// Takes a file from the budget; `None`: it is exhausted.
     pub(crate) fn take(&self) -> Option<FilePermit> {
-        let permit = self.take_over();
-        // If it is not returned, it is dropped, which frees it.
-        (self.0.taken.load(Ordering::Relaxed) <= self.0.most).then_some(permit)
+        let one_more = |taken| (taken < self.0.most).then_some(taken + 1);
+        let taken = self
+            .0
+            .taken
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
+        taken.is_ok().then(|| FilePermit(self.clone()))
     }
 
     /// Takes a file for a connection that replaces another one. Until that one is closed, the budget may be
@@ -155,5 +160,18 @@ mod tests {
         drop(flooded);
         drop(closing);
         assert!(budget.take().is_some(), "files are given back");
+    }
+
+    #[test]
+    fn in_any_order_exactly_one_port_gets_the_last_file() {
+        crate::sync::check(|| {
+            let budget = FileBudget::new(1);
+            let ports = [budget.clone(), budget.clone(), budget.clone()];
+            let ports = ports.map(|budget| shuttle::thread::spawn(move || budget.take()));
+            let permits = ports.map(|port| port.join().expect("no panic"));
+            assert_eq!(permits.iter().flatten().count(), 1);
+            drop(permits);
+            assert!(!budget.is_spent());
+        });
     }
 }

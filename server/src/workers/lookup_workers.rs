@@ -4,7 +4,7 @@
 //! others. While reads wait for the disk, a lookup is split into parts that are read in parallel from one view.
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::{Event, LookupNumber};
 use crate::store::base::{Base, BaseView};
 use crate::store::{BaseRecords, ScanWanted, StoreError};
+use crate::sync::Mutex;
 
 /// Maximum number of parallel reads. It follows the queues of disks, not the number of cores.
 const MOST_THREADS: usize = 32;
@@ -235,5 +236,33 @@ mod tests {
             assert_eq!(*lookup, LookupNumber(number));
             assert!(found.records.iter().map(|(key, _)| key).eq(&keys));
         }
+    }
+
+    #[test]
+    fn in_any_order_exactly_one_part_completes_a_lookup() {
+        crate::sync::check(|| {
+            let keys = ["a", "b", "c"].map(Bytes::from);
+            let split = Arc::new(Split {
+                lookup: LookupNumber(1),
+                view: (),
+                keys: keys.to_vec(),
+                keys_per_part: 1,
+                found: Mutex::new(vec![None; keys.len()]),
+            });
+            let parts = [0, 1, 2].map(|part| {
+                let found = BaseRecords {
+                    through: None,
+                    records: vec![(keys[part].clone(), None)],
+                    ranges: None,
+                };
+                let split = split.clone();
+                shuttle::thread::spawn(move || split.add(part, found))
+            });
+            let whole = parts
+                .into_iter()
+                .filter_map(|part| part.join().expect("no panic"));
+            let whole: Vec<Vec<_>> = whole.map(|found| found.records).collect();
+            assert_eq!(whole, [keys.map(|key| (key, None))]);
+        });
     }
 }

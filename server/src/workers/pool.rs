@@ -2,7 +2,7 @@
 //! up to its limit, so a quiet node has few of them.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::thread::{JoinHandle, Scope};
 
 use super::panic_guard::PanicGuard;
@@ -10,6 +10,7 @@ use super::store_workers::worker;
 use crate::error::ServerError;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::store::StoreError;
+use crate::sync::{Condvar, Mutex, MutexGuard};
 
 struct Waiting<J> {
     jobs: VecDeque<J>,
@@ -26,6 +27,18 @@ pub(super) struct Queue<J> {
 }
 
 impl<J> Queue<J> {
+    fn new() -> Queue<J> {
+        Queue {
+            waiting: Mutex::new(Waiting {
+                jobs: VecDeque::new(),
+                threads: 1,
+                idle: 1,
+                is_closed: false,
+            }),
+            changed: Condvar::new(),
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Waiting<J>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -64,15 +77,7 @@ impl<J: Send + 'static> Pool<J> {
         event_queue: &EventQueue,
         work: impl Fn(J, &Queue<J>, &EventQueue) -> Result<(), StoreError> + Send + Sync + 'static,
     ) -> Result<(Pool<J>, JoinHandle<()>), ServerError> {
-        let queue = Arc::new(Queue {
-            waiting: Mutex::new(Waiting {
-                jobs: VecDeque::new(),
-                threads: 1,
-                idle: 1,
-                is_closed: false,
-            }),
-            changed: Condvar::new(),
-        });
+        let queue = Arc::new(Queue::new());
         let pool = Pool(Arc::clone(&queue));
         let thread = worker(name, event_queue, move |event_queue| {
             let threads = Threads {
@@ -182,5 +187,34 @@ mod tests {
             loop_events[..],
             [LoopEvent::Panicked { part: "test" }, ..]
         ));
+    }
+
+    #[test]
+    fn in_any_order_each_job_is_taken_once_and_all_threads_end() {
+        /// Like [`Threads::run`]. It ends after the threads that it has started.
+        fn run(queue: &Arc<Queue<u8>>, done: &shuttle::sync::mpsc::Sender<u8>) {
+            let mut started = Vec::new();
+            while let Some((job, grows)) = queue.take(3) {
+                let other = (queue.clone(), done.clone());
+                started.extend(grows.then(|| shuttle::thread::spawn(move || run(&other.0, &other.1))));
+                done.send(job).expect("the test listens");
+                queue.lock().idle += 1;
+            }
+            started
+                .into_iter()
+                .for_each(|thread| thread.join().expect("no panic"));
+        }
+        crate::sync::check(|| {
+            let (queue, (done, jobs)) = (Arc::new(Queue::new()), shuttle::sync::mpsc::channel());
+            let pool = Pool(queue.clone());
+            let first = shuttle::thread::spawn(move || run(&queue, &done));
+            (0..4).for_each(|job| pool.push(job));
+            let taken: HashSet<_> = jobs.iter().take(4).collect();
+            assert_eq!(taken, [0, 1, 2, 3].into());
+            assert!(pool.0.lock().threads <= 3);
+            drop(pool);
+            first.join().expect("no panic");
+            assert!(jobs.try_recv().is_err());
+        });
     }
 }

@@ -2,11 +2,13 @@
 //! watches receive it. All of them count towards the budget of the node until the last socket has sent them.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use raftkv_protocol::{Revision, WatchEvent, WatchPart};
+
+use crate::sync::AtomicU64;
 
 /// Size from which a part is compared with those that are still in use, in bytes.
 const COMPARED_BYTES: u64 = 4 << 10;
@@ -52,7 +54,8 @@ impl Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.total.fetch_sub(*self.bytes.get_mut(), Ordering::Relaxed);
+        let bytes = self.bytes.load(Ordering::Relaxed);
+        self.total.fetch_sub(bytes, Ordering::Relaxed);
     }
 }
 
@@ -214,5 +217,24 @@ mod tests {
         assert_eq!(parts.held_bytes(), 100);
         drop(unsent);
         assert_eq!(parts.held_bytes(), 0);
+    }
+
+    #[test]
+    fn in_any_order_the_budget_returns_when_the_last_receiver_is_done() {
+        crate::sync::check(|| {
+            let mut parts = SharedParts::default();
+            let part = parts.share(&deletes(["a", "b"]), COMPARED_BYTES);
+            // One receiver for each form: a second one would block in a `OnceLock`, which the checker does not see.
+            let receivers = [Form::Grpc, Form::Gateway].map(|form| {
+                let part = part.clone();
+                shuttle::thread::spawn(move || part.encoded(form, || (vec![0; 100], 0)).message.clone())
+            });
+            part.add_references(10);
+            drop(part);
+            let unsent = receivers.map(|receiver| receiver.join().expect("no panic"));
+            assert_eq!(parts.held_bytes(), 200);
+            drop(unsent);
+            assert_eq!(parts.held_bytes(), 0);
+        });
     }
 }

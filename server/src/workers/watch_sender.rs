@@ -1,8 +1,9 @@
 //! Messages to the watch thread.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::Sender;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use raftkv_protocol::{ErrorCode, Failure, Header, Previous, RequestId, Response, Revision, WatchControl};
 use tokio::sync::mpsc::UnboundedSender;
@@ -12,6 +13,7 @@ use super::watch_parts::SharedPart;
 use crate::store::MemoryView;
 use crate::store::base::LsmView;
 use crate::store::history::EventBlock;
+use crate::sync::{Mutex, MutexGuard};
 use crate::watch::{Begin, ConnectionId};
 
 /// Maximum size of the events queued for the watch thread, in bytes. Beyond it events are not queued, and the
@@ -113,6 +115,8 @@ pub(super) enum Order {
         block: EventBlock,
         term: u64,
     },
+    /// Events up to this revision are only in history, because the queue was full.
+    Skipped(Revision),
     Control {
         key: WatchKey,
         control: WatchControl,
@@ -141,10 +145,55 @@ pub(super) struct Counts {
     pub(super) watching: AtomicUsize,
     /// Number of those that receive previous records.
     pub(super) with_previous: AtomicUsize,
-    /// Size of the queued events in bytes.
-    pub(super) queued_bytes: AtomicU64,
-    /// Last revision that was recorded while there was a watch, whether it was queued or not.
-    pub(super) head: AtomicU64,
+    backlog: Mutex<Backlog>,
+}
+
+/// The events that the watch thread has not received yet. Events are queued under its lock.
+#[derive(Debug, Default)]
+struct Backlog {
+    queued_bytes: u64,
+    /// The last revision that was recorded, but not queued.
+    skipped: Option<Revision>,
+}
+
+impl Counts {
+    fn backlog(&self) -> MutexGuard<'_, Backlog> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Receiver of the messages, on the watch thread.
+pub(super) struct Orders {
+    queue: Receiver<Order>,
+    counts: Arc<Counts>,
+}
+
+impl Orders {
+    /// Returns the next message without waiting. [`Order::Skipped`] follows all messages from before its events.
+    pub(super) fn try_next(&self) -> Option<Order> {
+        let order = self.queue.try_recv().ok().or_else(|| {
+            let mut backlog = self.counts.backlog();
+            let queued = self.queue.try_recv().ok();
+            queued.or_else(|| backlog.skipped.take().map(Order::Skipped))
+        });
+        order.inspect(|order| self.note_taken(order))
+    }
+
+    /// Waits for the next message.
+    pub(super) fn next_within(&self, limit: Duration) -> Result<Order, RecvTimeoutError> {
+        let wait = || {
+            self.queue
+                .recv_timeout(limit)
+                .inspect(|order| self.note_taken(order))
+        };
+        self.try_next().map_or_else(wait, Ok)
+    }
+
+    fn note_taken(&self, order: &Order) {
+        if let Order::Applied { block, .. } = order {
+            self.counts.backlog().queued_bytes -= block.memory_bytes();
+        }
+    }
 }
 
 /// Sender of messages to the watch thread.
@@ -155,8 +204,14 @@ pub(crate) struct WatchSender {
 }
 
 impl WatchSender {
-    pub(super) fn new(orders: Sender<Order>, counts: Arc<Counts>) -> WatchSender {
-        WatchSender { orders, counts }
+    /// Creates both ends of the queue.
+    pub(super) fn new(counts: Arc<Counts>) -> (WatchSender, Orders) {
+        let (orders, queue) = mpsc::channel();
+        let sender = WatchSender {
+            orders,
+            counts: counts.clone(),
+        };
+        (sender, Orders { queue, counts })
     }
 
     fn order(&self, order: Order) {
@@ -176,15 +231,14 @@ impl WatchSender {
 
     /// Queues recorded events, which are already in history. Costs next to nothing without watches.
     pub(crate) fn recorded(&self, block: EventBlock, term: u64) {
-        let (_, last) = block.revisions();
-        let queued = self.counts.queued_bytes.load(Ordering::Relaxed);
-        if queued <= MAX_QUEUED_BYTES {
-            self.counts
-                .queued_bytes
-                .fetch_add(block.memory_bytes(), Ordering::Relaxed);
+        let mut backlog = self.counts.backlog();
+        if backlog.queued_bytes <= MAX_QUEUED_BYTES {
+            backlog.queued_bytes += block.memory_bytes();
             self.order(Order::Applied { block, term });
+        } else {
+            // The thread takes a queued block before it can sleep, and then finds this.
+            backlog.skipped = Some(block.revisions().1);
         }
-        self.counts.head.store(last.0, Ordering::Release);
     }
 
     pub(crate) fn begin(&self, beginning: Beginning) {
@@ -233,8 +287,49 @@ impl WatchSender {
     }
 }
 
-impl Counts {
-    pub(super) fn head(&self) -> Revision {
-        Revision(self.head.load(Ordering::Acquire))
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::history::EventBuffer;
+    use crate::store::{MemtableNumber, SlotRef};
+
+    fn block(revision: u64) -> EventBlock {
+        let mut events = EventBuffer::default();
+        events.push(b"key", SlotRef::Deleted(Revision(revision)));
+        events.take(MemtableNumber(1), 0).expect("an event")
+    }
+
+    #[test]
+    fn in_any_order_the_thread_learns_of_each_revision_in_order_before_it_sleeps() {
+        crate::sync::check(|| {
+            let (sender, orders) = WatchSender::new(Arc::default());
+            // The queue has room for one block.
+            orders.counts.backlog().queued_bytes = MAX_QUEUED_BYTES;
+            let node = shuttle::thread::spawn(move || {
+                (1..=3).for_each(|revision| sender.recorded(block(revision), 1))
+            });
+            let mut head = Revision(0);
+            let mut take_until_sleep = |first: Option<Order>| {
+                for order in first.into_iter().chain(std::iter::from_fn(|| orders.try_next())) {
+                    match order {
+                        Order::Applied { block, .. } => {
+                            assert!(block.revisions().0 > head, "a queued block was overtaken");
+                            head = block.revisions().1;
+                        }
+                        Order::Skipped(last) => head = head.max(last),
+                        _ => unreachable!("only events are sent"),
+                    }
+                }
+            };
+            take_until_sleep(None);
+            node.join().expect("no panic");
+            // Only a message in the queue ends the sleep.
+            if let Ok(first) = orders.queue.try_recv() {
+                orders.note_taken(&first);
+                take_until_sleep(Some(first));
+            }
+            assert_eq!(head, Revision(3));
+            assert_eq!(orders.counts.backlog().queued_bytes, MAX_QUEUED_BYTES);
+        });
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::sync::mpsc::RecvTimeoutError;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -16,7 +16,9 @@ use raftkv_raft::Time;
 
 use super::store_workers::{StoreFiles, Trimmer, worker};
 use super::watch_parts::SharedParts;
-use super::watch_sender::{Beginning, Counts, Delivery, Order, Received, Sink, WatchKey, WatchSender};
+use super::watch_sender::{
+    Beginning, Counts, Delivery, Order, Orders, Received, Sink, WatchKey, WatchSender,
+};
 use super::watch_trims::DelayedTrims;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
@@ -35,9 +37,8 @@ pub(crate) fn start(
     clock: Clock,
     event_queue: &EventQueue,
 ) -> Result<(WatchSender, JoinHandle<()>), ServerError> {
-    let (orders, taken) = mpsc::channel();
     let counts = Arc::new(Counts::default());
-    let watch_sender = WatchSender::new(orders, counts.clone());
+    let (watch_sender, orders) = WatchSender::new(counts.clone());
     let thread = worker("watch", event_queue, move |event_queue| {
         let worker = Worker {
             hub: Hub::new(HubSettings::default()),
@@ -55,7 +56,7 @@ pub(crate) fn start(
             counts,
             event_queue: event_queue.clone(),
         };
-        worker.run(&taken)
+        worker.run(&orders)
     })?;
     Ok((watch_sender, thread))
 }
@@ -99,12 +100,12 @@ enum Work {
 }
 
 impl Worker {
-    fn run(mut self, orders: &Receiver<Order>) -> Result<(), StoreError> {
+    fn run(mut self, orders: &Orders) -> Result<(), StoreError> {
         let mut work = Work::None;
         loop {
             let mut next = match work {
-                Work::Left => orders.try_recv().ok(),
-                Work::None => match orders.recv_timeout(self.time_to_next_tick()) {
+                Work::Left => orders.try_next(),
+                Work::None => match orders.next_within(self.time_to_next_tick()) {
                     Ok(order) => Some(order),
                     Err(RecvTimeoutError::Timeout) => None,
                     Err(RecvTimeoutError::Disconnected) => return Ok(()),
@@ -112,18 +113,13 @@ impl Worker {
             };
             self.hub.set_held_bytes(self.parts.held_bytes());
             let mut taken = 0;
-            // Read before the queue: events recorded by then are in the queue, or were not queued.
-            let head = self.counts.head();
             while let Some(order) = next {
                 if let Order::Stop = order {
                     return Ok(());
                 }
                 self.take(order)?;
                 taken += 1;
-                next = (taken < ORDERS_AT_ONCE).then(|| orders.try_recv().ok()).flatten();
-            }
-            if taken < ORDERS_AT_ONCE {
-                self.hub.jump(head);
+                next = (taken < ORDERS_AT_ONCE).then(|| orders.try_next()).flatten();
             }
             let now = self.clock.now();
             if self.hub.next_tick() <= now {
@@ -154,14 +150,12 @@ impl Worker {
         match order {
             Order::Begin(beginning) => self.begin(*beginning)?,
             Order::Applied { block, term } => {
-                self.counts
-                    .queued_bytes
-                    .fetch_sub(block.memory_bytes(), Ordering::Relaxed);
                 self.header.revision = block.revisions().1;
                 self.header.term = self.header.term.max(term);
                 self.hub
                     .block_applied(self.clock.now(), block, &self.reader, &mut self.output)?;
             }
+            Order::Skipped(head) => self.hub.jump(head),
             Order::Control { key, control } => {
                 if let Some(id) = self.by_key.get(&key).copied() {
                     match control {
