@@ -2,6 +2,7 @@
 //! Elsewhere they only pass the operation on.
 
 use std::cell::Cell;
+use std::mem::ManuallyDrop;
 use std::ops::{Deref, DerefMut};
 use std::sync::{LockResult, PoisonError, atomic};
 
@@ -22,14 +23,17 @@ pub(crate) fn check(test: impl Fn() + Send + Sync + 'static) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();
-    let runtime = runtime.expect("a runtime");
-    let _timers = runtime.enter();
+    // After a failure it stays: its end would wake tasks of the ended check, which aborts the process.
+    let runtime = ManuallyDrop::new(runtime.expect("a runtime"));
+    let timers = runtime.enter();
     let mut config = shuttle::Config::new();
     config.stack_size = 1 << 20;
     config.failure_persistence = shuttle::FailurePersistence::None;
     IS_CHECKING.set(true);
     shuttle::Runner::new(RandomScheduler::new_from_seed(SEED, ORDERS), config).run(test);
     IS_CHECKING.set(false);
+    drop(timers);
+    drop(ManuallyDrop::into_inner(runtime));
 }
 
 fn is_checking() -> bool {
