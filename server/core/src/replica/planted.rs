@@ -150,6 +150,26 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "an operation of a transaction does not see the results of earlier operations",
     ),
     (
+        "reserved_learner_promoted_unasked",
+        "a node that was reserved as a learner becomes a voter without a request",
+    ),
+    (
+        "diff_loses_a_key_between_pages",
+        "a diff leaves out the key that did not fit into a page",
+    ),
+    (
+        "changes_of_a_range_searched_in_a_gap",
+        "the changes of a range have an empty page for each window in the gap of a recovery",
+    ),
+    (
+        "archive_repeats_part_of_a_revision",
+        "a page of an archive that begins within a revision repeats its earlier changes",
+    ),
+    (
+        "replayed_put_counts_its_own_version",
+        "a replayed put derives its version and creation revision from the previous record",
+    ),
+    (
         "raised_without_every_member",
         "the cluster version is raised without asking the members",
     ),

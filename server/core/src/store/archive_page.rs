@@ -7,6 +7,7 @@ use raftkv_protocol::archive::{
     ArchivedChange, ArchivedPut, ChangeCursor, ChangePage, Digests, Moment, Present, Source,
 };
 use raftkv_protocol::{ClusterVersion, Revision};
+use raftkv_raft::simulation::{buggify, mutant};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::auth::AuthState;
@@ -80,12 +81,13 @@ impl ArchiveWanted {
             if before > place.revision {
                 place = ChangeCursor::after(before);
             }
-            if bytes >= PAGE_BYTES {
+            if bytes >= PAGE_BYTES || (bytes > 0 && buggify("page of an archive is full")) {
                 page.next = place;
-                break;
+                return Ok(page);
             }
             place.partial += 1;
-            if before > after || place.partial > self.after.partial {
+            let is_new = before > after || place.partial > self.after.partial;
+            if is_new || mutant("archive_repeats_part_of_a_revision") {
                 let change = self.change(event, events.author());
                 bytes += change.size_bytes();
                 page.changes.push(change);

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use bytes::Bytes;
 use raftkv_protocol::{MAX_PAGE_BYTES, Revision};
+use raftkv_raft::simulation::{buggify, mutant};
 
 use super::archive_page::ArchiveWanted;
 use super::base::BaseView;
@@ -99,6 +100,13 @@ pub struct HistoryFound {
     pub next: Option<(Bytes, Revision)>,
     /// The page for an archive. It is encoded here, so that the node thread does not visit its changes.
     pub archived: Bytes,
+}
+
+fn most_compared() -> usize {
+    match buggify("a page of history compares one key") {
+        true => 1,
+        false => MOST_COMPARED,
+    }
 }
 
 impl HistoryWanted {
@@ -193,7 +201,7 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
     /// Adds those of `keys` that differ. Returns the first key of the next page.
     fn differences(&mut self, mut keys: Union<'_>) -> Result<Option<Bytes>, HistoryError> {
         let (from, to) = self.interval;
-        for _ in 0..MOST_COMPARED {
+        for _ in 0..most_compared() {
             let Some(key) = keys.next()? else { break };
             let Some(change) = self.last_change(&key, to)? else {
                 continue;
@@ -202,6 +210,9 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
             if self.differ(before.as_ref(), change.live())?
                 && !self.add(&key, before.as_ref().map(owned), change)
             {
+                if mutant("diff_loses_a_key_between_pages") {
+                    break;
+                }
                 return Ok(Some(key));
             }
         }

@@ -7,6 +7,7 @@ use raftkv_protocol::{
     Answer, Branch, Command, ErrorCode, Failure, Hold, KeyValue, LeaseId, MAX_TTL_MS, OpResult, Record,
     Replay, ReplayedChange, Revision, TxnResult,
 };
+use raftkv_raft::simulation::mutant;
 
 use super::base::Row;
 use super::effects::kind;
@@ -308,7 +309,8 @@ impl Store {
                     version: record.version,
                 };
                 self.effects.add(record.create_revision.0, record.version);
-                self.write_as(key, put, Some(lineage));
+                let given = (!mutant("replayed_put_counts_its_own_version")).then_some(lineage);
+                self.write_as(key, put, given);
             }
         }
         // Old changes name leases that have ended long ago.

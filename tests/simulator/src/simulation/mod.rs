@@ -28,6 +28,7 @@
 //! schedule.rs   timed steps of a run, as data
 //! operators.rs  membership changes and other operations
 //! tenants.rs    plan for transactions, leases, sessions
+//! jobs.rs       plan for readers of history, archivers, replays
 //! queue.rs      events in the order of virtual time
 //! clock.rs      clock of one node
 //! network.rs    links between nodes
@@ -52,6 +53,9 @@
 //! model computes the result of each command at its position in the log; `observer/tenure.rs` explains why
 //! this check is complete.
 //!
+//! In some runs operators also use public ids and reservations (`world/roster.rs`), and jobs read history, archive
+//! all changes, or replay another store during a hold (`world/jobs/`).
+//!
 //! Some runs take backups. Each complete backup is restored and compared with the model (`world/backups.rs`).
 //!
 //! Some runs lose a majority permanently. One data directory is then recovered into a new cluster, which the
@@ -64,6 +68,7 @@
 
 mod clock;
 mod fault;
+mod jobs;
 pub mod marks;
 pub mod mutants;
 mod network;
@@ -84,8 +89,9 @@ mod trace;
 mod world;
 
 pub use fault::FaultKind;
+pub use jobs::JobPlan;
 pub use observer::Violation;
-pub use operators::{Operation, OperatorPlan, SparesCome};
+pub use operators::{Operation, OperatorPlan, RosterCall, SparesCome};
 pub use plan::{
     Boundary, CrashPoint, DiskPlan, Ending, NetworkPlan, Plan, RaftPlan, StorePlan, Swept, WorkloadPlan,
 };

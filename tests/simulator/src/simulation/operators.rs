@@ -27,6 +27,9 @@ pub struct OperatorPlan {
     /// Changes of node addresses per minute; 0: none.
     #[serde(default)]
     pub moves_per_minute: u64,
+    /// Requests by public id per minute; 0: none.
+    #[serde(default)]
+    pub roster_calls_per_minute: u64,
     /// Number of machines, the last ones, that do not take part in the bootstrap.
     pub spares: usize,
     /// How these machines are added.
@@ -88,6 +91,35 @@ pub enum Operation {
         /// Slot of the node.
         node: usize,
     },
+    /// Sends a request that refers to members by their public ids.
+    Roster(RosterCall),
+}
+
+/// Request of an operator who uses public ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RosterCall {
+    /// Lists the members and reservations.
+    List,
+    /// Reserves the place of a node, or promotes it if it is a member.
+    Join {
+        /// Slot of the node.
+        node: usize,
+        /// Slot that receives the join request if the node has to restart.
+        at: usize,
+        /// Time of the promotion to a voter.
+        promotion: Promotion,
+    },
+    /// Removes a node from the members, if enough others hold the data.
+    Leave {
+        /// Slot of the node.
+        node: usize,
+    },
+    /// Changes URLs, or a reservation without a machine.
+    Edit {
+        /// Seed of the change.
+        draw: u32,
+    },
 }
 
 /// Default for schedules saved before changes could be forced.
@@ -110,7 +142,10 @@ impl Operation {
                 promotion,
                 force: Force::Yes,
             },
-            Operation::Transfer { .. } | Operation::Move { .. } | Operation::Recover { .. } => self,
+            Operation::Transfer { .. }
+            | Operation::Move { .. }
+            | Operation::Recover { .. }
+            | Operation::Roster(_) => self,
         }
     }
 }
@@ -141,6 +176,10 @@ pub(super) fn draw_operators(plan: &mut Plan) {
     }
     if rng.u32(..3) == 0 {
         operators.moves_per_minute = log_uniform(rng, 4, 120);
+    }
+    let rng = &mut stream(plan.seed, Stream::Roster, u64::MAX);
+    if operators.changes_per_minute > 0 && rng.bool() {
+        operators.roster_calls_per_minute = log_uniform(rng, 100, 1_000);
     }
 }
 
@@ -234,6 +273,7 @@ pub(super) fn draw_operations(plan: &Plan) -> Vec<Step> {
         node: rng.usize(..nodes),
     };
     steps.extend(repeat(plan, plan.operators.moves_per_minute, rng, &moves));
+    steps.extend(draw_roster_calls(plan));
     let rng = &mut stream(plan.seed, Stream::Operators, 6);
     if plan.operators.spares_come == SparesCome::Named {
         steps.push(Step {
@@ -245,6 +285,31 @@ pub(super) fn draw_operations(plan: &Plan) -> Vec<Step> {
             },
         });
     }
+    steps
+}
+
+fn draw_roster_calls(plan: &Plan) -> Vec<Step> {
+    let rng = &mut stream(plan.seed, Stream::Roster, 0);
+    let call = |rng: &mut Rng| {
+        let node = rng.usize(..plan.nodes);
+        Operation::Roster(match rng.u32(..10) {
+            0 => RosterCall::List,
+            1 => RosterCall::Leave { node },
+            2..6 => RosterCall::Join {
+                node,
+                at: rng.usize(..plan.nodes),
+                promotion: [Promotion::Asked, Promotion::CaughtUp][rng.usize(..2)],
+            },
+            _ => RosterCall::Edit { draw: rng.u32(..) },
+        })
+    };
+    let mut steps = repeat(plan, plan.operators.roster_calls_per_minute, rng, &call);
+    // A fault after each of so many requests would leave no time with a leader.
+    let percent = plan.operators.strikes_percent / 5;
+    let strikes = steps
+        .iter()
+        .filter_map(|step| strike_after(step, STRIKING, percent, rng));
+    steps.extend(Vec::from_iter(strikes));
     steps
 }
 

@@ -11,6 +11,7 @@ use raftkv_raft::LeaderLeases;
 use serde::{Deserialize, Serialize};
 
 use super::fault::FaultKind;
+use super::jobs::JobPlan;
 use super::observer::Timekeeping;
 use super::operators::OperatorPlan;
 use super::tenants::TenantPlan;
@@ -382,6 +383,9 @@ pub struct Plan {
     /// Leadership transfers and changes of members.
     #[serde(default)]
     pub operators: OperatorPlan,
+    /// Readers of history, archivers and replays.
+    #[serde(default)]
+    pub jobs: JobPlan,
     /// Mean pause between two backups, in microseconds; 0: no backups.
     #[serde(default)]
     pub backup_pause_us: u64,
@@ -506,6 +510,7 @@ impl Plan {
             watches: WatchPlan::default(),
             tenants: TenantPlan::default(),
             operators: OperatorPlan::default(),
+            jobs: JobPlan::default(),
             backup_pause_us: 0,
             busy: false,
             upgrade_pause_us: 0,

@@ -28,6 +28,8 @@ pub(crate) enum Stream {
     Backups = 18,
     Busy = 19,
     Upgrades = 20,
+    Jobs = 31,
+    Roster = 32,
 }
 
 /// Returns the stream of one component; `which` distinguishes components of a kind.

@@ -4,6 +4,7 @@
 use fastrand::Rng;
 
 use super::fault::FaultKind;
+use super::jobs;
 use super::operators;
 use super::plan::{Accusation, CALM_AFTER_US, Ending, Plan, StorePlan};
 use super::random::{Stream, chance, exponential, log_uniform, stream};
@@ -81,6 +82,7 @@ fn draw_plan(seed: u64) -> Plan {
     tenants::draw_tenants(&mut plan);
     draw_backups(&mut plan);
     draw_upgrades(&mut plan);
+    jobs::draw_jobs(&mut plan);
     let is_busy = stream(plan.seed, Stream::Busy, 0).bool();
     plan.busy = is_busy && plan.ending == Ending::Calm;
     plan
@@ -301,6 +303,7 @@ pub(crate) fn draw_steps(plan: &Plan) -> Vec<Step> {
     steps.extend(operators::draw_operations(plan));
     steps.extend(operators::draw_recovery(plan));
     steps.extend(tenants::draw_calls(plan));
+    jobs::make_way_for_replay(plan, &mut steps);
     steps.extend(draw_lateness(plan));
     for (number, kind) in plan.kinds.iter().enumerate() {
         let rng = &mut stream(plan.seed, Stream::Faults, *kind as u64);

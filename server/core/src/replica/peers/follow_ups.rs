@@ -2,7 +2,7 @@
 //! addresses.
 
 use raftkv_protocol::{Introduction, Member, Promotion};
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, ChangeChecks, Configuration, RoleName, Time};
 
 use super::Peers;
@@ -109,7 +109,7 @@ impl Peers {
             let mut members = current.members.clone();
             members.push(learner(&theirs));
             let mut next = current.towards(members);
-            if promotion == Some(Promotion::Asked) {
+            if promotion == Some(Promotion::Asked) && !mutant("reserved_learner_promoted_unasked") {
                 next.held.insert(identity);
             }
             if self

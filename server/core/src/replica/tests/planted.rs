@@ -39,7 +39,7 @@ fn every_planted_bug_is_caught() {
     // Planted bugs that only the simulator catches (`sim --mutants`). Those of flushes need crashes and
     // paused scans; those of pages, sessions, leases and transactions need a model of the expected results.
     // Those of the cluster version need mixed builds.
-    const ELSEWHERE: [&str; 32] = [
+    const ELSEWHERE: [&str; 37] = [
         "raised_without_every_member",
         "founded_above_a_founder",
         "new_command_at_version_1",
@@ -48,6 +48,11 @@ fn every_planted_bug_is_caught() {
         "empty_range_outlives_a_put",
         "empty_range_reported_late_believed",
         "image_of_the_oldest_kept_change_left_out",
+        "reserved_learner_promoted_unasked",
+        "diff_loses_a_key_between_pages",
+        "changes_of_a_range_searched_in_a_gap",
+        "archive_repeats_part_of_a_revision",
+        "replayed_put_counts_its_own_version",
         "flush_loses_a_record",
         "scrub_of_a_later_state",
         "flush_split_in_two",

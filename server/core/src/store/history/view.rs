@@ -187,6 +187,17 @@ impl<F: DiskFile> HistoryView<F> {
         memtable.and_then(|g| g.ends_without_events()).unwrap_or(at)
     }
 
+    /// The last revision before the gaps that reach `at`. Returns `at` if it lies in no gap.
+    pub(in crate::store) fn before_gap(&self, at: Revision) -> Revision {
+        let readable = self.readable();
+        let begun = &readable[..readable.partition_point(|g| g.span().before < at)];
+        let gaps = begun
+            .iter()
+            .rev()
+            .take_while(|g| g.ends_without_events().is_some());
+        gaps.last().map_or(at, |first| first.span().before)
+    }
+
     /// The floor of the import that has skipped revision `at`; `None` if no import has.
     pub(crate) fn floor_above(&self, at: Revision) -> Result<Option<Revision>, StoreError> {
         let memtable = self.changed_after(at).first().filter(|g| g.span().before < at);

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use raftkv_protocol::Revision;
+use raftkv_raft::simulation::{buggify, mutant};
 
-use super::{Gathering, MOST_COMPARED, written_keys};
+use super::{Gathering, most_compared, written_keys};
 use crate::disk::DiskFile;
 use crate::store::base::BaseView;
 use crate::store::history::{HistoryError, KeyRange};
@@ -42,6 +43,10 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
         range: &KeyRange,
         first: &Bytes,
     ) -> Result<Next, HistoryError> {
+        // The gap of a restore or recovery has too many revisions to pass them window by window.
+        if !mutant("changes_of_a_range_searched_in_a_gap") {
+            self.interval.1 = self.past.view().before_gap(self.interval.1).max(self.interval.0);
+        }
         let (oldest, to) = self.interval;
         let rest = |after: Revision| (after > oldest).then(|| (Bytes::new(), after));
         if to == oldest {
@@ -78,7 +83,7 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
         };
         let (past, before) = (self.past, Revision(to.0 - 1));
         let mut keys = written_keys(state, past.view(), &range, (before, to))?;
-        for _ in 0..MOST_COMPARED {
+        for _ in 0..most_compared() {
             let Some(key) = keys.next()? else { break };
             if !self.add_change_at(&key, to)? {
                 return Ok(Some((key, to)));
@@ -95,7 +100,7 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
         for (count, event) in (1..).zip(events) {
             let event = event?;
             bytes += event.key.len() + event.slot.encoded_len();
-            if count > WINDOW_EVENTS || bytes > WINDOW_BYTES {
+            if count > WINDOW_EVENTS || bytes > WINDOW_BYTES || buggify("window of changes is full") {
                 return Ok(Err(event.revision));
             }
             if range.contains(&event.key) {

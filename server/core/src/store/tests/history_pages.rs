@@ -7,8 +7,11 @@ use proptest::prelude::*;
 use raftkv_protocol::{Command, Condition, Keys, Op, Previous, Record, Revision, Txn};
 
 use super::rig::{Applier, put};
+use crate::store::base::Base;
 use crate::store::history::{HistoryError, KeyRange};
-use crate::store::{HistoryFound, HistoryQuery, HistoryWanted, Since, Stored};
+use crate::store::{
+    HistoryFound, HistoryQuery, HistoryWanted, Since, Stored, flush_metadata_in, rewrite_flush_metadata,
+};
 
 const KEYS: u8 = 8;
 
@@ -173,6 +176,40 @@ fn a_diff_does_not_visit_unchanged_keys() {
         assert_eq!(pages.len(), 1);
         let keys: BTreeSet<_> = pages[0].items.iter().map(|item| item.key.clone()).collect();
         assert_eq!(keys, expected.map(Bytes::from).into());
+    }
+}
+
+/// A restore or recovery skips at least 10^12 revisions.
+#[test]
+fn the_changes_of_a_range_pass_the_gaps_of_restores_in_one_page() {
+    let mut applier = Applier::new();
+    applier.put(1, "before", None);
+    applier.freeze();
+    applier.flush_memtable();
+    for end in [1000, 2000] {
+        let view = applier.base().view().expect("a view");
+        let mut metadata = flush_metadata_in(&view).expect("readable").expect("flushed");
+        (metadata.memtable, metadata.revision) = (metadata.memtable.next(), Revision(end));
+        let leapt = applier.history().leap(metadata.memtable, metadata.revision);
+        leapt.expect("room");
+        rewrite_flush_metadata(applier.base(), &metadata).expect("room");
+        applier.restart();
+    }
+    applier.put(2, "after", None);
+    let revisions = |to| -> Vec<Vec<u64>> {
+        let (range, first) = (KeyRange::all(), Bytes::new());
+        let pages = pages(&applier, HistoryQuery::Changes { range, first }, to).expect("all is kept");
+        let of_page = |page: &HistoryFound| {
+            page.items
+                .iter()
+                .map(|item| item.after.mod_revision().0)
+                .collect()
+        };
+        pages.iter().map(of_page).collect()
+    };
+    assert_eq!(revisions(2001), [[2001], [2]]);
+    for within_a_gap in [2000, 1500, 1000, 3] {
+        assert_eq!(revisions(within_a_gap), [[2]], "from {within_a_gap}");
     }
 }
 

@@ -472,6 +472,7 @@ impl Observer {
         if let Some(configuration) = &content.configuration {
             let index = self.decided.len() as u64;
             self.decided_configurations.push((index, configuration.clone()));
+            self.roster_decided(&content);
         }
         let attempt = self.apply_to_model(&content, since);
         if self.decided_entries.is_empty() {

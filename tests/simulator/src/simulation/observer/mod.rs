@@ -14,9 +14,12 @@
 //! elections.rs  terms, votes, leaders
 //! logs.rs       logs and commitment
 //! members.rs    configurations
+//! roster.rs     public ids, URLs, reservations
 //! messages.rs   consensus messages
 //! answers.rs    answers to single-key operations
 //! pages.rs      pages of listings
+//! history.rs    pages of history, and diffs
+//! archive.rs    pages of an archive
 //! tenure.rs     transactions, leases, sessions
 //! watches.rs    watch events
 //! states.rs     state in memory and on disk
@@ -25,13 +28,16 @@
 //! ```
 
 mod answers;
+mod archive;
 mod elections;
+mod history;
 mod logs;
 mod members;
 mod messages;
 mod model;
 mod pages;
 mod recovered;
+mod roster;
 mod states;
 mod tenure;
 mod view;
@@ -43,9 +49,12 @@ use raftkv_core::replica::{Effect, LogEvent, Node};
 use raftkv_raft::Index;
 
 pub(crate) use answers::{Attempt, Invocation};
+pub(crate) use archive::Archive;
+pub(crate) use history::HistoryListing;
 pub(crate) use model::ProposalId;
 pub(crate) use pages::Listing;
 pub(crate) use recovered::Recovery;
+pub(crate) use roster::RosterRequestSent;
 pub(crate) use states::PastCheck;
 pub(crate) use tenure::{Floor, Timekeeping, is_outcome};
 pub(crate) use watches::WatchView;
@@ -122,6 +131,7 @@ pub(crate) struct Observer {
     /// Highest index that each peer acknowledged to each leader, with its term: (peer, leader).
     acknowledged: HashMap<(usize, u64), (u64, u64)>,
     model: Model,
+    rosters: roster::Rosters,
     /// Highest revision up to which a flush discarded history for lack of space. Its node may report this,
     /// whatever the cluster agreed to keep.
     past_given_up: u64,
@@ -175,6 +185,7 @@ impl Observer {
             state_hashes: HashMap::new(),
             acknowledged: HashMap::new(),
             model: Model::new(),
+            rosters: roster::Rosters::default(),
             past_given_up: 0,
             failed_attempts: HashSet::new(),
             shown_revision: 1,

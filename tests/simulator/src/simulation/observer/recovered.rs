@@ -87,6 +87,7 @@ impl Observer {
         });
         self.decided_entries = entries;
         self.cluster = cluster_of(recovery.bootstrap);
+        self.rosters.begin_with(recovery.configuration);
         let moment = self.moment_of(recovery.configuration, self.now);
         self.model.apply(recovery.configuration, moment);
         self.shown_index = self.decided.len() as u64;

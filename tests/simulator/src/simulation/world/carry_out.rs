@@ -279,6 +279,13 @@ impl World {
                 let by = id.slot;
                 self.tell_of_piece(name, Reply::Answered { by, response });
             }
+            Some(Waiting::Job(name)) => self.tell_job(
+                name,
+                Reply::Answered {
+                    by: id.slot,
+                    response,
+                },
+            ),
             Some(Waiting::Operator(operation)) => self.operator_hears(id.slot, operation, &response),
             Some(Waiting::Node { origin, token }) => self.answer_forwarded(id.slot, origin, token, response),
             None => {

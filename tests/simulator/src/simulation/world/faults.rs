@@ -373,6 +373,7 @@ impl World {
                 | Waiting::Tenant(_)
                 | Waiting::Watcher(_)
                 | Waiting::Operator(_)
+                | Waiting::Job(_)
                 | Waiting::Backup(_) => {}
                 Waiting::Node { origin, token } => self.forward_lost(slot, origin, token),
             }

@@ -16,6 +16,7 @@ use raftkv_protocol::{Address, Introduction, Limits, NodeId, NodeName, PeerMessa
 use raftkv_raft::{Index, Install, RoleName, Time, Write, WriteNumber};
 
 use super::backups::PieceName;
+use super::jobs::JobRequest;
 use super::operators::OperationId;
 use super::snapshots::Snapshots;
 use super::tenants::CallName;
@@ -40,6 +41,7 @@ pub(super) enum Waiting {
     Watcher(WatchName),
     Operator(OperationId),
     Backup(PieceName),
+    Job(JobRequest),
 }
 
 /// Running process.

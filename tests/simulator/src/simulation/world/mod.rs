@@ -19,9 +19,11 @@
 //! watchers.rs       clients that watch keys
 //! watch_threads.rs  the watch thread of a process
 //! backups.rs        backups, restored and checked
+//! jobs/             readers of history, archivers, replays
 //! requests.rs       delivery of requests to a node
 //! forwarding.rs     requests forwarded to the leader
 //! operators.rs      changes of members and of the leader
+//! roster.rs         changes of members by public id
 //! upgrades.rs       mixed builds, and raises of the cluster version
 //! recovery.rs       recovery after the loss of a majority
 //! faults.rs         execution of the schedule
@@ -37,6 +39,7 @@ mod clients;
 mod crash_points;
 mod faults;
 mod forwarding;
+mod jobs;
 mod machine;
 mod operators;
 mod pages;
@@ -44,6 +47,7 @@ mod quarantine;
 mod ranges;
 mod recovery;
 mod requests;
+mod roster;
 mod scans;
 mod scrubs;
 mod settle;
@@ -68,6 +72,7 @@ use self::backups::{BackupStep, Backups};
 use self::clients::{Clients, Reply};
 use self::crash_points::Crossed;
 use self::forwarding::ForwardedRequest;
+use self::jobs::{Job, JobStep};
 use self::machine::Machine;
 use self::operators::Operators;
 use self::settle::Settling;
@@ -210,6 +215,8 @@ enum Happening {
     Tenant(TenantStep),
     /// An event of backups.
     Backup(BackupStep),
+    /// An event of jobs.
+    Job(JobStep),
     /// The operator replaces a program, or raises the cluster version.
     Upgrade,
     /// The range of a crash-point sweep begins or ends.
@@ -242,6 +249,7 @@ impl Happening {
             Happening::Watch(step) => step.needs_running(),
             Happening::Tenant(step) => step.needs_running(),
             Happening::Backup(step) => step.needs_running(),
+            Happening::Job(step) => step.needs_running(),
             Happening::Step(_)
             | Happening::StepEnds(_)
             | Happening::LagGoesMute { .. }
@@ -274,6 +282,7 @@ pub(crate) struct World {
     tenants: Tenants,
     watchers: Watchers,
     backups: Backups,
+    jobs: Vec<Job>,
     upgrades: Upgrades,
     operators: Operators,
     pub(crate) observer: Observer,
@@ -309,6 +318,7 @@ impl World {
             tenants: Tenants::new(plan),
             watchers: Watchers::new(plan),
             backups: Backups::new(plan),
+            jobs: jobs::jobs_of(plan),
             upgrades: Upgrades::new(plan),
             operators: Operators::default(),
             observer: Observer::new(
@@ -356,6 +366,7 @@ impl World {
         }
         self.begin_watchers();
         self.begin_backups();
+        self.begin_jobs();
         self.arrange_upgrade();
         self.arrange_sweep();
     }
@@ -424,6 +435,7 @@ impl World {
             Happening::Watch(step) => self.watch_step(step),
             Happening::Tenant(step) => self.tenant_step(step),
             Happening::Backup(step) => self.backup_step(step),
+            Happening::Job(step) => self.job_step(step),
             Happening::Upgrade => self.upgrade_step(),
             Happening::SweepBegins => self.sweep_begins(),
             Happening::SweepEnds => self.sweep_ends(),

@@ -12,21 +12,23 @@
 //! Nodes change their address one at a time. Operators wait until the cluster has stored the latest address.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 
 use raftkv_core::membership::Membership;
-use raftkv_protocol::{ErrorCode, Force, MemberCommand, NodeName, Promotion, Request, Response};
+use raftkv_protocol::{Answer, ErrorCode, Force, MemberCommand, NodeName, Promotion, Request, Response};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Configuration, NodeId};
 
 use super::machine::{self, Process, Waiting};
 use super::wire::answer_words;
 use super::{Happening, Micros, World};
+use crate::simulation::observer::RosterRequestSent;
 use crate::simulation::operators::Operation;
 use crate::simulation::schedule::Remains;
 use crate::simulation::trace::Traced;
 
 /// Time for which a machine is down while it gets an empty disk or other flags.
-const REFIT_US: Micros = 20_000;
+pub(super) const REFIT_US: Micros = 20_000;
 /// Factor by which a node may execute a request later than its operator waits: clocks differ, and a paused
 /// clock stands still.
 const AFTERMATH: Micros = 3;
@@ -46,7 +48,7 @@ struct AskedChange {
 
 /// Kind of a forced change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Forced {
+pub(super) enum Forced {
     /// Removal while no majority of the other members runs.
     AgainstTheOdds,
     /// Any other removal, or a promotion.
@@ -57,7 +59,8 @@ enum Forced {
 #[derive(Debug, Default)]
 pub(super) struct Operators {
     asked: BTreeMap<OperationId, AskedChange>,
-    operations: u64,
+    pub(super) roster_calls: BTreeMap<OperationId, RosterRequestSent>,
+    pub(super) operations: u64,
 }
 
 impl World {
@@ -66,7 +69,9 @@ impl World {
         if via >= self.machines.len() {
             return;
         }
-        if let Some(command) = self.command_for(operation) {
+        if let Operation::Roster(call) = operation {
+            self.call_roster(call, via, patience_us);
+        } else if let Some(command) = self.command_for(operation) {
             self.command(command, via, patience_us);
         }
     }
@@ -101,10 +106,11 @@ impl World {
                 self.move_to_another_address(node);
                 None
             }
+            Operation::Roster(_) => None,
         }
     }
 
-    fn command_to_leave(&mut self, node: usize, force: Force) -> Option<MemberCommand> {
+    pub(super) fn command_to_leave(&mut self, node: usize, force: Force) -> Option<MemberCommand> {
         let identity = self.member_in(node)?;
         self.forget_old_changes();
         let one_leaves = self.operators.asked.values().any(|asked| asked.leaves.is_some());
@@ -115,7 +121,7 @@ impl World {
     }
 
     /// Returns the member with the name of this machine.
-    fn member_in(&self, slot: usize) -> Option<NodeId> {
+    pub(super) fn member_in(&self, slot: usize) -> Option<NodeId> {
         let configuration = self.observer.decided_configuration()?;
         let has_name = |id: &&NodeId| self.observer.slot_of(**id) == Some(slot);
         let voter = configuration.voters.iter().find(has_name);
@@ -162,7 +168,7 @@ impl World {
     }
 
     /// Restarts a removed node with an empty disk and the instruction to join.
-    fn start_anew(&mut self, node: usize, at: usize) {
+    pub(super) fn start_anew(&mut self, node: usize, at: usize) {
         let identity = NodeId(self.machines[node].identity.0);
         let in_force = self.observer.configurations_in_force();
         if node == at
@@ -181,7 +187,7 @@ impl World {
 
     /// Directs the join requests of a node to `at`, unless their current recipient runs and belongs to a
     /// cluster.
-    fn join_request_elsewhere(&mut self, node: usize, at: usize) {
+    pub(super) fn join_request_elsewhere(&mut self, node: usize, at: usize) {
         let Some(joins) = self.machines[node].joins else {
             return;
         };
@@ -200,10 +206,15 @@ impl World {
             .push(self.now + REFIT_US, Happening::Start { slot, after });
     }
 
-    /// Sends a command. Operators see whether a node is down or hangs, and try again later.
-    fn command(&mut self, command: MemberCommand, via: usize, patience_us: Micros) {
+    /// Operators see whether a node is down or hangs, and try again later.
+    pub(super) fn is_reachable(&self, via: usize) -> bool {
         let machine = &self.machines[via];
-        if machine.process.is_none() || machine.paused_until > self.now || machine.is_left_out {
+        machine.process.is_some() && machine.paused_until <= self.now && !machine.is_left_out
+    }
+
+    /// Sends a command.
+    fn command(&mut self, command: MemberCommand, via: usize, patience_us: Micros) {
+        if !self.is_reachable(via) {
             return;
         }
         let leaves = match &command {
@@ -216,22 +227,37 @@ impl World {
         let forced = self.forced(&command, leaves);
         let operation = self.next_operation_id();
         if !matches!(command, MemberCommand::TransferLeader { .. }) {
-            let until = self.now + AFTERMATH * patience_us;
-            self.operators.asked.insert(
-                operation,
-                AskedChange {
-                    until,
-                    leaves,
-                    forced,
-                },
-            );
+            self.expect_change(operation, (leaves, forced), patience_us);
         }
-        self.trace
-            .note(self.now, Some(via), Traced::Operator, [operation.0, 0], || {
-                format!("{operation:?} {command:?}")
-            });
+        self.observer.command_sent(&command);
+        self.trace_operation(via, operation, &command);
         let waiting = Waiting::Operator(operation);
         self.hand(via, waiting, Request::Member(command), patience_us);
+    }
+
+    /// Records a change of members that may be executed from now on.
+    pub(super) fn expect_change(
+        &mut self,
+        operation: OperationId,
+        (leaves, forced): (Option<NodeId>, Option<Forced>),
+        patience_us: Micros,
+    ) {
+        let until = self.now + AFTERMATH * patience_us;
+        self.operators.asked.insert(
+            operation,
+            AskedChange {
+                until,
+                leaves,
+                forced,
+            },
+        );
+    }
+
+    pub(super) fn trace_operation(&mut self, via: usize, operation: OperationId, request: &dyn Debug) {
+        self.trace
+            .note(self.now, Some(via), Traced::Operator, [operation.0, 0], || {
+                format!("{operation:?} {request:?}")
+            });
     }
 
     pub(super) fn next_operation_id(&mut self) -> OperationId {
@@ -245,12 +271,17 @@ impl World {
         self.trace.note(self.now, Some(by), Traced::Operator, words, || {
             format!("{operation:?} {:?}", response.outcome)
         });
+        if let Some(sent) = self.operators.roster_calls.remove(&operation) {
+            self.observer.roster_answered(by, &sent, response);
+        }
         let Some(asked) = self.operators.asked.remove(&operation) else {
             return;
         };
         let leaves = asked.leaves;
         self.check_force(by, asked.forced, response);
+        let is_declined = matches!(&response.outcome, Ok(Answer::Roster(answer)) if answer.is_err());
         if response.outcome.is_ok()
+            && !is_declined
             && let Some(identity) = leaves
             && !self.observer.was_removed(identity)
         {
@@ -378,6 +409,7 @@ impl World {
     /// Drops all pending requests: their recipients no longer exist.
     pub(super) fn begin_operators_anew(&mut self) {
         self.operators.asked.clear();
+        self.operators.roster_calls.clear();
     }
 
     fn forget_old_changes(&mut self) {
@@ -396,7 +428,10 @@ impl World {
         let is_settled = |configuration: &Configuration| {
             configuration.outgoing.is_none() && configuration.learners.is_empty()
         };
-        self.is_change_asked() || in_force.len() > 1 || !in_force.iter().all(|known| is_settled(known))
+        self.is_change_asked()
+            || self.is_machine_expected()
+            || in_force.len() > 1
+            || !in_force.iter().all(|known| is_settled(known))
     }
 
     /// Returns whether a majority still holds all data without this member.

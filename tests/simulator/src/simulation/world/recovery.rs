@@ -62,6 +62,7 @@ impl World {
         self.watchers.begin_anew(&self.scenario.plan);
         self.begin_watchers();
         self.begin_backups();
+        self.begin_jobs();
         self.begin_operators_anew();
         if let Err(refusal) = self.recover_directory(node) {
             let what = format!("an intact directory was not recovered: {}", refusal.why);
@@ -238,6 +239,7 @@ fn outlives_recovery(happening: &Happening) -> bool {
         | Happening::Rot { .. }
         | Happening::Watch(_)
         | Happening::Tenant(_)
+        | Happening::Job(_)
         | Happening::Backup(_) => false,
     }
 }

@@ -383,6 +383,7 @@ impl World {
                 let has_log = log.is_some();
                 machine.process = Some(Process::new(life, node, log, store, plan.watches.settings()));
                 let id = ProcessId { slot, life };
+                self.advertise(slot);
                 self.wants_poll(id);
                 self.begin_store(id);
                 if has_log {

@@ -1,4 +1,5 @@
-//! Compactions of clients, and the watches that must resume after the leader has trimmed history.
+//! Compactions of clients, past deadlines and times, and the watches that must resume after the leader has trimmed
+//! history.
 
 use raftkv_core::membership::cluster_version_in;
 use raftkv_protocol::{
@@ -55,6 +56,33 @@ impl Model {
             self.trims.imported = self.trims.imported.max(floor.0);
         }
         outcome
+    }
+
+    /// Continues at a later revision of a replay. History begins there.
+    pub(super) fn skip_to(&mut self, revision: u64) {
+        self.revision = revision;
+        self.oldest_kept = revision;
+        self.trims.imported = revision;
+    }
+
+    /// Returns the deadline of a key's record at a revision.
+    pub(in crate::simulation::observer) fn deadline_at(&self, key: &[u8], revision: u64) -> Option<u64> {
+        let versions = self.keys.get(key)?;
+        let count = versions.partition_point(|version| version.since <= revision);
+        versions[..count].last()?.deadline_us
+    }
+
+    /// Returns the log time of the entry that made a revision.
+    pub(in crate::simulation::observer) fn log_time_of(&self, revision: u64) -> u64 {
+        let made = self.after.partition_point(|after| after.revision < revision);
+        self.after
+            .get(made)
+            .map_or(self.log_time_us, |after| after.log_time_us)
+    }
+
+    /// Returns the index of the entry whose leases and sessions get this id.
+    pub(in crate::simulation::observer) fn index_of_name(&self, name: u64) -> u64 {
+        name.saturating_sub(self.names_from)
     }
 
     /// Returns whether every node must accept a watch of `span` from revision `from`, whatever it has trimmed.

@@ -7,7 +7,7 @@
 //! ```text
 //! txn.rs      transactions
 //! history.rs  compactions, and watches that must resume
-//! hold.rs     holds and their release
+//! hold.rs     holds, and the replay of another store
 //! tenure.rs   leases, sessions and idempotency keys
 //! users.rs    users, roles, tokens and guards
 //! ```
@@ -133,7 +133,8 @@ pub(super) struct Model {
     /// Idempotency keys, by the index of the executed entry.
     names: Versions<u64, Named>,
     users: Versions<(), Users>,
-    hold: Versions<(), ()>,
+    hold: Versions<(), raftkv_protocol::Hold>,
+    replayed: hold::Replayed,
     done: HashMap<ProposalId, Vec<Done>>,
     /// Moment of the entry that is being applied.
     moment: Moment,
@@ -157,6 +158,7 @@ impl Model {
             names: Versions::default(),
             users: Versions::default(),
             hold: Versions::default(),
+            replayed: hold::Replayed::default(),
             done: HashMap::new(),
             moment: Moment {
                 term: 0,

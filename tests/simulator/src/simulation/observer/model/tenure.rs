@@ -229,7 +229,7 @@ impl Model {
         Ok(Answer::LeasesRenewed(ids.iter().map(renew).collect()))
     }
 
-    fn let_lease_live(&mut self, id: LeaseId, ttl_ms: u64, granted_in: u64) {
+    pub(super) fn let_lease_live(&mut self, id: LeaseId, ttl_ms: u64, granted_in: u64) {
         let lives_ms = if self.is_held() { MAX_TTL_MS } else { ttl_ms };
         let lease = Lease {
             ttl_ms,

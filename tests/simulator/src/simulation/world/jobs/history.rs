@@ -1,0 +1,90 @@
+//! A client that reads the history of keys and ranges, and diffs, page by page.
+
+use fastrand::Rng;
+use raftkv_protocol::{
+    At, Consistency, HistoryRequest, HistorySubject, KeySpan, Request, Response, Revision,
+};
+
+use super::{Micros, Task};
+use crate::simulation::observer::{HistoryListing, Observer};
+use crate::simulation::plan::Plan;
+use crate::simulation::random::log_uniform;
+
+/// Beginnings of the keys that clients, tenants and replays write.
+const PREFIXES: [&str; 4] = ["key", "ttl", "text", "number"];
+
+pub(super) struct HistoryReader {
+    keys: u8,
+    listing: Option<HistoryListing>,
+}
+
+impl HistoryReader {
+    pub(super) fn new(plan: &Plan) -> HistoryReader {
+        HistoryReader {
+            keys: plan.workload.keys.min(4),
+            listing: None,
+        }
+    }
+
+    fn draw(&self, observer: &Observer, rng: &mut Rng) -> HistoryRequest {
+        let prefix = PREFIXES[rng.usize(..PREFIXES.len())];
+        let key = format!("{prefix}{}", rng.u8(..self.keys));
+        let span = match rng.u32(..6) {
+            0 => KeySpan::one(key.as_bytes()),
+            1 | 2 => KeySpan::prefix(prefix.as_bytes()),
+            _ => KeySpan::all(),
+        };
+        // Most revisions are recent enough to be kept. A few do not exist yet.
+        let near =
+            |rng: &mut Rng, revision: u64| (revision + 3).saturating_sub(log_uniform(rng, 1, 300)).max(1);
+        let shown = observer.shown_revision();
+        let to = (rng.u32(..3) == 0).then(|| near(rng, shown));
+        let from = match rng.u32(..8) {
+            0 => At::Latest,
+            1 | 2 => At::Ago {
+                ago_ms: log_uniform(rng, 1, 20_000) - 1,
+            },
+            _ => At::Revision(Revision(
+                near(rng, to.unwrap_or(shown)).min(to.unwrap_or(u64::MAX)),
+            )),
+        };
+        let subject = match rng.u32(..3) {
+            0 => HistorySubject::Key(key.into()),
+            1 => HistorySubject::Changes(span),
+            _ => HistorySubject::Diff { span, from },
+        };
+        let consistencies = [
+            Consistency::Linearizable,
+            Consistency::Linearizable,
+            Consistency::LeaderLease,
+            Consistency::Stale,
+        ];
+        HistoryRequest {
+            to: to.map(Revision),
+            limit: log_uniform(rng, 1, 100) as u32,
+            consistency: consistencies[rng.usize(..consistencies.len())],
+            ..HistoryRequest::new(subject)
+        }
+    }
+}
+
+impl Task for HistoryReader {
+    fn request(&mut self, _: Micros, observer: &mut Observer, rng: &mut Rng) -> Option<Request> {
+        // A long listing with small pages would fill the whole run.
+        if self.listing.is_none() || rng.u32(..16) == 0 {
+            self.listing = Some(HistoryListing::new(self.draw(observer, rng), observer.floor()));
+        }
+        Some(Request::History(self.listing.as_ref()?.request.clone().into()))
+    }
+
+    fn hears(&mut self, by: usize, response: &Response, observer: &mut Observer) {
+        self.listing = self
+            .listing
+            .take()
+            .and_then(|listing| observer.history_answered(by, listing, response));
+    }
+
+    fn begin_anew(&mut self) {
+        self.listing = None;
+    }
+}

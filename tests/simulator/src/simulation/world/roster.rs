@@ -1,0 +1,148 @@
+//! Operators who refer to members by their public ids, as the member calls of etcd do.
+//!
+//! They reserve the place of a machine, which then joins by itself, and promote and remove it with the same care
+//! as in `operators.rs`. Their other requests concern URLs and reservations at which no machine runs. These are
+//! drawn among so few ids and addresses that many must be refused.
+
+use fastrand::Rng;
+use raftkv_protocol::{
+    Address, Force, MemberId, Promotion, Request, Reservation, RosterChange, RosterRequest, Urls,
+};
+use raftkv_raft::NodeId;
+
+use super::machine::{self, Waiting};
+use super::operators::REFIT_US;
+use super::{Micros, World};
+use crate::simulation::operators::RosterCall;
+use crate::simulation::schedule::Remains;
+
+/// First id of the reservations for machines. Lower ones belong to no machine.
+const FIRST_MACHINE_ID: u64 = 1000;
+
+fn url(address: &Address) -> String {
+    format!("http://{address}")
+}
+
+impl World {
+    /// Sends a request by public id, if there is one to make.
+    pub(super) fn call_roster(&mut self, call: RosterCall, via: usize, patience_us: Micros) {
+        let mut leaves = None;
+        let request = match call {
+            RosterCall::List => Some(RosterRequest::List),
+            RosterCall::Join { node, at, promotion } => self
+                .change_to_join(node, at, promotion)
+                .map(RosterRequest::Change),
+            RosterCall::Leave { node } => {
+                leaves = self.command_to_leave(node, Force::No).and(self.member_in(node));
+                let id = leaves.and_then(|identity| self.public_id(identity));
+                id.map(|id| RosterRequest::Change(RosterChange::Remove(id)))
+            }
+            RosterCall::Edit { draw } => {
+                let change = self.draw_edit(&mut Rng::with_seed(draw.into()));
+                change.map(RosterRequest::Change)
+            }
+        };
+        let Some(request) = request.filter(|_| self.is_reachable(via)) else {
+            return;
+        };
+        let operation = self.next_operation_id();
+        if matches!(call, RosterCall::Join { .. } | RosterCall::Leave { .. }) {
+            self.expect_change(operation, (leaves, None), patience_us);
+        }
+        let sent = self.observer.roster_request_sent(&request);
+        self.operators.roster_calls.insert(operation, sent);
+        self.trace_operation(via, operation, &request);
+        let request = Request::Roster(request.into());
+        self.hand(via, Waiting::Operator(operation), request, patience_us);
+    }
+
+    fn public_id(&self, identity: NodeId) -> Option<MemberId> {
+        let mut members = self.observer.member_list()?.members.iter();
+        Some(members.find(|listed| listed.member.identity.0 == identity.0)?.id)
+    }
+
+    /// Returns the next change that makes a machine a voter. One that has lost its disk must be removed first.
+    fn change_to_join(&mut self, node: usize, at: usize, promotion: Promotion) -> Option<RosterChange> {
+        let machine = self.machines.get(node).filter(|machine| !machine.is_left_out)?;
+        let (identity, joins) = (NodeId(machine.identity.0), machine.joins);
+        self.machines.get(at)?;
+        if let Some(id) = self.public_id(identity) {
+            return Some(RosterChange::Promote(id));
+        }
+        if self.observer.was_removed(identity) {
+            self.start_anew(node, at);
+        } else if joins.is_some() {
+            self.join_request_elsewhere(node, at);
+        } else if node != at && self.observer.is_formed(at) && !self.observer.is_formed(node) {
+            // Only a node with `--join` uses a reservation.
+            self.kill(node, Remains::PageCache, REFIT_US);
+            self.machines[node].joins = Some(at);
+        }
+        let id = MemberId(FIRST_MACHINE_ID + self.operators.operations);
+        let urls = vec![url(&self.machines[node].address)];
+        Some(RosterChange::Reserve(Reservation::new(id, urls, promotion)))
+    }
+
+    /// Draws a change that removes no member, and promotes none.
+    fn draw_edit(&self, rng: &mut Rng) -> Option<RosterChange> {
+        let list = self.observer.member_list()?;
+        let stray = MemberId(rng.u64(..4));
+        let reserved = rng.choice(&list.reservations).map_or(stray, |one| one.id);
+        let listed = rng.choice(&list.members)?;
+        let any = [stray, reserved, listed.id][rng.usize(..3)];
+        let machine = rng.choice(&self.machines)?;
+        let draw_url = |rng: &mut Rng| match rng.u32(..10) {
+            0 => "unix://socket:1".to_owned(),
+            1 => format!("https://{}", listed.member.address),
+            // The address that the machine has after its next move.
+            2 if any == listed.id => url(&machine::address(machine.slot, machine.moves + 1)),
+            3 => format!("https://STRAY{}:1", rng.u8(..6)),
+            _ => format!("http://stray{}:1", rng.u8(..6)),
+        };
+        let count = [0, 1, 1, 1, 1, 2, 2, 3][rng.usize(..8)];
+        let peer_urls: Vec<String> = (0..count).map(|_| draw_url(rng)).collect();
+        let promotion = [Promotion::Asked, Promotion::CaughtUp][rng.usize(..2)];
+        // A reservation for a machine may be that of a member when the request arrives.
+        let unused = if reserved.0 < FIRST_MACHINE_ID {
+            reserved
+        } else {
+            stray
+        };
+        Some(match rng.u32(..8) {
+            0 | 1 => RosterChange::Reserve(Reservation::new(stray, peer_urls, promotion)),
+            2 => RosterChange::Reserve(Reservation::new(listed.id, peer_urls, promotion)),
+            3 => RosterChange::Promote(unused),
+            4 => RosterChange::Remove(unused),
+            _ => RosterChange::Update { id: any, peer_urls },
+        })
+    }
+
+    /// Gives a starting node its URLs, in runs with requests by public id.
+    pub(super) fn advertise(&mut self, slot: usize) {
+        let machine = &mut self.machines[slot];
+        let Some(process) = machine.process.as_mut() else {
+            return;
+        };
+        if self.scenario.plan.operators.roster_calls_per_minute > 0 {
+            let client = format!("http://{}:{}", machine.name, 2379 + machine.life / 2);
+            let urls = Urls::new(vec![url(&machine.address)], vec![client]);
+            self.observer.advertises(&machine.name, &urls);
+            process.node.advertise(urls);
+        }
+    }
+
+    /// Returns whether a machine can become a member without a further request.
+    pub(super) fn is_machine_expected(&self) -> bool {
+        let reservations = self
+            .observer
+            .member_list()
+            .into_iter()
+            .flat_map(|list| &list.reservations);
+        let mut urls = reservations.flat_map(|reservation| &reservation.peer_urls);
+        urls.any(|one| {
+            self.machines
+                .iter()
+                .any(|machine| one.ends_with(&*machine.address.0))
+        })
+    }
+}
