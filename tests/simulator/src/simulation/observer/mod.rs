@@ -20,6 +20,7 @@
 //! pages.rs      pages of listings
 //! history.rs    pages of history, and diffs
 //! archive.rs    pages of an archive
+//! replay.rs     replay of another store
 //! tenure.rs     transactions, leases, sessions
 //! watches.rs    watch events
 //! states.rs     state in memory and on disk
@@ -37,6 +38,7 @@ mod messages;
 mod model;
 mod pages;
 mod recovered;
+mod replay;
 mod roster;
 mod states;
 mod tenure;

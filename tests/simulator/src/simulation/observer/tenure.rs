@@ -150,11 +150,6 @@ impl Observer {
         }
     }
 
-    /// Returns whether the cluster is on hold for a replay.
-    pub(crate) fn is_replaying(&self) -> bool {
-        self.model.is_replaying()
-    }
-
     /// Returns whether anything will expire without a request.
     pub(crate) fn awaits_an_end(&self) -> bool {
         self.model.awaits_an_end()

@@ -1,4 +1,4 @@
-//! Holds, during which clients cannot write and no lease expires, and the replay of another store (I34).
+//! Holds, during which clients cannot write and no lease expires, and the replay of another store.
 
 use bytes::Bytes;
 use raftkv_protocol::{
@@ -22,7 +22,7 @@ pub(super) struct Replayed {
     parts_term: u64,
 }
 
-fn owned(changes: &[ReplayedChange<'_>]) -> Vec<Change> {
+pub(in super::super) fn replayed_changes(changes: &[ReplayedChange<'_>]) -> Vec<Change> {
     let change = |change: &ReplayedChange<'_>| {
         let record = change.record.map(|record| Record {
             value: Bytes::copy_from_slice(record.value),
@@ -134,7 +134,7 @@ impl Model {
         match step {
             Replay::Changes { through, changes, .. } => {
                 replayed.parts.clear();
-                owned(changes)
+                replayed_changes(changes)
                     .into_iter()
                     .for_each(|change| self.replay_change(change));
                 if through.0 > self.revision {
@@ -149,7 +149,7 @@ impl Model {
                     replayed.parts.push(Vec::new());
                 }
                 let part = replayed.parts.get_mut(*number as usize);
-                *part.ok_or(ErrorCode::BadRequest)? = owned(changes);
+                *part.ok_or(ErrorCode::BadRequest)? = replayed_changes(changes);
             }
             Replay::Parts { count, .. } => {
                 let parts = replayed.parts.get(..*count as usize);

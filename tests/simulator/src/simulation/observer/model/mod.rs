@@ -28,6 +28,7 @@ use raftkv_protocol::{
 use raftkv_raft::{Entry, EntryKind, Stamp};
 
 use self::history::Trims;
+pub(super) use self::hold::replayed_changes;
 use self::tenure::Versions;
 pub(super) use self::tenure::{Lease, Named, Session};
 pub(super) use self::users::Listed;

@@ -127,16 +127,21 @@ impl Replayer {
         }
     }
 
+    /// Returns the changes of the other store after one revision, up to another.
+    fn changes(&self, after: Revision, through: Revision) -> Vec<ReplayedChange<'_>> {
+        let rest = &self.history[self.history.partition_point(|change| change.revision <= after)..];
+        let changes = rest.iter().take_while(|change| change.revision <= through);
+        changes.map(Change::replayed).collect()
+    }
+
     /// Returns the steps for the next revisions of the other store.
     fn next_steps(&self, at: Revision, rng: &mut Rng) -> Vec<CheckedCommand> {
-        let rest = &self.history[self.history.partition_point(|change| change.revision <= at)..];
-        let Some(next) = rest.first() else {
+        let Some(next) = self.history.iter().find(|change| change.revision > at) else {
             return Vec::new();
         };
         let last = self.history.last().map_or(at, |change| change.revision);
         let through = Revision(next.revision.0 + rng.u64(..4)).min(last);
-        let changes = rest.iter().take_while(|change| change.revision <= through);
-        let changes = Vec::from_iter(changes.map(Change::replayed));
+        let changes = self.changes(at, through);
         let note = through.to_string();
         let mut steps = Replay::steps((at, through), &changes, self.step_bytes);
         match rng.u32(..8) {
@@ -196,16 +201,21 @@ impl Task for Replayer {
             return;
         }
         self.done.extend(self.steps.pop_front());
-        match &response.outcome {
-            Ok(Answer::Txn(result)) => self.at = Some(result.revision),
-            Ok(Answer::ConditionFailed { current }) => {
-                self.at = *current;
-                self.steps.clear();
+        let reached = match &response.outcome {
+            Ok(Answer::Txn(result)) => Some(result.revision),
+            Ok(Answer::ConditionFailed { current }) => *current,
+            Ok(_) | Err(_) => None,
+        };
+        if !matches!(response.outcome, Ok(Answer::Txn(_))) {
+            self.steps.clear();
+        }
+        match (std::mem::replace(&mut self.at, reached), reached) {
+            (None, None) => self.is_refused = true,
+            // After the hold, clients make revisions too.
+            (Some(after), Some(through)) if observer.is_replaying() => {
+                observer.replay_advanced(by, (after, through), &self.changes(after, through));
             }
-            Ok(_) | Err(_) => {
-                self.is_refused = self.at.take().is_none();
-                self.steps.clear();
-            }
+            _ => {}
         }
     }
 
