@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use raftkv_protocol::{NodeId, Revision};
+use raftkv_protocol::NodeId;
 use raftkv_raft::Index;
 
 use super::{etcd_data, recovery_mark};
@@ -184,12 +184,13 @@ fn with_history(
     state: Option<&RestoredState>,
 ) -> Result<StoreFiles, ServerError> {
     let flush_metadata = state.map(|state| &state.flush_metadata);
-    let history = History::open(
-        place.disk.clone(),
-        number,
-        flush_metadata.map(|flush_metadata| flush_metadata.memtable),
-        flush_metadata.map_or(Revision(1), |flush_metadata| flush_metadata.oldest_kept),
-    )?;
+    let (history, lost_before) = History::open_or_repair(place.disk.clone(), number, flush_metadata)?;
+    if let Some(oldest_kept) = lost_before {
+        tracing::warn!(
+            oldest_kept = oldest_kept.0,
+            "the history files are missing: all keys are intact, but this node cannot read older revisions"
+        );
+    }
     Ok(StoreFiles {
         number,
         base,

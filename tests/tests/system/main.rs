@@ -11,6 +11,7 @@ mod documents;
 mod every_interface;
 mod faults;
 mod identity;
+mod interrupted_flush;
 mod kill9;
 mod kvbench;
 mod kvctl;

@@ -3,7 +3,7 @@
 //! The flush looks up the old record of each key. This record provides the creation revision and version for
 //! blind puts, it becomes the before-image in history, and its deadline row is deleted. Before-images are
 //! durable before the ingest commits, and events were durable before the flush began. History can therefore
-//! explain everything in the LSM store.
+//! explain everything in the LSM store. Until the commit, trims keep the history of the previous memtable.
 //!
 //! From cluster version 2 on, large values are the last rows of the ingest (`values/`).
 //!
@@ -69,6 +69,7 @@ pub fn flush_memtable<B: Base, D: Disk>(
         key: Bytes::from_static(flush_metadata::ROW_KEY),
         value: Some(immutable.flush_metadata().encode()),
     };
+    let history = images.history();
     let _alone = base.lock_for_update();
     let view = base.view()?;
     let summary = summary_row(immutable, &view)?;
@@ -91,9 +92,11 @@ pub fn flush_memtable<B: Base, D: Disk>(
         rest,
     };
     if mutant("flush_split_in_two") {
-        return split_in_two(base, flushed);
+        split_in_two(base, &mut flushed)?;
+    } else {
+        base.ingest(&mut flushed)?;
     }
-    base.ingest(&mut flushed)?;
+    history.note_ingested(immutable.number());
     Ok(flushed.report)
 }
 
@@ -125,14 +128,13 @@ pub fn rewrite_flush_metadata<B: Base>(
 /// Planted bug: writes the records and the flush metadata in two ingests.
 fn split_in_two<B: Base, V: BaseView, D: Disk>(
     base: &B,
-    mut flushed: FlushRows<'_, V, D>,
-) -> Result<FlushReport, StoreError> {
-    let rows: Vec<_> = flushed.by_ref().collect::<Result<_, _>>()?;
+    flushed: &mut FlushRows<'_, V, D>,
+) -> Result<(), StoreError> {
+    let rows: Vec<_> = flushed.collect::<Result<_, _>>()?;
     let is_proof = |row: &&Row| row.key == flush_metadata::ROW_KEY;
     // The metadata comes first, as an engine that writes in batches might do.
     base.ingest(&mut rows.iter().filter(is_proof).cloned().map(Ok))?;
-    base.ingest(&mut rows.iter().filter(|row| !is_proof(row)).cloned().map(Ok))?;
-    Ok(flushed.report)
+    base.ingest(&mut rows.iter().filter(|row| !is_proof(row)).cloned().map(Ok))
 }
 
 /// Iterator over the rows of a flush. Looks up old records and builds rows on demand.

@@ -4,6 +4,8 @@ mod flipped_bits;
 
 use std::path::Path;
 
+use raftkv_protocol::Revision;
+
 use super::*;
 use crate::commands::recover::tests::{flushed, open};
 use crate::store::make_current;

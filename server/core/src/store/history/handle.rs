@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 use raftkv_protocol::Revision;
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant};
 
 use super::buffer::EventBlock;
 use super::format::Span;
@@ -158,6 +158,12 @@ impl<D: Disk> History<D> {
         self.shared.stop_on_error(begun)
     }
 
+    /// Records that the ingest of memtable `number` has committed. Only then can a trim drop earlier ones.
+    /// [`flush_memtable`](crate::store::flush_memtable) calls it.
+    pub fn note_ingested(&self, number: MemtableNumber) {
+        self.shared.change(|kept| kept.ingested = Some(number));
+    }
+
     /// Free space on the disk of the history, in bytes.
     ///
     /// # Errors
@@ -166,8 +172,8 @@ impl<D: Disk> History<D> {
         self.shared.disk.free_bytes()
     }
 
-    /// Trims history before revision `oldest_kept`: drops flushed memtables that end before it, except the
-    /// newest flushed one. Later calls drop memtables that are not flushed yet. Existing readers are not
+    /// Trims history before revision `oldest_kept`: drops the memtables that end before it, except the last
+    /// one that the LSM store holds and later ones; later calls drop those. Existing readers are not
     /// affected. `oldest_kept` never decreases.
     ///
     /// # Errors
@@ -216,6 +222,15 @@ impl<D: Disk> History<D> {
     }
 }
 
+impl<D: Disk> ImageWriter<D> {
+    /// The history that receives the before-images.
+    pub(in crate::store) fn history(&self) -> History<D> {
+        History {
+            shared: Arc::clone(&self.shared),
+        }
+    }
+}
+
 /// Adds memtables up to `number`; the ones in between have no events.
 fn begin_through<F: crate::disk::DiskFile>(
     kept: &mut Kept<F>,
@@ -252,13 +267,22 @@ fn forget<F: crate::disk::DiskFile>(
     oldest_kept: Revision,
 ) -> Vec<Arc<MemtableHistory<F>>> {
     kept.oldest_kept = kept.oldest_kept.max(oldest_kept);
-    let flushed = kept
+    let mut with_images = kept
         .memtables
         .iter()
         .filter(|memtable| memtable.images().is_some());
-    let may_go = flushed.count().saturating_sub(1);
-    let ends_before = |memtable: &&Arc<MemtableHistory<F>>| memtable.span().last < kept.oldest_kept;
-    let count = kept.memtables.iter().take(may_go).take_while(ends_before).count();
+    let needed_from = match mutant("history_trimmed_before_the_ingest") {
+        true => with_images.next_back().map(|memtable| memtable.number),
+        false => kept.ingested,
+    };
+    let may_go = |memtable: &&Arc<MemtableHistory<F>>| {
+        Some(memtable.number) < needed_from && memtable.span().last < kept.oldest_kept
+    };
+    let count = kept.memtables.iter().take_while(may_go).count();
+    let next = kept.memtables.get(count..count + 2);
+    if next.is_some_and(|next| next[0].span().last < kept.oldest_kept && next[1].images().is_some()) {
+        mark("history: trim between the before-images and the ingest of a flush");
+    }
     let dropped = kept.memtables[..count].to_vec();
     if count > 0 {
         kept.memtables = Arc::new(kept.memtables[count..].to_vec());

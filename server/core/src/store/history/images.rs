@@ -36,7 +36,7 @@ const WRITE_BYTES: usize = 512 << 10;
 ///
 /// Memory use: the data that waits to be written, and 8 bytes for each key.
 pub struct ImageWriter<D: Disk> {
-    shared: Arc<Shared<D>>,
+    pub(super) shared: Arc<Shared<D>>,
     memtable: Arc<MemtableHistory<D::File>>,
     /// Revisions and log times of the memtable, which is sealed.
     span: Span,

@@ -48,7 +48,7 @@ pub struct MemtableHistoryStatistics {
     pub event_bytes: u64,
     /// Size of its before-images, in bytes; 0 until they are finished.
     pub image_bytes: u64,
-    /// True if its before-images are finished. Only then can it be trimmed.
+    /// True if its before-images are finished.
     pub is_flushed: bool,
 }
 

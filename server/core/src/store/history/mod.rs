@@ -17,6 +17,7 @@
 //! History::write_pending                          history thread: writes all pending events at once
 //! History::seal                                   frozen: remaining events, index and footer, synced
 //! History::image_writer .. push .. finish         flush: synced before the ingest; dropped if too large
+//! History::note_ingested                          flush: the ingest has committed
 //! History::trim                                   deletes the files of the oldest memtables
 //! ```
 //! # Invariants
@@ -25,8 +26,8 @@
 //!   as damage.
 //! - The retained memtables and their revisions have no gaps. Revisions that an import skips belong to the
 //!   block of its first event.
-//! - The newest flushed memtable is never trimmed: its two files prove at the next start that history is
-//!   complete.
+//! - The last memtable in the LSM store is not trimmed before the ingest of the next one has committed: its
+//!   two files prove at a start that history is complete.
 //! - A reader keeps the files that existed when it began; a trim removes only their names.
 //! - After a failed write nothing more is written (R37).
 //!
@@ -46,6 +47,7 @@
 //! ```text
 //! handle.rs      History: the handle shared by all threads
 //! open.rs        checks and cleanup at startup
+//! repair.rs      replacement of a history that is missing at startup
 //! buffer.rs      EventBuffer: events of the batch that is being applied
 //! memtable.rs    history of one memtable
 //! compressing.rs compression of large values in events
@@ -83,6 +85,7 @@ mod names;
 mod open;
 mod past;
 mod range;
+mod repair;
 mod shared;
 #[cfg(feature = "simulation")]
 pub mod simulation;

@@ -66,6 +66,7 @@ impl<D: Disk> History<D> {
             oldest_kept: begins.map_or(oldest_kept, |begins| begins.max(oldest_kept)),
             memtables: Arc::new(memtables),
             readable_from: MemtableNumber(0),
+            ingested: through,
             begin: Span {
                 before: oldest_kept,
                 last: oldest_kept,

@@ -19,6 +19,8 @@ pub(super) struct Kept<F> {
     /// The first memtable whose history is readable. Older ones are not, because a flush dropped
     /// before-images.
     pub(super) readable_from: MemtableNumber,
+    /// The last memtable that the LSM store holds durably. A start needs its files, so no trim deletes them.
+    pub(super) ingested: Option<MemtableNumber>,
     /// Revisions and log times at which the first memtable begins.
     pub(super) begin: Span,
     /// The memtable after the last one in `memtables`.

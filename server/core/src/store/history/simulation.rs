@@ -11,6 +11,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "events and before-images are not synced when the ingest commits (R36)",
     ),
     (
+        "history_trimmed_before_the_ingest",
+        "a trim deletes the files that the LSM store names once the next before-images exist (R45)",
+    ),
+    (
         "images_given_up_without_a_word",
         "after a restart, dropped before-images are not recognised as missing",
     ),

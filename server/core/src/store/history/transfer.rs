@@ -5,8 +5,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::file::Sealed;
-use super::format::{Bad, FOOTER_BYTES, Footer, HEADER_BYTES, Span, check_header, put_header};
+use super::format::{Bad, FOOTER_BYTES, Footer, HEADER_BYTES, check_header, put_header};
 use super::names::FileId;
+use super::repair::empty_file;
 use crate::disk::{Disk, DiskFile};
 use crate::store::error::io_error;
 use crate::store::{StoreError, StoreNumber};
@@ -55,24 +56,8 @@ impl<F: DiskFile> HistoryFile<F> {
     /// damaged file in a snapshot.
     #[must_use]
     pub fn emptied(&self) -> Vec<u8> {
-        let id = self.sealed.blocks.id;
         let span = self.sealed.footer.span;
-        let footer = Footer {
-            entries: 0,
-            span: Span {
-                before: span.last,
-                first_log_time_us: span.last_log_time_us,
-                ..span
-            },
-            blocks_end: HEADER_BYTES as u64,
-            strides: 0,
-            tail_checksum: crc32c::crc32c(&[]),
-            apart_bytes: 0,
-        };
-        let mut bytes = Vec::new();
-        put_header(&mut bytes, id);
-        footer.encode(&mut bytes, id);
-        bytes
+        empty_file(self.sealed.blocks.id, span.last, span.last_log_time_us)
     }
 
     /// Reads a chunk of the file.

@@ -48,6 +48,10 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
         };
         // Taken after the view of the LSM store, so that the matching history files exist.
         let mut files = history.view().files(flush_metadata.memtable);
+        // A flush and a trim between the two views have deleted the files of this version.
+        if files.is_empty() && flush_metadata_in(&base.view()?)?.as_ref() != Some(&flush_metadata) {
+            return Source::open(base, history);
+        }
         files.reverse();
         Ok(Some(Source {
             view,

@@ -5,6 +5,7 @@ mod commands;
 mod empty;
 mod given_up;
 mod history_pages;
+mod interrupted;
 mod leases;
 mod memory;
 mod model;

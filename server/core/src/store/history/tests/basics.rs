@@ -57,6 +57,7 @@ pub(super) fn flush_memtable<D: Disk>(history: &History<D>, memtable: u64, chang
         writer.push(key, Revision(*first), None).unwrap();
     }
     writer.finish().unwrap();
+    history.note_ingested(memtable);
 }
 
 fn value_at<D: Disk>(history: &History<D>, key: &[u8], at: u64) -> Option<Bytes> {

@@ -283,9 +283,6 @@ impl World {
             return Ok(());
         }
         writer.finish()?;
-        self.layers.base.clone_from(&rows);
-        self.layers.memtables.remove(0);
-        self.sealed -= 1;
         // If before-images were dropped, the node retains less than agreed.
         let oldest_kept = self.history().oldest_kept();
         if most_bytes.is_some() && !memtable.changed.is_empty() {
@@ -294,6 +291,16 @@ impl World {
         } else {
             assert_eq!(oldest_kept, kept_before);
         }
+        // The history thread runs while the ingest writes its rows, and a crash can follow.
+        if self.rng.u8(..3) == 0 {
+            self.trim()?;
+            let crashed = SimulatedDisk::with_image(0, self.disk.durable_image());
+            History::open(crashed, STORE, self.base.through, self.base.oldest_kept).unwrap();
+        }
+        self.history().note_ingested(memtable.number);
+        self.layers.base.clone_from(&rows);
+        self.layers.memtables.remove(0);
+        self.sealed -= 1;
         self.base = Base {
             through: Some(memtable.number),
             revision,
