@@ -33,6 +33,7 @@
 mod directory;
 mod inode;
 mod state;
+pub mod steps;
 #[cfg(test)]
 mod tests;
 
@@ -45,6 +46,7 @@ use thiserror::Error;
 
 use self::directory::InodeId;
 use self::state::{Countdown, Faults, State};
+use self::steps::{Step, pause};
 use super::{Disk, DiskFile};
 
 /// Error of operations at and after the simulated crash.
@@ -294,6 +296,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<SimulatedFile> {
+        pause(Step::Name);
         let mut state = self.state();
         let inode = state.change_directory(|state| {
             let inode = state.add_inode();
@@ -303,15 +306,18 @@ impl Disk for SimulatedDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        pause(Step::Name);
         self.state()
             .change_directory(|state| state.directory.rename(from, to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
+        pause(Step::Name);
         self.state().change_directory(|state| state.remove(name))
     }
 
     fn sync_directory(&self) -> io::Result<()> {
+        pause(Step::Sync);
         self.state().sync_directory()
     }
 
@@ -343,15 +349,18 @@ impl DiskFile for SimulatedFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        pause(Step::Write);
         self.state()?.write(self.inode, bytes, offset)
     }
 
     fn shrink(&self, length: u64) -> io::Result<()> {
+        pause(Step::Write);
         let mut state = self.state()?;
         state.change_directory(|state| state.shrink(self.inode, length))
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        pause(Step::Sync);
         self.state()?.sync(self.inode)
     }
 }

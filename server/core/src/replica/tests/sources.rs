@@ -89,6 +89,7 @@ fn planted_bugs_are_listed_and_the_lists_are_true() {
         crate::replica::MUTANTS,
         crate::watch::MUTANTS,
         crate::log::simulation::MUTANTS,
+        crate::store::base::MUTANTS,
         crate::store::history::simulation::MUTANTS,
         crate::recovery::MUTANTS,
     ];

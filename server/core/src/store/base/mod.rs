@@ -30,7 +30,7 @@
 //! ```text
 //! mod.rs     the interface between store and engine
 //! lsm/       the real LSM store
-//! twin.rs    an in-memory replacement for the simulator and tests
+//! twin.rs    a replacement with the tree in memory, for the simulator and tests
 //! ```
 
 mod lsm;
@@ -46,7 +46,7 @@ use bytes::Bytes;
 
 pub use lsm::{BaseConfig, Collection, CompactionStep, LsmBase, LsmView, Pace, TombstoneCompaction};
 #[cfg(any(test, feature = "simulation"))]
-pub use twin::{TwinBase, TwinView};
+pub use twin::{MUTANTS, TwinBase, TwinView};
 
 use super::error::StoreError;
 

@@ -1,36 +1,149 @@
-//! In-memory LSM store for the simulator and for tests.
+//! LSM store for the simulator and for tests. Its tree is a map in memory. Its value files are on a simulated
+//! disk of their own, and the code of the real store writes, reads, collects and deletes them.
 //!
-//! Its state is that of the last completed ingest, and survives a crash of the simulated process. This is
-//! also the state of the real store after a crash, so crashes need no further simulation. Deterministic: it
-//! uses no threads, no random numbers, and no order except that of keys.
+//! The tree has the state of the last completed ingest, and survives a crash of the simulated process, as the real
+//! one does. Deterministic: it uses no threads, no random numbers, and no order except that of keys.
+
+mod folder;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::{Bound, ControlFlow};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::{Base, BaseView, Row, RowAndTombstoneIter};
+use super::lsm::collecting::{Copies, Space};
+use super::lsm::separating::Separated;
+use super::lsm::value_files::{FILE_STATES, ValueDirectory};
+use super::lsm::version::{ValueFiles, Version};
+use super::{Base, BaseView, Collection, Row, RowAndTombstoneIter};
+use crate::disk::SimulatedDisk;
+use crate::disk::simulated::steps::{self, Step};
 use crate::store::error::StoreError;
 
-type Rows = Arc<BTreeMap<Bytes, Bytes>>;
+/// Planted bugs of large values with their effects. See [`raftkv_raft::simulation`].
+pub const MUTANTS: &[(&str, &str)] = &[
+    (
+        "value_file_not_durable_before_the_ingest",
+        "the name of a value file is not synced when the ingest commits (R36)",
+    ),
+    (
+        "collection_ignores_a_later_flush",
+        "a collection of value files restores a value that a flush has deleted during the copy",
+    ),
+    (
+        "values_moved_beside_a_flush",
+        "a step of the migration of values does not exclude flushes",
+    ),
+];
+
+/// Size at which a value file is complete, in bytes. Small, so that few values cause a collection.
+const FILE_BYTES: u64 = 1024;
 
 /// An in-memory LSM store. All clones share the same data.
 #[derive(Clone, Debug, Default)]
 pub struct TwinBase {
     state: Arc<Mutex<State>>,
     updating: Arc<Mutex<()>>,
+    ingesting: Arc<Mutex<()>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    rows: Rows,
+    newest: Arc<Tree>,
+    files: Files,
     /// Number of rows that the next ingest accepts before it fails.
     fail_after: Option<u64>,
     /// Number of steps until the simulated process dies.
     crash_after: Option<u64>,
     has_crashed: bool,
     ingests: u64,
+}
+
+/// The value files of one process.
+struct Files {
+    disk: SimulatedDisk,
+    directory: Arc<ValueDirectory<SimulatedDisk>>,
+}
+
+impl Files {
+    fn on(disk: SimulatedDisk) -> Files {
+        let directory = ValueDirectory::open(disk.clone(), FILE_BYTES).expect("this disk has no faults");
+        Files {
+            disk,
+            directory: Arc::new(directory),
+        }
+    }
+}
+
+impl Default for Files {
+    fn default() -> Files {
+        Files::on(SimulatedDisk::new(0))
+    }
+}
+
+impl fmt::Debug for Files {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.disk.fmt(f)
+    }
+}
+
+/// One version of the tree.
+#[derive(Default)]
+struct Tree {
+    rows: BTreeMap<Bytes, Bytes>,
+    value_files: ValueFiles<SimulatedDisk>,
+}
+
+impl Tree {
+    fn new(
+        rows: BTreeMap<Bytes, Bytes>,
+        directory: &Arc<ValueDirectory<SimulatedDisk>>,
+        before: Option<&Tree>,
+    ) -> Arc<Tree> {
+        let mut tree = Tree {
+            rows,
+            value_files: BTreeMap::new(),
+        };
+        let listed = tree.list_value_files(directory, before);
+        tree.value_files = listed.expect("rows in memory are not damaged");
+        Arc::new(tree)
+    }
+}
+
+impl fmt::Debug for Tree {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.rows.fmt(f)
+    }
+}
+
+impl Version for Tree {
+    type Folder = SimulatedDisk;
+    type Walk = ();
+
+    fn value_files(&self) -> &ValueFiles<SimulatedDisk> {
+        &self.value_files
+    }
+
+    fn live_rows(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), StoreError>> {
+        let bounds = (
+            Bound::Included(from),
+            to.map_or(Bound::Unbounded, Bound::Excluded),
+        );
+        let rows = self.rows.range::<[u8], _>(bounds);
+        rows.map(|(key, value)| Ok((key.clone(), value.clone())))
+    }
+
+    fn walk(&self) {}
+
+    fn look_up(&self, (): &mut (), key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        Ok(self.rows.get(key).cloned())
+    }
 }
 
 impl TwinBase {
@@ -57,9 +170,69 @@ impl TwinBase {
         self.state().has_crashed
     }
 
-    /// Simulates the start of a new process, which finds the state of the last completed ingest.
+    /// Simulates the start of a new process, which finds the state of the last completed ingest, and only the
+    /// durable part of the value files.
+    ///
+    /// # Panics
+    /// Never: the disk of the value files has no faults.
     pub fn process_crashed(&self) {
-        self.state().has_crashed = false;
+        let mut state = self.state();
+        state.has_crashed = false;
+        // On a copy of the disk, so that views of the former process delete nothing.
+        state.files = Files::on(SimulatedDisk::with_image(0, state.files.disk.durable_image()));
+        state.newest = Tree::new(state.newest.rows.clone(), &state.files.directory, None);
+        let is_used = |number| state.newest.value_files.contains_key(&number);
+        let removed = state.files.directory.remove_unused(is_used);
+        removed.expect("this disk has no faults");
+    }
+
+    /// Like [`LsmBase::collect_values`](super::LsmBase::collect_values), with this much free space, of which `room_bytes`
+    /// are beyond the reserves.
+    ///
+    /// # Errors
+    /// If the process crashes, or a value is damaged.
+    pub fn collect_values(&self, free_bytes: u64, room_bytes: u64) -> Result<Collection, StoreError> {
+        let space = Space {
+            free: free_bytes,
+            room: room_bytes,
+        };
+        let (held, directory) = self.newest();
+        let copies = match Copies::write(&*held, &directory, space, &|_| ControlFlow::Continue(()))? {
+            ControlFlow::Continue(copies) => copies,
+            ControlFlow::Break(collection) => return Ok(collection),
+        };
+        drop(held);
+        let _one = steps::lock(&self.ingesting);
+        self.commit(copies.into_rows(self.newest().0)?)?;
+        Ok(Collection::Done)
+    }
+
+    fn newest(&self) -> (Arc<Tree>, Arc<ValueDirectory<SimulatedDisk>>) {
+        let state = self.state();
+        (Arc::clone(&state.newest), Arc::clone(&state.files.directory))
+    }
+
+    /// Makes rows durable and visible, as the tree stores them. The caller holds the lock `ingesting`.
+    fn commit(&self, changed: Vec<Row>) -> Result<(), StoreError> {
+        steps::pause(Step::Commit);
+        self.step()?;
+        let (before, directory) = self.newest();
+        let mut rows = before.rows.clone();
+        for Row { key, value } in changed {
+            match value {
+                Some(value) => rows.insert(key, value),
+                None => rows.remove(&key),
+            };
+        }
+        let newest = Tree::new(rows, &directory, Some(&before));
+        before.replaced_by(&newest);
+        {
+            let mut state = self.state();
+            state.newest = newest;
+            state.ingests += 1;
+        }
+        steps::pause(Step::Committed);
+        Ok(())
     }
 
     /// Removes a crash point that was not reached.
@@ -98,17 +271,19 @@ impl Base for TwinBase {
     type View = TwinView;
 
     fn view(&self) -> Result<TwinView, StoreError> {
-        Ok(TwinView {
-            rows: Arc::clone(&self.state().rows),
-        })
+        let tree = Arc::clone(&self.state().newest);
+        steps::pause(Step::Viewed);
+        Ok(TwinView { tree })
     }
 
     fn ingest(&self, rows: &mut dyn Iterator<Item = Result<Row, StoreError>>) -> Result<(), StoreError> {
+        let _one = steps::lock(&self.ingesting);
         let mut fail_after = self.state().fail_after.take();
-        // The lock is not held while rows are requested, because the iterator may read from a view of this
-        // store.
+        let (held, directory) = self.newest();
+        // The lock of the state is not held while rows are requested, because the iterator may read from a view of
+        // this store.
         let mut ingested: Vec<Row> = Vec::new();
-        for row in rows {
+        for row in Separated::new(rows, &directory, held) {
             fail_if_due(fail_after)?;
             self.step()?;
             fail_after = fail_after.map(|left| left - 1);
@@ -122,32 +297,24 @@ impl Base for TwinBase {
             ingested.push(row);
         }
         fail_if_due(fail_after.map(|_| 0))?;
-        self.step()?;
-        let mut state = self.state();
-        let new = Arc::make_mut(&mut state.rows);
-        for Row { key, value } in ingested {
-            match value {
-                Some(value) => new.insert(key, value),
-                None => new.remove(&key),
-            };
-        }
-        state.ingests += 1;
-        Ok(())
+        self.commit(ingested)
     }
 
     fn lock_for_update(&self) -> MutexGuard<'_, ()> {
-        self.updating.lock().unwrap_or_else(PoisonError::into_inner)
+        steps::lock(&self.updating)
     }
 
     fn size_bytes(&self) -> u64 {
-        let rows = Arc::clone(&self.state().rows);
-        rows.iter()
-            .map(|(key, value)| (key.len() + value.len()) as u64)
-            .sum()
+        let (tree, _) = self.newest();
+        let rows = tree
+            .rows
+            .iter()
+            .map(|(key, value)| (key.len() + value.len()) as u64);
+        rows.sum::<u64>() + tree.value_bytes()
     }
 
     fn check_files(&self, _: &mut dyn FnMut(u64) -> ControlFlow<()>) -> Result<(), StoreError> {
-        Ok(())
+        self.newest().0.check_value_files()
     }
 }
 
@@ -164,28 +331,21 @@ fn fail_if_due(fail_after: Option<u64>) -> Result<(), StoreError> {
 /// A fixed state of a [`TwinBase`].
 #[derive(Clone, Debug)]
 pub struct TwinView {
-    rows: Rows,
-}
-
-impl TwinView {
-    /// Rows between the bounds. Each step searches for the next key, so that the iterator can own the view.
-    fn between(&self, from: &[u8], to: Option<&[u8]>) -> Between {
-        Between {
-            rows: Arc::clone(&self.rows),
-            from: Bound::Included(Bytes::copy_from_slice(from)),
-            to: to.map_or(Bound::Unbounded, |to| Bound::Excluded(Bytes::copy_from_slice(to))),
-        }
-    }
+    tree: Arc<Tree>,
 }
 
 impl BaseView for TwinView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.rows.get(key).cloned())
+        self.tree.value_of(key, self.tree.rows.get(key).cloned())
     }
 
     fn range_with_tombstones(&self, from: &[u8], to: Option<&[u8]>) -> RowAndTombstoneIter {
-        let rows = self.between(from, to);
-        Box::new(rows.map(|row| row.map(|(key, value)| (key, Some(value)))))
+        let end: &[u8] = &[FILE_STATES];
+        Box::new(Between {
+            tree: Arc::clone(&self.tree),
+            from: Bound::Included(Bytes::copy_from_slice(from)),
+            to: Bytes::copy_from_slice(to.map_or(end, |to| to.min(end))),
+        })
     }
 
     fn get_ascending(
@@ -194,52 +354,51 @@ impl BaseView for TwinView {
         found: &mut dyn FnMut(Bytes, Option<Bytes>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         for key in keys {
-            let value = self.rows.get(&key).cloned();
+            let value = self.get(&key)?;
             found(key, value)?;
         }
         Ok(())
     }
 }
 
+/// Rows between two bounds. Each step searches for the next key, so that the iterator can own the view.
 struct Between {
-    rows: Rows,
+    tree: Arc<Tree>,
     from: Bound<Bytes>,
-    to: Bound<Bytes>,
+    /// Exclusive.
+    to: Bytes,
 }
 
 impl Between {
-    fn is_empty(&self) -> bool {
-        match (&self.from, &self.to) {
-            // The map would panic for such bounds.
-            (Bound::Included(from), Bound::Excluded(to)) | (Bound::Excluded(from), Bound::Excluded(to)) => {
-                from >= to
-            }
-            (Bound::Excluded(_) | Bound::Included(_) | Bound::Unbounded, _) => false,
+    fn left(&self) -> Option<impl DoubleEndedIterator<Item = (&Bytes, &Bytes)>> {
+        // The map would panic for such bounds.
+        if matches!(&self.from, Bound::Included(from) | Bound::Excluded(from) if *from >= self.to) {
+            return None;
         }
+        let bounds = (self.from.as_ref(), Bound::Excluded(&self.to));
+        Some(self.tree.rows.range::<Bytes, _>(bounds))
+    }
+
+    fn row(&self, (key, stored): (&Bytes, &Bytes)) -> (Bytes, <Between as Iterator>::Item) {
+        let value = self.tree.value_of(key, Some(stored.clone()));
+        (key.clone(), value.map(|value| (key.clone(), value)))
     }
 }
 
 impl Iterator for Between {
-    type Item = Result<(Bytes, Bytes), StoreError>;
+    type Item = Result<(Bytes, Option<Bytes>), StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.is_empty() {
-            return None;
-        }
-        let (key, value) = self.rows.range((self.from.clone(), self.to.clone())).next()?;
-        self.from = Bound::Excluded(key.clone());
-        Some(Ok((key.clone(), value.clone())))
+        let (key, row) = self.row(self.left()?.next()?);
+        self.from = Bound::Excluded(key);
+        Some(row)
     }
 }
 
 impl DoubleEndedIterator for Between {
     fn next_back(&mut self) -> Option<Self::Item> {
-        if self.is_empty() {
-            return None;
-        }
-        let bounds = (self.from.clone(), self.to.clone());
-        let (key, value) = self.rows.range(bounds).next_back()?;
-        self.to = Bound::Excluded(key.clone());
-        Some(Ok((key.clone(), value.clone())))
+        let (key, row) = self.row(self.left()?.next_back()?);
+        self.to = key;
+        Some(row)
     }
 }

@@ -5,6 +5,7 @@
 
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::ClusterVersion;
+use raftkv_raft::simulation::{mark, mutant};
 
 use super::{Phase, Progress, is_large, value_row};
 use crate::store::base::{Base, BaseView, Row};
@@ -38,9 +39,18 @@ pub enum MigrationStep {
 pub struct ValueMigration {
     /// The records below this key have no large values. It is stored only with moved values.
     passed_below: Bytes,
+    /// See [`ValueMigration::with_steps_of`].
+    small_step_bytes: Option<usize>,
 }
 
 impl ValueMigration {
+    /// Sets a smaller size of steps and moves small values too, for simulations.
+    #[must_use]
+    pub fn with_steps_of(mut self, bytes: usize) -> ValueMigration {
+        self.small_step_bytes = Some(bytes.max(1));
+        self
+    }
+
     /// Moves the next values. Before it writes any, it passes the size of those moved earlier to `has_room`.
     ///
     /// # Errors
@@ -53,12 +63,12 @@ impl ValueMigration {
         if let Some(pause) = pause_in(&base.view()?)? {
             return Ok(pause);
         }
-        let _alone = base.lock_for_update();
+        let _alone = (!mutant("values_moved_beside_a_flush")).then(|| base.lock_for_update());
         let view = base.view()?;
         let mut progress = Progress::of(&view)?;
         let moved_bytes = progress.moved_bytes;
         progress.moved_below = progress.moved_below.max(self.passed_below.clone());
-        let (records, values) = next_rows(&view, &mut progress)?;
+        let (records, values) = next_rows(&view, &mut progress, self.small_step_bytes)?;
         drop(view);
         if !values.is_empty() && !has_room(moved_bytes) {
             return Ok(MigrationStep::NoRoom);
@@ -66,6 +76,7 @@ impl ValueMigration {
         if !values.is_empty() || progress.phase != Phase::Moving {
             let rows = records.into_iter().chain([progress.row()]).chain(values);
             base.ingest(&mut rows.map(Ok))?;
+            mark("values: step of the migration stored");
         }
         self.passed_below = progress.moved_below;
         Ok(MigrationStep::Continues)
@@ -80,6 +91,7 @@ impl ValueMigration {
         let mut progress = Progress::of(&base.view()?)?;
         assert_eq!(progress.phase, Phase::Merging, "the merge follows the last move");
         progress.phase = Phase::Done;
+        mark("values: migration ended after its merge");
         base.ingest(&mut std::iter::once(Ok(progress.row())))
     }
 }
@@ -96,21 +108,27 @@ fn pause_in(view: &impl BaseView) -> Result<Option<MigrationStep>, StoreError> {
 }
 
 /// The rows of the next records with large values, and the rows of these values.
-fn next_rows(view: &impl BaseView, progress: &mut Progress) -> Result<(Vec<Row>, Vec<Row>), StoreError> {
+fn next_rows(
+    view: &impl BaseView,
+    progress: &mut Progress,
+    small_step_bytes: Option<usize>,
+) -> Result<(Vec<Row>, Vec<Row>), StoreError> {
     let (mut records, mut values) = (Vec::new(), Vec::new());
     let mut bytes = 0;
     let from = rows::record_row(&progress.moved_below);
     for row in view.range_with_tombstones(&from, Some(rows::RECORDS_END)) {
         let (row_key, row) = row?;
         let key = rows::key_of_row(&row_key);
-        if bytes >= STEP_BYTES {
+        if bytes >= small_step_bytes.unwrap_or(STEP_BYTES) {
             progress.moved_below = Bytes::copy_from_slice(&key);
             return Ok((records, values));
         }
         bytes += LEAST_ROW_BYTES.max(key.len() + row.as_ref().map_or(0, Bytes::len));
         let record = row.map(record_of_row).transpose()?;
         let inline = record.and_then(|record| record.into_inline());
-        let Some(stored) = inline.filter(|stored| is_large(&key, &stored.value)) else {
+        let Some(stored) =
+            inline.filter(|stored| is_large(&key, &stored.value) || small_step_bytes.is_some())
+        else {
             continue;
         };
         let reference = progress.assign(&stored.value);

@@ -4,16 +4,20 @@
 //! new one. It is due when half of the bytes are garbage: with uniform updates the emptiest files then have a
 //! fifth of their values left, so four updates cause one copy. It is due earlier if the disk needs the space.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_raft::simulation::{mark, mutant};
 
 use super::engine::LsmBase;
 use super::growing::BYTES_A_SYNC;
 use super::separating::FileChanges;
 use super::tombstones::Pace;
-use super::value_files::{FileState, Pointer, VALUE_FILES, ValueWriter, inconsistent};
-use super::view::Held;
+use super::value_files::{FileState, Pointer, ValueDirectory, ValueWriter, inconsistent};
+use super::value_folder::VALUE_FILES;
+use super::version::Version;
 use crate::store::base::{Row, VALUES};
 use crate::store::error::{StoreError, io_error};
 
@@ -42,10 +46,10 @@ pub enum Collection {
 
 /// Disk space, in bytes.
 #[derive(Clone, Copy, Debug)]
-struct Space {
-    free: u64,
+pub(in crate::store::base) struct Space {
+    pub(in crate::store::base) free: u64,
     /// Free space beyond [`RESERVES`].
-    room: u64,
+    pub(in crate::store::base) room: u64,
 }
 
 /// The files that are worth a collection, the best first.
@@ -91,7 +95,10 @@ fn chosen<'f>(
 }
 
 /// The live values of some files, ascending.
-fn live_values(held: &Held, files: &[(u64, &FileState)]) -> Result<Vec<(Bytes, Pointer)>, StoreError> {
+fn live_values(
+    held: &impl Version,
+    files: &[(u64, &FileState)],
+) -> Result<Vec<(Bytes, Pointer)>, StoreError> {
     let mut live = Vec::new();
     for (number, state) in files {
         let before = live.len();
@@ -150,42 +157,12 @@ impl LsmBase {
         if held.value_files().is_empty() {
             return Ok(Collection::NotDue);
         }
-        let space = self.space()?;
-        let directory = self.value_directory();
-        let files = held
-            .value_files()
-            .iter()
-            .map(|(number, (_, state))| (*number, state));
-        let candidates = candidates(files, directory.file_bytes, space);
-        if candidates.is_empty() {
-            return Ok(Collection::NotDue);
-        }
-        let files = chosen(&candidates, directory.file_bytes, space);
-        // A single file without garbage would be copied again and again.
-        if files.len() < 2 && files.iter().all(|(_, state)| state.live_bytes == state.bytes) {
-            return Ok(Collection::Postponed);
-        }
-        let mut writer = ValueWriter::new(directory);
-        let (mut moved, mut unpaced_bytes) = (Vec::new(), 0);
-        for (key, from) in live_values(&held, &files)? {
-            let stored = held.value_file(from)?.0.read_stored(from)?;
-            let to = writer.copy(&key, &stored, from)?;
-            moved.push((key, from, to));
-            unpaced_bytes += stored.len();
-            if unpaced_bytes >= BYTES_A_SYNC && pace(std::mem::take(&mut unpaced_bytes) as u64).is_break() {
-                // Like a full disk, this removes the copy.
-                return Err(StoreError::BaseFull {
-                    action: "collecting values",
-                });
-            }
-        }
-        let written = writer.finish()?;
+        let copies = match Copies::write(&*held, self.value_directory(), self.space()?, pace)? {
+            ControlFlow::Continue(copies) => copies,
+            ControlFlow::Break(collection) => return Ok(collection),
+        };
         drop(held);
-        self.ingest_stored(|held| {
-            let mut changes = FileChanges::new(held);
-            changes.add(written);
-            repointed(moved, changes)
-        })?;
+        self.ingest_stored(|held| copies.into_rows(held))?;
         Ok(Collection::Done)
     }
 
@@ -216,23 +193,72 @@ impl LsmBase {
     }
 }
 
-/// The rows that point to the copies of values. An ingestion may have changed some of them during the copy.
-fn repointed(
+/// The live values of some files, copied to new files that are durable.
+pub(in crate::store::base) struct Copies {
+    /// Each key with its old and its new pointer, ascending.
     moved: Vec<(Bytes, Pointer, Pointer)>,
-    mut changes: FileChanges,
-) -> Result<Vec<Row>, StoreError> {
-    let mut rows = Vec::with_capacity(moved.len());
-    for (key, from, to) in moved {
-        if changes.pointer_of(&key)? == Some(from) {
-            changes.release(from)?;
-            let value = Some(to.encode());
-            rows.push(Row { key, value });
-        } else {
-            changes.release(to)?;
+    written: BTreeMap<u64, FileState>,
+}
+
+impl Copies {
+    /// The first part of a collection, during which ingestions continue. `Break`: nothing was copied.
+    pub(in crate::store::base) fn write<V: Version>(
+        held: &V,
+        directory: &Arc<ValueDirectory<V::Folder>>,
+        space: Space,
+        pace: &Pace,
+    ) -> Result<ControlFlow<Collection, Copies>, StoreError> {
+        let files = held
+            .value_files()
+            .iter()
+            .map(|(number, (_, state))| (*number, state));
+        let candidates = candidates(files, directory.file_bytes, space);
+        if candidates.is_empty() {
+            return Ok(ControlFlow::Break(Collection::NotDue));
         }
+        let files = chosen(&candidates, directory.file_bytes, space);
+        // A single file without garbage would be copied again and again.
+        if files.len() < 2 && files.iter().all(|(_, state)| state.live_bytes == state.bytes) {
+            return Ok(ControlFlow::Break(Collection::Postponed));
+        }
+        let mut writer = ValueWriter::new(directory);
+        let (mut moved, mut unpaced_bytes) = (Vec::new(), 0);
+        for (key, from) in live_values(held, &files)? {
+            let stored = held.value_file(from)?.0.read_stored(from)?;
+            let to = writer.copy(&key, &stored, from)?;
+            moved.push((key, from, to));
+            unpaced_bytes += stored.len();
+            if unpaced_bytes >= BYTES_A_SYNC && pace(std::mem::take(&mut unpaced_bytes) as u64).is_break() {
+                // Like a full disk, this removes the copy.
+                return Err(StoreError::BaseFull {
+                    action: "collecting values",
+                });
+            }
+        }
+        let written = writer.finish()?;
+        mark("values: live ones copied by a collection");
+        Ok(ControlFlow::Continue(Copies { moved, written }))
     }
-    rows.extend(changes.into_rows());
-    Ok(rows)
+
+    /// The rows that point to the copies, for an ingestion over `held`. Other ingestions may have changed some of
+    /// the values during the copy.
+    pub(in crate::store::base) fn into_rows(self, held: Arc<impl Version>) -> Result<Vec<Row>, StoreError> {
+        let mut changes = FileChanges::new(held);
+        changes.add(self.written);
+        let mut rows = Vec::with_capacity(self.moved.len());
+        for (key, from, to) in self.moved {
+            if changes.pointer_of(&key)? == Some(from) || mutant("collection_ignores_a_later_flush") {
+                changes.release(from)?;
+                let value = Some(to.encode());
+                rows.push(Row { key, value });
+            } else {
+                mark("values: one was deleted while a collection copied it");
+                changes.release(to)?;
+            }
+        }
+        rows.extend(changes.into_rows());
+        Ok(rows)
+    }
 }
 
 #[cfg(test)]

@@ -21,6 +21,8 @@ use super::separating::Separated;
 use super::tables;
 use super::tombstones::{Pacing, RowStatistics};
 use super::value_files::ValueDirectory;
+use super::value_folder::RealFolder;
+use super::version::Version;
 use super::view::{Held, LsmView};
 use crate::store::base::{Base, Row};
 use crate::store::error::{StoreError, io_error};
@@ -53,7 +55,7 @@ struct Shared {
     strategy: Arc<Leveled>,
     level_zero_tables: usize,
     tables: Arc<tables::Shared>,
-    values: Arc<ValueDirectory>,
+    values: Arc<ValueDirectory<RealFolder>>,
     pacing: Arc<Pacing>,
     compaction_reserve_bytes: u64,
     views: Mutex<Views>,
@@ -165,9 +167,12 @@ impl LsmBase {
             .with_l0_threshold(config.level_zero_tables)
             .with_table_target_size(config.table_size_bytes)
             .with_level_ratio_policy(vec![f32::from(config.level_ratio)]);
-        let descriptors = Arc::clone(&caches.files);
-        let values = ValueDirectory::open(directory, tree.id(), descriptors, config.table_size_bytes / 2)?;
-        let values = Arc::new(values);
+        let folder = RealFolder {
+            parent: directory.to_owned(),
+            tree: tree.id(),
+            descriptors: Arc::clone(&caches.files),
+        };
+        let values = Arc::new(ValueDirectory::open(folder, config.table_size_bytes / 2)?);
         let tables = Arc::new(tables::Shared {
             tree: tree.id(),
             caches,
@@ -233,7 +238,7 @@ impl LsmBase {
         self.shared.newest()
     }
 
-    pub(super) fn value_directory(&self) -> &Arc<ValueDirectory> {
+    pub(super) fn value_directory(&self) -> &Arc<ValueDirectory<RealFolder>> {
         &self.shared.values
     }
 
@@ -546,11 +551,7 @@ impl Shared {
             &self.values,
             Some(&before),
         )?);
-        for (number, (file, _)) in before.value_files() {
-            if !newest.value_files().contains_key(number) {
-                file.mark_obsolete();
-            }
-        }
+        before.replaced_by(&newest);
         // Otherwise this reference would count as a reader.
         drop(before);
         {

@@ -19,7 +19,7 @@ use std::path::Path;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::engine::TABLES;
-use super::value_files;
+use super::value_folder;
 use crate::store::error::{StoreError, io_error};
 
 /// File that names the valid list.
@@ -164,7 +164,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 fn listed(directory: &Path) -> Result<BTreeSet<u64>, StoreError> {
     let Some(version) = version_on_disk(directory)? else {
         // A new store would delete the value files.
-        if !value_files::numbers_in(directory)?.is_empty() {
+        if !value_folder::numbers_in(directory)?.is_empty() {
             return Err(damaged(directory, CURRENT, MISSING));
         }
         return Ok(BTreeSet::new());

@@ -48,12 +48,14 @@
 //! tombstones.rs  compaction triggered by deletes
 //! growing.rs     syncs of tables while they are written
 //! value_files.rs files for large values, and pointers to them
+//! value_folder.rs file operations on value files
+//! version.rs     the value files of one version of the tree
 //! separating.rs  the part of an ingestion that writes value files
 //! collecting.rs  garbage collection and verification of value files
 //! ```
 
 mod ascending;
-mod collecting;
+pub(super) mod collecting;
 mod commits;
 mod compacting;
 mod config;
@@ -62,13 +64,15 @@ mod growing;
 mod keys;
 mod list;
 mod rows;
-mod separating;
+pub(super) mod separating;
 mod sparse;
 mod tables;
 #[cfg(test)]
 mod tests;
 mod tombstones;
-mod value_files;
+pub(super) mod value_files;
+pub(super) mod value_folder;
+pub(super) mod version;
 mod view;
 
 pub use collecting::Collection;

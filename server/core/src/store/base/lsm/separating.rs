@@ -6,25 +6,24 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::ascending::Walk;
-use super::engine::engine_error;
 use super::value_files::{FILE_STATES, FileState, Pointer, ValueDirectory, ValueWriter, inconsistent};
-use super::view::Held;
+use super::value_folder::Folder;
+use super::version::Version;
 use crate::store::base::{Row, VALUES};
 use crate::store::error::StoreError;
 
 /// Changes of one ingestion to the states of the value files.
-pub(super) struct FileChanges {
+pub(super) struct FileChanges<V: Version> {
     /// The version that the ingestion changes.
-    held: Arc<Held>,
+    held: Arc<V>,
     /// The highest key in any file.
     highest: Option<Bytes>,
-    walk: Walk,
+    walk: V::Walk,
     changed: BTreeMap<u64, FileState>,
 }
 
-impl FileChanges {
-    pub(super) fn new(held: Arc<Held>) -> FileChanges {
+impl<V: Version> FileChanges<V> {
+    pub(super) fn new(held: Arc<V>) -> FileChanges<V> {
         let last_keys = held.value_files().values().map(|(_, state)| &state.last);
         FileChanges {
             highest: last_keys.max().cloned(),
@@ -39,7 +38,7 @@ impl FileChanges {
         if Some(key) > self.highest.as_ref() {
             return Ok(None);
         }
-        let row = self.walk.look_up(key).map_err(engine_error("reading old rows"))?;
+        let row = self.held.look_up(&mut self.walk, key)?;
         row.map(|row| Pointer::decode(&row)).transpose()
     }
 
@@ -71,19 +70,19 @@ impl FileChanges {
 }
 
 /// The rows of an ingestion as the tree stores them: pointers replace values, and the states of the files follow.
-pub(super) struct Separated<'r> {
+pub(in crate::store::base) struct Separated<'r, V: Version> {
     rows: &'r mut dyn Iterator<Item = Result<Row, StoreError>>,
     /// `None` after the last of `rows`.
-    values: Option<(ValueWriter, FileChanges)>,
+    values: Option<(ValueWriter<V::Folder>, FileChanges<V>)>,
     states: std::vec::IntoIter<Row>,
 }
 
-impl<'r> Separated<'r> {
-    pub(super) fn new(
+impl<'r, V: Version> Separated<'r, V> {
+    pub(in crate::store::base) fn new(
         rows: &'r mut dyn Iterator<Item = Result<Row, StoreError>>,
-        directory: &Arc<ValueDirectory>,
-        held: Arc<Held>,
-    ) -> Separated<'r> {
+        directory: &Arc<ValueDirectory<V::Folder>>,
+        held: Arc<V>,
+    ) -> Separated<'r, V> {
         Separated {
             rows,
             values: Some((ValueWriter::new(directory), FileChanges::new(held))),
@@ -112,7 +111,11 @@ impl<'r> Separated<'r> {
     }
 }
 
-fn separate(row: Row, writer: &mut ValueWriter, changes: &mut FileChanges) -> Result<Row, StoreError> {
+fn separate(
+    row: Row,
+    writer: &mut ValueWriter<impl Folder>,
+    changes: &mut FileChanges<impl Version>,
+) -> Result<Row, StoreError> {
     let Row { key, value } = row;
     if let Some(old) = changes.pointer_of(&key)? {
         changes.release(old)?;
@@ -122,7 +125,7 @@ fn separate(row: Row, writer: &mut ValueWriter, changes: &mut FileChanges) -> Re
     Ok(Row { key, value })
 }
 
-impl Iterator for Separated<'_> {
+impl<V: Version> Iterator for Separated<'_, V> {
     type Item = Result<Row, StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -12,26 +12,22 @@
 //! [`VALUES`]: crate::store::base::VALUES
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::{Buf, BufMut, Bytes};
-use lsm_tree::{DescriptorTable, GlobalTableId, TreeId};
+use raftkv_raft::simulation::mutant;
 use serde::{Deserialize, Serialize};
 
 use super::engine::engine_error;
 use super::growing::BYTES_A_SYNC;
+use super::value_folder::{Folder, VALUE_FILES};
 use crate::store::compression::{Compressor, decompress};
 use crate::store::error::{StoreError, io_error};
 
-/// Directory with the value files, below the engine's main directory. It is created with the first file.
-pub(super) const VALUE_FILES: &str = "values";
 /// Key space of the states of the files, by number (big-endian). Views do not show it.
-pub(super) const FILE_STATES: u8 = 255;
+pub(in crate::store::base) const FILE_STATES: u8 = 255;
 
 const MAGIC: &[u8; 8] = b"raftkvVF";
 const FORMAT_VERSION: u64 = 1;
@@ -40,7 +36,7 @@ const POINTER_BYTES: usize = 24;
 
 /// Position and checksum of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Pointer {
+pub(in crate::store::base) struct Pointer {
     pub(super) file: u64,
     offset: u32,
     pub(super) stored_bytes: u32,
@@ -82,7 +78,7 @@ pub(super) fn inconsistent(what: &str) -> StoreError {
 
 /// Content of a value file in one version of the tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct FileState {
+pub(in crate::store::base) struct FileState {
     /// Size of all values in the file, in bytes.
     pub(super) bytes: u64,
     /// Number and size of the values that rows point to.
@@ -117,47 +113,35 @@ impl FileState {
 }
 
 /// The value files of an LSM store.
-pub(super) struct ValueDirectory {
-    path: PathBuf,
-    tree: TreeId,
-    /// Open files. The limit is shared with the tables.
-    descriptors: Arc<DescriptorTable>,
+pub(in crate::store::base) struct ValueDirectory<F> {
+    folder: F,
     next_number: AtomicU64,
     /// Size at which a file is complete, in bytes.
     pub(super) file_bytes: u64,
 }
 
-impl ValueDirectory {
-    /// Opens the value files of the engine in `directory`.
-    pub(super) fn open(
-        directory: &Path,
-        tree: TreeId,
-        descriptors: Arc<DescriptorTable>,
-        file_bytes: u64,
-    ) -> Result<ValueDirectory, StoreError> {
-        let highest = numbers_in(directory)?.into_iter().max();
+impl<F: Folder> ValueDirectory<F> {
+    /// Opens the value files in `folder`.
+    pub(in crate::store::base) fn open(folder: F, file_bytes: u64) -> Result<ValueDirectory<F>, StoreError> {
+        let highest = folder.numbers()?.into_iter().max();
         Ok(ValueDirectory {
-            path: directory.join(VALUE_FILES),
-            tree,
-            descriptors,
+            folder,
             next_number: AtomicU64::new(highest.map_or(0, |highest| highest + 1)),
             // Offsets have 32 bits.
             file_bytes: file_bytes.min(1 << 30),
         })
     }
 
-    fn path_of(&self, number: u64) -> PathBuf {
-        self.path.join(number.to_string())
-    }
-
     /// Deletes the files for which `is_used` returns false. No file may be written at the same time.
-    pub(super) fn remove_unused(&self, is_used: impl Fn(u64) -> bool) -> Result<(), StoreError> {
-        let directory = self.path.parent().expect("the directory is below the engine's");
-        for number in numbers_in(directory)? {
+    pub(in crate::store::base) fn remove_unused(
+        &self,
+        is_used: impl Fn(u64) -> bool,
+    ) -> Result<(), StoreError> {
+        for number in self.folder.numbers()? {
             if is_used(number) {
                 continue;
             }
-            match fs::remove_file(self.path_of(number)) {
+            match self.folder.remove(number) {
                 // The last view of the file was dropped after the listing.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 removed => removed.map_err(io_error("removing unused files from", VALUE_FILES))?,
@@ -166,35 +150,9 @@ impl ValueDirectory {
         Ok(())
     }
 
-    fn create(&self) -> io::Result<(u64, File)> {
-        match fs::create_dir(&self.path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            created => created?,
-        }
+    fn create(&self) -> io::Result<(u64, F::File)> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        Ok((number, File::create_new(self.path_of(number))?))
-    }
-
-    /// Makes the names of the files durable, and that of their directory.
-    fn sync(&self) -> io::Result<()> {
-        let mut directories = self.path.ancestors().take(2);
-        directories.try_for_each(|directory| File::open(directory)?.sync_all())
-    }
-}
-
-/// Numbers of the value files of the engine in `directory`.
-pub(super) fn numbers_in(directory: &Path) -> Result<Vec<u64>, StoreError> {
-    let list = || -> io::Result<Vec<u64>> {
-        let mut numbers = Vec::new();
-        for entry in fs::read_dir(directory.join(VALUE_FILES))? {
-            let name = entry?.file_name();
-            numbers.extend(name.to_str().and_then(|name| name.parse::<u64>().ok()));
-        }
-        Ok(numbers)
-    };
-    match list() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        listed => listed.map_err(io_error("listing", VALUE_FILES)),
+        Ok((number, self.folder.create(number)?))
     }
 }
 
@@ -203,15 +161,15 @@ fn header(number: u64) -> Vec<u8> {
 }
 
 /// A complete value file, shared by all views that point to it.
-pub(super) struct ValueFile {
+pub(in crate::store::base) struct ValueFile<F: Folder> {
     number: u64,
-    directory: Arc<ValueDirectory>,
+    directory: Arc<ValueDirectory<F>>,
     /// Set when the newest version no longer has the file. The last view then deletes it.
     is_obsolete: AtomicBool,
 }
 
-impl ValueFile {
-    pub(super) fn new(number: u64, directory: &Arc<ValueDirectory>) -> ValueFile {
+impl<F: Folder> ValueFile<F> {
+    pub(super) fn new(number: u64, directory: &Arc<ValueDirectory<F>>) -> ValueFile<F> {
         ValueFile {
             number,
             directory: Arc::clone(directory),
@@ -223,22 +181,8 @@ impl ValueFile {
         self.is_obsolete.store(true, Ordering::Release);
     }
 
-    fn id(&self) -> GlobalTableId {
-        (self.directory.tree, self.number).into()
-    }
-
     fn name(&self) -> String {
-        self.directory.path_of(self.number).display().to_string()
-    }
-
-    fn open(&self) -> io::Result<Arc<File>> {
-        let descriptors = &self.directory.descriptors;
-        if let Some(file) = descriptors.access_for_blob_file(&self.id()) {
-            return Ok(file);
-        }
-        let file = Arc::new(File::open(self.directory.path_of(self.number))?);
-        descriptors.insert_for_blob_file(self.id(), Arc::clone(&file));
-        Ok(file)
+        self.directory.folder.name(self.number)
     }
 
     fn damaged(&self, offset: u64, what: &str) -> StoreError {
@@ -251,9 +195,7 @@ impl ValueFile {
 
     fn read_at(&self, offset: u64, length: usize) -> Result<Vec<u8>, StoreError> {
         let mut bytes = vec![0; length];
-        let read = self
-            .open()
-            .and_then(|file| file.read_exact_at(&mut bytes, offset));
+        let read = self.directory.folder.read_at(self.number, &mut bytes, offset);
         read.map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => self.damaged(0, "it is missing"),
             io::ErrorKind::UnexpectedEof => self.damaged(offset, "it is truncated"),
@@ -290,13 +232,12 @@ impl ValueFile {
     }
 }
 
-impl Drop for ValueFile {
+impl<F: Folder> Drop for ValueFile<F> {
     fn drop(&mut self) {
         if !*self.is_obsolete.get_mut() {
             return;
         }
-        self.directory.descriptors.remove_for_blob_file(&self.id());
-        if let Err(error) = fs::remove_file(self.directory.path_of(self.number))
+        if let Err(error) = self.directory.folder.remove(self.number)
             && error.kind() != io::ErrorKind::NotFound
         {
             tracing::warn!(file = self.name(), %error, "an unused value file stays until the next start");
@@ -305,9 +246,9 @@ impl Drop for ValueFile {
 }
 
 /// Writes values to new files, in ascending order of their keys.
-pub(super) struct ValueWriter {
-    directory: Arc<ValueDirectory>,
-    open: Option<(u64, File)>,
+pub(super) struct ValueWriter<F: Folder> {
+    directory: Arc<ValueDirectory<F>>,
+    open: Option<(u64, F::File)>,
     /// Data that is not in the open file yet.
     buffer: Vec<u8>,
     compressor: Compressor,
@@ -318,8 +259,8 @@ fn writing_failed(error: io::Error) -> StoreError {
     engine_error("writing values")(error.into())
 }
 
-impl ValueWriter {
-    pub(super) fn new(directory: &Arc<ValueDirectory>) -> ValueWriter {
+impl<F: Folder> ValueWriter<F> {
+    pub(super) fn new(directory: &Arc<ValueDirectory<F>>) -> ValueWriter<F> {
         ValueWriter {
             directory: Arc::clone(directory),
             open: None,
@@ -382,8 +323,7 @@ impl ValueWriter {
     /// Writes and syncs the buffer. Small portions do not delay the syncs of the log (`growing.rs`).
     fn write(&mut self) -> io::Result<()> {
         if let Some((_, file)) = &mut self.open {
-            file.write_all(&self.buffer)?;
-            file.sync_data()?;
+            self.directory.folder.append(file, &self.buffer)?;
             self.buffer.clear();
         }
         Ok(())
@@ -392,8 +332,10 @@ impl ValueWriter {
     /// Makes the files durable, and returns their states.
     pub(super) fn finish(mut self) -> Result<BTreeMap<u64, FileState>, StoreError> {
         if !self.written.is_empty() {
-            let synced = self.write().and_then(|()| self.directory.sync());
-            synced.map_err(writing_failed)?;
+            self.write().map_err(writing_failed)?;
+            if !mutant("value_file_not_durable_before_the_ingest") {
+                self.directory.folder.sync().map_err(writing_failed)?;
+            }
         }
         Ok(self.written)
     }

@@ -14,8 +14,10 @@ use super::keys::visit_keys;
 use super::rows::merged;
 use super::tables::{self, ReadTable, Run};
 use super::tombstones::RowStatistics;
-use super::value_files::{FILE_STATES, FileState, Pointer, ValueDirectory, ValueFile, inconsistent};
-use crate::store::base::{BaseView, KeyVisitor, RowAndTombstoneIter, VALUES};
+use super::value_files::{FILE_STATES, ValueDirectory};
+use super::value_folder::RealFolder;
+use super::version::{ValueFiles, Version};
+use crate::store::base::{BaseView, KeyVisitor, RowAndTombstoneIter};
 use crate::store::error::StoreError;
 
 type EngineRow = lsm_tree::Result<InternalValue>;
@@ -25,9 +27,6 @@ type EngineRows = Box<dyn DoubleEndedIterator<Item = EngineRow> + Send>;
 /// a millisecond for a million rows. Fewer keys are cheaper to look up individually, through the engine's
 /// cache. Lower in tests, which have small tables.
 const WORTH_A_WALK: usize = if cfg!(test) { 4 } else { 256 };
-
-/// A value file with its state in one version.
-type ListedFile = (Arc<ValueFile>, FileState);
 
 /// State shared by all clones of a view.
 pub(super) struct Held {
@@ -41,7 +40,7 @@ pub(super) struct Held {
     tables: Vec<Vec<u64>>,
     statistics: RowStatistics,
     /// Value files, by number.
-    value_files: BTreeMap<u64, ListedFile>,
+    value_files: ValueFiles<RealFolder>,
 }
 
 impl Held {
@@ -49,21 +48,11 @@ impl Held {
     pub(super) fn newest(
         tree: &AnyTree,
         shared: &Arc<tables::Shared>,
-        directory: &Arc<ValueDirectory>,
+        directory: &Arc<ValueDirectory<RealFolder>>,
         before: Option<&Held>,
     ) -> Result<Held, StoreError> {
         let mut held = Held::of_tables(tree, shared, before).map_err(engine_error("opening tables"))?;
-        for row in held.stored_rows(&[FILE_STATES], Bound::Unbounded) {
-            let (key, Some(state)) = stored_row(row)? else {
-                continue;
-            };
-            let (number, state) = FileState::decode(&key, &state)?;
-            let file = match before.and_then(|before| before.value_files.get(&number)) {
-                Some((file, _)) => Arc::clone(file),
-                None => Arc::new(ValueFile::new(number, directory)),
-            };
-            held.value_files.insert(number, (file, state));
-        }
+        held.value_files = held.list_value_files(directory, before)?;
         Ok(held)
     }
 
@@ -115,61 +104,6 @@ impl Held {
         Box::new(merged(&self.runs, &(Bound::Included(Slice::from(from)), to)))
     }
 
-    /// The value of a row that the tree stores as `stored`; `None`: views do not show the row.
-    fn value_of(&self, key: &[u8], stored: Option<Bytes>) -> Result<Option<Bytes>, StoreError> {
-        match (key.first(), stored) {
-            (Some(&VALUES), Some(pointer)) => {
-                let pointer = Pointer::decode(&pointer)?;
-                self.value_file(pointer)?.0.read(pointer).map(Some)
-            }
-            (Some(&FILE_STATES), _) => Ok(None),
-            (_, stored) => Ok(stored),
-        }
-    }
-
-    /// The pointers in `from..to`, which must be within the key space of values.
-    pub(super) fn pointers(
-        &self,
-        from: &[u8],
-        to: &[u8],
-    ) -> impl Iterator<Item = Result<(Bytes, Pointer), StoreError>> + use<> {
-        let rows = self.stored_rows(from, Bound::Excluded(Slice::from(to)));
-        rows.filter_map(|row| match stored_row(row) {
-            Ok((key, pointer)) => Some(Pointer::decode(&pointer?).map(|pointer| (key, pointer))),
-            Err(error) => Some(Err(error)),
-        })
-    }
-
-    /// Value files, by number.
-    pub(super) fn value_files(&self) -> &BTreeMap<u64, ListedFile> {
-        &self.value_files
-    }
-
-    /// The file of a pointer.
-    pub(super) fn value_file(&self, pointer: Pointer) -> Result<&ListedFile, StoreError> {
-        let listed = self.value_files.get(&pointer.file);
-        listed.ok_or_else(|| inconsistent("a row points to a file that is not listed"))
-    }
-
-    /// Checks that all value files exist with their header and length.
-    pub(super) fn check_value_files(&self) -> Result<(), StoreError> {
-        let mut files = self.value_files.values();
-        files.try_for_each(|(file, state)| file.check(state))
-    }
-
-    /// Size of the value files, in bytes.
-    pub(super) fn value_bytes(&self) -> u64 {
-        self.value_files
-            .values()
-            .map(|(_, state)| state.file_bytes())
-            .sum()
-    }
-
-    /// Starts lookups of ascending keys, which return the rows as the tree stores them.
-    pub(super) fn walk(&self) -> Walk {
-        Walk::new(&self.runs)
-    }
-
     /// Number of the engine's version.
     pub(super) fn version(&self) -> u64 {
         self.version
@@ -195,6 +129,36 @@ impl Held {
     /// Statistics of the tables.
     pub(super) fn statistics(&self) -> RowStatistics {
         self.statistics
+    }
+}
+
+impl Version for Held {
+    type Folder = RealFolder;
+    type Walk = Walk;
+
+    fn value_files(&self) -> &ValueFiles<RealFolder> {
+        &self.value_files
+    }
+
+    fn live_rows(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), StoreError>> {
+        let to = to.map_or(Bound::Unbounded, |to| Bound::Excluded(Slice::from(to)));
+        self.stored_rows(from, to)
+            .filter_map(|row| match stored_row(row) {
+                Ok((key, value)) => Some(Ok((key, value?))),
+                Err(error) => Some(Err(error)),
+            })
+    }
+
+    fn walk(&self) -> Walk {
+        Walk::new(&self.runs)
+    }
+
+    fn look_up(&self, walk: &mut Walk, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        walk.look_up(key).map_err(engine_error("reading old rows"))
     }
 }
 
@@ -273,7 +237,7 @@ impl BaseView for LsmView {
                 Some(walk) if walk.is_before(&key) => walk,
                 _ => self.held.walk(),
             };
-            let value = walk.look_up(&key).map_err(engine_error("reading old rows"))?;
+            let value = self.held.look_up(&mut walk, &key)?;
             let value = self.held.value_of(&key, value)?;
             kept = Some(walk);
             found(key, value)?;

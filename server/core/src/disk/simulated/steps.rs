@@ -1,0 +1,49 @@
+//! Points at which the simulator suspends a worker, so that other workers, requests and crashes come between its
+//! file operations. The worker runs the code of the real thread, which knows nothing of these points.
+
+use std::cell::Cell;
+use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
+
+/// The place of a suspended worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step {
+    /// Before a file is created, renamed or removed.
+    Name,
+    /// Before a file is written or truncated.
+    Write,
+    /// Before a file or a directory is synced.
+    Sync,
+    /// After a view of the LSM store was taken.
+    Viewed,
+    /// Before an ingest commits.
+    Commit,
+    /// After an ingest has committed.
+    Committed,
+    /// At a lock that another worker holds.
+    Blocked,
+}
+
+thread_local! {
+    static SUSPEND: Cell<Option<fn(Step)>> = const { Cell::new(None) };
+}
+
+/// Sets the function that this thread calls at each step; `None`: operations follow each other at once.
+pub fn suspend_with(suspend: Option<fn(Step)>) {
+    SUSPEND.set(suspend);
+}
+
+/// Lets others run. The caller must hold no lock that they take, except those of [`lock`].
+pub(crate) fn pause(step: Step) {
+    if let Some(suspend) = SUSPEND.get() {
+        suspend(step);
+    }
+}
+
+/// Takes a lock that a suspended worker of this thread may hold.
+pub(crate) fn lock(mutex: &Mutex<()>) -> MutexGuard<'_, ()> {
+    while SUSPEND.get().is_some() && matches!(mutex.try_lock(), Err(TryLockError::WouldBlock)) {
+        pause(Step::Blocked);
+    }
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
