@@ -146,6 +146,12 @@ const OWN: &[&str] = &[
     "tenants: a retry was answered by who had the first answer from a snapshot",
     "tenants: a retry was answered by who started again meanwhile",
     "upgrades: a member went back to the old build",
+    "workers: a flush ended after a snapshot had replaced its store",
+    "workers: crash between two steps of a collection or migration",
+    "workers: crash between two steps of a flush",
+    "workers: crash between two steps of the history thread",
+    "workers: crash between two steps of the receipt of a snapshot",
+    "workers: one waited for the ingest of another",
 ];
 
 /// Marks of the consensus core and the server, from their sources.

@@ -12,6 +12,10 @@
 //! crash within one. The observer compares its content, the memtables above it, scans held open across
 //! flushes, and historical reads with the states of its model.
 //!
+//! Seals, flushes, trims, the collection and migration of large values, and the receipt of snapshots run the code
+//! of the server's worker threads, suspended before each file operation (`world/workers.rs`). Other workers,
+//! requests and crashes come between these steps. The value files of the LSM store are real, too.
+//!
 //! ```text
 //! seed -> Plan (all options) + Schedule (timed faults and operations, as data) = Scenario
 //! Scenario -> World::run -> Outcome { trace hash, violations, marks, statistics }
@@ -33,7 +37,7 @@
 //! network.rs    links between nodes
 //! random.rs     independent random streams of a seed
 //! world/        machines, disks, clients, faults
-//! observer/     invariants I1 to I27
+//! observer/     invariants I1 to I29
 //! run.rs        one run and its outcome
 //! trace.rs      hash and text of a run's events
 //! search.rs     many seeds in parallel
@@ -58,8 +62,8 @@
 //! other machines join while members of the old cluster still run. `observer/recovered.rs` lists which data
 //! may be lost in this case.
 //!
-//! Not covered here: the driver (sockets, threads, real disks), which runs only in the tests with real
-//! processes; a second process on a copy of a data directory; forced changes after which no majority holds
+//! Not covered here: the driver (sockets, threads, real disks) and the tables of the LSM engine, which run only in
+//! the tests with real files; a second process on a copy of a data directory; forced changes after which no majority holds
 //! the data; and crashes within a recovery, which the tests of the recovery code cover.
 
 mod clock;

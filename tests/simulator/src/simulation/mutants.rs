@@ -132,6 +132,7 @@ pub fn known() -> Vec<(&'static str, &'static str)> {
         core::MUTANTS,
         raftkv_core::replica::MUTANTS,
         raftkv_core::log::simulation::MUTANTS,
+        raftkv_core::store::base::MUTANTS,
         raftkv_core::store::history::simulation::MUTANTS,
         raftkv_core::watch::MUTANTS,
         raftkv_core::recovery::MUTANTS,

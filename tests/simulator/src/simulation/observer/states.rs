@@ -320,6 +320,25 @@ impl Observer {
         self.past_given_up = self.past_given_up.max(oldest_kept.0);
     }
 
+    /// Checks the history that a start has found. No fault of the simulator deletes a file, so a crash must leave
+    /// all history that the cluster retains, and no start may have to repair it (I29).
+    pub(crate) fn history_found(
+        &mut self,
+        slot: usize,
+        history: &History<SimulatedDisk>,
+        lost_before: Option<Revision>,
+    ) {
+        let (oldest_kept, agreed) = (history.oldest_kept(), self.oldest_kept_anywhere());
+        if let Some(revision) = lost_before {
+            let what =
+                format!("the history files are missing up to revision {revision}, which the LSM store holds");
+            self.violate("I29", Some(slot), what);
+        } else if self.is_watched(slot) && oldest_kept.0 > agreed.max(1) {
+            let what = format!("starts with history from {oldest_kept} on, the cluster agreed on {agreed}");
+            self.violate("I29", Some(slot), what);
+        }
+    }
+
     /// Returns the oldest revision from which no node may refuse historical reads.
     pub(super) fn oldest_kept_anywhere(&self) -> u64 {
         self.model.oldest_kept().max(self.past_given_up)

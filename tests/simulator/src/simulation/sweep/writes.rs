@@ -1,6 +1,6 @@
 //! Sweeps over the bootstrap, writes and flushes.
 
-use super::{Sweep, operations, scripted_plan};
+use super::{Sweep, operations, scripted_plan, swept_plan};
 use crate::simulation::plan::StorePlan;
 use crate::simulation::schedule::{Action, Remains, Scenario, Step};
 
@@ -30,6 +30,13 @@ pub(super) fn sweeps() -> Vec<Sweep> {
                 "history given up through the log",
             ],
             finds: "history_not_synced_before_ingest",
+        },
+        Sweep {
+            name: "history becomes too old while slow flushes write large values",
+            scenario: trimming(),
+            disks: &[0],
+            marks: &["history: trim between the before-images and the ingest of a flush"],
+            finds: "history_trimmed_before_the_ingest",
         },
     ]
 }
@@ -83,5 +90,21 @@ fn flushing() -> Scenario {
     Scenario {
         plan,
         steps: operations(400_000, 36, 2),
+    }
+}
+
+fn trimming() -> Scenario {
+    let mut plan = swept_plan(1, 2_200_000, (50_000, 2_200_000), &[0]);
+    plan.store = StorePlan {
+        freeze_log_bytes: 200,
+        history_age_us: 1_000,
+        seal_us: 300,
+        flush_us: 100_000,
+        ..StorePlan::default()
+    };
+    plan.workload.value_bytes = 2_000;
+    Scenario {
+        plan,
+        steps: operations(50_000, 105, 1),
     }
 }

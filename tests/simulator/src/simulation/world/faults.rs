@@ -360,6 +360,7 @@ impl World {
             format!("{remains:?} remains")
         });
         self.observer.crashed(slot);
+        process.workers.mark_crash();
         let is_reported = remains == Remains::PageCache && self.scenario.plan.network.resets_told;
         for waiting in process.waiting.into_values() {
             match waiting {
@@ -473,7 +474,9 @@ impl World {
 impl Machine {
     /// Sets the content of the disk after the death of the process.
     pub(super) fn disk_after_crash(&mut self, remains: Remains) {
-        self.base.process_crashed();
+        for base in self.bases.values() {
+            base.process_crashed();
+        }
         match remains {
             // A completed ingest is durable, so a power failure cannot remove it.
             Remains::PageCache => self.disk.process_crashed(),

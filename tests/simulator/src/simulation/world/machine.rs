@@ -12,7 +12,7 @@ use raftkv_core::store::base::{TwinBase, TwinView};
 use raftkv_core::store::history::History;
 use raftkv_core::store::{PageReader, Store, StoreNumber};
 use raftkv_core::watch::HubSettings;
-use raftkv_protocol::{Address, Introduction, Limits, NodeId, NodeName, PeerMessage, RaftBody};
+use raftkv_protocol::{Address, Introduction, Limits, NodeId, NodeName, PeerMessage, RaftBody, Revision};
 use raftkv_raft::{Index, Install, RoleName, Time, Write, WriteNumber};
 
 use super::backups::PieceName;
@@ -21,6 +21,7 @@ use super::snapshots::Snapshots;
 use super::tenants::CallName;
 use super::watch_threads::WatchThread;
 use super::watchers::WatchName;
+use super::workers::Workers;
 use super::{Attempt, Life, Micros, ProcessId};
 use crate::simulation::clock::{Clock, TRUE_RATE_PPM};
 use crate::simulation::operators::SparesCome;
@@ -52,6 +53,7 @@ pub(super) struct Process {
     pub(super) store: StoreNumber,
     pub(super) history: History<SimulatedDisk>,
     pub(super) snapshots: Snapshots,
+    pub(super) workers: Workers,
     pub(super) watches: WatchThread,
     /// Reader of pages of ranges. It keeps states open between pages.
     pub(super) pages: PageReader<TwinView>,
@@ -96,6 +98,7 @@ impl Process {
             store,
             history,
             snapshots: Snapshots::default(),
+            workers: Workers::default(),
             watches: WatchThread::new(watches),
             pages: PageReader::default(),
             install: None,
@@ -242,6 +245,8 @@ pub(super) struct Machine {
     pub(super) may_fail: bool,
     /// Whether the disk was corrupted. Its data may then be refused.
     pub(super) is_rotten: bool,
+    /// Set once a start or recovery has found no history before this revision, and would warn.
+    pub(super) lost_history_before: Option<Revision>,
     /// Incarnation in which the data directory was durably put in quarantine.
     pub(super) quarantined_in: Option<Life>,
     /// Number of disk replacements. Each gives the machine a new identity.
@@ -291,6 +296,7 @@ impl Machine {
             free_bytes: u64::MAX,
             may_fail: false,
             is_rotten: false,
+            lost_history_before: None,
             quarantined_in: None,
             wipes: 0,
             moves: 0,

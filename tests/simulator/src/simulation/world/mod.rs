@@ -10,6 +10,8 @@
 //! storage.rs        the disk executor of the log
 //! store.rs          flushes, lookups and trims of the store
 //! snapshots.rs      sending and installing snapshots
+//! workers.rs        worker threads, which run in steps
+//! coroutine.rs      suspension of a worker at each file operation
 //! scans.rs          scans held open, historical reads
 //! pages.rs          pages of ranges
 //! scrubs.rs         chunks of the scrub
@@ -34,6 +36,7 @@
 mod backups;
 mod carry_out;
 mod clients;
+mod coroutine;
 mod crash_points;
 mod faults;
 mod forwarding;
@@ -55,6 +58,7 @@ mod upgrades;
 mod watch_threads;
 mod watchers;
 mod wire;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::io::Write as Out;

@@ -1,18 +1,19 @@
 //! Snapshots on the disk of a machine: read in parts for other nodes, received, and installed in place of
 //! state and log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use raftkv_core::disk::{SimulatedDisk, SimulatedFile};
 use raftkv_core::replica::{Effect, Event, PartTaken, ReceivedState, SnapshotNumber};
 use raftkv_core::store::base::{TwinBase, TwinView};
 use raftkv_core::store::snapshot::{Position, Received, Receiver, Source, Taken, remove_history_of};
-use raftkv_core::store::{PageReader, StoreError, StoreNumber, make_current};
+use raftkv_core::store::{PageReader, StoreNumber, make_current};
 use raftkv_raft::simulation::mutant;
 use raftkv_raft::{EntryId, Install, NodeId};
 
 use super::watch_threads::Order;
+use super::workers::{Job, Worker};
 use super::{ProcessId, World};
 use crate::simulation::mutants::LOG_BEGUN_BEFORE_THE_SWITCH;
 use crate::simulation::random::exponential;
@@ -25,9 +26,22 @@ pub(super) struct Snapshots {
     sources: BTreeMap<SnapshotNumber, Source<TwinView, SimulatedFile>>,
     /// Snapshot that it receives.
     incoming: Option<Incoming>,
+    /// Parts that wait while an earlier one is stored.
+    parts: VecDeque<Part>,
     received: Option<Box<Received<TwinBase, SimulatedDisk>>>,
     /// Highest store number that received a snapshot.
     newest: u64,
+    /// The installed store, until the removal of the earlier ones begins.
+    installed: Option<StoreNumber>,
+}
+
+/// Arguments of `Effect::TakePart`.
+#[derive(Debug)]
+pub(super) struct Part {
+    from: NodeId,
+    snapshot: SnapshotNumber,
+    last: EntryId,
+    bytes: Bytes,
 }
 
 struct Incoming {
@@ -41,12 +55,7 @@ struct Incoming {
 pub(super) enum SnapshotStep {
     Open(SnapshotNumber),
     Read(SnapshotNumber, Bytes),
-    Take {
-        from: NodeId,
-        snapshot: SnapshotNumber,
-        last: EntryId,
-        part: Bytes,
-    },
+    Take(Part),
     Install,
 }
 
@@ -56,7 +65,7 @@ impl SnapshotStep {
         match self {
             SnapshotStep::Open(snapshot) => [101, snapshot.0],
             SnapshotStep::Read(snapshot, position) => [102, snapshot.0 ^ position.len() as u64],
-            SnapshotStep::Take { snapshot, part, .. } => [103, snapshot.0 ^ part.len() as u64],
+            SnapshotStep::Take(part) => [103, part.snapshot.0 ^ part.bytes.len() as u64],
             SnapshotStep::Install => [104, 0],
         }
     }
@@ -78,12 +87,12 @@ impl World {
                 snapshot,
                 last,
                 part,
-            } => SnapshotStep::Take {
+            } => SnapshotStep::Take(Part {
                 from,
                 snapshot,
                 last,
-                part,
-            },
+                bytes: part,
+            }),
             Effect::CloseSnapshot(snapshot) => {
                 if let Some(process) = self.machines[id.slot].process_of(id.life) {
                     process.snapshots.sources.remove(&snapshot);
@@ -106,7 +115,7 @@ impl World {
         // Parts are read from and written to the page cache.
         let mean_us = match step {
             SnapshotStep::Open(_) | SnapshotStep::Install => self.scenario.plan.store.seal_us,
-            SnapshotStep::Read(..) | SnapshotStep::Take { .. } => self.scenario.plan.store.seal_us / 10,
+            SnapshotStep::Read(..) | SnapshotStep::Take(_) => self.scenario.plan.store.seal_us / 10,
         };
         let machine = &mut self.machines[id.slot];
         let takes = 20 + exponential(&mut machine.store_rng, mean_us);
@@ -130,23 +139,11 @@ impl World {
         match step {
             SnapshotStep::Open(snapshot) => self.open_snapshot(id, snapshot),
             SnapshotStep::Read(snapshot, position) => self.read_part(id, snapshot, &position),
-            SnapshotStep::Take {
-                from,
-                snapshot,
-                last,
-                part,
-            } => {
-                let taken = self.take_part(id, (from, snapshot), last, part);
-                if let Some(taken) = self.survives(id, taken) {
-                    self.handle(
-                        id,
-                        Event::PartTaken {
-                            from,
-                            snapshot,
-                            taken,
-                        },
-                    );
+            SnapshotStep::Take(part) => {
+                if let Some(process) = self.machines[id.slot].process_of(id.life) {
+                    process.snapshots.parts.push_back(part);
                 }
+                self.take_next_part(id);
             }
             SnapshotStep::Install => self.install_next(id),
         }
@@ -158,19 +155,18 @@ impl World {
         let Some(process) = self.machines[id.slot].process_of(id.life) else {
             return;
         };
-        let opened = Source::open(&base, &process.history);
-        let Some(source) = self.survives(id, opened) else {
-            return;
-        };
-        let source = source.map(|source| source.with_parts_of(part_bytes));
-        let last = source.as_ref().map(Source::last);
-        if let Some(process) = self.machines[id.slot].process_of(id.life) {
-            process
-                .snapshots
-                .sources
-                .extend(source.map(|source| (snapshot, source)));
-        }
-        self.handle(id, Event::SnapshotOpened { snapshot, last });
+        let history = process.history.clone();
+        let open = move || Source::open(&base, &history);
+        let job = Job::new(self.scenario.plan.store.seal_us, open, move |world, source| {
+            let source = source.map(|source| source.with_parts_of(part_bytes));
+            let last = source.as_ref().map(Source::last);
+            if let Some(process) = world.machines[id.slot].process_of(id.life) {
+                let sources = &mut process.snapshots.sources;
+                sources.extend(source.map(|source| (snapshot, source)));
+            }
+            world.handle(id, Event::SnapshotOpened { snapshot, last });
+        });
+        self.assign(id, Worker::SnapshotOut, job);
     }
 
     fn read_part(&mut self, id: ProcessId, snapshot: SnapshotNumber, position: &[u8]) {
@@ -201,51 +197,86 @@ impl World {
         self.handle(id, Event::PartRead { snapshot, part });
     }
 
-    fn take_part(
-        &mut self,
-        id: ProcessId,
-        (from, snapshot): (NodeId, SnapshotNumber),
-        last: EntryId,
-        part: Bytes,
-    ) -> Result<PartTaken, StoreError> {
+    /// Begins to store the next part, unless an earlier one is being stored.
+    fn take_next_part(&mut self, id: ProcessId) {
         let machine = &mut self.machines[id.slot];
         let disk = machine.disk.clone();
-        let Some(process) = machine.process.as_mut() else {
-            return Ok(PartTaken::Broken("the process is gone"));
+        let Some(process) = machine.process.as_mut().filter(|process| process.life == id.life) else {
+            return;
         };
-        let snapshots = &mut process.snapshots;
-        let is_known = |incoming: &Incoming| incoming.from == from && incoming.snapshot == snapshot;
-        if !snapshots.incoming.as_ref().is_some_and(is_known) {
-            snapshots.newest = snapshots.newest.max(process.store.0) + 1;
-            let store = StoreNumber(snapshots.newest);
-            let base = TwinBase::new();
-            machine.bases.insert(store, base.clone());
-            let receiver = Receiver::begin(base, disk, store, last)?;
-            snapshots.incoming = Some(Incoming {
-                from,
-                snapshot,
-                receiver,
-            });
+        if process.workers.jobs_of(Worker::SnapshotIn) > 0 {
+            return;
         }
-        let incoming = snapshots.incoming.as_mut().expect("begun just now");
-        Ok(match incoming.receiver.take(part)? {
-            Taken::Next(position) => PartTaken::Wanted(position.encode()),
-            Taken::Broken(what) => {
-                snapshots.incoming = None;
-                PartTaken::Broken(what)
+        let snapshots = &mut process.snapshots;
+        let Some(Part {
+            from,
+            snapshot,
+            last,
+            bytes,
+        }) = snapshots.parts.pop_front()
+        else {
+            return;
+        };
+        let is_known = |incoming: &Incoming| incoming.from == from && incoming.snapshot == snapshot;
+        let known = snapshots.incoming.take().filter(is_known).ok_or_else(|| {
+            snapshots.newest = snapshots.newest.max(process.store.0) + 1;
+            let (store, base) = (StoreNumber(snapshots.newest), TwinBase::new());
+            machine.bases.insert(store, base.clone());
+            (store, base)
+        });
+        let take = move || {
+            let mut receiver = match known {
+                Ok(incoming) => incoming.receiver,
+                Err((store, base)) => Receiver::begin(base, disk, store, last)?,
+            };
+            let taken = receiver.take(bytes)?;
+            Ok((
+                Incoming {
+                    from,
+                    snapshot,
+                    receiver,
+                },
+                taken,
+            ))
+        };
+        let mean_us = self.scenario.plan.store.seal_us / 4;
+        let job = Job::new(mean_us, take, move |world, (incoming, taken)| {
+            world.part_taken(id, incoming, taken);
+            world.take_next_part(id);
+        });
+        self.assign(id, Worker::SnapshotIn, job);
+    }
+
+    fn part_taken(&mut self, id: ProcessId, incoming: Incoming, taken: Taken<TwinBase, SimulatedDisk>) {
+        let Some(process) = self.machines[id.slot].process_of(id.life) else {
+            return;
+        };
+        let (from, snapshot) = (incoming.from, incoming.snapshot);
+        let taken = match taken {
+            Taken::Next(position) => {
+                process.snapshots.incoming = Some(incoming);
+                PartTaken::Wanted(position.encode())
             }
+            Taken::Broken(what) => PartTaken::Broken(what),
             Taken::Whole(received) => {
-                snapshots.incoming = None;
                 let state = ReceivedState {
                     store: received.store,
                     flush_metadata: received.flush_metadata.clone(),
                     tables: received.tables.clone(),
                 };
                 self.observer.flushed(id.slot, &received.base);
-                snapshots.received = Some(received);
+                process.snapshots.received = Some(received);
                 PartTaken::Whole(Box::new(state))
             }
-        })
+        };
+        self.handle(
+            id,
+            Event::PartTaken {
+                from,
+                snapshot,
+                taken,
+            },
+        );
     }
 
     /// Switches the process to the received store. It becomes the current store after the running sync.
@@ -268,9 +299,11 @@ impl World {
         (process.store, process.history) = (received.store, received.history);
         process.pages = PageReader::default();
         process.install = Some((install, store));
-        machine.base = received.base;
+        // A crash point stays with the current store.
+        std::mem::replace(&mut machine.base, received.base).heal();
         self.order(id, Order::Replaced(received.flush_metadata.revision));
         self.arrange_snapshot_step(id, SnapshotStep::Install);
+        self.tend_values(id);
     }
 
     /// Makes the received store the current one, then restarts the log. Waits for a running sync first.
@@ -296,16 +329,31 @@ impl World {
         }
         if let Some(process) = self.machines[id.slot].process_of(id.life) {
             process.install = None;
+            process.snapshots.installed = Some(store);
             process.last_append = self.now;
         }
         self.observer.persisted(id.slot, install.number);
         self.handle(id, Event::Persisted(install.number));
-        self.machines[id.slot].bases.retain(|other, _| *other >= store);
-        let removed = remove_history_of(&disk, |other| other < store);
-        if self.survives(id, removed).is_some() {
-            self.arrange_mark(id);
-            self.write_next(id);
-        }
+        self.arrange_mark(id);
+        self.write_next(id);
+        self.remove_former_stores(id);
+    }
+
+    /// Removes the stores that an installed snapshot has replaced, once their workers have ended.
+    pub(super) fn remove_former_stores(&mut self, id: ProcessId) {
+        let machine = &mut self.machines[id.slot];
+        let Some(process) = machine.process_of(id.life) else {
+            return;
+        };
+        let is_unused = |store: &mut StoreNumber| !process.workers.use_store_before(*store);
+        let Some(store) = process.snapshots.installed.take_if(is_unused) else {
+            return;
+        };
+        machine.bases.retain(|other, _| *other >= store);
+        let disk = machine.disk.clone();
+        let remove = move || remove_history_of(&disk, |other| other < store);
+        let job = Job::new(self.scenario.plan.store.seal_us, remove, |_, ()| {});
+        self.assign(id, Worker::Clean, job);
     }
 
     /// Restarts the log after the snapshot. Returns whether the process survived.

@@ -79,6 +79,7 @@ pub(super) fn open_files(machine: &mut Machine, config: LogConfig) -> Result<Ope
     let recovered = Log::open(machine.disk.clone(), config, machine.identity)?;
     let found = restored_store(machine)?;
     let (number, state) = (found.number, found.state);
+    machine.lost_history_before = machine.lost_history_before.or(found.lost_before);
     let after = |recovered: Recovered<SimulatedDisk>| match &state {
         Some(state) => recovered.after(state.flush_metadata.applied),
         None => Ok(recovered),
@@ -369,6 +370,8 @@ impl World {
             )
         });
         self.observer.started(slot, restored.as_ref());
+        let lost_before = self.machines[slot].lost_history_before;
+        self.observer.history_found(slot, &store.1, lost_before);
         let plan = &self.scenario.plan;
         let config = node_config(plan, &self.machines, slot);
         let seed = seed_of(plan.seed, Stream::Node, (slot as u64) << 32 | u64::from(life));

@@ -1,5 +1,6 @@
-//! Disk operations of the state machine: seal, flush, trim, truncate, look up. Each has its own delay. The
-//! process may be killed before and after each operation, and within every disk call.
+//! Disk operations of the state machine: seal, flush, trim, truncate, look up. Each has its own delay, and
+//! those that write run in steps (`workers.rs`). The process may be killed before and after each step, and within
+//! every disk call.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -7,21 +8,24 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_core::cold_files::check_cold_files;
 use raftkv_core::disk::SimulatedDisk;
+use raftkv_core::disk::simulated::steps::Step;
 use raftkv_core::replica::{Effect, Event, LookupNumber, Quarantine, RestoredState};
-use raftkv_core::store::base::Base;
+use raftkv_core::store::base::{Base, Collection};
 use raftkv_core::store::history::History;
 use raftkv_core::store::snapshot::remove_history_of;
 use raftkv_core::store::{
-    BaseRecords, ImmutableMemtable, MemtableNumber, ScanWanted, StoreError, StoreNumber, current_store,
-    flush_memtable, flush_metadata_in, tables_in,
+    BaseRecords, ImmutableMemtable, MemtableNumber, MigrationStep, ScanWanted, StoreError, StoreNumber,
+    ValueMigration, current_store, flush_memtable, flush_metadata_in, tables_in,
 };
 use raftkv_protocol::Revision;
+use raftkv_raft::simulation::mark;
 use raftkv_raft::{EntryId, Index};
 
 use super::machine::{Machine, Process};
 use super::pages::PageStep;
 use super::scans::Scan;
 use super::scrubs::ScrubStep;
+use super::workers::{Job, Worker};
 use super::{Happening, Micros, ProcessId, World};
 use crate::simulation::random::exponential;
 use crate::simulation::trace::Traced;
@@ -34,6 +38,8 @@ const REPORTED_AFTER_US: Micros = 200;
 /// because consecutive flushes differ little.
 const CHECK_ALL_FLUSHES: u64 = 10;
 const CHECK_FLUSHES_EVERY: u64 = 8;
+/// Minimum duration of an operation, except for a step of a worker.
+const LEAST_STEP_US: Micros = 20;
 /// Mean time that events wait to be written.
 const EVENTS_WAIT_US: Micros = 2_000;
 
@@ -56,6 +62,8 @@ pub(super) enum StoreStep {
     Scrub(ScrubStep),
     CheckFiles,
     Quarantine(Box<Quarantine>),
+    /// A worker continues at this place, or with its next job.
+    Resume(Worker, Option<Step>),
 }
 
 impl StoreStep {
@@ -78,6 +86,9 @@ impl StoreStep {
             StoreStep::Scrub(step) => [14, step.word()],
             StoreStep::CheckFiles => [16, 0],
             StoreStep::Quarantine(quarantine) => [15, quarantine.found_at.get()],
+            StoreStep::Resume(worker, step) => {
+                [17, worker.word() << 32 | step.map_or(0, |step| 1 + step as u64)]
+            }
         }
     }
 }
@@ -88,6 +99,8 @@ pub(super) struct FoundStore {
     pub(super) number: StoreNumber,
     pub(super) history: History<SimulatedDisk>,
     pub(super) state: Option<RestoredState>,
+    /// Set if the start has found no history before this revision, and would warn.
+    pub(super) lost_before: Option<Revision>,
 }
 
 pub(super) fn restored_store(machine: &mut Machine) -> Result<FoundStore, StoreError> {
@@ -95,13 +108,11 @@ pub(super) fn restored_store(machine: &mut Machine) -> Result<FoundStore, StoreE
     machine.base = machine.bases.entry(number).or_default().clone();
     machine.bases.retain(|other, _| *other >= number);
     remove_history_of(&machine.disk, |other| other < number)?;
+    machine.base.check_files(&mut |_| ControlFlow::Continue(()))?;
     let view = machine.base.view()?;
     let flush_metadata = flush_metadata_in(&view)?;
-    let (through, oldest_kept) = match &flush_metadata {
-        None => (None, Revision(1)),
-        Some(flush_metadata) => (Some(flush_metadata.memtable), flush_metadata.oldest_kept),
-    };
-    let history = History::open(machine.disk.clone(), number, through, oldest_kept)?;
+    let (history, lost_before) =
+        History::open_or_repair(machine.disk.clone(), number, flush_metadata.as_ref())?;
     let tables = tables_in(&view)?;
     let state = flush_metadata.map(|flush_metadata| RestoredState {
         flush_metadata,
@@ -111,6 +122,7 @@ pub(super) fn restored_store(machine: &mut Machine) -> Result<FoundStore, StoreE
         number,
         history,
         state,
+        lost_before,
     })
 }
 
@@ -122,6 +134,7 @@ impl World {
     /// Starts the continuous activities of a new process.
     pub(super) fn begin_store(&mut self, id: ProcessId) {
         self.check_whole_state(id);
+        self.tend_values(id);
         self.arrange_store_step(id, MEASURE_EVERY_US / 10, StoreStep::Measure);
         if self.scenario.plan.store.scan_pause_us > 0 {
             let pause_us = self.scenario.plan.store.scan_pause_us;
@@ -133,7 +146,7 @@ impl World {
     /// further.
     pub(super) fn arrange_store_step(&mut self, id: ProcessId, mean_us: Micros, step: StoreStep) {
         let machine = &mut self.machines[id.slot];
-        let takes = 20 + exponential(&mut machine.store_rng, mean_us);
+        let takes = LEAST_STEP_US + exponential(&mut machine.store_rng, mean_us);
         let at = match step {
             StoreStep::Seal(..)
             | StoreStep::FlushMemtable(..)
@@ -144,6 +157,7 @@ impl World {
             | StoreStep::Trim(_)
             | StoreStep::Page(PageStep::GetsState { .. })
             | StoreStep::Scrub(ScrubStep::GetsState { .. }) => self.now.max(machine.stalled_until) + takes,
+            StoreStep::Resume(..) => self.now.max(machine.stalled_until) + takes - LEAST_STEP_US + 1,
             StoreStep::Sealed(..)
             | StoreStep::MemtableFlushed(..)
             | StoreStep::LogCut(_)
@@ -187,13 +201,13 @@ impl World {
             ),
             Effect::CheckFiles => (plan.seal_us, StoreStep::CheckFiles),
             Effect::ReleaseState(number) => return self.release_state(id, number),
-            Effect::Seal { store, memtable } => (plan.seal_us, StoreStep::Seal(store, memtable)),
+            Effect::Seal { store, memtable } => (plan.seal_us / 4, StoreStep::Seal(store, memtable)),
             Effect::FlushMemtable {
                 store,
                 immutable,
                 most_image_bytes,
             } => (
-                plan.flush_us,
+                plan.flush_us / 8,
                 StoreStep::FlushMemtable(store, immutable, most_image_bytes),
             ),
             Effect::TrimHistory { oldest_kept } => (plan.seal_us, StoreStep::Trim(oldest_kept)),
@@ -223,7 +237,7 @@ impl World {
             StoreStep::Seal(store, memtable) => self.seal(id, store, memtable),
             StoreStep::Sealed(store, memtable) => self.handle(id, Event::Sealed { store, memtable }),
             StoreStep::FlushMemtable(store, immutable, most_image_bytes) => {
-                self.flush_memtable(id, store, &immutable, most_image_bytes);
+                self.flush_memtable(id, store, immutable, most_image_bytes);
             }
             StoreStep::MemtableFlushed(store, memtable) => self.flushed(id, store, memtable),
             StoreStep::Trim(oldest_kept) => self.trim(id, oldest_kept),
@@ -254,6 +268,7 @@ impl World {
             StoreStep::Scrub(step) => self.scrub_step(id, step),
             StoreStep::CheckFiles => self.check_files(id),
             StoreStep::Quarantine(quarantine) => self.keep_quarantine(id, &quarantine),
+            StoreStep::Resume(worker, _) => self.resume(id, worker),
         }
     }
 
@@ -285,8 +300,9 @@ impl World {
             return;
         };
         process.are_events_arranged = false;
-        let written = process.history.write_pending();
-        self.survives(id, written);
+        let (store, history) = (process.store, process.history.clone());
+        let job = Job::new(0, move || history.write_pending(), |_, ()| {});
+        self.assign(id, Worker::History(store), job);
     }
 
     /// Returns the process if `store` is still its current store. A snapshot may have replaced it.
@@ -299,17 +315,22 @@ impl World {
         let Some(process) = self.process_on(id, store) else {
             return;
         };
-        let sealed = process.history.seal(memtable);
-        if self.survives(id, sealed).is_some() {
-            self.arrange_store_step(id, REPORTED_AFTER_US, StoreStep::Sealed(store, memtable));
-        }
+        let history = process.history.clone();
+        let job = Job::new(
+            self.scenario.plan.store.seal_us,
+            move || history.seal(memtable),
+            move |world, ()| {
+                world.arrange_store_step(id, REPORTED_AFTER_US, StoreStep::Sealed(store, memtable))
+            },
+        );
+        self.assign(id, Worker::History(store), job);
     }
 
     fn flush_memtable(
         &mut self,
         id: ProcessId,
         store: StoreNumber,
-        immutable: &ImmutableMemtable,
+        immutable: Arc<ImmutableMemtable>,
         most_image_bytes: Option<u64>,
     ) {
         let machine = &self.machines[id.slot];
@@ -322,22 +343,56 @@ impl World {
         };
         process.flushes += 1;
         let flushes = process.flushes;
-        let images = process.history.image_writer(immutable.number(), most_image_bytes);
-        let flushed = images.and_then(|images| flush_memtable(immutable, &base, images, &mut |_| {}));
-        let Some(report) = self.survives(id, flushed) else {
+        let (history, memtable) = (process.history.clone(), immutable.number());
+        let watched = history.clone();
+        let flush = move || {
+            let images = history.image_writer(memtable, most_image_bytes)?;
+            flush_memtable(&immutable, &base, images, &mut |_| {})?;
+            Ok(base)
+        };
+        let job = Job::new(self.scenario.plan.store.flush_us, flush, move |world, base| {
+            if is_checked(flushes) {
+                world.observer.flushed(id.slot, &base);
+            }
+            if world.process_on(id, store).is_none() {
+                return mark("workers: a flush ended after a snapshot had replaced its store");
+            }
+            world.arrange_store_step(id, REPORTED_AFTER_US, StoreStep::MemtableFlushed(store, memtable));
+            world.tend_values(id);
+        });
+        self.assign(id, Worker::Flush(store), job.may_give_up(watched));
+    }
+
+    /// Collects value files and moves the values of cluster version 1, until nothing is due.
+    pub(super) fn tend_values(&mut self, id: ProcessId) {
+        let plan = &self.scenario.plan.store;
+        let machine = &mut self.machines[id.slot];
+        let (base, free_bytes) = (machine.base.clone(), machine.free_bytes);
+        let room_bytes = free_bytes.saturating_sub(plan.reserve_bytes);
+        let mut migration = ValueMigration::default().with_steps_of(machine.store_rng.usize(..1_000));
+        let Some(process) = machine.process_of(id.life) else {
             return;
         };
-        if let Some(oldest_kept) = report.past_given_up {
-            self.observer.past_given_up(oldest_kept);
+        let worker = Worker::Compact(process.store);
+        if process.workers.jobs_of(worker) > 1 {
+            return;
         }
-        if is_checked(flushes) {
-            self.observer.flushed(id.slot, &base);
-        }
-        self.arrange_store_step(
-            id,
-            REPORTED_AFTER_US,
-            StoreStep::MemtableFlushed(store, immutable.number()),
-        );
+        let tend = move || loop {
+            let collected = base.collect_values(free_bytes, room_bytes)?;
+            match migration.step(&base, |_| room_bytes > 0)? {
+                MigrationStep::Continues => {}
+                // The tree in memory has nothing to merge.
+                MigrationStep::NeedsMerge => return migration.merged(&base).map(|()| Some(base)),
+                _ if collected == Collection::Done => {}
+                _ => return Ok(None),
+            }
+        };
+        let job = Job::new(plan.flush_us, tend, move |world, migrated| {
+            if let Some(base) = migrated {
+                world.observer.flushed(id.slot, &base);
+            }
+        });
+        self.assign(id, worker, job);
     }
 
     fn flushed(&mut self, id: ProcessId, store: StoreNumber, memtable: MemtableNumber) {
@@ -363,8 +418,10 @@ impl World {
         let Some(process) = self.machines[id.slot].process_of(id.life) else {
             return;
         };
-        let trimmed = process.history.trim(oldest_kept);
-        self.survives(id, trimmed);
+        let (store, history) = (process.store, process.history.clone());
+        let mean_us = self.scenario.plan.store.seal_us;
+        let job = Job::new(mean_us, move || history.trim(oldest_kept), |_, ()| {});
+        self.assign(id, Worker::History(store), job);
     }
 
     /// Truncates the log, unless a sync is running: the log thread does one after the other.

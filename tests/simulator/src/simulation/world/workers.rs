@@ -1,0 +1,183 @@
+//! Worker threads of a process. Each runs one job after the other, with the code of the server, and takes time for
+//! every file operation. Other workers, requests and crashes come in between.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use raftkv_core::disk::SimulatedDisk;
+use raftkv_core::disk::simulated::steps::Step;
+use raftkv_core::store::history::History;
+use raftkv_core::store::{StoreError, StoreNumber};
+use raftkv_protocol::Revision;
+use raftkv_raft::simulation::mark;
+
+use super::coroutine::{Coroutine, Progress};
+use super::store::StoreStep;
+use super::{Micros, ProcessId, World};
+use crate::simulation::random::exponential;
+
+/// Approximate number of steps of a job, apart from a commit.
+const STEPS_OF_A_JOB: u64 = 12;
+
+/// A thread. Those of a store that a snapshot has replaced complete their jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Worker {
+    History(StoreNumber),
+    Flush(StoreNumber),
+    Compact(StoreNumber),
+    SnapshotOut,
+    SnapshotIn,
+    Clean,
+}
+
+impl Worker {
+    fn store(self) -> Option<StoreNumber> {
+        match self {
+            Worker::History(store) | Worker::Flush(store) | Worker::Compact(store) => Some(store),
+            Worker::SnapshotOut | Worker::SnapshotIn | Worker::Clean => None,
+        }
+    }
+
+    /// Returns a number for the hash of the trace.
+    pub(super) fn word(self) -> u64 {
+        match self {
+            Worker::History(_) => 0,
+            Worker::Flush(_) => 1,
+            Worker::Compact(_) => 2,
+            Worker::SnapshotOut => 3,
+            Worker::SnapshotIn => 4,
+            Worker::Clean => 5,
+        }
+    }
+}
+
+/// Passes the result of a job to the world.
+type Report = Box<dyn FnOnce(&mut World, ProcessId) + Send>;
+
+/// Work for a worker.
+pub(super) struct Job {
+    work: Coroutine<Report>,
+    /// Mean duration; once the job is assigned, the one drawn for it.
+    takes_us: Micros,
+    /// History that the job may give up for lack of disk space.
+    may_give_up: Option<History<SimulatedDisk>>,
+}
+
+impl Job {
+    /// Creates a job that passes the result of `work` to `then`. An error stops the process.
+    pub(super) fn new<T: Send + 'static>(
+        mean_us: Micros,
+        work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+        then: impl FnOnce(&mut World, T) + Send + 'static,
+    ) -> Job {
+        let work = Coroutine::new(move || -> Report {
+            let done = work();
+            Box::new(move |world, id| {
+                if let Some(result) = world.survives(id, done) {
+                    then(world, result);
+                }
+            })
+        });
+        Job {
+            work,
+            takes_us: mean_us,
+            may_give_up: None,
+        }
+    }
+
+    /// Tells the observer of the step in which the job gives up this history, because readers see that at once.
+    pub(super) fn may_give_up(mut self, history: History<SimulatedDisk>) -> Job {
+        self.may_give_up = Some(history);
+        self
+    }
+
+    fn first_event(&self) -> Option<Revision> {
+        Some(self.may_give_up.as_ref()?.view().first_event())
+    }
+}
+
+/// Jobs of the busy workers. The first of each queue is running.
+#[derive(Default)]
+pub(super) struct Workers(BTreeMap<Worker, VecDeque<Job>>);
+
+impl Workers {
+    /// Returns the number of jobs that a worker has not completed.
+    pub(super) fn jobs_of(&self, worker: Worker) -> usize {
+        self.0.get(&worker).map_or(0, VecDeque::len)
+    }
+
+    /// Returns whether a worker still uses the files of a store before this one.
+    pub(super) fn use_store_before(&self, store: StoreNumber) -> bool {
+        self.0
+            .keys()
+            .filter_map(|worker| worker.store())
+            .any(|used| used < store)
+    }
+
+    /// Counts the jobs that a crash interrupts.
+    pub(super) fn mark_crash(&self) {
+        for worker in self.0.keys() {
+            match worker {
+                Worker::History(_) => mark("workers: crash between two steps of the history thread"),
+                Worker::Flush(_) => mark("workers: crash between two steps of a flush"),
+                Worker::Compact(_) => mark("workers: crash between two steps of a collection or migration"),
+                Worker::SnapshotIn => mark("workers: crash between two steps of the receipt of a snapshot"),
+                Worker::SnapshotOut | Worker::Clean => {}
+            }
+        }
+    }
+}
+
+impl World {
+    /// Adds a job to the queue of a worker. An idle worker runs it up to its first file operation.
+    pub(super) fn assign(&mut self, id: ProcessId, worker: Worker, mut job: Job) {
+        let machine = &mut self.machines[id.slot];
+        job.takes_us = exponential(&mut machine.store_rng, job.takes_us);
+        let Some(process) = machine.process_of(id.life) else {
+            return;
+        };
+        let jobs = process.workers.0.entry(worker).or_default();
+        jobs.push_back(job);
+        if jobs.len() == 1 {
+            self.resume(id, worker);
+        }
+    }
+
+    /// Runs the next step of a worker.
+    pub(super) fn resume(&mut self, id: ProcessId, worker: Worker) {
+        let Some(process) = self.machines[id.slot].process_of(id.life) else {
+            return;
+        };
+        let jobs = process.workers.0.get_mut(&worker).expect("the worker is busy");
+        let job = jobs.front_mut().expect("a busy worker has a job");
+        let before = job.first_event();
+        let progress = job.work.resume();
+        if let Some(first_event) = job.first_event().filter(|after| Some(*after) > before) {
+            self.observer.past_given_up(Revision(first_event.0 - 1));
+        }
+        match progress {
+            Progress::Suspended(step) => {
+                // The ingest writes its tables before the commit, which is most of a flush.
+                let mean_us = match step {
+                    Step::Commit => job.takes_us / 2,
+                    _ => job.takes_us / STEPS_OF_A_JOB,
+                };
+                if step == Step::Blocked {
+                    mark("workers: one waited for the ingest of another");
+                }
+                if self.survives(id, Ok::<_, StoreError>(())).is_some() {
+                    self.arrange_store_step(id, mean_us, StoreStep::Resume(worker, Some(step)));
+                }
+            }
+            Progress::Ended(report) => {
+                jobs.pop_front();
+                if jobs.is_empty() {
+                    process.workers.0.remove(&worker);
+                } else {
+                    self.arrange_store_step(id, 0, StoreStep::Resume(worker, None));
+                }
+                report(self, id);
+                self.remove_former_stores(id);
+            }
+        }
+    }
+}
