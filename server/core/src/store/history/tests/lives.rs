@@ -149,6 +149,8 @@ fn rot_is_refused(seed: u64) -> bool {
     let mut world = World::new(seed);
     // Dropped before-images are never read, so damage in them would not be found.
     world.lacks_room = false;
+    // More trims would leave few files that are read.
+    world.trims_within_flushes = false;
     world.start().unwrap();
     world.live(80).unwrap();
     for _ in 0..3 {

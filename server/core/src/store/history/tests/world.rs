@@ -90,6 +90,8 @@ pub(super) struct World {
     keys: u64,
     /// True if some flushes have no disk space for before-images.
     pub(super) lacks_room: bool,
+    /// True if some trims come between the before-images and the ingest of a flush.
+    pub(super) trims_within_flushes: bool,
     /// Readers created earlier, with the revisions that they can read.
     readers: Vec<Past<SimulatedFile, PlainLayers>>,
 }
@@ -121,6 +123,7 @@ impl World {
             given_up: Revision(1),
             buffer: EventBuffer::default(),
             lacks_room: true,
+            trims_within_flushes: true,
             readers: Vec::new(),
         }
     }
@@ -292,7 +295,7 @@ impl World {
             assert_eq!(oldest_kept, kept_before);
         }
         // The history thread runs while the ingest writes its rows, and a crash can follow.
-        if self.rng.u8(..3) == 0 {
+        if self.trims_within_flushes && self.rng.u8(..3) == 0 {
             self.trim()?;
             let crashed = SimulatedDisk::with_image(0, self.disk.durable_image());
             History::open(crashed, STORE, self.base.through, self.base.oldest_kept).unwrap();
