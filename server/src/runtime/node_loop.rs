@@ -354,7 +354,8 @@ impl NodeLoop {
                 part,
             } => {
                 self.note_received_part(part.len() as u64);
-                self.snapshots.take(from, snapshot, last, part);
+                self.snapshots
+                    .take((from, snapshot), last, part, self.store.files());
             }
             Effect::AbandonSnapshot => {
                 self.end_received_parts();

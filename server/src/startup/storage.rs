@@ -109,6 +109,7 @@ fn place(config: &Config, disk: &RealDisk) -> Place {
         disk: disk.clone(),
         directory: config.data_dir.clone(),
         base: config.base.clone(),
+        reserve_bytes: config.retention.reserve_bytes,
     }
 }
 

@@ -16,7 +16,7 @@ use crate::error::ServerError;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::{Event, PartTaken, ReceivedState, SnapshotNumber};
 use crate::store::base::{BaseConfig, LsmBase, LsmView};
-use crate::store::snapshot::{Position, Receiver, Source, Taken, remove_history_of};
+use crate::store::snapshot::{Intake, NO_ROOM, Position, Source, Stores, Taken, remove_history_of};
 use crate::store::{StoreError, StoreNumber, make_current};
 
 enum SendJob {
@@ -33,6 +33,8 @@ enum TakeJob {
         snapshot: SnapshotNumber,
         last: EntryId,
         part: Bytes,
+        /// LSM store of the current store.
+        base: LsmBase,
     },
     Abandon,
 }
@@ -56,6 +58,8 @@ pub(crate) struct Place {
     pub(crate) disk: RealDisk,
     pub(crate) directory: PathBuf,
     pub(crate) base: BaseConfig,
+    /// Disk space that a received snapshot leaves free, in bytes.
+    pub(crate) reserve_bytes: u64,
 }
 
 /// Directory of a store's LSM store, relative to the data directory.
@@ -127,12 +131,19 @@ impl SnapshotWorkers {
         let _ = self.sends.send(SendJob::Close(snapshot));
     }
 
-    pub(crate) fn take(&self, from: NodeId, snapshot: SnapshotNumber, last: EntryId, part: Bytes) {
+    pub(crate) fn take(
+        &self,
+        (from, snapshot): (NodeId, SnapshotNumber),
+        last: EntryId,
+        part: Bytes,
+        current: &StoreFiles,
+    ) {
         let _ = self.takes.send(TakeJob::Part {
             from,
             snapshot,
             last,
             part,
+            base: current.base.clone(),
         });
     }
 
@@ -259,7 +270,7 @@ fn send(jobs: &Queue<SendJob>, event_queue: &EventQueue) -> Result<(), StoreErro
 struct Current {
     from: NodeId,
     snapshot: SnapshotNumber,
-    receiver: Receiver<LsmBase, RealDisk>,
+    intake: Intake<LsmBase, RealDisk>,
 }
 
 struct Taker {
@@ -282,8 +293,9 @@ impl Taker {
                     snapshot,
                     last,
                     part,
+                    base,
                 } => {
-                    let taken = self.take(from, snapshot, last, part)?;
+                    let taken = self.take((from, snapshot), last, &part, &base)?;
                     event_queue.send(LoopEvent::Event(Event::PartTaken {
                         from,
                         snapshot,
@@ -297,26 +309,51 @@ impl Taker {
 
     fn take(
         &mut self,
-        from: NodeId,
-        snapshot: SnapshotNumber,
+        (from, snapshot): (NodeId, SnapshotNumber),
         last: EntryId,
-        part: Bytes,
+        part: &Bytes,
+        base: &LsmBase,
     ) -> Result<PartTaken, StoreError> {
         let is_known = |current: &Current| current.from == from && current.snapshot == snapshot;
         if !self.current.as_ref().is_some_and(is_known) {
             if self.current.is_some() {
                 self.give_up();
             }
-            self.current = Some(self.begin(from, snapshot, last)?);
+            self.newest = StoreNumber(self.newest.0 + 1);
+            let intake = Intake::new(
+                self.place.disk.clone(),
+                self.newest,
+                last,
+                self.place.reserve_bytes,
+            );
+            self.current = Some(Current {
+                from,
+                snapshot,
+                intake,
+            });
         }
-        let current = self.current.as_mut().expect("it was created before");
-        Ok(match current.receiver.take(part)? {
+        let intake = &mut self.current.as_mut().expect("it was created before").intake;
+        let directory = Directory {
+            place: &self.place,
+            current: base,
+        };
+        Ok(match intake.take(&directory, part)? {
             Taken::Next(position) => PartTaken::Wanted(position.encode()),
             Taken::Broken(what) => {
+                if what == NO_ROOM {
+                    tracing::warn!("{}", intake.shortage());
+                }
                 self.give_up();
                 PartTaken::Broken(what)
             }
             Taken::Whole(received) => {
+                if intake.omits_history() {
+                    tracing::warn!(
+                        oldest_kept = received.flush_metadata.revision.0,
+                        "not enough disk space for a second copy of the data: this node has taken only the changed \
+                         records of a snapshot, and no history"
+                    );
+                }
                 self.current = None;
                 let files = StoreFiles {
                     number: received.store,
@@ -343,32 +380,50 @@ impl Taker {
             self.place.remove(|store| store == given_up);
         }
     }
+}
 
-    fn begin(
-        &mut self,
-        from: NodeId,
-        snapshot: SnapshotNumber,
-        last: EntryId,
-    ) -> Result<Current, StoreError> {
-        self.newest = StoreNumber(self.newest.0 + 1);
-        let directory = self.place.directory.join(base_directory(self.newest));
+/// The stores in the data directory, with the LSM store of the current one.
+struct Directory<'a> {
+    place: &'a Place,
+    current: &'a LsmBase,
+}
+
+impl Directory<'_> {
+    /// Path for the LSM store of `store`, with nothing in its place.
+    fn vacant(&self, store: StoreNumber) -> Result<PathBuf, StoreError> {
+        let directory = self.place.directory.join(base_directory(store));
         match std::fs::remove_dir_all(&directory) {
-            Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
-                return Err(StoreError::Io {
-                    action: "emptying",
-                    file: directory.display().to_string(),
-                    source,
-                });
-            }
-            Ok(()) | Err(_) => {}
+            Err(source) if source.kind() != std::io::ErrorKind::NotFound => Err(StoreError::Io {
+                action: "emptying",
+                file: directory.display().to_string(),
+                source,
+            }),
+            Ok(()) | Err(_) => Ok(directory),
         }
-        let base = LsmBase::open(&directory, &self.place.base)?;
-        let receiver = Receiver::begin(base, self.place.disk.clone(), self.newest, last)?;
-        Ok(Current {
-            from,
-            snapshot,
-            receiver,
+    }
+}
+
+impl Stores for Directory<'_> {
+    type Base = LsmBase;
+
+    fn create(&self, store: StoreNumber) -> Result<LsmBase, StoreError> {
+        LsmBase::open(&self.vacant(store)?, &self.place.base)
+    }
+
+    fn fork(&self, store: StoreNumber) -> Result<LsmBase, StoreError> {
+        let forked = self.current.fork(&self.vacant(store)?, &self.place.base);
+        forked.or_else(|error| {
+            let cause = std::error::Error::source(&error).map_or(error.to_string(), ToString::to_string);
+            tracing::warn!(
+                cause,
+                "a snapshot cannot share files with the current data, so it needs space for all of its own"
+            );
+            self.create(store)
         })
+    }
+
+    fn remove(&self, store: StoreNumber) {
+        self.place.remove(|other| other == store);
     }
 }
 

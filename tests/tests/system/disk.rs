@@ -1,5 +1,8 @@
 //! Tests with a full disk: a small file system in memory, if this machine lets a test mount one.
 
+mod deletes;
+mod snapshots;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -293,8 +296,13 @@ fn puts_are_refused_before_the_disk_is_full_and_taken_again_when_keys_were_delet
 }
 
 fn free_mib(disk: &SmallDisk) -> u64 {
+    df(disk, "avail")
+}
+
+/// A column of `df`; sizes are in MiB.
+fn df(disk: &SmallDisk, column: &str) -> u64 {
     let output = Command::new("df")
-        .args(["-BM", "--output=avail"])
+        .args(["-BM", &format!("--output={column}")])
         .arg(&disk.path)
         .output();
     let output = String::from_utf8(output.expect("df runs").stdout).expect("text");
@@ -348,7 +356,7 @@ fn leave_mib(disk: &SmallDisk, mib: u64) -> PathBuf {
 }
 
 #[test]
-fn small_values_written_over_large_ones_do_not_fill_the_disk_with_what_was_there() {
+fn small_values_written_over_large_ones_return_their_space_on_a_nearly_full_disk() {
     let Some((mut cluster, disk)) = node_with_reserve() else {
         return;
     };
@@ -363,13 +371,12 @@ fn small_values_written_over_large_ones_do_not_fill_the_disk_with_what_was_there
         put_patiently(cluster.node(0), &key(number), "small", patience)
             .expect("small values need little space");
     }
-    // The free space is below the reserve, and below the size of the before-images of these writes. The node
-    // therefore flushes now.
+    // The free space is below the reserve, so the node gives up history and with it the large values.
     let taken = leave_mib(&disk, 20);
-    wait_for("the flush", Deadline::seconds(PATIENCE_SECONDS), || {
-        let output = cluster.node(0).output();
-        let is_over = output.contains("older history was removed from this node");
-        is_over.then_some(()).ok_or(output)
+    wait_for("the space", Deadline::seconds(PATIENCE_SECONDS), || {
+        // They and their events took about 62 MiB.
+        let free = free_mib(&disk);
+        (free >= 20 + 56).then_some(()).ok_or(free)
     });
     for number in 0..500 {
         let got = cluster.node(0).http().get(key(number)).expect("an answer");

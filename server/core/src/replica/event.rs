@@ -135,7 +135,7 @@ pub enum PartTaken {
     Wanted(Bytes),
     /// The snapshot is complete and durable, in files of its own.
     Whole(Box<ReceivedState>),
-    /// The snapshot was invalid, for this reason, and was discarded.
+    /// The snapshot was discarded for this reason: it is invalid, or [`crate::store::snapshot::NO_ROOM`].
     Broken(&'static str),
 }
 

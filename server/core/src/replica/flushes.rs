@@ -25,6 +25,7 @@ use super::config::RetentionConfig;
 use super::core::Core;
 use super::history_age::HistoryAge;
 use super::history_limits::oldest_within_limits;
+use super::last_trim::LastTrim;
 use super::outbox::Outbox;
 use super::throttle::FlushRate;
 use super::{Effect, LogEvent};
@@ -76,6 +77,9 @@ pub(super) struct FlushCycle {
     frozen_through: Index,
     /// Oldest revision of history at that time.
     frozen_oldest: Revision,
+    /// Size of the values that the frozen memtable deletes.
+    frozen_deleted_bytes: u64,
+    last_trim: LastTrim,
     /// Bytes of the entries applied since then, and since the process started.
     log_bytes: u64,
     total_log_bytes: u64,
@@ -105,6 +109,8 @@ impl FlushCycle {
             frozen_at: now,
             frozen_through: applied,
             frozen_oldest: core.store.oldest_kept(),
+            frozen_deleted_bytes: 0,
+            last_trim: LastTrim::new(&core.store),
             log_bytes: 0,
             total_log_bytes: 0,
             log_writes: 0,
@@ -226,7 +232,9 @@ impl FlushCycle {
         wanted: Option<Index>,
         out: &mut Outbox,
     ) {
-        if !self.is_idle() || core.applied() <= self.frozen_through || core.store.is_within_entry() {
+        self.last_trim.follow(&core.store, now);
+        let is_changed = core.applied() > self.frozen_through || now >= self.last_trim.flush_at();
+        if !self.is_idle() || !is_changed || core.store.is_within_entry() {
             return;
         }
         let (_, active) = core.store.memtables_bytes();
@@ -243,6 +251,8 @@ impl FlushCycle {
             return;
         }
         let (configurations, bootstrap) = core.members.to_store(core.applied(), self.log_base);
+        self.frozen_deleted_bytes = core.store.deleted_bytes();
+        self.last_trim.frozen(now);
         let immutable = core.store.freeze(configurations, bootstrap);
         mark("memtable frozen");
         self.frozen_at = now;
@@ -274,13 +284,14 @@ impl FlushCycle {
         whole - whole / 4 * before.unwrap_or(0) as u64 / members.len().max(1) as u64
     }
 
-    /// Time at which the active memtable is frozen because of its age.
+    /// Time at which the active memtable is frozen because of its age, or after the last trim.
     pub(super) fn next_freeze(&self, core: &Core) -> Time {
-        let is_changed = core.applied() > self.frozen_through;
-        if !self.is_idle() || !is_changed || core.store.is_within_entry() {
+        if !self.is_idle() || core.store.is_within_entry() {
             return Time::NEVER;
         }
-        self.frozen_at.after(core.config.retention.freeze_age)
+        let is_changed = core.applied() > self.frozen_through;
+        let by_age = is_changed.then(|| self.frozen_at.after(core.config.retention.freeze_age));
+        by_age.unwrap_or(Time::NEVER).min(self.last_trim.flush_at())
     }
 
     /// Handles the end of a sync of history: the memtable may now be flushed.
@@ -320,7 +331,9 @@ impl FlushCycle {
         out.push(Effect::FlushMemtable {
             store: core.store_number,
             immutable: immutable.clone(),
-            most_image_bytes: core.space.most_image_bytes(core.config.limits.value_bytes as u64),
+            most_image_bytes: core
+                .space
+                .most_image_bytes_after(self.frozen_deleted_bytes, core.config.limits.value_bytes as u64),
         });
         self.phase = Phase::Flushing {
             immutable,

@@ -308,6 +308,7 @@ impl Formed {
         self.lookups.poll(&mut self.core, now, out);
         self.ranges.poll(&self.core, now, out);
         self.sendings.poll(&mut self.core, now, out);
+        self.receiving.poll(&self.core, out);
         self.backups.poll(&self.core, now, out);
         self.watches.poll(&self.core, now, out);
         self.integrity.poll(&mut self.core, now, out);
@@ -368,7 +369,8 @@ impl Formed {
 
     /// Status for clients and operators.
     pub(super) fn status(&self) -> Status {
-        self.core.status(&self.reads)
+        self.receiving
+            .complete_status(&self.core, self.core.status(&self.reads))
     }
 
     /// Answer to a request for the status of the scrub.

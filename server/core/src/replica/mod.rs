@@ -97,9 +97,11 @@
 //! flushes.rs         the flush cycle: freeze, sync, flush, cut the log, trim history
 //! history_age.rs     history trimmed because of its age
 //! history_limits.rs  how much history the leader keeps
+//! last_trim.rs       the flush after a trim up to the current revision
 //! space.rs           puts refused before the disk is full
 //! sending.rs         snapshots sent to lagging followers
 //! receiving.rs       a snapshot that is being received
+//! shortage.rs        the wait for disk space after a snapshot that did not fit
 //!
 //! Integrity, in integrity/
 //! divergence.rs      comparison of state hashes
@@ -133,6 +135,7 @@ mod history_limits;
 mod history_read;
 mod integrity;
 mod kept_states;
+mod last_trim;
 mod log_clock;
 mod log_event;
 mod lookups;
@@ -149,6 +152,7 @@ mod reads;
 mod receiving;
 mod releasing;
 mod sending;
+mod shortage;
 mod space;
 mod statistics;
 mod status;

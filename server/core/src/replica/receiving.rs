@@ -1,8 +1,8 @@
 //! Receives a snapshot. The core accepts or refuses each part before it is stored. A complete snapshot
-//! replaces state and log.
+//! replaces state and log. After one that did not fit on the disk, the node waits (`shortage.rs`).
 
 use bytes::Bytes;
-use raftkv_protocol::{RaftBody, RaftMessage, SnapshotProgress};
+use raftkv_protocol::{RaftBody, RaftMessage, SnapshotProgress, Status};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{
     self as raft, Install, ReplicationSession, SnapshotOffer, SnapshotVerdict, Time, WriteNumber,
@@ -12,8 +12,10 @@ use super::core::Core;
 use super::event::{PartTaken, ReceivedState};
 use super::members::Members;
 use super::outbox::Outbox;
+use super::shortage::{Attempt, Waiting};
 use super::{Effect, LogEvent, SnapshotNumber};
 use crate::store::StoreNumber;
+use crate::store::snapshot::{NO_ROOM, Position, announced_bytes, positions_of};
 
 /// The snapshot that is being received; one at a time.
 #[derive(Debug, Default)]
@@ -23,6 +25,8 @@ pub(super) struct Receiving {
     accepted: Option<StoreNumber>,
     /// Write that makes the snapshot durable. After it the sender is notified.
     installing: Option<(WriteNumber, SnapshotOffer, SnapshotNumber)>,
+    /// Set if the last snapshot did not fit on the disk.
+    waiting: Option<Waiting>,
 }
 
 /// Content of a complete snapshot that the core has accepted. This node uses it as its state from now on. It is
@@ -40,6 +44,7 @@ struct Incoming {
     offer: SnapshotOffer,
     snapshot: SnapshotNumber,
     is_taking: bool,
+    attempt: Attempt,
 }
 
 impl Incoming {
@@ -54,7 +59,7 @@ impl Receiving {
         core: &mut Core,
         now: Time,
         (offer, snapshot): (SnapshotOffer, SnapshotNumber),
-        part: &[u8],
+        part: &Bytes,
         out: &mut Outbox,
     ) {
         let is_installing = self.installing.is_some() || self.accepted.is_some();
@@ -76,33 +81,72 @@ impl Receiving {
                 Bytes::new(),
                 out,
             ),
-            SnapshotVerdict::Accepted => {
-                let known = self.current.as_mut().filter(|it| it.is(offer.from, snapshot));
-                match known {
-                    // A duplicate, or a repetition that was sent too early: the reply to the first part is on
-                    // its way.
-                    Some(incoming) if incoming.is_taking => {
-                        mark("part of a snapshot doubled");
-                        return;
-                    }
-                    Some(incoming) => incoming.is_taking = true,
-                    None => {
-                        self.current = Some(Incoming {
-                            offer,
-                            snapshot,
-                            is_taking: true,
-                        });
-                    }
+            SnapshotVerdict::Accepted if self.must_wait(core, now) => {
+                if positions_of(part).is_none_or(|(position, _)| position != Position::End) {
+                    park(core, (offer, snapshot), out);
                 }
-                out.push(Effect::TakePart {
-                    from: offer.from,
-                    snapshot,
-                    last: offer.last,
-                    // Copied, so that the buffer of the frame is not held while records gather.
-                    part: Bytes::copy_from_slice(part),
-                });
             }
+            SnapshotVerdict::Accepted => self.store_part(core, (offer, snapshot), part, out),
         }
+    }
+
+    /// Returns whether the next attempt has to wait for disk space.
+    fn must_wait(&mut self, core: &Core, now: Time) -> bool {
+        self.waiting = self.waiting.filter(|waiting| waiting.lasts(core));
+        self.waiting
+            .is_some_and(|waiting| self.current.is_none() && !waiting.is_due(core, now))
+    }
+
+    /// Discards an unfinished snapshot once the log has brought its entries. Its files can take all spare space.
+    pub(super) fn poll(&mut self, core: &Core, out: &mut Outbox) {
+        let is_needless = |it: &mut Incoming| !it.is_taking && core.applied() >= it.offer.last.index;
+        if self.current.take_if(is_needless).is_some() {
+            out.push(Effect::AbandonSnapshot);
+        }
+    }
+
+    /// Marks the node as not ready while it lacks the disk space to catch up.
+    pub(super) fn complete_status(&self, core: &Core, mut status: Status) -> Status {
+        if let Some(waiting) = self.waiting.filter(|waiting| waiting.lasts(core)) {
+            let other = status.not_ready_because.map(|other| format!("; {other}"));
+            status.not_ready_because =
+                Some(format!("{}{}", waiting.shortage(core), other.unwrap_or_default()));
+            status.ready = false;
+        }
+        status
+    }
+
+    fn store_part(
+        &mut self,
+        core: &Core,
+        (offer, snapshot): (SnapshotOffer, SnapshotNumber),
+        part: &Bytes,
+        out: &mut Outbox,
+    ) {
+        self.current.take_if(|it| !it.is(offer.from, snapshot));
+        let incoming = self.current.get_or_insert_with(|| Incoming {
+            offer,
+            snapshot,
+            is_taking: false,
+            attempt: Attempt {
+                last: offer.last.index,
+                free_bytes: core.space.statistics().free_bytes,
+                size_bytes: None,
+            },
+        });
+        if std::mem::replace(&mut incoming.is_taking, true) {
+            // A duplicate, or a repetition that was sent too early: the reply to the first part is on its way.
+            mark("part of a snapshot doubled");
+            return;
+        }
+        incoming.attempt.size_bytes = incoming.attempt.size_bytes.or_else(|| announced_bytes(part));
+        out.push(Effect::TakePart {
+            from: offer.from,
+            snapshot,
+            last: offer.last,
+            // Copied, so that the buffer of the frame is not held while records gather.
+            part: Bytes::copy_from_slice(part),
+        });
     }
 
     /// Handles the result of storing a part. Returns the new state of this node, if the snapshot is complete.
@@ -123,6 +167,12 @@ impl Receiving {
         match taken {
             PartTaken::Wanted(position) => {
                 reply(core, (offer, snapshot), SnapshotProgress::Wanted, position, out);
+            }
+            PartTaken::Broken(NO_ROOM) => {
+                self.waiting = Some(Waiting::after(incoming.attempt, self.waiting, now));
+                self.current = None;
+                out.push(Effect::AbandonSnapshot);
+                park(core, (offer, snapshot), out);
             }
             PartTaken::Broken(what) => {
                 self.current = None;
@@ -150,7 +200,7 @@ impl Receiving {
         received: ReceivedState,
         out: &mut Outbox,
     ) -> Option<NewState> {
-        self.current = None;
+        (self.current, self.waiting) = (None, None);
         let Ok(members) = Members::received(&received.flush_metadata) else {
             out.push(Effect::AbandonSnapshot);
             reply(
@@ -254,6 +304,12 @@ impl Receiving {
         self.take(core, now, (offer, SnapshotNumber(*snapshot)), part, out);
         true
     }
+}
+
+/// Lets a sender wait: it is asked for the empty part at the end, which gets no reply. It repeats that part, and
+/// starts again after half a minute. After a refusal it would open a new snapshot with each heartbeat.
+fn park(core: &Core, to: (SnapshotOffer, SnapshotNumber), out: &mut Outbox) {
+    reply(core, to, SnapshotProgress::Wanted, Position::End.encode(), out);
 }
 
 /// Answers the sender of a part. `position` is where the next part begins, if one is wanted.

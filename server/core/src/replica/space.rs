@@ -129,10 +129,21 @@ impl Space {
 
     /// Maximum size of all before-images of one memtable, beyond which they are not written: the free space
     /// beyond the reserve, but at least twice the limit for deletes plus one record that exceeds it.
-    pub(super) fn most_image_bytes(self, largest_record_bytes: u64) -> Option<u64> {
+    fn most_image_bytes(self, largest_record_bytes: u64) -> Option<u64> {
         let free_bytes = self.free_bytes.saturating_sub(self.spent_bytes);
         let of_deletes = self.images_bytes()?;
         Some((2 * of_deletes + largest_record_bytes).max(free_bytes.saturating_sub(self.reserve_bytes)))
+    }
+
+    /// Like [`Space::most_image_bytes`], for a memtable that deletes values of `deleted_bytes`. A nearly full disk
+    /// needs the space of a large delete at once, also if the leader has room and keeps its history.
+    pub(super) fn most_image_bytes_after(self, deleted_bytes: u64, largest_record_bytes: u64) -> Option<u64> {
+        let most = self.most_image_bytes(largest_record_bytes)?;
+        Some(if self.is_low() && deleted_bytes > most {
+            0
+        } else {
+            most
+        })
     }
 
     /// Returns whether there is space for writes of this size, and counts them if so: between two

@@ -191,5 +191,6 @@ pub use state::{MemoryView, Overtaken, State, flush_metadata_in, lazy_record_in,
 pub use sweep::{Portion, PortionWanted};
 pub use tables::{Tables, tables_in};
 pub(crate) use trimmed::TrimmedChanges;
+pub(crate) use values::loaded_before;
 pub use values::{MigrationStep, ValueMigration, loaded};
 pub use wall_clock::{BeforeFirstRecord, WallClock, WallTime};

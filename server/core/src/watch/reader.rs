@@ -13,7 +13,7 @@ use crate::store::base::{Base, BaseView};
 use crate::store::history::{Event, History, HistoryError, HistoryView, KeyRange};
 use crate::store::{
     FlushMetadata, MemtableNumber, Slot, State, StoreError, Stored, TrimmedChanges, Value, flush_metadata_in,
-    lazy_record_in, loaded,
+    lazy_record_in, loaded_before,
 };
 
 /// Source of records that events do not contain completely.
@@ -295,7 +295,7 @@ impl<D: Disk, B: Base> Now<'_, D, B> {
             None => views.state_at(key, Revision(revision.0 - 1))?,
         };
         match slot {
-            Some(Slot::Live(record)) => Ok(Some(loaded(&views.base, key, record)?)),
+            Some(Slot::Live(record)) => Ok(loaded_before(&views.base, key, record, revision)?),
             Some(Slot::Deleted(_)) | None => Ok(None),
         }
     }

@@ -13,6 +13,7 @@ fn a_start_leaves_the_current_store_alone_and_nothing_of_others() {
         disk: RealDisk::open(directory.path()).unwrap(),
         directory: directory.path().to_owned(),
         base: BaseConfig::default(),
+        reserve_bytes: 0,
     };
     place.remove_all_but(StoreNumber(2));
     assert_eq!(place.stores(), [StoreNumber(2)]);

@@ -571,6 +571,7 @@ impl Cluster {
     }
 
     fn carry_out_for_snapshot(&mut self, machine: usize, effect: Effect) {
+        let reserve_bytes = self.settings(machine).retention.reserve_bytes;
         let disk = &mut self.machines[machine].disk;
         let event = match effect {
             Effect::OpenSnapshot(snapshot) => {
@@ -594,7 +595,7 @@ impl Cluster {
                 last,
                 part,
             } => {
-                let taken = disk.take_part(from, snapshot, last, part);
+                let taken = disk.take_part((from, snapshot), last, &part, reserve_bytes);
                 Event::PartTaken {
                     from,
                     snapshot,

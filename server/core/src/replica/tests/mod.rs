@@ -24,6 +24,7 @@ mod reservations;
 mod scrub;
 mod snapshots;
 mod sources;
+mod space;
 mod sweeps;
 mod tenure;
 mod ticks;

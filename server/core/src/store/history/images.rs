@@ -31,8 +31,8 @@ const WRITE_BYTES: usize = 512 << 10;
 /// becomes unreadable. Otherwise, on a nearly full disk, a memtable that replaces large values with small
 /// ones would use up all space.
 ///
-/// A value that is stored apart is not copied, but counts towards the size, because the before-image keeps its
-/// space in use.
+/// A value that is stored apart is on the disk already, so it does not count towards that limit. It counts
+/// towards the size of history, because the before-image keeps its space in use.
 ///
 /// Memory use: the data that waits to be written, and 8 bytes for each key.
 pub struct ImageWriter<D: Disk> {
@@ -160,10 +160,7 @@ impl<D: Disk> ImageWriter<D> {
         });
         self.stream.push(&self.block);
         self.block.truncate(BLOCK_HEADER_BYTES);
-        if self
-            .most_bytes
-            .is_some_and(|most| self.stream.end() + self.apart_bytes > most)
-        {
+        if self.most_bytes.is_some_and(|most| self.stream.end() > most) {
             return self.give_up();
         }
         if self.stream.waiting_bytes() < WRITE_BYTES {

@@ -9,6 +9,7 @@
 //!
 //! # Invariants
 //! - A received snapshot becomes the current store only when it is complete, durable and verified.
+//! - Its receipt never fills the disk, and a lack of space does not stop the node.
 //! - Memory use does not depend on the amount of data: the sender needs one part for each receiver, the
 //!   receiver one part and a batch of [`BATCH_BYTES`].
 //!
@@ -16,6 +17,10 @@
 //! ```text
 //! source.rs     the sender's side: returns any part by its position
 //! receiver.rs   the receiver's side: fills a new store without touching the current one
+//! difference.rs the same without history, in a fork of the current store
+//! intake.rs     chooses between these two by the free disk space
+//! room.rs       checks of the free disk space
+//! size.rs       the size that the first part announces
 //! backup.rs     backup files
 //! state_file.rs fills a store from an extract of an archive
 //! contents.rs   reads the state in a snapshot, for its conversion to another format
@@ -23,18 +28,25 @@
 
 mod backup;
 mod contents;
+mod difference;
+mod intake;
 mod receiver;
+mod room;
+mod size;
 mod source;
 mod state_file;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use raftkv_protocol::backup_file as part;
 
 pub use backup::{BackupError, BackupFile, backup_title, backup_title_at};
 pub use contents::Contents;
+pub use intake::{Intake, NO_ROOM, Stores};
 pub use part::{Position, positions_of};
 pub use receiver::{BATCH_BYTES, Received, Receiver, Taken, remove_history_of};
+pub use room::Shortage;
+pub(crate) use size::announced_bytes;
 pub use source::Source;
 pub use state_file::load_state;
 

@@ -5,6 +5,7 @@ use raftkv_raft::EntryId;
 use raftkv_raft::simulation::mark;
 
 use super::part::{Content, Position, decode, take_row};
+use super::room::{self, ROW_OVERHEAD_BYTES};
 use crate::disk::Disk;
 use crate::identity_file;
 use crate::store::base::{Base, Row};
@@ -26,6 +27,8 @@ pub struct Receiver<B, D: Disk> {
     rows: Vec<Row>,
     rows_bytes: usize,
     file: Option<IncomingFile<D::File>>,
+    /// Disk space that stays free, in bytes; `None`: only a failed write shows a full disk.
+    floor_bytes: Option<u64>,
 }
 
 /// Result of receiving a part.
@@ -69,7 +72,19 @@ impl<B: Base, D: Disk> Receiver<B, D> {
             rows: Vec::new(),
             rows_bytes: 0,
             file: None,
+            floor_bytes: None,
         })
+    }
+
+    /// Makes each write fail like on a full disk if it would leave less than `bytes` free.
+    pub(super) fn leaving_free(mut self, bytes: u64) -> Receiver<B, D> {
+        self.floor_bytes = Some(bytes);
+        self
+    }
+
+    fn check_room(&self, bytes: usize) -> Result<(), StoreError> {
+        self.floor_bytes
+            .map_or(Ok(()), |floor| room::check(&self.disk, floor, bytes as u64))
     }
 
     /// Position of the next part.
@@ -112,7 +127,8 @@ impl<B: Base, D: Disk> Receiver<B, D> {
         if self.expected != Position::End {
             return Ok(Taken::Next(self.expected.clone()));
         }
-        self.finish()
+        self.flush_rows()?;
+        verified(&self.base, &self.disk, self.store, self.last)
     }
 
     fn take_rows(&mut self, mut body: Bytes) -> Result<Option<&'static str>, StoreError> {
@@ -139,6 +155,7 @@ impl<B: Base, D: Disk> Receiver<B, D> {
         if self.rows.is_empty() {
             return Ok(());
         }
+        self.check_room(self.rows_bytes + self.rows.len() * ROW_OVERHEAD_BYTES)?;
         self.rows_bytes = 0;
         let mut rows = std::mem::take(&mut self.rows).into_iter().map(Ok);
         self.base.ingest(&mut rows)
@@ -151,6 +168,7 @@ impl<B: Base, D: Disk> Receiver<B, D> {
         offset: u64,
         body: &[u8],
     ) -> Result<Option<&'static str>, StoreError> {
+        self.check_room(body.len())?;
         if offset == 0 {
             self.file = IncomingFile::create(&self.disk, name, self.store)?;
         }
@@ -165,46 +183,49 @@ impl<B: Base, D: Disk> Receiver<B, D> {
         }
         Ok(None)
     }
+}
 
-    /// Makes the file names durable after the last part, and checks that this is the announced snapshot.
-    fn finish(&mut self) -> Result<Taken<B, D>, StoreError> {
-        self.flush_rows()?;
-        self.disk
-            .sync_directory()
-            .map_err(io_error("syncing", "the data directory"))?;
-        let view = self.base.view()?;
-        let Some(flush_metadata) = flush_metadata_in(&view)? else {
-            return Ok(Taken::Broken("it has no flush metadata"));
-        };
-        if flush_metadata.applied != self.last {
-            return Ok(Taken::Broken("it ends at another entry than announced"));
-        }
-        let version = flush_metadata.cluster_version();
-        if !version.is_known() {
-            return Ok(Taken::Broken("it comes from a newer version of the server"));
-        }
-        identity_file::raise_version(&self.disk, version)
-            .map_err(io_error("raising the version in", identity_file::FILE.name))?;
-        let tables = tables_in(&view)?;
-        let opened = History::open(
-            self.disk.clone(),
-            self.store,
-            Some(flush_metadata.memtable),
-            flush_metadata.oldest_kept,
-        );
-        let history = match broken_or(opened)? {
-            Ok(history) => history,
-            Err(broken) => return Ok(Taken::Broken(broken)),
-        };
-        mark("snapshot: received whole");
-        Ok(Taken::Whole(Box::new(Received {
-            store: self.store,
-            base: self.base.clone(),
-            history,
-            flush_metadata,
-            tables,
-        })))
+/// Makes the file names durable after the last part, and checks that this is the announced snapshot.
+pub(super) fn verified<B: Base, D: Disk>(
+    base: &B,
+    disk: &D,
+    store: StoreNumber,
+    last: EntryId,
+) -> Result<Taken<B, D>, StoreError> {
+    disk.sync_directory()
+        .map_err(io_error("syncing", "the data directory"))?;
+    let view = base.view()?;
+    let Some(flush_metadata) = flush_metadata_in(&view)? else {
+        return Ok(Taken::Broken("it has no flush metadata"));
+    };
+    if flush_metadata.applied != last {
+        return Ok(Taken::Broken("it ends at another entry than announced"));
     }
+    let version = flush_metadata.cluster_version();
+    if !version.is_known() {
+        return Ok(Taken::Broken("it comes from a newer version of the server"));
+    }
+    identity_file::raise_version(disk, version)
+        .map_err(io_error("raising the version in", identity_file::FILE.name))?;
+    let tables = tables_in(&view)?;
+    let opened = History::open(
+        disk.clone(),
+        store,
+        Some(flush_metadata.memtable),
+        flush_metadata.oldest_kept,
+    );
+    let history = match broken_or(opened)? {
+        Ok(history) => history,
+        Err(broken) => return Ok(Taken::Broken(broken)),
+    };
+    mark("snapshot: received whole");
+    Ok(Taken::Whole(Box::new(Received {
+        store,
+        base: base.clone(),
+        history,
+        flush_metadata,
+        tables,
+    })))
 }
 
 /// Converts damage into an invalid snapshot: the file was already damaged at the sender, which is no reason

@@ -6,9 +6,11 @@ use raftkv_raft::simulation::mark;
 
 use super::PART_BYTES;
 use super::part::{Content, Head, Position, encode, put_row};
+use super::size::announcing;
 use crate::disk::{Disk, DiskFile};
 use crate::store::base::{Base, BaseView};
 use crate::store::history::{History, HistoryFile};
+use crate::store::values::freed_at;
 use crate::store::{FlushMetadata, StoreError, flush_metadata_in};
 
 /// Number of history files for each memtable.
@@ -20,16 +22,23 @@ const FILES_OF_MEMTABLE: u32 = 2;
 /// A damaged history file stops neither the node nor the snapshot. The snapshot then omits the history of
 /// this memtable and all older ones, and the receiver has a shorter history. For this reason the newest files
 /// are sent first.
+///
+/// If the values that the oldest retained change has replaced are freed (`values/`), the snapshot omits that
+/// change too: older builds would take the missing values for damage.
 pub struct Source<V, F> {
     view: V,
     /// Before-images and events of each memtable, newest first.
     files: Vec<HistoryFile<F>>,
+    /// Number of `files` whose before-images have all their values.
+    complete: u32,
     /// Number of `files` that were completely verified.
     verified: u32,
     /// The first damaged file.
     damaged: Option<u32>,
     damage: Option<StoreError>,
     flush_metadata: FlushMetadata,
+    /// Size of the LSM store and of `files` on disk, in bytes.
+    size_bytes: u64,
     part_bytes: usize,
 }
 
@@ -46,12 +55,20 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
         let Some(flush_metadata) = flush_metadata_in(&view)? else {
             return Ok(None);
         };
+        let freed = freed_at(&view)?.and_then(|at| {
+            let mut memtables = history.statistics().memtables.into_iter();
+            memtables.rfind(|memtable| memtable.revisions.is_some_and(|(first, _)| first <= at))
+        });
+        let later = freed.map(|freed| flush_metadata.memtable.0.saturating_sub(freed.number.0));
+        let complete = later.and_then(|later| u32::try_from(later).ok()?.checked_mul(FILES_OF_MEMTABLE));
         // Taken after the view of the LSM store, so that the matching history files exist.
         let mut files = history.view().files(flush_metadata.memtable);
         files.reverse();
         Ok(Some(Source {
+            size_bytes: base.size_bytes() + files.iter().map(HistoryFile::size_bytes).sum::<u64>(),
             view,
             files,
+            complete: complete.unwrap_or(u32::MAX),
             verified: 0,
             damaged: None,
             damage: None,
@@ -131,18 +148,22 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
             next,
             content: Content::Rows,
         };
-        Ok(encode(&head, &body))
+        let part = encode(&head, &body);
+        Ok(match after.is_empty() {
+            true => announcing(&part, self.size_bytes),
+            false => part,
+        })
     }
 
     fn piece(&mut self, number: u32, offset: u64) -> Result<Option<Bytes>, StoreError> {
         if number as usize >= self.files.len() {
             return Ok(None);
         }
-        if offset == 0 {
+        if offset == 0 && number < self.complete {
             self.verify_memtable_of(number);
         }
         let memtable = number - number % FILES_OF_MEMTABLE;
-        let is_left_out = self.damaged.is_some_and(|damaged| damaged <= memtable);
+        let is_left_out = self.damaged.unwrap_or(self.complete) <= memtable;
         let head = |next, content| Head {
             position: Position::File { number, offset },
             next,

@@ -8,7 +8,7 @@ use std::io::Read;
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::archive::{StatePart, StateReader, StateRecord, StateSummary};
 use raftkv_protocol::backup_file::invalid;
-use raftkv_protocol::{LeaseId, Member};
+use raftkv_protocol::{LeaseId, Member, Revision};
 use raftkv_raft::{EntryId, Index, Term};
 
 use super::backup::BackupError;
@@ -25,7 +25,7 @@ use crate::store::{
     flush_metadata, rows, tables_in,
 };
 
-const MEMTABLE: MemtableNumber = MemtableNumber(1);
+pub(super) const MEMTABLE: MemtableNumber = MemtableNumber(1);
 
 /// Writes the state in `file` to an empty LSM store, as that of a cluster with one former `member`. Returns its
 /// history. [`begin_anew`](crate::recovery::begin_anew) then makes a new cluster of it.
@@ -56,7 +56,7 @@ pub fn load_state<B: Base, D: Disk>(
     tables_in(&base.view()?)?;
     identity_file::raise_version(disk, summary.cluster_version)
         .map_err(io_error("raising the version in", identity_file::FILE.name))?;
-    Ok(empty_history(disk, &summary)?)
+    Ok(empty_history(disk, StoreNumber::FIRST, summary.revision)?)
 }
 
 #[derive(Default)]
@@ -147,8 +147,12 @@ fn flush_metadata_of(summary: &StateSummary, member: Member) -> FlushMetadata {
 }
 
 /// The files of one flushed memtable without events.
-fn empty_history<D: Disk>(disk: &D, summary: &StateSummary) -> Result<History<D>, StoreError> {
-    let history = History::open(disk.clone(), StoreNumber::FIRST, None, summary.revision)?;
+pub(super) fn empty_history<D: Disk>(
+    disk: &D,
+    store: StoreNumber,
+    revision: Revision,
+) -> Result<History<D>, StoreError> {
+    let history = History::open(disk.clone(), store, None, revision)?;
     history.seal(MEMTABLE)?;
     history.image_writer(MEMTABLE, None)?.finish()?;
     Ok(history)

@@ -1,5 +1,7 @@
 //! Transfers of snapshots from one store to another, part by part.
 
+pub(crate) mod tight;
+
 use raftkv_protocol::{Condition, Revision};
 
 use super::*;

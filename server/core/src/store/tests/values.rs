@@ -16,9 +16,10 @@ use crate::store::base::{
     Base, BaseConfig, BaseView, Collection, CompactionStep, LsmBase, TwinBase, TwinView, VALUES,
 };
 use crate::store::history::{Direction, History, KeyRange, Past};
-use crate::store::snapshot::{Contents, Position, Receiver, Taken, positions_of};
+use crate::store::snapshot::tests::tight::{TwinStores, difference};
+use crate::store::snapshot::{Contents, Position, Received, Receiver, Stores, Taken, positions_of};
 use crate::store::state::record_of_row;
-use crate::store::values::replaced_in;
+use crate::store::values::{freed_at, replaced_in};
 use crate::store::{
     LazyRecord, MemtableNumber, MigrationStep, PageAt, PageWanted, State, Store, StoreConfig, StoreNumber,
     Tables, Value, ValueMigration, read_page, rows,
@@ -76,6 +77,9 @@ fn count_values(view: &impl BaseView) -> (usize, usize) {
     {
         needed.extend(replaced_in(&key, &list).unwrap().iter().map(|(_, number)| number));
     }
+    if freed_at(view).unwrap().is_some() {
+        needed.remove(current);
+    }
     needed.sort_unstable();
     let stored = view.range(&[VALUES], None);
     let stored: Vec<u64> = stored
@@ -110,6 +114,7 @@ fn check_previous(applier: &Applier, then: &BTreeMap<Revision, Map>) {
     let history = applier.history().view();
     let first = history.first_event().max(history.oldest_kept()).max(Revision(2));
     let reader = Reader::new(applier.history().clone(), applier.base().clone());
+    let freed = freed_at(&applier.base().view().unwrap()).unwrap();
     for (at, after) in then.range(first..) {
         let before = &then[&Revision(at.0 - 1)];
         for key in (0..6).filter(|key| before.get(&[*key][..]) != after.get(&[*key][..])) {
@@ -118,34 +123,58 @@ fn check_previous(applier: &Applier, then: &BTreeMap<Revision, Map>) {
                 .before(&[key], *at)
                 .unwrap()
                 .map(|record| record.value);
+            if found.is_none() && freed == Some(*at) {
+                continue;
+            }
             assert_eq!(found.as_ref(), before.get(&[key][..]), "key {key} before {at}");
+        }
+    }
+}
+
+/// Receives the snapshot of `applier`, and shows each part to `see`.
+fn receive(applier: &Applier, mut see: impl FnMut(&Bytes)) -> Box<Received<TwinBase, SimulatedDisk>> {
+    let mut source = applier.source().with_parts_of(100);
+    let disk = SimulatedDisk::new(2);
+    let mut receiver = Receiver::begin(TwinBase::new(), disk, StoreNumber(2), source.last()).unwrap();
+    loop {
+        let part = source.part(receiver.expected()).unwrap().unwrap();
+        see(&part);
+        match receiver.take(part).unwrap() {
+            Taken::Next(_) => {}
+            Taken::Whole(received) => return received,
+            Taken::Broken(what) => panic!("{what}"),
         }
     }
 }
 
 /// Checks that a receiver and a conversion find all values in a snapshot.
 fn check_snapshot(applier: &Applier, then: &BTreeMap<Revision, Map>) {
-    let mut source = applier.source().with_parts_of(100);
-    let disk = SimulatedDisk::new(2);
-    let mut receiver = Receiver::begin(TwinBase::new(), disk, StoreNumber(2), source.last()).unwrap();
     let (mut contents, mut converted) = (Contents::default(), Vec::new());
-    let received = loop {
-        let part = source.part(receiver.expected()).unwrap().unwrap();
-        if let Some((Position::Rows { .. }, _)) = positions_of(&part) {
+    let received = receive(applier, |part| {
+        if let Some((Position::Rows { .. }, _)) = positions_of(part) {
             let records = contents.read(part.clone()).unwrap();
             converted.extend(records.into_iter().map(|(key, stored)| (key, stored.value)));
         }
-        match receiver.take(part).unwrap() {
-            Taken::Next(_) => {}
-            Taken::Whole(received) => break received,
-            Taken::Broken(what) => panic!("{what}"),
-        }
-    };
+    });
     converted.sort();
     assert_eq!(
         converted,
         Vec::from_iter(then[&received.flush_metadata.revision].clone())
     );
+    check_received(&received, then);
+}
+
+/// Checks the snapshot as a difference from each of `others`, and replaces them with the results.
+fn check_differences(applier: &Applier, others: &mut [TwinBase], then: &BTreeMap<Revision, Map>) {
+    for other in others {
+        let received = difference(applier, other);
+        assert_eq!(count_values(&received.base.view().unwrap()).1, 0);
+        check_received(&received, then);
+        *other = received.base;
+    }
+}
+
+fn check_received(received: &Received<TwinBase, SimulatedDisk>, then: &BTreeMap<Revision, Map>) {
     let store = Store::over_base(
         &received.flush_metadata,
         Tables::default(),
@@ -179,6 +208,7 @@ proptest! {
     fn every_reader_finds_the_values_of_all_retained_revisions(steps in steps(), memtables_bytes in 0..3000u64) {
         let mut applier = Applier::with_memtables(memtables_bytes);
         let (mut map, mut held) = (Map::new(), Vec::new());
+        let mut followers = vec![TwinBase::new()];
         let mut then = BTreeMap::from([(Revision(1), Map::new())]);
         let (mut migration, mut is_raised) = (ValueMigration::default(), false);
         for (number, step) in (0_u8..).zip(steps) {
@@ -197,7 +227,14 @@ proptest! {
                 Step::Raise if !std::mem::replace(&mut is_raised, true) => applier.raise_version(),
                 Step::Raise | Step::Migrate => drop(migrate(&mut migration, applier.base())),
                 Step::Trim(earlier) => trim(&mut applier, earlier),
-                Step::Hold => held.push(applier.hold()),
+                Step::Hold => {
+                    held.push(applier.hold());
+                    if applier.base().ingests() > 0 {
+                        check_differences(&applier, &mut followers[..1], &then);
+                    }
+                    let stores = TwinStores(applier.base().clone(), applier.disk().clone());
+                    followers.push(stores.fork(StoreNumber(2)).unwrap());
+                }
                 Step::Restart => {
                     applier.restart();
                     (migration, held) = (ValueMigration::default(), Vec::new());
@@ -213,6 +250,7 @@ proptest! {
         check_previous(&applier, &then);
         if applier.base().ingests() > 0 {
             check_snapshot(&applier, &then);
+            check_differences(&applier, &mut followers, &then);
         }
     }
 }
@@ -232,13 +270,57 @@ fn a_replaced_value_ends_with_the_change_that_replaced_it() {
         flush(&mut applier);
         assert_eq!(count_values(&applier.base().view().unwrap()), (2, replaced));
     }
-    // A full disk gets the space of a delete back at once, although its before-image is small.
-    applier.apply(0, &put(b"c", &[1; 5000], Condition::Always, None));
-    flush(&mut applier);
-    applier.apply(0, &delete(b"c", Condition::Always));
-    applier.freeze();
-    applier.flush_with_images(Some(4000));
-    assert_eq!(count_values(&applier.base().view().unwrap()), (1, 0));
+    // The before-image of a large value needs little space. Without that space the value ends at once.
+    for (most_image_bytes, replaced) in [(4000, 3), (0, 0)] {
+        applier.apply(0, &put(b"c", &[1; 5000], Condition::Always, None));
+        flush(&mut applier);
+        applier.apply(0, &delete(b"c", Condition::Always));
+        applier.freeze();
+        applier.flush_with_images(Some(most_image_bytes));
+        assert_eq!(count_values(&applier.base().view().unwrap()), (1, replaced));
+    }
+}
+
+#[test]
+fn the_oldest_change_loses_its_large_previous_values_and_keeps_its_event() {
+    // The delete is flushed before the trim or with it, and is the last change or not.
+    for (is_flushed, is_last) in [(true, true), (false, true), (true, false), (false, false)] {
+        let mut applier = Applier::with_memtables(0);
+        applier.raise_version();
+        applier.apply(0, &put(b"a", &[1; 100], Condition::Always, None));
+        flush(&mut applier);
+        applier.apply(0, &delete(b"a", Condition::Always));
+        if is_flushed {
+            flush(&mut applier);
+        }
+        trim(&mut applier, 0);
+        if !is_last {
+            applier.apply(0, &put(b"b", b"", Condition::Always, None));
+        }
+        flush(&mut applier);
+        applier.restart();
+        let is_freed = is_flushed || is_last;
+        let view = applier.base().view().unwrap();
+        assert_eq!(count_values(&view), (0, usize::from(!is_freed)));
+        let events = applier
+            .history()
+            .view()
+            .events(Revision(3), Revision(3), KeyRange::all());
+        assert_eq!(events.unwrap().count(), 1);
+        let reader = Reader::new(applier.history().clone(), applier.base().clone());
+        assert_eq!(
+            reader.now().before(b"a", Revision(3)).unwrap().is_none(),
+            is_freed
+        );
+
+        // An older build that receives this state never looks for the value, and has all later changes.
+        let received = receive(&applier, |_| {});
+        assert_eq!(
+            received.history.view().first_event().0,
+            if is_freed { 4 } else { 1 }
+        );
+        assert_eq!(received.history.oldest_kept(), Revision(3));
+    }
 }
 
 #[test]

@@ -18,6 +18,9 @@
 //! - Each value belongs to the current record of its key, or is in exactly one list of replaced values.
 //! - A replaced value is deleted by the first flush at which the change that replaced it is no longer in
 //!   history. No reader of that version of the LSM store can ask for it, also after a restart.
+//! - The oldest change in history stays for watches that begin there, and no later one may ever displace it. So
+//!   the values that it has replaced are deleted too, if they take much space and the change ends a memtable. Like
+//!   in etcd, such a watch then gets no previous records. One of the values stays in its list, as a mark.
 //!
 //! # Files
 //! ```text
@@ -46,7 +49,7 @@ use super::state::{damaged, lazy_record_in, record_of_row};
 /// that it saves. Lower in tests, which have small values.
 const LARGE_BYTES: usize = if cfg!(test) { 4 } else { 512 };
 
-const PROGRESS_ROW: &[u8] = &[VALUE_LISTS, 0];
+pub(super) const PROGRESS_ROW: &[u8] = &[VALUE_LISTS, 0];
 const REPLACED: [u8; 2] = [VALUE_LISTS, 1];
 
 /// Returns whether a value is stored apart. Its row repeats the key, so it must be the larger part.
@@ -56,7 +59,7 @@ fn is_large(key: &[u8], value: &[u8]) -> bool {
 
 /// Content of the row [`PROGRESS_ROW`]. The default is that of a store from cluster version 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Progress {
+pub(super) struct Progress {
     next_number: u64,
     /// The migration has passed the records below this key.
     moved_below: Bytes,
@@ -76,14 +79,26 @@ enum Phase {
 }
 
 impl Progress {
-    fn of(view: &impl BaseView) -> Result<Progress, StoreError> {
+    pub(super) fn of(view: &impl BaseView) -> Result<Progress, StoreError> {
         let Some(row) = view.get(PROGRESS_ROW)? else {
             return Ok(Progress::default());
         };
-        postcard::from_bytes(&row).map_err(|_| damaged("the number of the next value cannot be decoded"))
+        Progress::decode(&row)
     }
 
-    fn row(&self) -> Row {
+    pub(super) fn decode(row: &[u8]) -> Result<Progress, StoreError> {
+        postcard::from_bytes(row).map_err(|_| damaged("the number of the next value cannot be decoded"))
+    }
+
+    /// The same progress of the migration, with the next number of `other`.
+    pub(super) fn numbering_after(self, other: &Progress) -> Progress {
+        Progress {
+            next_number: other.next_number,
+            ..self
+        }
+    }
+
+    pub(super) fn row(&self) -> Row {
         let encoded = postcard::to_allocvec(self).expect("numbers and bytes always encode");
         Row {
             key: Bytes::from_static(PROGRESS_ROW),
@@ -93,15 +108,20 @@ impl Progress {
 
     /// Assigns the next number to a value.
     fn assign(&mut self, value: &[u8]) -> ValueRef {
+        self.assign_length(u32::try_from(value.len()).expect("values are far below 4 GiB"))
+    }
+
+    /// Assigns the next number to a value of this length.
+    pub(super) fn assign_length(&mut self, bytes: u32) -> ValueRef {
         self.next_number += 1;
         ValueRef {
             number: self.next_number - 1,
-            bytes: u32::try_from(value.len()).expect("values are far below 4 GiB"),
+            bytes,
         }
     }
 }
 
-fn value_key(number: u64) -> [u8; 9] {
+pub(super) fn value_key(number: u64) -> [u8; 9] {
     let mut key = [VALUES; 9];
     key[1..].copy_from_slice(&number.to_be_bytes());
     key
@@ -164,6 +184,29 @@ pub(super) fn try_load(
         return Err(damaged("a record refers to the value of another one"));
     }
     Ok(Some(stored))
+}
+
+/// The revision of the change that is still in history although the values that it replaced are deleted.
+pub(super) fn freed_at(view: &impl BaseView) -> Result<Option<Revision>, StoreError> {
+    let Some((key, list)) = view.range(&REPLACED, Some(&[VALUES])).next().transpose()? else {
+        return Ok(None);
+    };
+    let is_gone = |(_, number): &(Revision, u64)| matches!(view.get(&value_key(*number)), Ok(None));
+    let first = replaced_in(&key, &list)?.into_iter().next();
+    Ok(first.filter(is_gone).map(|(at, _)| at))
+}
+
+/// Like [`loaded`], for the record that the change at `revision` has replaced. `None`: its value is deleted.
+pub(crate) fn loaded_before(
+    view: &impl BaseView,
+    key: &[u8],
+    record: LazyRecord,
+    revision: Revision,
+) -> Result<Option<Stored>, StoreError> {
+    match try_load(view, key, record)? {
+        None if freed_at(view)? != Some(revision) => Err(missing_value()),
+        stored => Ok(stored),
+    }
 }
 
 /// Error for a record whose value does not exist.

@@ -16,6 +16,10 @@ use crate::store::state::flush_metadata_in;
 /// Maximum number of replaced values in one row.
 const REPLACED_A_ROW: usize = if cfg!(test) { 3 } else { 256 };
 
+/// Size from which the values that the oldest change in history has replaced are deleted, in bytes. Smaller ones
+/// are worth less than the previous records of a watch. Lower in tests, which have small values.
+const WORTH_FREEING_BYTES: usize = if cfg!(test) { 80 } else { 1 << 20 };
+
 /// The values that one flush adds and replaces.
 pub(in crate::store) struct Separation<'m> {
     before: Progress,
@@ -24,6 +28,8 @@ pub(in crate::store) struct Separation<'m> {
     added: Vec<(u64, &'m [u8], SlotRef<'m>)>,
     /// Numbers of replaced values, after the revision of the change.
     replaced: Vec<(Revision, u64)>,
+    /// The last revisions of the previous memtable and of this one.
+    ends: [Option<Revision>; 2],
 }
 
 impl<'m> Separation<'m> {
@@ -37,7 +43,8 @@ impl<'m> Separation<'m> {
         }
         let before = Progress::of(view)?;
         let mut progress = before.clone();
-        if flush_metadata_in(view)?.is_none() {
+        let flushed = flush_metadata_in(view)?.map(|flushed| flushed.revision);
+        if flushed.is_none() {
             progress.phase = Phase::Done;
         }
         Ok(Some(Separation {
@@ -45,6 +52,7 @@ impl<'m> Separation<'m> {
             progress,
             added: Vec::new(),
             replaced: Vec::new(),
+            ends: [flushed, Some(flush.revision)],
         }))
     }
 
@@ -86,18 +94,29 @@ impl<'m> Separation<'m> {
         oldest_change: Revision,
     ) -> Result<Box<dyn Iterator<Item = Row> + 'm>, StoreError> {
         let mut lists = BTreeMap::new();
-        for row in view.range(&REPLACED, Some(&list_key((oldest_change, 0)))) {
+        // Snapshots omit the memtable of a change without its values, so no later change may be in it.
+        let may_free = self.ends.contains(&Some(oldest_change));
+        let untouched = Revision(oldest_change.0 + u64::from(may_free));
+        for row in view.range(&REPLACED, Some(&list_key((untouched, 0)))) {
             let (key, value) = row?;
             self.replaced.extend(replaced_in(&key, &value)?);
             lists.insert(key, None);
         }
         self.replaced.sort_unstable();
-        let unneeded = self.replaced.partition_point(|(at, _)| *at < oldest_change);
-        let (unneeded, needed) = self.replaced.split_at(unneeded);
+        let before = |revision| self.replaced.partition_point(|(at, _)| *at < revision);
+        let oldest = before(oldest_change)..before(untouched);
+        let (unneeded, needed) = match is_worth_freeing(view, &self.replaced[oldest.clone()]) {
+            true => {
+                let mark = &self.replaced[oldest.start..=oldest.start];
+                (oldest.end, [mark, &self.replaced[oldest.end..]].concat())
+            }
+            false => (oldest.start, self.replaced.split_off(oldest.start)),
+        };
         for list in needed.chunks(REPLACED_A_ROW) {
             lists.insert(list_key(list[0]), Some(encode_list(list)));
         }
-        let mut deleted: Vec<u64> = unneeded.iter().map(|(_, number)| *number).collect();
+        let unneeded = self.replaced[..unneeded].iter();
+        let mut deleted: Vec<u64> = unneeded.map(|(_, number)| *number).collect();
         deleted.sort_unstable();
 
         let progress = (self.progress != self.before).then(|| self.progress.row());
@@ -112,6 +131,17 @@ impl<'m> Separation<'m> {
             progress.into_iter().chain(lists).chain(deleted).chain(added),
         ))
     }
+}
+
+/// Returns whether these values take at least [`WORTH_FREEING_BYTES`]. Reads little more than that.
+fn is_worth_freeing(view: &impl BaseView, values: &[(Revision, u64)]) -> bool {
+    let mut bytes = 0;
+    values.iter().any(|(_, number)| {
+        // A value that cannot be read is of no use.
+        let row = view.get(&value_key(*number));
+        bytes += row.map_or(WORTH_FREEING_BYTES, |row| row.map_or(0, |row| row.len()));
+        bytes >= WORTH_FREEING_BYTES
+    })
 }
 
 fn list_key((revision, number): (Revision, u64)) -> Bytes {

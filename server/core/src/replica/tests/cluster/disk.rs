@@ -14,7 +14,8 @@ use crate::replica::{
 };
 use crate::store::base::{Base, TwinBase, TwinView};
 use crate::store::history::History;
-use crate::store::snapshot::{Received, Receiver, Source, Taken};
+use crate::store::snapshot::tests::tight::TwinStores;
+use crate::store::snapshot::{Intake, Received, Source, Taken};
 use crate::store::{
     BaseRecords, FlushMetadata, ImmutableMemtable, PageJob, PageReader, ScanWanted, StoreNumber,
     flush_memtable, flush_metadata_in, tables_in,
@@ -30,7 +31,7 @@ pub(super) struct Disk {
     pub(super) store: StoreNumber,
     pub(super) sources: BTreeMap<SnapshotNumber, Source<TwinView, SimulatedFile>>,
     pub(super) pages: PageReader<TwinView>,
-    pub(super) incoming: Option<(raft::NodeId, SnapshotNumber, Receiver<TwinBase, SimulatedDisk>)>,
+    pub(super) incoming: Option<(raft::NodeId, SnapshotNumber, Intake<TwinBase, SimulatedDisk>)>,
     pub(super) received: Option<Box<Received<TwinBase, SimulatedDisk>>>,
     /// Result of the checks of immutable files.
     pub(super) checked: FilesChecked,
@@ -62,6 +63,24 @@ fn open_history(
     let through = flush_metadata.map(|flush_metadata| flush_metadata.memtable);
     let oldest_kept = flush_metadata.map_or(Revision(1), |flush_metadata| flush_metadata.oldest_kept);
     History::open(files.clone(), store, through, oldest_kept).unwrap()
+}
+
+impl super::Cluster {
+    /// Limits the free space of a machine's disk, and reports it to the node.
+    pub(in crate::replica::tests) fn leave_free(&mut self, machine: usize, bytes: u64) {
+        self.machines[machine].disk.files.limit_free_bytes(Some(bytes));
+        self.measure(machine, bytes);
+    }
+
+    /// Returns whether a machine has an unfinished snapshot.
+    pub(in crate::replica::tests) fn is_receiving(&self, machine: usize) -> bool {
+        self.machines[machine].disk.incoming.is_some()
+    }
+
+    /// Size of the rows in a machine's LSM store.
+    pub(in crate::replica::tests) fn stored_bytes(&self, machine: usize) -> u64 {
+        self.machines[machine].disk.base.size_bytes()
+    }
 }
 
 impl Disk {
@@ -146,22 +165,26 @@ impl Disk {
 
     pub(super) fn take_part(
         &mut self,
-        from: raft::NodeId,
-        snapshot: SnapshotNumber,
+        (from, snapshot): (raft::NodeId, SnapshotNumber),
         last: EntryId,
-        part: Bytes,
+        part: &Bytes,
+        reserve_bytes: u64,
     ) -> PartTaken {
         let is_known =
             |(known, number, _): &(raft::NodeId, SnapshotNumber, _)| *known == from && *number == snapshot;
         if !self.incoming.as_ref().is_some_and(is_known) {
             let store = StoreNumber(self.store.0 + 1);
-            let receiver = Receiver::begin(TwinBase::new(), self.files.clone(), store, last).unwrap();
-            self.incoming = Some((from, snapshot, receiver));
+            let intake = Intake::new(self.files.clone(), store, last, reserve_bytes);
+            self.incoming = Some((from, snapshot, intake));
         }
-        let (_, _, receiver) = self.incoming.as_mut().expect("begun just now");
-        match receiver.take(part).unwrap() {
+        let (_, _, intake) = self.incoming.as_mut().expect("begun just now");
+        let stores = TwinStores(self.base.clone(), self.files.clone());
+        match intake.take(&stores, part).unwrap() {
             Taken::Next(position) => PartTaken::Wanted(position.encode()),
-            Taken::Broken(what) => PartTaken::Broken(what),
+            Taken::Broken(what) => {
+                self.incoming = None;
+                PartTaken::Broken(what)
+            }
             Taken::Whole(received) => {
                 self.incoming = None;
                 let state = ReceivedState {

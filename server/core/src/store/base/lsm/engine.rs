@@ -233,6 +233,15 @@ impl LsmBase {
         self.shared.newest()
     }
 
+    /// Like [`LsmBase::newest`], but with every change that the engine has completed.
+    pub(super) fn current(&self) -> Result<Arc<Held>, StoreError> {
+        self.shared.current()
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        &self.shared.directory
+    }
+
     pub(super) fn value_directory(&self) -> &Arc<ValueDirectory> {
         &self.shared.values
     }

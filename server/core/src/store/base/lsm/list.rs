@@ -23,7 +23,7 @@ use super::value_files;
 use crate::store::error::{StoreError, io_error};
 
 /// File that names the valid list.
-const CURRENT: &str = "current";
+pub(super) const CURRENT: &str = "current";
 const CURRENT_BYTES: usize = 8 + 16 + 1;
 const XXH3: u8 = 0;
 const MISSING: &str = "it is missing";
@@ -73,6 +73,11 @@ fn damaged(directory: &Path, file: &str, what: &str) -> StoreError {
         offset: 0,
         what: format!("{what}; nothing was changed"),
     }
+}
+
+/// Content of a file `current` that names this list of tables.
+pub(super) fn naming(version: u64, list: &[u8]) -> Vec<u8> {
+    [&version.to_le_bytes()[..], &xxh3_128(list).to_le_bytes(), &[XXH3]].concat()
 }
 
 /// The version that `current` names; `None` if the file does not exist.

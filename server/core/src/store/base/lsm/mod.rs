@@ -46,6 +46,7 @@
 //! commits.rs     serialised changes of the list of tables
 //! compacting.rs  control of a running compaction: disk space, syncs
 //! tombstones.rs  compaction triggered by deletes
+//! forking.rs     a second store with the same files, for snapshots on a tight disk
 //! growing.rs     syncs of tables while they are written
 //! value_files.rs files for large values, and pointers to them
 //! separating.rs  the part of an ingestion that writes value files
@@ -58,6 +59,7 @@ mod commits;
 mod compacting;
 mod config;
 mod engine;
+mod forking;
 mod growing;
 mod keys;
 mod list;

@@ -1,0 +1,153 @@
+//! Receives a snapshot in the way that the free disk space allows.
+//!
+//! 1. A complete copy with history, if it leaves the reserve free (`receiver.rs`).
+//! 2. Otherwise only the difference from the current store, without history (`difference.rs`).
+//! 3. Otherwise nothing: the result is [`NO_ROOM`].
+//!
+//! Both ways fill a new store and never change the current one, so a crash or a full disk costs only the new
+//! store. The sender need not know the way: the receiver chooses each position.
+
+use bytes::Bytes;
+use raftkv_raft::EntryId;
+
+use super::difference::Difference;
+use super::part::{Position, positions_of};
+use super::receiver::{Receiver, Taken};
+use super::room::{self, Shortage};
+use super::size::announced_bytes;
+use crate::disk::Disk;
+use crate::store::base::Base;
+use crate::store::{StoreError, StoreNumber};
+
+/// Reason in [`Taken::Broken`] for a valid snapshot that does not fit on the disk.
+pub const NO_ROOM: &str = "it does not fit on the disk";
+
+/// A difference can always take this fraction of the free space, also of the reserve: it may bring the deletes
+/// that a nearly full disk needs.
+const LEAST_OF_FREE: u64 = 8;
+
+/// The stores in a data directory.
+pub trait Stores {
+    /// Type of their LSM stores.
+    type Base: Base;
+
+    /// Creates the empty LSM store of `store`.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    fn create(&self, store: StoreNumber) -> Result<Self::Base, StoreError>;
+
+    /// Creates the LSM store of `store` with the rows of the current one, as far as that takes no disk space.
+    /// Later changes of one store do not affect the other.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    fn fork(&self, store: StoreNumber) -> Result<Self::Base, StoreError>;
+
+    /// Deletes all files of `store`, which is not the current one.
+    fn remove(&self, store: StoreNumber);
+}
+
+enum Way<B: Base, D: Disk> {
+    Complete(Box<Receiver<B, D>>),
+    Difference(Box<Difference<B, D>>),
+}
+
+/// A snapshot that is being received.
+pub struct Intake<B: Base, D: Disk> {
+    disk: D,
+    store: StoreNumber,
+    last: EntryId,
+    reserve_bytes: u64,
+    size_bytes: Option<u64>,
+    /// Set once a complete copy is known not to fit.
+    is_tight: bool,
+    /// `None` until the first part.
+    way: Option<Way<B, D>>,
+}
+
+impl<B: Base, D: Disk> Intake<B, D> {
+    /// Prepares to fill store `store` with a snapshot that ends with the entry `last`.
+    pub fn new(disk: D, store: StoreNumber, last: EntryId, reserve_bytes: u64) -> Intake<B, D> {
+        Intake {
+            disk,
+            store,
+            last,
+            reserve_bytes,
+            size_bytes: None,
+            is_tight: false,
+            way: None,
+        }
+    }
+
+    /// Returns whether the snapshot is received as a difference, without history.
+    #[must_use]
+    pub fn omits_history(&self) -> bool {
+        self.is_tight
+    }
+
+    /// What is needed, after [`NO_ROOM`].
+    #[must_use]
+    pub fn shortage(&self) -> Shortage {
+        Shortage {
+            free_bytes: room::free_bytes(&self.disk),
+            reserve_bytes: self.reserve_bytes,
+            size_bytes: self.size_bytes,
+        }
+    }
+
+    /// Processes a part, like [`Receiver::take`]. The next position can be the start again. After [`NO_ROOM`]
+    /// the new store is removed.
+    ///
+    /// # Errors
+    /// If the disk or an LSM store fails for another reason than a lack of space.
+    pub fn take(&mut self, stores: &impl Stores<Base = B>, part: &Bytes) -> Result<Taken<B, D>, StoreError> {
+        loop {
+            match self.try_take(stores, part) {
+                // The content of the failed file is unknown (R37), but nothing reads it again.
+                Err(error) if room::is_full(&error) => {
+                    self.way = None;
+                    stores.remove(self.store);
+                    if std::mem::replace(&mut self.is_tight, true) {
+                        return Ok(Taken::Broken(NO_ROOM));
+                    }
+                }
+                taken => return taken,
+            }
+        }
+    }
+
+    fn try_take(&mut self, stores: &impl Stores<Base = B>, part: &Bytes) -> Result<Taken<B, D>, StoreError> {
+        if self.way.is_none() && positions_of(part).is_some_and(|(position, _)| position == Position::START) {
+            self.size_bytes = announced_bytes(part);
+            self.way = Some(self.begin(stores)?);
+        }
+        match &mut self.way {
+            None => Ok(Taken::Next(Position::START)),
+            Some(Way::Complete(receiver)) => receiver.take(part.clone()),
+            Some(Way::Difference(difference)) => difference.take(part.clone()),
+        }
+    }
+
+    fn begin(&self, stores: &impl Stores<Base = B>) -> Result<Way<B, D>, StoreError> {
+        let (disk, store) = (self.disk.clone(), self.store);
+        if !self.is_tight {
+            room::check(&disk, self.reserve_bytes, self.size_bytes.unwrap_or(0))?;
+            let receiver = Receiver::begin(stores.create(store)?, disk, store, self.last)?;
+            return Ok(Way::Complete(Box::new(receiver.leaving_free(self.reserve_bytes))));
+        }
+        let free_bytes = room::free_bytes(&disk);
+        let floor_bytes = self.reserve_bytes.min(free_bytes - free_bytes / LEAST_OF_FREE);
+        let difference = Difference::begin(stores.fork(store)?, disk, (store, self.last), floor_bytes)?;
+        Ok(Way::Difference(Box::new(difference)))
+    }
+}
+
+impl<B: Base, D: Disk> std::fmt::Debug for Intake<B, D> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Intake")
+            .field("store", &self.store)
+            .field("is_tight", &self.is_tight)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,67 @@
+//! Disk space for a snapshot that is being received.
+
+use std::fmt;
+use std::io::ErrorKind;
+
+use crate::disk::Disk;
+use crate::store::StoreError;
+
+/// Space that a row takes in a table besides its key and value, in bytes.
+pub(super) const ROW_OVERHEAD_BYTES: usize = 32;
+
+/// Free space on `disk`; the maximum if it cannot be measured. A write then finds out.
+pub(super) fn free_bytes(disk: &impl Disk) -> u64 {
+    disk.free_bytes().unwrap_or(u64::MAX)
+}
+
+/// Fails like a full disk unless a write of `bytes` leaves `floor_bytes` free.
+pub(super) fn check(disk: &impl Disk, floor_bytes: u64, bytes: u64) -> Result<(), StoreError> {
+    match free_bytes(disk) >= floor_bytes.saturating_add(bytes) {
+        true => Ok(()),
+        false => Err(StoreError::BaseFull {
+            action: "receiving a snapshot",
+        }),
+    }
+}
+
+/// Returns whether a write has failed because the disk is full or the quota is used up.
+pub(super) fn is_full(error: &StoreError) -> bool {
+    match error {
+        StoreError::BaseFull { .. } => true,
+        StoreError::Io { source, .. } => {
+            matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+        }
+        // The engine has failed to write its list of tables.
+        StoreError::Engine { what, .. } => what == "the disk is full",
+        _ => false,
+    }
+}
+
+/// Explanation for the operator of a node whose disk has no room for a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shortage {
+    pub(crate) free_bytes: u64,
+    pub(crate) reserve_bytes: u64,
+    /// Size of the snapshot, if its sender has announced it.
+    pub(crate) size_bytes: Option<u64>,
+}
+
+impl fmt::Display for Shortage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "this node cannot catch up, because a snapshot does not fit on its disk: {} MiB are free, and it needs ",
+            self.free_bytes >> 20
+        )?;
+        match self.size_bytes {
+            Some(size_bytes) => write!(f, "up to {} MiB", size_bytes.div_ceil(1 << 20))?,
+            None => f.write_str("up to the size of the leader's data")?,
+        }
+        write!(
+            f,
+            " besides the reserve of {} MiB. Free disk space or raise the quota; the node keeps voting, and \
+             continues by itself",
+            self.reserve_bytes >> 20
+        )
+    }
+}
