@@ -39,6 +39,13 @@ groups:
         annotations:
           summary: "The data of {{ $labels.instance }} differs from that of the others: replace it (kvctl member replace)."
 
+      - alert: RaftkvDataInDanger
+        expr: raftkv_warnings > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} reports a danger to its data ({{ $labels.kind }}). kvctl status says what to do."
+
       - alert: RaftkvDamagedFiles
         expr: increase(raftkv_damaged_files_total[1d]) > 0
         labels: {severity: ticket}

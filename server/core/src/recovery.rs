@@ -30,7 +30,7 @@ use crate::data_directory::identity::{self, IdentityError};
 use crate::disk::Disk;
 use crate::log::{self, Log, LogConfig, LogError, LogOwner, LogReader};
 use crate::membership::{Membership, Tombstone, UnreadableMembership, cluster_version_in};
-use crate::replica::Restored;
+use crate::replica::{Origin, Restored};
 use crate::store::base::Base;
 use crate::store::history::History;
 use crate::store::{
@@ -126,6 +126,18 @@ pub struct BegunAnew {
     pub base: EntryId,
     /// First number for new ids; see [`FlushMetadata::names_from`].
     pub names_from: u64,
+}
+
+impl BegunAnew {
+    /// The origin of the directory. `backup` is the hash of the restored file; a recovery has none.
+    #[must_use]
+    pub fn origin(&self, backup: Option<u64>) -> Origin {
+        Origin {
+            cluster: self.membership.cluster,
+            last: self.base.index.next(),
+            backup,
+        }
+    }
 }
 
 /// Does the directory contain more than the bootstrap of a cluster? Otherwise no write was ever acknowledged,

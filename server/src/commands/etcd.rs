@@ -8,6 +8,8 @@ use raftkv_protocol::Address;
 
 use super::etcd_import::EtcdFiles;
 use crate::config::{Config, EtcdSettings, HostPort, InvalidEtcdSetting, Invocation, other_nodes};
+use crate::data_directory::origin;
+use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::startup::{MoreFlags, etcd_data, run_with};
 use crate::transport::PortTls;
@@ -53,6 +55,11 @@ pub fn run_etcd(invocation: &Invocation, etcd: &EtcdSettings, config: Config) ->
     open_etcd_data(&mut start, invocation)?;
     if !has_log(&start.config.data_dir) && start.config.join.is_none() {
         start.use_initial_cluster()?;
+    } else if !etcd.is_existing && is_restored(&start.config.data_dir) {
+        // The other members may have restored the same file. A member starts with any list.
+        if let Err(error) = start.use_initial_cluster() {
+            tracing::warn!("this restored node does not look for other members: {error}");
+        }
     }
     Ok(run_with(&invocation.flags, &start.config, &start.more)?)
 }
@@ -87,6 +94,19 @@ fn open_etcd_data(start: &mut EtcdStart<'_>, invocation: &Invocation) -> Result<
 /// Returns whether the directory is that of a member.
 fn has_log(directory: &Path) -> bool {
     etcd_data::has_file(directory, "raftlog")
+}
+
+/// Returns whether `server restore` has created the directory. The start reports errors.
+fn is_restored(directory: &Path) -> bool {
+    let Some(Ok(disk)) = has_log(directory).then(|| RealDisk::open(directory)) else {
+        return false;
+    };
+    // The start must still see how the previous server has ended.
+    if !disk.note_start() {
+        disk.note_graceful_stop();
+    }
+    let origin = origin::load(&disk).ok().flatten();
+    origin.is_some_and(|origin| origin.backup.is_some())
 }
 
 impl EtcdStart<'_> {

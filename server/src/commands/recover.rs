@@ -14,7 +14,7 @@ use std::path::Path;
 use raftkv_protocol::{ClusterId, NodeId, NodeName, Revision};
 
 use crate::config::{Config, RecoverFlags};
-use crate::data_directory::identity;
+use crate::data_directory::{identity, origin};
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::log::LogConfig;
@@ -51,8 +51,8 @@ pub(super) fn run_recover(flags: &RecoverFlags) -> Result<(), ServerError> {
         report.revision, report.replayed
     ));
     tell(format_args!(
-        "Start it with its previous flags, but without --peers. Start the other nodes with empty data \
-         directories and --join, and admit them with `kvctl member add NAME`."
+        "Recover no other node. Start the others with empty data directories, and all nodes with the same --peers. \
+         They form one cluster when all of them run; without --peers this node serves alone at once."
     ));
     Ok(())
 }
@@ -68,7 +68,7 @@ fn recover(directory: &Path, log: LogConfig) -> Result<Report, ServerError> {
     etcd_data::check_directory(directory)?;
     let disk = RealDisk::open(directory)?;
     let mark = recovery_mark::read(&disk)?;
-    if let Some(restore) = mark.filter(|mark| mark.stage == Stage::Restore) {
+    if let Some(restore) = mark.filter(|mark| mark.stage.holds_nothing()) {
         return Err(restore.refusal(directory));
     }
     let known = identity::load(&disk).map_err(|source| ServerError::Identity {
@@ -111,6 +111,7 @@ fn recover(directory: &Path, log: LogConfig) -> Result<Report, ServerError> {
         recovery_mark::write(&disk, mark)?;
     }
     let begun = begin_anew(&config, &disk, &name, mark)?;
+    origin::store(&disk, begun.origin(None))?;
     recovery_mark::remove(&disk)?;
     Ok(Report {
         name,

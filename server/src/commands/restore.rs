@@ -5,10 +5,11 @@
 //! (`startup/recovery_mark.rs`) prevents a server from starting with an incomplete directory after a crash; the
 //! next restore begins again.
 
+mod input;
+
 use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader};
-use std::os::fd::AsFd;
+use std::fs;
+use std::io::{self, BufRead};
 use std::path::Path;
 
 use raftkv_protocol::archive::{STATE_MAGIC, StateReader};
@@ -17,6 +18,7 @@ use raftkv_protocol::{ClusterId, Member, NodeId};
 use super::etcd_import::{FOUND, Source};
 use super::recover::{random, server_error};
 use crate::config::{Config, RestoreFlags};
+use crate::data_directory::origin;
 use crate::disk::{LOCK_FILE, RealDisk};
 use crate::error::ServerError;
 use crate::logging::tell;
@@ -52,8 +54,9 @@ pub(super) fn run_restore(flags: &RestoreFlags) -> Result<(), ServerError> {
         flags.id, membership.cluster, membership.epoch
     ));
     tell(format_args!(
-        "Start it with --id {} --data-dir {}, without --peers. Start the other nodes with empty data \
-         directories and --join, and admit them with `kvctl member add NAME`.",
+        "Stop all nodes of the old cluster. Restore the same file on each other node, or leave its data directory \
+         empty. Then start all nodes with their usual --peers, this one with --id {} --data-dir {}. They form one \
+         cluster when all of them run; without --peers this node serves alone at once.",
         flags.id,
         directory.display()
     ));
@@ -67,11 +70,12 @@ fn restore(file: &Path, id: &str, directory: &Path) -> Result<(BegunAnew, bool),
         source,
     };
     let config = Config::local(id, directory.to_owned());
-    let mut input = open(file).map_err(unreadable)?;
+    let mut input = input::open(file).map_err(unreadable)?;
     if raftkv_etcd_data::is_database(input.fill_buf().map_err(unreadable)?) {
-        let source = Source::open(file, seekable(input).map_err(unreadable)?)?;
+        let (database, hash) = input::seekable(input).map_err(unreadable)?;
+        let source = Source::open(file, database)?;
         let begun = create(&config, |new| {
-            source.load(new, (new.member(), &Roster::default()))
+            Ok((source.load(new, (new.member(), &Roster::default()))?, Some(hash)))
         })?;
         return Ok((begun, true));
     }
@@ -80,26 +84,28 @@ fn restore(file: &Path, id: &str, directory: &Path) -> Result<(BegunAnew, bool),
         BackupError::Store(source) => source.into(),
     };
     if input.fill_buf().map_err(unreadable)?.starts_with(STATE_MAGIC) {
-        let state = StateReader::open(input).map_err(unreadable)?;
         let begun = create(&config, |new| {
+            let state = StateReader::open(&mut input).map_err(unreadable)?;
             // The file names no members. This one is removed like those of a backup.
             let former = Member {
                 identity: NodeId(random()?),
                 ..new.member()
             };
-            load_state(state, (&new.base, new.disk), former).map_err(failed)
+            let history = load_state(state, (&new.base, new.disk), former).map_err(failed)?;
+            Ok((history, Some(input::hash(&mut input).map_err(unreadable)?)))
         })?;
         return Ok((begun, false));
     }
-    let backup = BackupFile::open(input).map_err(unreadable)?;
     let begun = create(&config, |new| {
+        let backup = BackupFile::open(&mut input).map_err(unreadable)?;
         let receiver = Receiver::begin(
             new.base.clone(),
             new.disk.clone(),
             StoreNumber::FIRST,
             backup.last(),
         )?;
-        Ok(backup.read_into(receiver).map_err(failed)?.history)
+        let history = backup.read_into(receiver).map_err(failed)?.history;
+        Ok((history, Some(input::hash(&mut input).map_err(unreadable)?)))
     })?;
     Ok((begun, false))
 }
@@ -126,10 +132,13 @@ impl NewFiles<'_> {
     }
 }
 
-/// Creates a cluster of one node in the data directory. `fill` writes its state, and returns its history.
+/// The history of a new state, and the hash of its file if other nodes may restore that too.
+type Filled = (History<RealDisk>, Option<u64>);
+
+/// Creates a cluster of one node in the data directory. `fill` writes its state.
 pub(super) fn create(
     config: &Config,
-    fill: impl FnOnce(&NewFiles<'_>) -> Result<History<RealDisk>, ServerError>,
+    fill: impl FnOnce(&NewFiles<'_>) -> Result<Filled, ServerError>,
 ) -> Result<BegunAnew, ServerError> {
     let directory = &config.data_dir;
     etcd_data::check_directory(directory)?;
@@ -149,29 +158,6 @@ pub(super) fn create(
         let _ = clean_up(&disk, directory, was_there);
     }
     restored
-}
-
-/// Opens a backup; `-` is standard input.
-fn open(path: &Path) -> io::Result<BufReader<File>> {
-    let file = match path == Path::new("-") {
-        true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
-        false => File::open(path),
-    };
-    Ok(BufReader::new(file.map_err(|error| match error.kind() {
-        io::ErrorKind::PermissionDenied => io::Error::other(format!(
-            "{error}; pass the backup of another user on standard input: `restore - < FILE`"
-        )),
-        _ => error,
-    })?))
-}
-
-/// The whole input as a file that can be read in any order. That of a pipe is copied to a temporary file.
-fn seekable(mut input: BufReader<File>) -> io::Result<File> {
-    if input.get_ref().metadata()?.is_file() {
-        return Ok(input.into_inner());
-    }
-    let mut copy = tempfile::tempfile()?;
-    io::copy(&mut input, &mut copy).map(|_| copy)
 }
 
 fn over_data(directory: &Path) -> ServerError {
@@ -206,7 +192,7 @@ fn is_free(directory: &Path) -> Result<bool, ServerError> {
 /// Writes the progress file into the locked directory, and removes the files of an earlier restore.
 fn begin(disk: &RealDisk, directory: &Path) -> Result<RecoveryMark, ServerError> {
     match recovery_mark::read(disk)? {
-        Some(mark) if mark.stage == Stage::Restore => {}
+        Some(mark) if mark.stage.holds_nothing() => {}
         // Checked again, because another process may have created files meanwhile.
         None if names_in(directory)?.is_empty() => {}
         Some(_) | None => return Err(over_data(directory)),
@@ -259,7 +245,7 @@ fn fill_and_begin(
     config: &Config,
     disk: &RealDisk,
     mark: RecoveryMark,
-    fill: impl FnOnce(&NewFiles<'_>) -> Result<History<RealDisk>, ServerError>,
+    fill: impl FnOnce(&NewFiles<'_>) -> Result<Filled, ServerError>,
 ) -> Result<BegunAnew, ServerError> {
     let directory = &config.data_dir;
     let new = NewFiles {
@@ -271,15 +257,19 @@ fn fill_and_begin(
             identity: mark.identity,
         },
     };
-    let history = fill(&new)?;
+    let (history, backup) = fill(&new)?;
     make_current(disk, StoreNumber::FIRST)?;
-    recovery::begin_anew(
+    let begun = recovery::begin_anew(
         (disk, config.log),
         (&new.base, &history),
         &config.name,
         new.successor,
     )
-    .map_err(|error| server_error(directory, error))
+    .map_err(|error| server_error(directory, error))?;
+    if backup.is_some() {
+        origin::store(disk, begun.origin(backup))?;
+    }
+    Ok(begun)
 }
 
 #[cfg(test)]

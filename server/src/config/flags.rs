@@ -289,8 +289,8 @@ pub enum Command {
     /// Create a cluster of one node from the data directory of a stopped node, after the majority of its
     /// cluster is lost for ever. It keeps all data of this node; data that only the lost nodes had is lost.
     Recover(RecoverFlags),
-    /// Create a cluster of one node from a file written by `kvctl backup`, including revisions, leases and
-    /// history.
+    /// Fill a data directory from a backup, an extract of an archive, or a snapshot of etcd. Nodes that restore the
+    /// same file and start with the same --peers form one new cluster.
     Restore(RestoreFlags),
 }
 
@@ -331,7 +331,7 @@ pub struct RecoverFlags {
     pub data_dir: PathBuf,
 
     /// Required confirmation. The result is a new cluster with a new identity and a new history epoch, which
-    /// nodes of the old cluster can never join. Restart those with empty data directories and --join.
+    /// nodes of the old cluster can never join. Restart those with empty data directories.
     #[arg(long, required = true)]
     pub new_cluster: bool,
 }

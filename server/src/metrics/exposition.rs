@@ -15,7 +15,7 @@ use super::{
     EventCounts, HttpStatistics, Requests, Statistics, StoreStatistics, TlsStatistics, WorkStatistics,
 };
 use crate::access::Problems;
-use crate::replica::{FollowerStatistics, FormedStatistics, NodeStatistics};
+use crate::replica::{FollowerStatistics, FormedStatistics, NodeStatistics, Warning, WarningKind};
 
 /// Media type of the output of [`text`].
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -48,6 +48,7 @@ impl Collector for StatisticsCollector {
         let statistics = &self.statistics;
         to.node(&statistics.node)?;
         to.cluster_versions(&statistics.info)?;
+        to.warnings(&statistics.warnings)?;
         if let Some(formed) = &statistics.node.formed {
             to.consensus(formed)?;
             to.followers(&formed.followers)?;
@@ -87,6 +88,17 @@ impl Writer<'_> {
             "raftkv_highest_cluster_version",
             "Highest cluster version that this build can apply.",
             u64::from(info.highest_cluster_version.0),
+        )
+    }
+
+    fn warnings(&mut self, warnings: &[Warning]) -> fmt::Result {
+        let count = |kind| warnings.iter().filter(|warning| warning.kind == kind).count();
+        self.gauges(
+            "raftkv_warnings",
+            "Warnings in the status of this node that report a danger to its data.",
+            WarningKind::NAMED
+                .iter()
+                .map(|(kind, name)| ([("kind", *name)], count(*kind))),
         )
     }
 

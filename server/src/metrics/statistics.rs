@@ -8,7 +8,7 @@ use super::etcd::CallStatistics;
 use super::peers::PeerCounts;
 use super::{Durations, EventCounts, Requests};
 use crate::access::Problems;
-use crate::replica::NodeStatistics;
+use crate::replica::{NodeStatistics, Warning};
 
 /// Statistics of a node, collected by its event loop.
 #[derive(Clone, Debug)]
@@ -17,6 +17,10 @@ pub(crate) struct Statistics {
     pub(crate) node: NodeStatistics,
     /// Cluster versions.
     pub(crate) info: NodeInfo,
+    /// Dangers to the data.
+    pub(crate) warnings: Vec<Warning>,
+    /// See [`crate::replica::Node::is_superseded`].
+    pub(crate) is_superseded: bool,
     /// Size of the LSM store and of history.
     pub(crate) store: StoreStatistics,
     /// Counters of answered requests.

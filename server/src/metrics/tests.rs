@@ -100,6 +100,8 @@ fn leader() -> Statistics {
             formed: Some(formed),
         },
         info: NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V2),
+        warnings: vec![crate::replica::WarningKind::OnlyVoter.warning("alone")],
+        is_superseded: false,
         store: StoreStatistics {
             base_bytes: 9,
             waiting_tables: 2,

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::disk::{RealDisk, SmallFileError};
 use crate::log::{Log, LogError};
 use crate::metrics::Statistics;
-use crate::replica::Event;
+use crate::replica::{Event, Warning};
 use crate::store::StoreError;
 use crate::watch::ConnectionId;
 
@@ -28,6 +28,8 @@ pub(crate) enum LoopEvent {
     },
     /// A thread of the store has finished some work, which took this long.
     Took(Work, Duration),
+    /// A danger to the data, which `status` shows for an hour.
+    Warning(Warning),
     /// Request for the statistics, for metrics.
     Statistics(oneshot::Sender<Box<Statistics>>),
     /// The log of a new node is durable.

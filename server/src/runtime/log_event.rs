@@ -188,9 +188,8 @@ impl LogEventWriter {
                 "all stored records were compared among the nodes"
             ),
             LogEvent::ColdFileDamaged { damage } => tracing::error!(
-                "a file of this node is damaged: {damage}; the node keeps serving, because current data is \
-                 not in this file, but its disk may be failing: check it, or replace the node (kvctl member \
-                 replace NAME)"
+                "a file of this node is damaged: {damage}; the node keeps serving, but a read of the damaged \
+                 part can stop it. Check its disk, and replace the node (kvctl member replace NAME)"
             ),
             LogEvent::Quarantined { explanation } => tracing::error!("{explanation}"),
             LogEvent::SpaceLow {

@@ -229,6 +229,7 @@ impl NodeLoop {
                 LoopEvent::Took(Work::FlushMemtable, took) => self.work.flushes.record(took),
                 LoopEvent::Took(Work::FlushEnd, took) => self.work.flush_ends.record(took),
                 LoopEvent::Took(Work::Compaction, took) => self.work.compactions.record(took),
+                LoopEvent::Warning(warning) => self.warn(warning),
                 // The receiver may be gone; then the answer is dropped.
                 LoopEvent::Statistics(answer) => drop(answer.send(Box::new(self.statistics()))),
                 LoopEvent::LogMade(log) => {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::config::ETCD_SUBDIRECTORY;
 use crate::disk::DataDirectoryError;
+use crate::replica::{Warning, WarningKind};
 
 /// Refuses a directory with data of etcd. One that also has a log of raftkv causes only a warning, because
 /// versions before 0.3 started in such directories.
@@ -27,6 +28,15 @@ pub(crate) fn check_directory(directory: &Path) -> Result<(), DataDirectoryError
         path: directory.to_owned(),
         source: io::Error::other(format!("{problem}. Nothing was changed")),
     })
+}
+
+/// Warns if a node runs in a directory with data of etcd.
+pub(super) fn warning(directory: &Path) -> Option<Warning> {
+    Some(WarningKind::EtcdData.warning(format!(
+        "{} holds data of etcd, but this node has only the keys that were written to raftkv: import that data with \
+         `server etcd` or `server restore`, or move it away",
+        find_member(directory)?.display()
+    )))
 }
 
 /// Refuses a data directory of `server etcd`, whose node is in a subdirectory.

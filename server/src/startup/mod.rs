@@ -7,6 +7,7 @@
 //! storage.rs        opens the data directory
 //! etcd_data.rs      refuses directories and snapshots of etcd
 //! recovery_mark.rs  prevents the start after an interrupted `server recover` or `server restore`
+//! superseded.rs     empties a restored directory whose peer has started the cluster
 //! node_thread.rs    assembles the node and runs its event loop
 //! signals.rs        signals of the system that stop a server
 //! systemd.rs        reports readiness and liveness to systemd
@@ -20,6 +21,7 @@ pub(crate) mod recovery_mark;
 mod server;
 mod signals;
 pub(crate) mod storage;
+mod superseded;
 pub(crate) mod systemd;
 
 pub use listeners::Listeners;

@@ -7,10 +7,12 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use raftkv_protocol::{Header, Limits, Revision, Urls};
+use raftkv_raft::Time;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
+use super::etcd_data;
 use super::storage::{Storage, full_path};
 use crate::access::AccessFile;
 use crate::config::{Bounds, LimitFlags};
@@ -19,7 +21,7 @@ use crate::error::ServerError;
 use crate::log::LogConfig;
 use crate::native::{self, ListenerContext};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent};
-use crate::replica::{Event, HistoryDefaults, Node, NodeConfig};
+use crate::replica::{Event, HistoryDefaults, Node, NodeConfig, WarningKind};
 use crate::runtime::{
     Calls, Clients, Inbox, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, WatchRegistry,
 };
@@ -116,6 +118,7 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         setup.bounds.max_peer_unsent_bytes,
     ));
     let storage = setup.storage;
+    context.set_former_members(storage.former_members());
     let mut log_events = LogEventWriter::new(full_path(&storage.place.directory));
     if let Some(membership) = &storage.membership {
         log_events.know(membership);
@@ -124,6 +127,12 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     let mut node = Node::new(setup.node, storage.restored, seed()?, clock.now())?;
     node.set_history_defaults(setup.history_defaults);
     node.advertise(setup.urls);
+    if let Some(origin) = storage.origin {
+        node.set_origin(clock.now(), origin);
+    }
+    if let Some(warning) = etcd_data::warning(&storage.place.directory) {
+        node.warn(warning, Time::NEVER);
+    }
     let disk = storage.disk.clone();
     if disk.note_start() {
         tracing::warn!(
@@ -233,6 +242,9 @@ fn measure_space(disk: RealDisk, event_queue: EventQueue) -> impl FnMut() + Send
             if !std::mem::replace(&mut is_reported, true) {
                 tracing::warn!(%error, "failed to measure the free disk space");
             }
+            event_queue.send(LoopEvent::Warning(WarningKind::DiskSpace.warning(format!(
+                "the free disk space could not be measured ({error}), so puts may fill the disk: check the file system"
+            ))));
         }
     }
 }

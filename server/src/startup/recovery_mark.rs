@@ -4,7 +4,8 @@
 //! ```text
 //! offset  size
 //!      0     8  magic "RAFTKVRC"
-//!      8     1  stage: 1 log still needed, 2 LSM store contains everything, 3 restore of a backup
+//!      8     1  stage: 1 log still needed, 2 LSM store contains everything, 3 restore of a backup,
+//!               4 removal of a restored state (`superseded.rs`)
 //!      9     8  the new cluster's id
 //!     17     8  the new identity
 //!     25     4  CRC-32C of all before
@@ -53,6 +54,15 @@ pub(crate) enum Stage {
     Base,
     /// There is no state yet: everything comes from a backup and can be created again.
     Restore,
+    /// The restored state is being removed, because a peer has the same.
+    Superseded,
+}
+
+impl Stage {
+    /// Returns whether the directory has no data of its own.
+    pub(crate) fn holds_nothing(self) -> bool {
+        matches!(self, Stage::Restore | Stage::Superseded)
+    }
 }
 
 impl RecoveryMark {
@@ -61,7 +71,7 @@ impl RecoveryMark {
         let directory = directory.to_owned();
         match self.stage {
             Stage::Log | Stage::Base => ServerError::RecoveryUnfinished { directory },
-            Stage::Restore => ServerError::RestoreUnfinished { directory },
+            Stage::Restore | Stage::Superseded => ServerError::RestoreUnfinished { directory },
         }
     }
 
@@ -71,6 +81,7 @@ impl RecoveryMark {
                 Stage::Log => 1,
                 Stage::Base => 2,
                 Stage::Restore => 3,
+                Stage::Superseded => 4,
             },
             cluster: self.cluster.0,
             identity: self.identity.0,
@@ -88,6 +99,7 @@ pub(crate) fn read(disk: &RealDisk) -> Result<Option<RecoveryMark>, SmallFileErr
             1 => Stage::Log,
             2 => Stage::Base,
             3 => Stage::Restore,
+            4 => Stage::Superseded,
             _ => return Err(FILE.damaged("its stage is unknown")),
         },
         cluster: ClusterId(fields.cluster),

@@ -11,7 +11,7 @@ use super::listeners::{self, Listeners};
 use super::more_listeners::AllListeners;
 use super::node_thread::{self, NodeSetup};
 use super::signals::{self, StopSignals};
-use super::{storage, systemd};
+use super::{storage, superseded, systemd};
 use crate::access::AccessFile;
 use crate::config::endpoints::{Endpoints, tcp_url};
 use crate::config::{Bounds, Config, Flags, HostPort, Invocation, LimitFlags, NodeTrustFlags, Settings};
@@ -37,6 +37,8 @@ pub struct ServerHandle {
     event_queue: EventQueue,
     threads: Option<Threads>,
     ended: Option<oneshot::Receiver<()>>,
+    /// The node was restored and has never served, so a peer can supersede it.
+    is_unused: bool,
 }
 
 #[derive(Debug)]
@@ -87,6 +89,7 @@ impl Server {
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
         listeners::announce(config, native, http, probes, (&listeners, tls.nodes.is_some()));
         let storage = storage::open(config)?;
+        let is_unused = storage.unused_origin().is_some();
         let members = storage
             .membership
             .iter()
@@ -163,6 +166,7 @@ impl Server {
                 http: http_server,
             }),
             ended: Some(ended),
+            is_unused,
         })
     }
 }
@@ -321,28 +325,25 @@ fn supervise(config: &Config, more: &MoreFlags, stop: impl Future<Output = ()>) 
     let mut server = Server::start_with(config, more, Listeners::bind(config)?)?;
     // Installed after the start: a signal during a long start ends the process at once, which loses nothing.
     let mut signals = runtime.block_on(async { StopSignals::handle() });
-    let ended = server.ended.take();
-    let reports = runtime.spawn(systemd::report(server.event_queue.clone()));
-    let has_ended = runtime.block_on(async {
-        let ended = async {
-            match ended {
-                Some(ended) => drop(ended.await),
-                None => std::future::pending().await,
+    let mut stop = std::pin::pin!(stop);
+    loop {
+        let reports = runtime.spawn(systemd::report(server.event_queue.clone()));
+        let end = runtime.block_on(wait_for_end(&mut server, &mut signals, &mut stop));
+        reports.abort();
+        match end {
+            End::Failed => return server.wait(),
+            End::Requested => break,
+            End::Superseded => {
+                tracing::info!(
+                    "a peer has started the cluster from the same backup: this node starts again with an empty data \
+                     directory, and joins it"
+                );
+                server.stop()?;
+                superseded::give_up(config)?;
+                server = Server::start_with(config, more, Listeners::bind(config)?)?;
             }
-        };
-        tokio::select! {
-            () = ended => true,
-            signal = signals.requested() => {
-                tracing::info!(signal, "received a signal to stop");
-                false
-            }
-            () = stop => false,
         }
-    });
-    if has_ended {
-        return server.wait();
     }
-    reports.abort();
     systemd::report_stop();
     // From now on another signal ends the process at once.
     let stop_at_once = move || {
@@ -358,6 +359,36 @@ fn supervise(config: &Config, more: &MoreFlags, stop: impl Future<Output = ()>) 
     server.stop()?;
     tracing::info!("stopped");
     Ok(())
+}
+
+/// Reason why a server stops.
+enum End {
+    Failed,
+    Requested,
+    Superseded,
+}
+
+async fn wait_for_end(
+    server: &mut ServerHandle,
+    signals: &mut StopSignals,
+    stop: impl Future<Output = ()>,
+) -> End {
+    let ended = server.ended.take();
+    let ended = async {
+        match ended {
+            Some(ended) => drop(ended.await),
+            None => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        () = ended => End::Failed,
+        signal = signals.requested() => {
+            tracing::info!(signal, "received a signal to stop");
+            End::Requested
+        }
+        () = stop => End::Requested,
+        true = superseded::wait(server.event_queue.clone()), if server.is_unused => End::Superseded,
+    }
 }
 
 fn node_config(config: &Config, more: &MoreFlags, identity: &Identity) -> NodeConfig {

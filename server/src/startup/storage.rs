@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 use raftkv_protocol::{NodeId, Revision};
 use raftkv_raft::Index;
 
-use super::{etcd_data, recovery_mark};
+use super::recovery_mark::{self, Stage};
+use super::{etcd_data, superseded};
 use crate::config::Config;
-use crate::data_directory::{identity, quarantine};
+use crate::data_directory::{identity, origin, quarantine};
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::log::{Log, Recovered};
 use crate::membership::Membership;
-use crate::replica::{Restored, RestoredLog, RestoredState};
+use crate::replica::{Origin, Restored, RestoredLog, RestoredState};
 use crate::store::base::{Base, LsmBase};
 use crate::store::history::History;
 use crate::store::{StoreError, StoreNumber, current_store, flush_metadata_in, tables_in};
@@ -34,6 +35,31 @@ pub(crate) struct Storage {
     pub(crate) restored: Option<Restored>,
     /// Membership of the last known configuration entry.
     pub(crate) membership: Option<Membership>,
+    pub(crate) origin: Option<Origin>,
+}
+
+impl Storage {
+    /// The origin, if the log is still as the restore or recovery has left it.
+    pub(super) fn unused_origin(&self) -> Option<Origin> {
+        let (cluster, last) = (
+            self.membership.as_ref()?.cluster,
+            self.restored.as_ref()?.log.last.index,
+        );
+        self.origin
+            .filter(|origin| (origin.cluster, origin.last) == (cluster, last))
+    }
+
+    /// The members of the cluster from which this one was restored or recovered.
+    pub(super) fn former_members(&self) -> Vec<NodeId> {
+        let state = self
+            .restored
+            .as_ref()
+            .and_then(|restored| restored.state.as_ref());
+        let bootstrap = state.and_then(|state| state.flush_metadata.bootstrap.as_ref());
+        let bootstrap = bootstrap.and_then(|bootstrap| Membership::decode(&bootstrap.payload).ok());
+        let removed = bootstrap.into_iter().flat_map(|bootstrap| bootstrap.removed);
+        removed.map(|tombstone| tombstone.identity).collect()
+    }
 }
 
 /// Opens the data directory, and creates it if it is missing.
@@ -41,8 +67,10 @@ pub(crate) fn open(config: &Config) -> Result<Storage, ServerError> {
     etcd_data::check_subdirectory(&config.data_dir)?;
     etcd_data::check_directory(&config.data_dir)?;
     let disk = RealDisk::open(&config.data_dir)?;
-    if let Some(mark) = recovery_mark::read(&disk)? {
-        return Err(mark.refusal(&config.data_dir));
+    match recovery_mark::read(&disk)? {
+        Some(mark) if mark.stage == Stage::Superseded => superseded::empty(config, &disk, mark)?,
+        Some(mark) => return Err(mark.refusal(&config.data_dir)),
+        None => {}
     }
     let identity = read_or_make_identity(config, &disk)?;
     open_on(config, disk, identity)
@@ -57,6 +85,7 @@ pub(crate) fn open_on(config: &Config, disk: RealDisk, identity: NodeId) -> Resu
     let place = place(config, &disk);
     let has_base = has_base(&place, number)?;
     let quarantine = quarantine::load(&disk)?;
+    let origin = origin::load(&disk)?;
     let recovered = Log::open(disk.clone(), config.log, identity)?;
     let found = has_base.then(|| open_base(&place, number)).transpose()?;
     let state = found.as_ref().and_then(|(_, state)| state.as_ref());
@@ -73,6 +102,7 @@ pub(crate) fn open_on(config: &Config, disk: RealDisk, identity: NodeId) -> Resu
             place,
             restored: None,
             membership: None,
+            origin: None,
         });
     };
     if let Some(tail) = &recovered.torn_tail {
@@ -101,6 +131,7 @@ pub(crate) fn open_on(config: &Config, disk: RealDisk, identity: NodeId) -> Resu
             quarantine,
         }),
         membership,
+        origin,
     })
 }
 

@@ -46,6 +46,8 @@ pub(crate) struct NodeContext {
     epoch: Cell<HistoryEpoch>,
     peers: RefCell<BTreeMap<NodeId, Address>>,
     is_stopping: Cell<bool>,
+    /// See [`NodeContext::set_former_members`].
+    former_members: RefCell<Vec<NodeId>>,
 }
 
 /// State of the connection limit.
@@ -89,6 +91,7 @@ impl NodeContext {
             epoch: Cell::new(FIRST_EPOCH),
             peers: RefCell::default(),
             is_stopping: Cell::new(false),
+            former_members: RefCell::default(),
         }
     }
 
@@ -125,10 +128,18 @@ impl NodeContext {
         self.epoch.get()
     }
 
+    /// Names the members from before a restore or recovery. They count as removed, but the nodes of `--peers` with
+    /// their names are new ones, whose certificates keep their rights.
+    pub(crate) fn set_former_members(&self, identities: Vec<NodeId>) {
+        self.former_members.replace(identities);
+    }
+
     pub(crate) fn know_members(&self, membership: &Membership) {
         self.epoch.set(membership.epoch);
         if let Some(tls) = &self.tls {
-            tls.known().set_members(membership);
+            let (mut membership, former) = (membership.clone(), self.former_members.borrow());
+            membership.removed.retain(|gone| !former.contains(&gone.identity));
+            tls.known().set_members(&membership);
         }
         for member in membership.everyone() {
             self.note_peer(member.identity, &member.address);

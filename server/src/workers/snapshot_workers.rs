@@ -230,6 +230,10 @@ fn send(jobs: &Queue<SendJob>, event_queue: &EventQueue) -> Result<(), StoreErro
                                 "a history file is damaged, so a snapshot or backup omits it and all older \
                                  history: {damage}"
                             );
+                            event_queue.send(LoopEvent::Warning(crate::replica::WarningKind::DamagedFile.warning(format!(
+                                "a history file is damaged, so snapshots and backups of this node omit it and all \
+                                 older history: {damage}; check the disk, and take backups from another node"
+                            ))));
                         }
                         part
                     }

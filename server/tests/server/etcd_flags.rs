@@ -251,3 +251,28 @@ fn the_name_etcd_prints_the_version_that_installers_parse() {
         );
     }
 }
+
+#[test]
+fn members_that_restore_one_backup_form_one_cluster() {
+    let source = crate::start_nodes(1);
+    let file = crate::restore::backup(&source, "v");
+    let site = Site::with_one_authority();
+    for k in 0..3 {
+        let mut restore = site.server(&format!(
+            "restore {} --id cp{k} --data-dir data{k}/raftkv",
+            file.display()
+        ));
+        assert_eq!(restore.wait_for_exit(), Exit::Code(0));
+    }
+    let _nodes: Vec<_> = (0..3).map(|k| site.etcd(&kubeadm(&site, k, 3))).collect();
+    for k in 0..3 {
+        eventually("three members", || {
+            let list = site.call(3 * k, "client", "/v3/cluster/member/list", "{}");
+            list.is_ok_and(|list| list["members"].as_array().map(Vec::len) == Some(3))
+        });
+    }
+    eventually("the restored key", || {
+        let found = site.call(6, "client", "/v3/kv/range", RANGE);
+        found.is_ok_and(|found| found["kvs"][0]["value"] == "dg==")
+    });
+}

@@ -25,6 +25,7 @@ mod probes;
 mod process;
 mod program;
 mod recover;
+mod restore;
 mod service;
 mod serving;
 mod settings_input;

@@ -235,3 +235,16 @@ fn a_certificate_for_servers_suffices_only_for_a_cluster_of_one() {
     let joining = site.start(2, &format!("{ONE_AUTHORITY} --join {}", site.address(1)));
     assert_refused(joining, "needs both serverAuth and clientAuth");
 }
+
+#[test]
+fn peers_with_the_names_of_the_members_before_a_recovery_are_nodes() {
+    let site = Site::new("");
+    site.issue(&site.authority("ca.pem", "ca"), "host1 host2 ops", BOTH);
+    drop(site.start_cluster(2, ONE_AUTHORITY));
+    let mut recover = std::process::Command::new(env!("CARGO_BIN_EXE_server"));
+    recover.args(["recover", "--new-cluster", "--data-dir"]);
+    let recovered = recover.arg(site.data_directory(1)).output().unwrap();
+    assert!(recovered.status.success(), "{recovered:?}");
+    std::fs::remove_dir_all(site.data_directory(2)).unwrap();
+    site.start_cluster(2, ONE_AUTHORITY);
+}

@@ -60,7 +60,7 @@ impl Status {
         output::write(&survey.formatted(options.output))?;
         survey.print_remarks(options.output);
         let nodes = survey.nodes;
-        if options.output != Format::Json && !knows_leader(&nodes) {
+        if options.output != Format::Json && lacks_majority(&nodes) {
             eprintln!(
                 "kvctl: no reachable node knows a leader: writes fail, and only stale reads are answered, until a majority of \
                  the members can reach each other; if the majority is lost for ever, run `raftkv recover` (in a Cargo \
@@ -253,14 +253,12 @@ fn why(error: &Error) -> String {
     }
 }
 
-/// Reports whether any answering node knows a leader; also true if no node answers, because
-/// that is reported as another error.
-fn knows_leader(nodes: &[Found]) -> bool {
-    let mut answered = nodes
-        .iter()
-        .filter_map(|node| node.outcome.as_ref().ok())
-        .peekable();
-    answered.peek().is_none() || answered.any(|status| status.leader.is_some())
+/// Reports whether a voter answers, and no node knows a leader. The line of a new, restored or suspended node has
+/// better advice than a recovery.
+fn lacks_majority(nodes: &[Found]) -> bool {
+    let answered = || nodes.iter().filter_map(|node| node.outcome.as_ref().ok());
+    answered().any(|status| status.role != RoleName::Learner)
+        && answered().all(|status| status.leader.is_none())
 }
 
 fn name_at<'a>(members: &'a BTreeMap<String, Member>, address: &str) -> Option<&'a str> {

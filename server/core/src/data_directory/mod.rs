@@ -2,8 +2,10 @@
 //!
 //! ```text
 //! identity.rs    the name and identity of the node
+//! origin.rs      the restore or recovery that has created it
 //! quarantine.rs  the reason why a diverged node does not serve
 //! ```
 
 pub mod identity;
+pub mod origin;
 pub mod quarantine;

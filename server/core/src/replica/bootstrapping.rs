@@ -28,6 +28,7 @@ use super::bootstrap::Bootstrapped;
 use super::log_event::Repeated;
 use super::new_nodes::{NewNodes, send_version};
 use super::outbox::Outbox;
+use super::restoring::is_waiting;
 use super::{Effect, LogEvent};
 
 /// Approximate interval between introductions. Their repetition lets nodes start in any order and messages
@@ -59,6 +60,8 @@ enum Heard {
     },
     /// The peer has no log, and lists other peers, or another name or address for itself.
     Differs,
+    /// The peer was restored, and has not started its cluster yet.
+    Restored,
     /// The peer belongs to a cluster that does not admit this node; `command` fixes that.
     Formed {
         cluster: ClusterId,
@@ -274,7 +277,7 @@ impl Bootstrapping {
         }
         let formed = self.peers.iter().find_map(|peer| match &peer.heard {
             Heard::Formed { cluster, command } => Some((peer, cluster, command)),
-            Heard::Nothing | Heard::Agrees { .. } | Heard::Differs => None,
+            Heard::Nothing | Heard::Agrees { .. } | Heard::Differs | Heard::Restored => None,
         });
         if let Some((peer, cluster, command)) = formed {
             return format!(
@@ -290,6 +293,17 @@ impl Bootstrapping {
             return format!(
                 "{} ({}) was started with a different --peers list; start all nodes with the same names and addresses",
                 peer.name, peer.address
+            );
+        }
+        if let Some(peer) = self
+            .peers
+            .iter()
+            .find(|peer| matches!(peer.heard, Heard::Restored))
+        {
+            return format!(
+                "{0} was restored or recovered, and admits this node when it has started the cluster; the status of \
+                 {0} says what it waits for",
+                peer.name
             );
         }
         let missing = self.missing(now);
@@ -355,6 +369,13 @@ impl Bootstrapping {
         if self.joining.at.is_some() {
             self.meet_cluster_to_join(now, cluster, out);
             return;
+        }
+        if is_waiting(theirs) {
+            let listed = self
+                .peers
+                .iter_mut()
+                .filter(|peer| peer.address == theirs.address);
+            return listed.for_each(|peer| peer.heard = Heard::Restored);
         }
         let command = self.mending_command(theirs, cluster);
         let Some(place) = self.peers.iter().position(|peer| peer.address == theirs.address) else {
@@ -495,7 +516,7 @@ impl Bootstrapping {
         let is_missing = |peer: &&Peer| match peer.heard {
             Heard::Nothing => true,
             Heard::Agrees { at, of, .. } => now.since(at) > FRESHNESS || of == Addressee::Anyone,
-            Heard::Differs | Heard::Formed { .. } => false,
+            Heard::Differs | Heard::Restored | Heard::Formed { .. } => false,
         };
         let missing = self.peers.iter().filter(is_missing);
         missing
@@ -542,7 +563,7 @@ impl Peer {
     fn identity(&self) -> Option<NodeId> {
         match &self.heard {
             Heard::Agrees { identity, .. } => Some(*identity),
-            Heard::Nothing | Heard::Differs | Heard::Formed { .. } => None,
+            Heard::Nothing | Heard::Differs | Heard::Restored | Heard::Formed { .. } => None,
         }
     }
 
@@ -561,7 +582,11 @@ impl Peer {
                 http: http.clone(),
                 voter: true,
             }),
-            Heard::Nothing | Heard::Agrees { .. } | Heard::Differs | Heard::Formed { .. } => None,
+            Heard::Nothing
+            | Heard::Agrees { .. }
+            | Heard::Differs
+            | Heard::Restored
+            | Heard::Formed { .. } => None,
         }
     }
 }

@@ -20,6 +20,7 @@ use super::members::{Members, contradiction};
 use super::outbox::Outbox;
 use super::peers::Presences;
 use super::peers::may_grow;
+use super::restoring::Restoring;
 use super::space::Space;
 use super::{
     Effect, HistoryDefaults, NodeConfig, Quarantine, ReceivedState, Restored, RestoredState, SnapshotNumber,
@@ -40,6 +41,7 @@ pub(super) struct Core {
     /// URLs with which this node was started.
     pub(super) urls: Urls,
     pub(super) presences: Presences,
+    pub(super) restoring: Restoring,
     pub(super) clock: LogClock,
     pub(super) space: Space,
     pub(super) history_defaults: HistoryDefaults,
@@ -103,6 +105,7 @@ impl Core {
         Ok(Core {
             // The seed serves as incarnation: it is random, so no two processes share it.
             presences: Presences::new(seed, ours, members.current(), now),
+            restoring: Restoring::new(&members, &config.introduction, now),
             raft: Raft::new(id, config.raft.clone(), to_raft, seed, now)?,
             store,
             store_number,
@@ -154,13 +157,15 @@ impl Core {
 
     pub(super) fn introduction(&self) -> Introduction {
         let membership = self.members.current();
-        Introduction {
+        let mut ours = Introduction {
             formed: Some(FormedIn {
                 cluster: membership.cluster,
                 members: membership.members.clone(),
             }),
             ..self.config.introduction.clone()
-        }
+        };
+        self.restoring.describe(&mut ours);
+        ours
     }
 
     /// Address of a node: preferably as announced by itself, then as configured, then as learned indirectly.

@@ -48,7 +48,9 @@ use super::releasing::Releasing;
 use super::sending::Sendings;
 use super::watches::Watches;
 use super::writes::Writes;
-use super::{Effect, Event, FormedStatistics, LogEvent, NodeConfig, Restored, ScrubStatus, translate};
+use super::{
+    Effect, Event, FormedStatistics, LogEvent, NodeConfig, Restored, ScrubStatus, Warning, translate,
+};
 use crate::store::history::HistoryStatistics;
 use crate::store::{MemtableNumber, StoreNumber};
 
@@ -369,6 +371,13 @@ impl Formed {
     /// Status for clients and operators.
     pub(super) fn status(&self) -> Status {
         self.core.status(&self.reads)
+    }
+
+    /// Dangers to the data that the parts know of.
+    pub(super) fn warnings(&self, now: Time) -> impl Iterator<Item = Warning> {
+        let of_members = [self.peers.warning(now), self.core.only_voter_warning()];
+        let of_data = self.integrity.warnings(&self.core);
+        of_members.into_iter().flatten().chain(of_data)
     }
 
     /// Answer to a request for the status of the scrub.

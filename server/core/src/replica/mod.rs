@@ -61,6 +61,7 @@
 //! bootstrap.rs       the bootstrap entry
 //! peers/meeting.rs   contacts with nodes outside of the cluster
 //! peers/claims.rs    a second cluster that was created by mistake
+//! restoring.rs       one cluster from nodes that were restored separately
 //! peers/joining.rs   join requests and admission
 //! new_nodes.rs       cluster versions of nodes without a log
 //! peers/raising.rs   requests to raise the cluster version
@@ -111,6 +112,7 @@
 //! Operators
 //! status.rs          status, response headers, refusals
 //! statistics.rs      statistics for monitoring
+//! warnings.rs        dangers to the data, for status and alerts
 //! log_event.rs       log events
 //! planted.rs         names of the planted bugs
 //! ```
@@ -148,6 +150,7 @@ mod ranges;
 mod reads;
 mod receiving;
 mod releasing;
+mod restoring;
 mod sending;
 mod space;
 mod statistics;
@@ -156,6 +159,7 @@ mod status;
 mod tests;
 mod throttle;
 mod translate;
+mod warnings;
 mod watches;
 mod writes;
 
@@ -170,9 +174,11 @@ pub use log_event::{LogEvent, Trouble};
 pub use node::Node;
 #[cfg(any(test, feature = "simulation"))]
 pub use planted::MUTANTS;
+pub use restoring::Origin;
 pub use statistics::{
     DiskStatistics, FollowerStatistics, FormedStatistics, LogStatistics, MemtablesStatistics, NodeStatistics,
 };
 pub use status::NO_LEADER_FOR_CHANGE;
 pub use throttle::{FlushRate, Throttle};
+pub use warnings::{Warning, WarningKind};
 pub use watches::WatchBegin;

@@ -13,7 +13,10 @@ use super::formed::Formed;
 use super::history_limits::HistoryDefaults;
 use super::outbox::Outbox;
 use super::peers::{ignored_flags, may_grow, not_named};
-use super::{Effect, Event, Hop, LogEvent, NodeConfig, Quarantine, Restored, ScrubStatus, Token};
+use super::warnings::Reported;
+use super::{
+    Effect, Event, Hop, LogEvent, NodeConfig, Origin, Quarantine, Restored, ScrubStatus, Token, Warning,
+};
 use crate::membership::FIRST_EPOCH;
 use crate::store::{Store, StoreNumber};
 
@@ -32,6 +35,8 @@ pub struct Node {
     /// See [`Node::advertise`].
     urls: Urls,
     history_defaults: HistoryDefaults,
+    /// See [`Node::warn`].
+    reported: Reported,
     out: Outbox,
 }
 
@@ -128,6 +133,7 @@ impl Node {
             wall_origin_us: None,
             urls: Urls::default(),
             history_defaults: HistoryDefaults::default(),
+            reported: Reported::default(),
             out,
         })
     }
@@ -138,6 +144,34 @@ impl Node {
         if let Phase::Formed(formed) = &mut self.phase {
             formed.core.history_defaults = defaults;
         }
+    }
+
+    /// Tells the node which restore or recovery has created its data directory. It must precede all events and
+    /// polls.
+    pub fn set_origin(&mut self, now: Time, origin: Origin) {
+        if let Phase::Formed(formed) = &mut self.phase {
+            formed.core.set_origin(now, origin);
+        }
+    }
+
+    /// Returns whether a peer has started a cluster from the same backup as this node, which has never served. The
+    /// driver then stops the node, and starts it with an empty data directory.
+    #[must_use]
+    pub fn is_superseded(&self) -> bool {
+        self.formed()
+            .is_some_and(|formed| formed.core.restoring.is_superseded())
+    }
+
+    /// Adds a warning of the driver to [`Node::warnings`] until this time, in place of an earlier one of its kind.
+    pub fn warn(&mut self, warning: Warning, until: Time) {
+        self.reported.add(warning, until);
+    }
+
+    /// Dangers to the data. The answer to [`Request::NodeInfo`] contains their texts.
+    #[must_use]
+    pub fn warnings(&self, now: Time) -> Vec<Warning> {
+        let own = self.formed().into_iter().flat_map(|formed| formed.warnings(now));
+        own.chain(self.reported.current(now)).collect()
     }
 
     /// Tells the node whether a watch needs previous records; see [`Store::keep_replaced`].
@@ -364,7 +398,10 @@ impl Node {
             return;
         }
         if matches!(asked.request, Request::NodeInfo) {
-            return self.refuse(asked.token, Ok(Answer::NodeInfo(self.info())));
+            let mut info = self.info();
+            info.warnings
+                .extend(self.warnings(now).into_iter().map(|warning| warning.text));
+            return self.refuse(asked.token, Ok(Answer::NodeInfo(info)));
         }
         if matches!(&asked.request, Request::Roster(roster) if !roster.is_change()) {
             return self.refuse(asked.token, Ok(Answer::Roster(Ok(self.member_list()).into())));

@@ -153,6 +153,12 @@ impl Core {
         }
     }
 
+    /// Reason why this node refuses all requests, although its data is sound.
+    pub(super) fn why_not_serving(&self) -> Option<String> {
+        let forming = || self.restoring.forming_explanation().map(str::to_owned);
+        self.presences.explanation().or_else(forming)
+    }
+
     /// Problem that an operator should fix although the node is ready.
     fn hindrance(&self) -> Option<String> {
         let disk = self.space.is_low().then_some(
@@ -203,7 +209,7 @@ impl Core {
             return Some(quarantine.explanation());
         }
         let membership = self.members.current();
-        if let Some(explanation) = self.presences.explanation() {
+        if let Some(explanation) = self.why_not_serving() {
             return Some(explanation);
         }
         if membership.member(self.raft.id()).is_none() && self.has_joined() {

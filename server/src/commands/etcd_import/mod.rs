@@ -100,7 +100,7 @@ impl EtcdFiles {
                 restore::create(config, |new| {
                     let member = new.member();
                     let roster = roster(&member, own, &members);
-                    source.load(new, (member, &roster))
+                    Ok((source.load(new, (member, &roster))?, None))
                 })?;
                 Ok(None)
             }

@@ -132,7 +132,7 @@ pub(crate) fn open(directory: &Path) -> Result<Storage, ServerError> {
     retried(|| storage::open(&config(directory)))
 }
 
-fn retried<T>(act: impl Fn() -> Result<T, ServerError>) -> Result<T, ServerError> {
+pub(crate) fn retried<T>(act: impl Fn() -> Result<T, ServerError>) -> Result<T, ServerError> {
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
         match act() {

@@ -298,7 +298,7 @@ documents! {
         version: &'a str = "The version of the server.",
         ready: bool = "Does this node serve requests?",
         not_ready_because: Option<&'a str> = "Why it does not.",
-        warnings: Option<Vec<String>> = "Only in /status: problems of this node's access file.",
+        warnings: Option<Vec<String>> = "Only in /status: dangers to the data, and problems of this node's access file.",
         cluster_version: Option<u64> = "Only in /status of a member: the version of the cluster.",
         highest_cluster_version: Option<u64> = "Only in /status: the highest one that this node can apply.",
         members: Vec<Member<'a>> =

@@ -9,13 +9,16 @@ use tracing::info;
 use super::NodeLoop;
 use crate::access::Freshness;
 use crate::metrics::Statistics;
-use crate::replica::LogEvent;
+use crate::replica::{LogEvent, Warning};
 
 /// Interval between log lines about the progress of a received snapshot.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Interval between checks whether the node is ready, until it is.
 const READY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Time for which `status` shows the warning of another thread.
+const WARNING_TIME: Duration = Duration::from_secs(3600);
 
 /// State of the reports.
 #[derive(Debug, Default)]
@@ -43,6 +46,8 @@ impl NodeLoop {
         Statistics {
             node: self.node.statistics(self.clock.now()),
             info: self.node.info(),
+            warnings: self.node.warnings(self.clock.now()),
+            is_superseded: self.node.is_superseded(),
             store: self.store.statistics(),
             requests: self.requests.clone(),
             waiting_bytes: self.inbox.pending().size_bytes(),
@@ -123,6 +128,10 @@ impl NodeLoop {
             _ => {}
         }
         self.log_events.write(log_event);
+    }
+
+    pub(super) fn warn(&mut self, warning: Warning) {
+        self.node.warn(warning, self.clock.now().after(WARNING_TIME));
     }
 
     /// Logs once that the node is ready.

@@ -55,6 +55,10 @@ impl Site {
         }
     }
 
+    pub(super) fn data_directory(&self, number: usize) -> std::path::PathBuf {
+        self.directory.path().join(format!("data/n{number}"))
+    }
+
     pub(super) fn address(&self, number: usize) -> String {
         format!("127.0.0.1:{}", self.ports.port(number))
     }

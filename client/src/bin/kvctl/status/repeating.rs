@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftkv_client::{Member, RoleName};
 use tokio::time::{Instant, sleep};
 
-use super::{Survey, is_of_another};
+use super::{NodeStatus, Survey, is_of_another};
 use crate::arguments::{Format, Options};
 use crate::outcome::{Outcome, Trouble};
 use crate::output::{self, Printed, Reader};
@@ -50,17 +50,33 @@ fn readiness(survey: &Survey) -> Result<(), String> {
         return Err(Trouble::NobodyAnswers.to_string());
     }
     let leaders = answers.iter().filter(|status| status.role == RoleName::Leader);
-    let leader = leaders
-        .max_by_key(|status| status.term)
-        .ok_or("no leader answers")?;
+    let Some(leader) = leaders.max_by_key(|status| status.term) else {
+        return Err(with_reason(
+            "no leader answers".to_owned(),
+            answers.first().copied(),
+        ));
+    };
     let is_ready = |member: &Member| {
         answers
             .iter()
             .any(|status| status.name == member.name && status.ready)
     };
     match leader.members.iter().find(|member| !is_ready(member)) {
-        Some(member) => Err(format!("{} is not ready", member.name)),
+        Some(member) => {
+            let mut all = survey.nodes.iter().filter_map(|node| node.outcome.as_ref().ok());
+            let status = all.find(|status| status.name == member.name);
+            Err(with_reason(format!("{} is not ready", member.name), status))
+        }
         None => Ok(()),
+    }
+}
+
+/// Adds the explanation of a node that is not ready.
+fn with_reason(problem: String, status: Option<&NodeStatus>) -> String {
+    let unready = status.filter(|status| !status.ready);
+    match unready.and_then(|status| Some((&status.name, status.not_ready_because.as_ref()?))) {
+        Some((name, reason)) => format!("{problem}; {name} says: {reason}"),
+        None => problem,
     }
 }
 

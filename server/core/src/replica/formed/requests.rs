@@ -23,7 +23,7 @@ use crate::store::{PREFETCHED_AT_ONCE, PageNumber, PageOutcome};
 impl Formed {
     /// Accepts a request. The caller has checked the request limit and the timeout.
     pub(in crate::replica) fn take_request(&mut self, now: Time, asked: Asked, out: &mut Outbox) {
-        if let Some(explanation) = self.core.presences.explanation() {
+        if let Some(explanation) = self.core.why_not_serving() {
             out.refuse(
                 asked.token,
                 self.core.refusal(ErrorCode::NotServing, &explanation),

@@ -39,6 +39,11 @@ impl ColdFiles {
         }
     }
 
+    /// The damage that the last check has found.
+    pub(super) fn damage(&self) -> &[String] {
+        self.last.as_ref().map_or(&[], |(_, checked)| &checked.damage)
+    }
+
     /// Result of the last check, for the scrub status.
     pub(super) fn report(&self, now: Time) -> Option<CheckedFiles> {
         let (at, checked) = self.last.as_ref()?;

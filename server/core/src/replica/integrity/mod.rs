@@ -11,6 +11,7 @@ use raftkv_raft::{self as raft, EntryId, Time};
 
 use super::core::Core;
 use super::outbox::Outbox;
+use super::{Warning, WarningKind};
 use cold_files::ColdFiles;
 use divergence::{Compared, Divergence};
 pub use quarantine::{Finding, Hashes, Quarantine};
@@ -37,6 +38,24 @@ impl Integrity {
 
     pub(super) fn progress(&self) -> ScrubStatus {
         self.scrub.status()
+    }
+
+    /// Warns of members with other data, and of the damage that the last check of the files has found.
+    pub(super) fn warnings(&self, core: &Core) -> Vec<Warning> {
+        let differing = self.divergence.odd().filter_map(|(node, ..)| {
+            Some(WarningKind::StatesDiffer.warning(format!(
+                "the data of this node and of {} differ: replace the node that has stopped serving (kvctl member \
+                 replace NAME). If both serve, no majority can tell which one is wrong; see kvctl scrub status",
+                core.members.current().member(node)?.name
+            )))
+        });
+        let damaged = self.files.damage().iter().map(|damage| {
+            WarningKind::DamagedFile.warning(format!(
+                "a file of this node is damaged: {damage}; a read of the damaged part can stop the node, so check \
+                 its disk and replace it (kvctl member replace NAME)"
+            ))
+        });
+        differing.chain(damaged).collect()
     }
 
     /// Handles a message with a hash. Returns `false` if the message is about something else.

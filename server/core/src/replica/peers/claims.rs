@@ -9,9 +9,9 @@
 //! member ◄──Introduce── cluster of one      request for the member list
 //! member ──Introduce──► cluster of one      its name and address are listed: it stops serving
 //! ```
-//! **Clusters that never stop serving**: one that has or had other members, and one that was recovered or
+//! **Clusters that never yield to such a claim**: one that has or had other members, and one that was recovered or
 //! restored. Its configuration marks the members of the old cluster as removed, which may still run and send
-//! messages.
+//! messages. `restoring.rs` has the rule for that case.
 //!
 //! **Older clusters require a majority.** In its first hour a cluster of one stops serving if any single
 //! member lists it: little was written, and the other cluster may have lost its majority together with this
@@ -163,7 +163,7 @@ impl Peers {
         formed: &FormedIn,
         out: &mut Outbox,
     ) {
-        if !core.is_bootstrapped_alone() {
+        if !core.is_bootstrapped_alone() || core.restoring.is_blocked() {
             return;
         }
         let ours = &core.config.introduction;

@@ -98,6 +98,7 @@ impl Peers {
         if theirs.identity == core.config.introduction.identity || theirs.formed.is_some() {
             return;
         }
+        core.restoring_heard(now, theirs, true);
         if core.members.current().was_removed(theirs.identity) {
             mark("removed identity knocked");
             self.tell_removed(core, theirs.identity, &theirs.address, out);
@@ -185,6 +186,7 @@ impl Peers {
             peers.iter().any(|(n, a)| n == name && a == address)
         };
         may_grow(core.members.bootstrap_payload().as_ref())
+            && !core.restoring.is_blocked()
             && named(&ours.peers, &theirs.name, &theirs.address)
             && named(&theirs.peers, &ours.name, &ours.address)
     }

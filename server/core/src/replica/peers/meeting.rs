@@ -13,13 +13,17 @@ use crate::membership::Membership;
 use crate::replica::core::Core;
 use crate::replica::log_event::Repeated;
 use crate::replica::outbox::Outbox;
-use crate::replica::{Effect, LogEvent};
+use crate::replica::restoring::is_waiting;
+use crate::replica::{Effect, LogEvent, Warning, WarningKind};
 
 /// Interval between messages to peers that the flags list and the stored membership does not.
 const JOIN_REQUEST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Minimum interval between answers to nodes of other clusters.
 const ANSWER_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time for which a node of another cluster causes a warning. It covers several of its messages.
+const FOREIGNER_WARNING: Duration = Duration::from_secs(30);
 
 /// State for contacts with nodes outside of this cluster.
 #[derive(Debug)]
@@ -35,6 +39,8 @@ pub(super) struct Meeting {
     foreign_said: Repeated,
     /// Time of the last answer to a node of another cluster.
     foreigner_answered_at: Option<Time>,
+    /// Warning about the last such node, and the time of its message.
+    foreigner: Option<(Warning, Time)>,
 }
 
 impl Meeting {
@@ -66,6 +72,7 @@ impl Meeting {
             unlisted_peers,
             foreign_said: Repeated::default(),
             foreigner_answered_at: None,
+            foreigner: None,
         }
     }
 
@@ -117,6 +124,12 @@ impl Peers {
         self.meeting.heard_from(node);
     }
 
+    /// Warns of a node of another cluster that has recently contacted this one.
+    pub(in crate::replica) fn warning(&self, now: Time) -> Option<Warning> {
+        let (warning, at) = self.meeting.foreigner.as_ref()?;
+        (now.since(*at) < FOREIGNER_WARNING).then(|| warning.clone())
+    }
+
     /// Handles the introduction of another node.
     pub(in crate::replica) fn meet(
         &mut self,
@@ -128,6 +141,7 @@ impl Peers {
         if theirs.identity == core.config.introduction.identity {
             return;
         }
+        core.restoring_heard(now, theirs, false);
         match &theirs.formed {
             Some(formed) if formed.cluster == core.members.current().cluster => {
                 core.presences.learn(theirs.identity, &theirs.address);
@@ -135,6 +149,8 @@ impl Peers {
                     core.presences.learn(member.identity, &member.address);
                 }
             }
+            // One of the two has never served, so there is no second cluster.
+            Some(_) if is_waiting(theirs) || core.restoring.is_superseded() => {}
             Some(formed) => self.meet_foreigner(core, now, theirs, formed, out),
             None => self.meet_unformed(core, now, theirs, out),
         }
@@ -206,6 +222,12 @@ impl Peers {
         mark("foreign cluster met");
         self.answer_lone_foreigner(core, now, theirs, formed, out);
         self.judge_claim(core, now, theirs, formed, out);
+        let warning = WarningKind::OtherCluster.warning(format!(
+            "{} at {} belongs to another cluster ({}), so clients may write to two clusters: stop the nodes of the \
+             wrong one, or correct --peers",
+            theirs.name, theirs.address, formed.cluster
+        ));
+        self.meeting.foreigner = Some((warning, now));
         let log_event = LogEvent::ForeignPeer {
             peer: theirs.name.clone(),
             address: theirs.address.clone(),

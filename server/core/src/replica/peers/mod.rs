@@ -29,7 +29,7 @@ use claims::Claims;
 use joining::Joining;
 use meeting::Meeting;
 pub(super) use meeting::{ignored_flags, may_grow, not_named};
-pub(super) use presence::{Presences, lease_drift_ppm};
+pub(super) use presence::{Presences, is_only_voter, lease_drift_ppm};
 use raising::Raising;
 use relief::Relief;
 
@@ -105,6 +105,7 @@ impl Peers {
 
     /// Sends and changes what is due. Returns the requests to forward to the leader.
     pub(super) fn poll(&mut self, core: &mut Core, now: Time, out: &mut Outbox) -> Vec<(Address, Forwarded)> {
+        core.poll_restoring(now, out);
         self.request_to_join(core, now, out);
         let mut forwarded = self.drive_changes(core, now, out);
         forwarded.extend(self.drive_raises(core, now, out));

@@ -49,8 +49,7 @@ enum Part {
         since: Time,
     },
     Removed,
-    /// Another cluster lists this node as its member, which explains why this one has stopped serving; see
-    /// [`super::claims`].
+    /// This cluster of one does not serve because of another cluster; see [`super::claims`] and `restoring.rs`.
     GivenWay {
         explanation: String,
     },
@@ -238,7 +237,7 @@ impl Presences {
     }
 
     /// Stops serving, in favour of the cluster that lists this node as a member.
-    pub(super) fn give_way(&mut self, explanation: String) {
+    pub(in crate::replica) fn give_way(&mut self, explanation: String) {
         self.part = Part::GivenWay { explanation };
         self.tell_now();
     }
@@ -248,7 +247,7 @@ impl Presences {
     }
 
     /// Serves again, because no other cluster lists this node any more.
-    pub(super) fn serve_again(&mut self) {
+    pub(in crate::replica) fn serve_again(&mut self) {
         self.part = Part::Takes;
     }
 
@@ -276,7 +275,7 @@ impl Presences {
 }
 
 /// Returns whether no other member votes, so that nobody could confirm this node.
-fn is_only_voter(members: &Membership, identity: NodeId) -> bool {
+pub(in crate::replica) fn is_only_voter(members: &Membership, identity: NodeId) -> bool {
     let mut everyone = members.everyone();
     everyone.all(|member| member.identity == identity || !member.voter)
 }
@@ -302,6 +301,7 @@ impl Peers {
         };
         core.presences.next_telling = now.after(interval);
         self.ask_claimants(core, out);
+        core.introduce_restored(out);
         self.report_urls(core, out);
         let ours = &core.config.introduction;
         let presence = Presence {

@@ -18,6 +18,7 @@ use crate::store::snapshot::{Position, Source};
 
 mod disk;
 mod requests;
+mod restores;
 
 use self::disk::Disk;
 pub(super) use self::requests::{address, code, config, delete, found, get, name, put, put_if, put_with_ttl};
@@ -146,6 +147,9 @@ impl Cluster {
         m.seed += 1_000_000;
         let mut node = Node::new(m.config.clone(), m.disk.restored(), m.seed, now).unwrap();
         node.set_history_defaults(self.history_defaults);
+        if let Some(origin) = crate::data_directory::origin::load(&m.disk.files).unwrap() {
+            node.set_origin(now, origin);
+        }
         m.node = Some(node);
         self.settle(machine);
     }

@@ -103,4 +103,8 @@ fn two_nodes_that_differ_say_so_and_go_on() {
         quarantined(&cluster).is_empty(),
         "it is impossible to know which one is wrong"
     );
+    for machine in 0..2 {
+        let warnings = cluster.node(machine).warnings(cluster.now);
+        assert_eq!(warnings[0].kind, crate::replica::WarningKind::StatesDiffer);
+    }
 }

@@ -21,6 +21,7 @@ mod reads;
 mod relief;
 mod renewals;
 mod reservations;
+mod restoring;
 mod scrub;
 mod snapshots;
 mod sources;

@@ -217,6 +217,11 @@ fn r47_each_pass_has_a_node_read_its_own_files_and_it_reports_damage_and_serves_
     assert!(checked.ms_ago >= 29_000, "{}", checked.ms_ago);
     let read = cluster.call(follower, get("key0", Consistency::Linearizable));
     assert!(found(&read).is_some(), "it serves on");
+    let warnings = cluster.node(follower).warnings(cluster.now);
+    assert!(
+        warnings[0].text.contains("damaged: the third segment"),
+        "{warnings:?}"
+    );
 }
 
 /// A cluster in which one replica has found that it has diverged.
