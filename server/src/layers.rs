@@ -24,6 +24,7 @@ const LAYERS: &[&[&str]] = &[
     // The crate raftkv-core: the node without threads and connections.
     &["recovery"],
     &["data_directory"],
+    &["rights"],
     &["replica"],
     &["cold_files", "watch"],
     &["log", "store"],

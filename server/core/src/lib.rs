@@ -12,5 +12,6 @@ pub mod log;
 pub mod membership;
 pub mod recovery;
 pub mod replica;
+pub mod rights;
 pub mod store;
 pub mod watch;

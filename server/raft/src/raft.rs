@@ -436,6 +436,18 @@ impl Raft {
         self.shared.commit()
     }
 
+    /// Returns whether a write that was handed out contains the present commit index.
+    #[must_use]
+    pub fn is_commit_written(&self) -> bool {
+        self.shared.is_commit_written()
+    }
+
+    /// Requests a write that stores the commit index, which otherwise waits for the next entries. A write with
+    /// entries stores it only up to the entry before them, so a second call can be necessary.
+    pub fn write_commit(&mut self) {
+        self.shared.write_commit();
+    }
+
     /// Time at which the oldest unfinished write was handed out; `None`: there is none.
     #[must_use]
     pub fn writes_since(&self) -> Option<Time> {

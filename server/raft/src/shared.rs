@@ -31,6 +31,8 @@ pub(crate) struct Shared {
     /// Write that contains, or will contain, the present term and vote.
     hard_state_write: WriteNumber,
     commit: Index,
+    /// Commit index that a restart finds once all writes are durable.
+    written_commit: Index,
     pub(crate) log: Log,
     pub(crate) configurations: Configurations,
     pub(crate) apply: Apply,
@@ -74,6 +76,7 @@ impl Shared {
             hard_state_changed: false,
             hard_state_write: WriteNumber(0),
             commit,
+            written_commit: commit,
             log: Log::restored(restored.base, &restored.term_runs, restored.last),
             configurations: Configurations::new(
                 restored.base.index,
@@ -110,6 +113,15 @@ impl Shared {
 
     pub(crate) fn commit(&self) -> Index {
         self.commit
+    }
+
+    pub(crate) fn is_commit_written(&self) -> bool {
+        self.written_commit == self.commit
+    }
+
+    /// Requests a write for the commit index. No message waits for it.
+    pub(crate) fn write_commit(&mut self) {
+        self.hard_state_changed |= !self.is_commit_written();
     }
 
     pub(crate) fn configuration(&self) -> &Configuration {
@@ -412,6 +424,7 @@ impl Shared {
             return None;
         }
         self.hard_state_changed = false;
+        self.written_commit = self.log.base().index;
         Some(Install {
             number: self.log.start_install(now),
             last: self.log.base(),
@@ -435,12 +448,13 @@ impl Shared {
             .first
             .previous()
             .expect("the first index is never written by the core");
+        self.written_commit = self.commit.min(carried);
         Some(Write {
             number: span.number,
             hard_state: HardState {
                 term: self.term,
                 vote: self.vote,
-                commit: self.commit.min(carried),
+                commit: self.written_commit,
             },
             truncate_from: span.truncate_from,
             entries,

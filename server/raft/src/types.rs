@@ -135,7 +135,7 @@ impl Time {
 
 /// State that must be durable before a node answers (paper Fig. 2), and the commit index at that time.
 ///
-/// The commit index only speeds up restarts: it may lag.
+/// The commit index decides which entries a restart applies without a leader. It may lag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HardState {
     /// Latest term that this node has seen.

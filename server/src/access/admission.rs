@@ -8,7 +8,8 @@ use raftkv_protocol::{
     LeaseQuery, Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, Txn, decode_command,
 };
 
-use super::{Basis, Grants, Rank, is_within, prefixes};
+use super::{Basis, Grants, prefixes};
+use crate::rights::keys_of;
 pub(crate) use leases::{Admitted, LeaseCheck};
 
 /// Maximum number of granted prefixes that a refusal names.
@@ -42,24 +43,24 @@ impl Grants {
     }
 
     fn permitted(&self, request: Request, limits: &Limits) -> Result<Request, Failure> {
-        if self.rank == Rank::Administrator {
+        if self.is_administrator() {
             return Ok(request);
         }
         match &request {
             Request::Status | Request::NodeInfo | Request::WatchControl(_) => {}
             Request::Roster(roster) if !roster.is_change() => {}
             Request::Get { key, .. } => self.check(Right::Read, &Keys::One(key))?,
-            Request::Range(range) => self.check(Right::Read, &keys(&range.span))?,
+            Request::Range(range) => self.check(Right::Read, &keys_of(&range.span))?,
             Request::History(history) => match &history.subject {
                 HistorySubject::Key(key) => self.check(Right::Read, &Keys::One(key))?,
                 HistorySubject::Diff { span, .. } | HistorySubject::Changes(span) => {
-                    self.check(Right::Read, &keys(span))?
+                    self.check(Right::Read, &keys_of(span))?
                 }
             },
-            Request::Watch(watch) => self.check(Right::Read, &keys(&watch.span))?,
+            Request::Watch(watch) => self.check(Right::Read, &keys_of(&watch.span))?,
             Request::Lease(LeaseQuery::One(id)) if self.may_use_lease(*id) => {}
             Request::Lease(_) | Request::LeaseKeys { .. } => {
-                self.check(Right::Read, &keys(&KeySpan::all()))?
+                self.check(Right::Read, &keys_of(&KeySpan::all()))?
             }
             // The status of a scrub reveals the number of keys, and names some of them.
             Request::Auth(_)
@@ -150,7 +151,7 @@ impl Grants {
             Command::Txn(txn) | Command::EtcdTxn(txn) => self.check_txn(txn),
             Command::GrantLease { .. } if self.is_user() => Ok(()),
             Command::GrantLease { id: None, .. } | Command::OpenSession { .. } => match self.owner {
-                Some(_) if !self.writes.is_empty() => Ok(()),
+                Some(_) if !self.rights.writes.is_empty() => Ok(()),
                 _ => Err(self.refusal("write anything, so it needs no lease or session")),
             },
             Command::GrantLease { id: Some(id), .. } | Command::RevokeLease { id } => self.check_lease(*id),
@@ -237,22 +238,22 @@ impl Grants {
     /// failed condition on a write reveals as much.
     fn check_look(&self, keys: &Keys<'_>) -> Result<(), Failure> {
         match keys {
-            Keys::One(_) if is_within(&self.writes, keys) => Ok(()),
+            Keys::One(_) if self.rights.may_write(keys) => Ok(()),
             _ => self.check(Right::Read, keys),
         }
     }
 
     fn check(&self, right: Right, keys: &Keys<'_>) -> Result<(), Failure> {
-        let (granted, verb) = match right {
-            Right::Read => (&self.reads, "read"),
-            Right::Write => (&self.writes, "write"),
-        };
         // etcd checks the first key of an empty range.
         let checked = match *keys {
             Keys::Range { from, to: Some(to) } if to <= from && self.is_user() => Keys::One(from),
             keys => keys,
         };
-        if is_within(granted, &checked) {
+        let (is_permitted, granted, verb) = match right {
+            Right::Read => (self.rights.may_read(&checked), &self.rights.reads, "read"),
+            Right::Write => (self.rights.may_write(&checked), &self.rights.writes, "write"),
+        };
+        if is_permitted {
             return Ok(());
         }
         let what = match keys {
@@ -280,7 +281,7 @@ impl Grants {
 
     /// Returns whether the client is a writer in the file, and the lease belongs to no name there.
     fn shares(&self, id: LeaseId) -> bool {
-        matches!(&self.basis, Basis::File(Some(shared)) if !self.writes.is_empty() && shared.contains(id))
+        matches!(&self.basis, Basis::File(Some(shared)) if !self.rights.writes.is_empty() && shared.contains(id))
     }
 
     fn check_lease(&self, id: LeaseId) -> Result<(), Failure> {
@@ -333,13 +334,6 @@ fn alternatives(granted: &[KeySpan]) -> String {
     match named.is_empty() {
         true => String::new(),
         false => format!(", only keys that begin with {}", named.join(", ")),
-    }
-}
-
-fn keys(span: &KeySpan) -> Keys<'_> {
-    Keys::Range {
-        from: &span.from,
-        to: span.to.as_deref(),
     }
 }
 

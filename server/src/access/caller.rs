@@ -59,7 +59,7 @@ impl Caller {
     pub(crate) fn is_token_of_cluster(&self, token: &[u8]) -> bool {
         match Proof::of(token) {
             Proof::Login(_) => true,
-            Proof::Named(hash) => self.users.applied().state.token(&hash.to_bytes()).is_some(),
+            Proof::Named(hash) => self.users.applied().state().token(&hash.to_bytes()).is_some(),
         }
     }
 
@@ -90,7 +90,7 @@ impl Caller {
         password: &[u8],
     ) -> Result<Result<Secret, AuthError>, Failure> {
         let applied = self.users.applied();
-        let state = &applied.state;
+        let state = applied.state();
         if !state.is_enabled() && !self.credentials.has_rules() {
             return Ok(Err(AuthError::NotEnabled));
         }
@@ -134,11 +134,14 @@ impl Caller {
         self.credentials.certificate.as_ref()?.name.as_deref()
     }
 
-    /// Returns the client's permissions under the present rules.
-    pub(super) fn look_up(&self, proof: Option<&Proof>) -> Result<Found, LoginError> {
-        let applied = self.users.is_enabled().then(|| self.users.applied());
+    /// Returns the client's permissions among these users, or else in the present file.
+    pub(super) fn look_up(
+        &self,
+        applied: Option<&Applied>,
+        proof: Option<&Proof>,
+    ) -> Result<Found, LoginError> {
         let (grants, expires) = match (applied, &self.credentials.rules) {
-            (Some(applied), _) => self.among_users(&applied, proof)?,
+            (Some(applied), _) => self.among_users(applied, proof)?,
             (None, Some(file)) => self.in_file(&file.access(), proof)?,
             (None, None) => return Ok((None, None)),
         };
@@ -153,7 +156,7 @@ impl Caller {
         applied: &Applied,
         proof: Option<&Proof>,
     ) -> Result<(Arc<Grants>, Option<Expiry>), LoginError> {
-        let (state, name) = (&applied.state, self.certified_name());
+        let (state, name) = (applied.state(), self.certified_name());
         let hash = match proof {
             None if self.is_node_among_users && name.and_then(|name| state.user(name)).is_none() => {
                 let basis = Basis::Users(Guard::Node);

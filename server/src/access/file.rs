@@ -16,7 +16,8 @@ use raftkv_tls::access_file::AccessList;
 use thiserror::Error;
 use tokio::sync::watch;
 
-use super::{Access, Grants, Problems, Rank, SharedLeases};
+use super::{Access, Grants, Problems, SharedLeases};
+use crate::rights::Rights;
 
 /// A file whose last line has no newline may be in the middle of being written, and a truncated line could grant
 /// more than the whole one. Such a file is used if it is the same after this pause.
@@ -135,10 +136,9 @@ impl AccessFile {
     pub(crate) fn tend(&self) {
         match self.look() {
             Ok(false) => {}
-            Ok(true) => tracing::info!(
-                "file of --access reloaded: clients whose permissions changed are disconnected and can \
-                 reconnect"
-            ),
+            Ok(true) => {
+                tracing::info!("file of --access reloaded: streams that have lost a permission are closed")
+            }
             Err(error) => tracing::error!(
                 %error,
                 "failed to reload the file of --access: the previous permissions remain in force"
@@ -208,23 +208,18 @@ fn compile(list: AccessList) -> Result<Access, (usize, String)> {
     for (name, rights) in list.clients {
         let grants = Grants {
             name: name.clone(),
-            rank: if rights.is_administrator {
-                Rank::Administrator
-            } else {
-                Rank::Client
-            },
-            reads: spans(&rights.reads),
-            writes: spans(&rights.writes),
+            rights: Rights::listed(
+                rights.is_administrator,
+                [spans(&rights.reads), everybody.clone()].concat(),
+                spans(&rights.writes),
+            ),
             owner: Some(Owner::of(&name)),
             ..Grants::nothing()
         };
         named.insert(name, grants);
     }
     let mut owners = BTreeMap::new();
-    for (name, grants) in &mut named {
-        grants.reads.extend_from_slice(&everybody);
-        grants.reads = KeySpan::joined(std::mem::take(&mut grants.reads));
-        grants.writes = KeySpan::joined(std::mem::take(&mut grants.writes));
+    for (name, grants) in &named {
         if let Some(other) = grants.owner.and_then(|owner| owners.insert(owner, name)) {
             let what =
                 format!("the ids of leases can not distinguish {other} and {name}: rename one of them");
@@ -261,19 +256,22 @@ mod tests {
         let access = parse(text).expect("good");
         let prefix = |text: &str| KeySpan::prefix(text.as_bytes());
         let alice = access.of(Some("alice"));
-        assert_eq!(alice.reads, ["* ", "app/", "public/", "shared/"].map(prefix));
-        assert_eq!(alice.writes, ["app/", "shared/"].map(prefix));
-        assert_eq!(access.of(Some("ops")).rank, Rank::Administrator);
+        assert_eq!(
+            alice.rights.reads,
+            ["* ", "app/", "public/", "shared/"].map(prefix)
+        );
+        assert_eq!(alice.rights.writes, ["app/", "shared/"].map(prefix));
+        assert!(access.of(Some("ops")).is_administrator());
         for nobody in [Some("mallory"), None] {
             let nobody = access.of(nobody);
             assert_eq!(
-                (&nobody.reads, &nobody.writes),
+                (&nobody.rights.reads, &nobody.rights.writes),
                 (&vec![prefix("public/")], &vec![])
             );
-            assert_eq!((nobody.owner, nobody.rank), (None, Rank::Client));
+            assert_eq!((nobody.owner, nobody.is_administrator()), (None, false));
         }
         assert_eq!(
-            parse("a read *\n").expect("good").of(Some("a")).reads,
+            parse("a read *\n").expect("good").of(Some("a")).rights.reads,
             [KeySpan::all()]
         );
     }
@@ -286,10 +284,10 @@ mod tests {
             from: from.as_bytes().into(),
             to: Some(to.as_bytes().into()),
         };
-        assert_eq!(grants.reads, [span("x/1", "x/3"), span("y", "z")]);
+        assert_eq!(grants.rights.reads, [span("x/1", "x/3"), span("y", "z")]);
         assert_eq!(grants.read_prefixes(), ["x/1", "x/2", "y"]);
         assert_eq!(
-            grants.writes,
+            grants.rights.writes,
             [span("x/1", "x/3"), span("x/3#", "x/3$"), span("y", "z")]
         );
         assert_eq!(
@@ -394,11 +392,11 @@ mod tests {
         assert!(!file.look().unwrap());
         fs::write(&path, "alice admin\n# more\n").unwrap();
         assert!(file.look().unwrap());
-        assert_eq!(file.access().of(Some("alice")).rank, Rank::Administrator);
+        assert!(file.access().of(Some("alice")).is_administrator());
         fs::write(&path, "alice\n").unwrap();
         assert!(file.look().is_err());
         assert!(!file.look().unwrap(), "reported once");
-        assert_eq!(file.access().of(Some("alice")).rank, Rank::Administrator);
+        assert!(file.access().of(Some("alice")).is_administrator());
         // With the same length and modification time: only the time of the inode's change, which nobody can
         // set, differs.
         fs::write(&path, "alice read a/\n").unwrap();

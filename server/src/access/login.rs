@@ -1,19 +1,16 @@
 //! Identification of clients by certificate or token.
 
-use std::future::pending;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+mod streams;
 
-use futures_util::future::OptionFuture;
+use std::sync::Arc;
+
 use raftkv_protocol::{Failure, Guard, Limits, Request, RuleSource};
 use raftkv_tls::token::Expiry;
 use thiserror::Error;
 
 use super::caller::Proof;
-use super::{AccessFile, Basis, Caller, Grants, Rank};
-
-/// Longest wait for an expiry without a look at the wall clock, which can jump.
-const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
+use super::{AccessFile, Basis, Caller, Grants};
+use crate::rights::Rights;
 
 /// The facts of one connection that identify its client. The default has no access rules.
 #[derive(Clone, Debug, Default)]
@@ -61,7 +58,7 @@ pub struct Login {
     caller: Caller,
     /// The token that the client has sent. Without rules it is ignored.
     token: Option<Proof>,
-    /// [`Users::generation`](super::Users::generation) before the permissions were looked up.
+    /// [`Users::generation`](super::Users::generation) under which the permissions were looked up.
     generation: u64,
     grants: Option<Arc<Grants>>,
     expires: Option<Expiry>,
@@ -99,8 +96,8 @@ impl Credentials {
 
 impl Login {
     pub(super) fn new(caller: Caller, token: Option<Proof>) -> Result<Login, LoginError> {
-        let generation = caller.users.generation();
-        let (grants, expires) = caller.look_up(token.as_ref())?;
+        let (applied, generation) = caller.users.deciding();
+        let (grants, expires) = caller.look_up(applied.as_deref(), token.as_ref())?;
         Ok(Login {
             caller,
             token,
@@ -115,18 +112,18 @@ impl Login {
         Login::new(self.caller.clone(), self.token.clone())
     }
 
-    /// Returns whether a change of the users has ended this login.
+    /// Returns whether a change of the users has ended this login, or changed its permissions.
     pub(crate) fn is_outdated(&self) -> bool {
-        self.generation != self.caller.users.generation() && self.still_expires().is_none()
+        self.generation != self.caller.users.generation()
+            && !self.renewed().is_ok_and(|login| login.grants == self.grants)
     }
 
     /// The same login with all rights, for reads whose results do not reach the client.
     pub(crate) fn unrestricted(&self) -> Login {
         let unrestricted = |grants: &Arc<Grants>| {
-            let (rank, basis) = (Rank::Administrator, grants.basis.clone());
             Arc::new(Grants {
-                rank,
-                basis,
+                rights: Rights::unlimited(),
+                basis: grants.basis.clone(),
                 ..Grants::nothing()
             })
         };
@@ -204,37 +201,6 @@ impl Login {
             None => Ok(request),
         }
     }
-
-    /// Waits until the token is revoked or expires, or the permissions differ from those at the login.
-    pub async fn ended(self) {
-        let mut users = self.caller.users.subscribe();
-        let mut file = self.credentials().rules.as_ref().map(|rules| rules.subscribe());
-        while let Some(expires) = self.still_expires() {
-            // `self` owns the senders, so the channels stay open.
-            tokio::select! {
-                _ = users.changed() => {}
-                Some(_) = OptionFuture::from(file.as_mut().map(|file| file.changed())) => {}
-                () = next_clock_check(expires) => {}
-            }
-        }
-    }
-
-    /// The present expiry of the login; `None`: it has ended.
-    fn still_expires(&self) -> Option<Option<Expiry>> {
-        let (grants, expires) = self.caller.look_up(self.token.as_ref()).ok()?;
-        (grants == self.grants).then_some(expires)
-    }
-}
-
-async fn next_clock_check(expires: Option<Expiry>) {
-    let Some(expiry) = expires else {
-        return pending().await;
-    };
-    let left = expiry
-        .time()
-        .duration_since(SystemTime::now())
-        .unwrap_or_default();
-    tokio::time::sleep(left.min(CLOCK_INTERVAL)).await;
 }
 
 #[cfg(test)]

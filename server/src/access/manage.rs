@@ -31,7 +31,8 @@ impl Login {
             }
             AuthRequest::Status => {
                 users.catch_up(node).await?;
-                let (state, mut status) = (&users.applied().state, AuthStatus::default());
+                let (applied, mut status) = (users.applied(), AuthStatus::default());
+                let state = applied.state();
                 status.rules = self.caller().rules();
                 (status.revision, status.public) = (state.revision(), state.public().to_vec());
                 AuthAnswer::Status(status)
@@ -42,7 +43,7 @@ impl Login {
                 let login = self.renewed().map_err(ended)?;
                 return match request.is_change() {
                     true => login.change(node, header, request).await,
-                    false => Ok((header, login.query(&users.applied().state, request)?)),
+                    false => Ok((header, login.query(users.applied().state(), request)?)),
                 };
             }
         };
@@ -62,10 +63,12 @@ impl Login {
         };
         identity.rules = self.rules();
         identity.is_administrator = limited.is_none();
-        let state = &self.caller().users.applied().state;
-        identity.roles = self.user(state).map_or(Vec::new(), |user| user.roles.clone());
+        let applied = self.caller().users.applied();
+        identity.roles = self
+            .user(applied.state())
+            .map_or(Vec::new(), |user| user.roles.clone());
         (identity.reads, identity.writes) = match limited {
-            Some(grants) => (grants.reads.clone(), grants.writes.clone()),
+            Some(grants) => (grants.rights.reads.clone(), grants.rights.writes.clone()),
             None => (vec![KeySpan::all()], vec![KeySpan::all()]),
         };
         let since_1970 = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();

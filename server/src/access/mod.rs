@@ -7,7 +7,8 @@
 //! users.rs           the users of the cluster, as this node has applied them
 //! manage.rs          serves requests about users, roles and tokens
 //! caller.rs          finds the permissions of a connection's client, among the users or in the file
-//! login.rs           an identified client, and the end of its rights
+//! login.rs           an identified client
+//! login/streams.rs   the present rights of a stream, and its end
 //! login_token.rs     signs and checks the tokens of logins by password
 //! passwords.rs       hashes and checks passwords
 //! throttle.rs        limits failed logins
@@ -16,9 +17,9 @@
 //! ```
 //! Each node checks the requests of its own clients and trusts other nodes: a forwarded request has been checked
 //! already. The users that a node has applied can be outdated, so each admitted request has a [`Guard`]. The state
-//! machine checks it before a write, and the event loop before it returns a read. Permissions are fixed for the
-//! lifetime of a native connection or an HTTP request; when they change, the affected connections and streams
-//! are closed.
+//! machine checks it before a write, and the event loop before it returns a read. A connection or stream
+//! follows the changes of the rules, and ends when it loses its login or a right that it needs. The decisions that
+//! depend on the cluster's state are in [`raftkv_core::rights`].
 
 mod admission;
 mod caller;
@@ -37,7 +38,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_protocol::{Guard, KeySpan, Keys, Owner};
+use raftkv_protocol::{Guard, KeySpan, Owner};
 use raftkv_tls::access_file::TokenHolder;
 use raftkv_tls::token::TokenHash;
 
@@ -48,7 +49,9 @@ pub use login::{Certificate, Credentials, Login, LoginError};
 pub(crate) use nodes::{KnownNodes, Listing, NodeRule, Standing};
 pub(crate) use problems::Problems;
 use shared_leases::SharedLeases;
-pub(crate) use users::{Freshness, NodeAccess, Users};
+pub(crate) use users::{NodeAccess, Users};
+
+use crate::rights::{Rights, is_within, keys_of};
 
 /// Name of an anonymous client in messages.
 const ANONYMOUS: &str = "a client without a token or certificate";
@@ -67,9 +70,7 @@ pub struct Access {
 pub struct Grants {
     /// Name of the client in messages.
     name: String,
-    rank: Rank,
-    reads: Vec<KeySpan>,
-    writes: Vec<KeySpan>,
+    rights: Rights,
     /// Owner of the client's leases and sessions; `None`: it can have none.
     owner: Option<Owner>,
     basis: Basis,
@@ -82,14 +83,6 @@ enum Basis {
     File(Option<SharedLeases>),
     /// The users of the cluster.
     Users(Guard),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rank {
-    /// May read and write the granted keys.
-    Client,
-    /// May do everything.
-    Administrator,
 }
 
 impl Access {
@@ -124,7 +117,7 @@ impl Access {
         }
         Arc::new(Grants {
             name: name.unwrap_or(ANONYMOUS).to_owned(),
-            reads: self.everybody.clone(),
+            rights: Rights::public(self.everybody.clone()),
             ..Grants::nothing()
         })
     }
@@ -134,9 +127,7 @@ impl Grants {
     fn nothing() -> Grants {
         Grants {
             name: String::new(),
-            rank: Rank::Client,
-            reads: Vec::new(),
-            writes: Vec::new(),
+            rights: Rights::default(),
             owner: None,
             basis: Basis::File(None),
         }
@@ -147,7 +138,7 @@ impl Grants {
     #[must_use]
     pub fn of_a_node() -> Grants {
         Grants {
-            rank: Rank::Administrator,
+            rights: Rights::unlimited(),
             ..Grants::nothing()
         }
     }
@@ -155,12 +146,12 @@ impl Grants {
     /// Returns whether the client may do everything.
     #[must_use]
     pub fn is_administrator(&self) -> bool {
-        self.rank == Rank::Administrator
+        self.rights.is_administrator
     }
 
     /// Returns whether the client may neither read nor write any key.
     pub(crate) fn is_empty(&self) -> bool {
-        !self.is_administrator() && self.reads.is_empty() && self.writes.is_empty()
+        !self.is_administrator() && self.rights.reads.is_empty() && self.rights.writes.is_empty()
     }
 
     /// The rules that these permissions come from.
@@ -173,19 +164,19 @@ impl Grants {
 
     /// Ranges that are granted for reading, and for writing.
     pub(crate) fn spans(&self) -> (&[KeySpan], &[KeySpan]) {
-        (&self.reads, &self.writes)
+        (&self.rights.reads, &self.rights.writes)
     }
 
     /// Prefixes that are granted for reading.
     #[must_use]
     pub fn read_prefixes(&self) -> Vec<Bytes> {
-        self.reads.iter().flat_map(prefixes).collect()
+        self.rights.reads.iter().flat_map(prefixes).collect()
     }
 
     /// Prefixes that are granted for writing.
     #[must_use]
     pub fn write_prefixes(&self) -> Vec<Bytes> {
-        self.writes.iter().flat_map(prefixes).collect()
+        self.rights.writes.iter().flat_map(prefixes).collect()
     }
 }
 
@@ -195,25 +186,5 @@ fn prefixes(span: &KeySpan) -> impl Iterator<Item = Bytes> {
     std::iter::successors(Some(span.from.clone()), |prefix| {
         KeySpan::prefix(prefix).to.filter(|next| span.contains(next))
     })
-    .filter(|prefix| {
-        let to = KeySpan::prefix(prefix).to;
-        is_within(
-            std::slice::from_ref(span),
-            &Keys::Range {
-                from: prefix,
-                to: to.as_deref(),
-            },
-        )
-    })
-}
-
-/// Does one of the spans contain all of `keys`?
-fn is_within(spans: &[KeySpan], keys: &Keys<'_>) -> bool {
-    spans.iter().any(|span| match *keys {
-        Keys::One(key) => span.contains(key),
-        Keys::Range { from, to } => {
-            let ends_within = |end: &[u8]| to.is_some_and(|to| to <= end);
-            span.from <= from && span.to.as_deref().is_none_or(ends_within)
-        }
-    })
+    .filter(|prefix| is_within(std::slice::from_ref(span), &keys_of(&KeySpan::prefix(prefix))))
 }

@@ -1,16 +1,16 @@
 //! The users of the cluster as this node has applied them, for all threads that admit requests.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use raftkv_protocol::{
-    Failure, Guard, Header, KeySpan, LeaseId, LeaseQuery, Owner, Permission, Request, Response,
-};
+use raftkv_protocol::{Failure, Guard, Header, LeaseId, LeaseQuery, Owner, Request, Response};
+use raftkv_raft::Time;
 use tokio::sync::watch;
 
 use super::passwords::Passwords;
-use super::{ANONYMOUS, Admitted, Basis, Grants, Listing, Rank};
+use super::{ANONYMOUS, Admitted, Basis, Grants, Listing};
+use crate::replica::Node;
+use crate::rights::{Edition, Need, Rights};
 use crate::store::AuthState;
 
 /// A way to send requests to this node.
@@ -30,26 +30,10 @@ pub(super) async fn pass_barrier(node: &impl NodeAccess) -> Result<Header, Failu
     response.outcome.map(|_| response.header)
 }
 
-/// Facts about the age of the node's users.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Freshness {
-    /// The node has started, and may lack rules that it or others have enforced before.
-    pub(crate) is_starting: bool,
-    /// The cluster can have users, and a leader can tell which.
-    pub(crate) can_catch_up: bool,
-    /// Another node can have acknowledged a change of users that this one has not applied.
-    pub(crate) may_lag: bool,
-}
-
 /// The applied users. The event loop publishes them before the answers of its batch.
 #[derive(Debug, Default)]
 pub(crate) struct Users {
     applied: watch::Sender<Arc<Applied>>,
-    /// Number of changes of `applied`, which can be read without a lock.
-    generation: AtomicU64,
-    is_starting: AtomicBool,
-    can_catch_up: AtomicBool,
-    may_lag: AtomicBool,
     pub(crate) passwords: Passwords,
 }
 
@@ -59,36 +43,39 @@ type Holder = (String, Option<[u8; 32]>);
 /// One state of the users.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
-    pub(crate) state: AuthState,
+    edition: Edition,
     /// Permissions of the users that have logged in under this state.
     compiled: Mutex<HashMap<Holder, Arc<Grants>>>,
 }
 
 impl Users {
-    /// Publishes the applied state, and returns whether it is a new one.
-    pub(crate) fn publish(&self, state: &AuthState, freshness: Freshness) -> bool {
-        let identity = |state: &AuthState| (state.revision(), state.is_enabled());
-        let is_new = identity(state) != identity(&self.applied.borrow().state);
-        if is_new {
-            self.applied.send_replace(Arc::new(Applied {
-                state: state.clone(),
-                compiled: Mutex::default(),
-            }));
-            self.generation.fetch_add(1, Ordering::Release);
-        }
-        self.is_starting.store(freshness.is_starting, Ordering::Release);
-        self.can_catch_up.store(freshness.can_catch_up, Ordering::Release);
-        self.may_lag.store(freshness.may_lag, Ordering::Release);
-        is_new
+    /// Publishes the state of the node, and returns whether its users are new. Only that wakes the subscribers.
+    pub(crate) fn publish(&self, node: &Node, now: Time) -> bool {
+        let Some(edition) = self.applied.borrow().edition.next(node, now) else {
+            return false;
+        };
+        self.applied.send_if_modified(|applied| {
+            let is_new = edition.number() != applied.generation();
+            let compiled = Mutex::default();
+            *applied = Arc::new(Applied { edition, compiled });
+            is_new
+        })
     }
 
     pub(crate) fn applied(&self) -> Arc<Applied> {
         Arc::clone(&self.applied.borrow())
     }
 
-    /// Number that differs for each published state.
+    /// The state, if its users decide about all requests, and its generation in any case.
+    pub(super) fn deciding(&self) -> (Option<Arc<Applied>>, u64) {
+        let applied = self.applied.borrow();
+        let deciding = applied.state().is_enabled().then(|| Arc::clone(&applied));
+        (deciding, applied.generation())
+    }
+
+    /// Number that differs for each state of the users.
     pub(crate) fn generation(&self) -> u64 {
-        self.generation.load(Ordering::Acquire)
+        self.applied.borrow().generation()
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Applied>> {
@@ -97,29 +84,23 @@ impl Users {
 
     /// Returns whether the users decide about all requests.
     pub(crate) fn is_enabled(&self) -> bool {
-        self.generation() > 0 && self.applied.borrow().state.is_enabled()
+        self.applied.borrow().state().is_enabled()
     }
 
-    /// See [`AuthState::confirm`].
-    pub(crate) fn confirm(&self, guard: &Guard) -> Result<(), Failure> {
-        match self.generation() {
-            0 => Ok(()),
-            _ => self.applied.borrow().state.confirm(guard),
-        }
-    }
-
-    pub(super) fn is_starting(&self) -> bool {
-        self.is_starting.load(Ordering::Acquire)
+    /// See [`Edition::confirm`].
+    pub(crate) fn confirm(&self, guard: &Guard, need: Option<&Need>) -> Result<(), Failure> {
+        self.applied.borrow().edition.confirm(guard, need)
     }
 
     pub(super) fn may_lag(&self) -> bool {
-        self.may_lag.load(Ordering::Acquire)
+        self.applied.borrow().edition.may_lag()
     }
 
     /// Waits for the changes that were acknowledged elsewhere, so that a refusal is not caused by lag. A node
     /// without a leader does not wait, unless it is starting.
     pub(crate) async fn catch_up(&self, node: &impl NodeAccess) -> Result<(), Failure> {
-        if self.can_catch_up.load(Ordering::Acquire) || self.is_starting() {
+        let must_catch_up = self.applied.borrow().edition.must_catch_up();
+        if must_catch_up {
             pass_barrier(node).await?;
         }
         Ok(())
@@ -127,9 +108,17 @@ impl Users {
 }
 
 impl Applied {
+    pub(crate) fn state(&self) -> &AuthState {
+        self.edition.users()
+    }
+
+    fn generation(&self) -> u64 {
+        self.edition.number()
+    }
+
     /// The entry of a certificate's name among the users.
     pub(crate) fn listing(&self, name: Option<&str>) -> Listing {
-        let user = name.and_then(|name| self.state.user(name));
+        let user = name.and_then(|name| self.state().user(name));
         Listing {
             is_listed: user.is_some(),
             is_limited: user.is_none_or(|user| !user.is_administrator()),
@@ -138,30 +127,9 @@ impl Applied {
 
     /// Permissions of the client with this name, which has logged in with the token of this hash, if any.
     pub(super) fn grants(&self, name: Option<&str>, token: Option<[u8; 32]>) -> Arc<Grants> {
-        let state = &self.state;
-        let public = state.public().iter();
-        let basis = || Basis::Users(state.guard(name, token.as_ref()));
-        let Some((name, user)) = name.and_then(|name| Some((name, state.user(name)?))) else {
-            return Arc::new(Grants {
-                name: name.unwrap_or(ANONYMOUS).to_owned(),
-                reads: spans(public),
-                basis: basis(),
-                ..Grants::nothing()
-            });
-        };
-        let compile = || {
-            let own = || state.permissions(user);
-            Arc::new(Grants {
-                name: name.to_owned(),
-                rank: match user.is_administrator() {
-                    true => Rank::Administrator,
-                    false => Rank::Client,
-                },
-                reads: spans(own().filter(|one| one.reads()).chain(public)),
-                writes: spans(own().filter(|one| one.writes())),
-                owner: Some(Owner::of(name)),
-                basis: basis(),
-            })
+        let compile = || Grants::among(self.state(), name, token.as_ref());
+        let Some(name) = name.filter(|name| self.state().user(name).is_some()) else {
+            return compile();
         };
         let mut compiled = self.compiled.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(compiled.entry((name.to_owned(), token)).or_insert_with(compile))
@@ -171,14 +139,16 @@ impl Applied {
 impl Grants {
     /// Permissions of a user in this state.
     pub(crate) fn of_user(state: &AuthState, name: &str) -> Arc<Grants> {
-        let applied = Applied {
-            state: state.clone(),
-            ..Applied::default()
-        };
-        applied.grants(Some(name), None)
+        Grants::among(state, Some(name), None)
     }
-}
 
-fn spans<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Vec<KeySpan> {
-    KeySpan::joined(permissions.map(Permission::span).collect())
+    fn among(state: &AuthState, name: Option<&str>, token: Option<&[u8; 32]>) -> Arc<Grants> {
+        let rights = Rights::among(state, name);
+        Arc::new(Grants {
+            name: name.unwrap_or(ANONYMOUS).to_owned(),
+            owner: name.filter(|_| rights.is_listed).map(Owner::of),
+            rights,
+            basis: Basis::Users(state.guard(name, token)),
+        })
+    }
 }

@@ -155,7 +155,7 @@ pub(super) async fn change_password(
     let name = request.name;
     session.service.catch_up().await?;
     let applied = session.login.caller().users.applied();
-    let password = match applied.state.user(&name) {
+    let password = match applied.state().user(&name) {
         Some(user) if user.password == Password::Never => Password::Never,
         _ if request.password.is_empty() => given_hash(&request.hashed_password)?,
         _ => {

@@ -55,13 +55,14 @@ impl Call {
         let session = Session {
             service: service.clone(),
             login: login.inspect_err(|status| count.code = status.code)?,
+            needs: None,
             requires_leader: fields.get(has_leader).is_some_and(|value| value == "true"),
         };
         let is_whole = gzip::is_used(fields) || matches!(request.body(), RequestBody::Socket(_));
         Ok(Call {
             is_read: matches!(
                 method.method,
-                "Range" | "LeaseTimeToLive" | "LeaseLeases" | "HashKV" | "Leader"
+                "Range" | "LeaseTimeToLive" | "LeaseLeases" | "Hash" | "HashKV" | "Leader"
             ),
             ending: Ending::new(encoding, method.method, fields),
             body: Unread::new(&session, &client, encoding, request),
@@ -81,7 +82,7 @@ impl Call {
         mut self,
         handler: impl AsyncFn(&Session, M) -> Result<R>,
     ) -> impl Future<Output = Response> {
-        self.ending.follows_login = self.ending.is_endless;
+        self.session.needs = self.ending.is_endless.then(Arc::default);
         // An `async fn` would keep room for the call twice, and so would each future that is not pinned in place.
         async move {
             let (session, ending) = (&self.session, self.ending);
@@ -123,12 +124,13 @@ impl Call {
 
     /// Serves a method with one request and many responses.
     pub(super) async fn server_stream<M: Message, R: Message, S>(
-        self,
+        mut self,
         handler: fn(Session, M) -> S,
     ) -> Response
     where
         S: Stream<Item = Result<R>> + Send + 'static,
     {
+        self.session.needs = Some(Arc::default());
         let request = in_time(&self.session, pin!(self.body.first(&self.session, false))).await;
         let responses = request.map(|(request, _)| handler(self.session.clone(), request));
         begin_stream(self.session, self.reply, self.ending, responses).await
@@ -136,12 +138,13 @@ impl Call {
 
     /// Serves a method with many requests and responses.
     pub(super) async fn bidi_stream<M: Message, R: Outgoing, S>(
-        self,
+        mut self,
         handler: fn(Session, Requests<M>) -> S,
     ) -> Response
     where
         S: Stream<Item = Result<R>> + Send + 'static,
     {
+        self.session.needs = Some(Arc::default());
         let requests = in_time(
             &self.session,
             pin!(self.body.all(&self.session, self.ending.is_endless)),
@@ -228,9 +231,13 @@ async fn begin_stream<R: Outgoing>(
         .or_else(move |status| client.clone().end_stream(status))
         .boxed();
     let mut ended = Box::pin(ending.reached(session.clone()));
-    let responses = stream::poll_fn(move |context| match ended.as_mut().poll(context) {
-        Poll::Ready(status) => Poll::Ready(Some(Err(status))),
-        Poll::Pending => responses.poll_next_unpin(context),
+    let responses = stream::poll_fn(move |context| {
+        // The check comes last, so that it sees each change of the rules that precedes the response.
+        let response = responses.poll_next_unpin(context);
+        match ended.as_mut().poll(context) {
+            Poll::Ready(status) => Poll::Ready(Some(Err(status))),
+            Poll::Pending => response,
+        }
     });
     reply.many(responses, &session.service.settings.endless_answers)
 }

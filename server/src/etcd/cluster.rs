@@ -139,7 +139,7 @@ pub(super) async fn move_leader(session: &Session, request: MoveLeaderRequest) -
 }
 
 pub(super) async fn health(session: &Session, _: Empty) -> Result<HealthCheckResponse> {
-    let status = match session.service.status().await?.1.ready {
+    let status = match session.service.probe().await?.ready {
         true => ServingStatus::Serving,
         false => ServingStatus::NotServing,
     };

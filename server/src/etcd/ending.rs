@@ -12,6 +12,12 @@ use super::errors;
 use super::reply::Encoding;
 use super::session::Session;
 
+/// The end of a call whose client has lost its login, or a right that the call needs.
+pub(super) const RIGHTS_CHANGED: Status = Status::fixed(
+    Code::Unavailable,
+    "raftkv: the permissions of this client have changed",
+);
+
 /// Returns whether a path belongs to a call of the gateway that waits for other clients.
 pub(crate) fn is_waiting_call(path: &str) -> bool {
     path.starts_with("/v3") && (path.ends_with("/lock/lock") || path.ends_with("/election/campaign"))
@@ -23,8 +29,6 @@ pub(super) struct Ending {
     deadline: Option<Instant>,
     /// The call can wait for ever, so a stop does not wait for it.
     pub(super) is_endless: bool,
-    /// The end of the login ends the call. A short write must get its answer instead.
-    pub(super) follows_login: bool,
 }
 
 impl Ending {
@@ -51,7 +55,6 @@ impl Ending {
         Ending {
             deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
             is_endless,
-            follows_login: true,
         }
     }
 
@@ -69,9 +72,8 @@ impl Ending {
         tokio::task::unconstrained(async {
             tokio::select! {
                 biased;
-                () = session.login.ended(), if self.follows_login => {
-                    errors::own(Code::Unavailable, "the permissions of this client have changed")
-                }
+                // A short write must get its answer, whatever happens to its login.
+                () = session.rights_ended(), if session.needs.is_some() => RIGHTS_CHANGED,
                 () = stop.begun(), if self.is_endless => errors::STOPPED,
                 status = leader_lost, if self.is_endless => status,
                 () = deadline, if self.deadline.is_some() => {

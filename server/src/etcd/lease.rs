@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::call::Requests;
 use super::session::Session;
 use super::{Result, errors, records};
+use crate::rights::Need;
 use crate::runtime::Absence;
 
 /// etcd's bounds of a time to live, in seconds. A shorter one is raised, a longer one refused.
@@ -85,6 +86,7 @@ pub(super) fn keep_alive(
         {
             leases.push(lease);
         }
+        session.depend_on(|| Some(Need::Listed));
         let responses = match renew(&session, &leases).await {
             Err(status) if status == errors::PERMISSION_DENIED => renew_each(&session, &leases).await?,
             responses => responses?.into_iter().map(Ok).collect(),

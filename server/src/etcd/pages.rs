@@ -114,10 +114,10 @@ async fn report(service: &Service, checks: &[(&str, Check)], uri: &Uri) -> Respo
 impl Check {
     async fn run(self, service: &Service) -> Health {
         match self {
-            Check::SerializableRead => Ok(service.status().await.map(drop)?),
+            Check::SerializableRead => Ok(service.probe().await.map(drop)?),
             Check::LinearizableRead => Ok(service.catch_up().await.map(drop)?),
             Check::DataCorruption => check_alarms(service, |name| name == "CORRUPT").await,
-            Check::NonLearner => match service.status().await?.1.role {
+            Check::NonLearner => match service.probe().await?.role {
                 RoleName::Learner => Err("this node is a learner".into()),
                 _ => Ok(()),
             },

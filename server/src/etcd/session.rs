@@ -1,22 +1,25 @@
 //! The context of a call: its client, and access to the node.
 
-use std::sync::Arc;
+use std::borrow::Cow;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, ErrorCode, Failure, Header,
-    LeaseId, Limits, NodeId, Request, Revision, RuleSource, Status,
+    KeySpan, LeaseId, Limits, NodeId, Request, Revision, RuleSource, Status,
 };
 use tokio::sync::Semaphore;
 
 use super::call::login_refused;
+use super::ending::RIGHTS_CHANGED;
 use super::key_counts::KeyCounts;
 use super::{Result, errors, lease};
 use crate::access::{Admitted, Login};
 use crate::config::LimitFlags;
 use crate::metrics::{CallCounts, Statistics};
+use crate::rights::{Need, Needs};
 use crate::runtime::{Absence, MemoryBudget, NodeHandle, Scratch, Stop};
 
 /// Pages that are read at the same time: half of the node's limit. Further ones wait, where the node would
@@ -125,6 +128,15 @@ impl Service {
         }
     }
 
+    /// Like [`Service::status`], also during the replay of the log.
+    pub(super) async fn probe(&self) -> Result<Box<Status>> {
+        let outcome = self.node.probe().await.and_then(|response| response.outcome);
+        match outcome.map_err(errors::of_read)? {
+            Answer::Status(status) => Ok(status),
+            other => Err(errors::unexpected(&other)),
+        }
+    }
+
     pub(super) async fn statistics(&self) -> Result<Box<Statistics>> {
         self.node
             .statistics(self.settings.request_timeout)
@@ -157,7 +169,10 @@ impl Service {
 #[derive(Clone, Debug)]
 pub(super) struct Session {
     pub(super) service: Arc<Service>,
+    /// The client at the start of the call.
     pub(super) login: Login,
+    /// The rights on which a stream or a waiting call depends. Such a call follows the changes of the rules.
+    pub(super) needs: Option<Arc<Mutex<Needs>>>,
     /// The client has sent `hasleader`: it wants an error from a node without a leader.
     pub(super) requires_leader: bool,
 }
@@ -167,9 +182,53 @@ impl Session {
         &self.service.settings.limits
     }
 
-    /// Checks the permissions of the client.
+    /// The client under the rules that decide about its next request.
+    fn present(&self) -> Result<Cow<'_, Login>> {
+        match self.needs {
+            Some(_) => self.login.present().map_err(|_| RIGHTS_CHANGED),
+            None => Ok(Cow::Borrowed(&self.login)),
+        }
+    }
+
+    fn locked_needs(&self) -> Option<MutexGuard<'_, Needs>> {
+        let needs = self.needs.as_ref()?;
+        Some(needs.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Makes a stream or a waiting call end with this right. It is noted before the check of the right, so either
+    /// that check or [`Session::rights_ended`] sees each change of the rules.
+    pub(super) fn depend_on(&self, need: impl FnOnce() -> Option<Need>) {
+        if let Some(mut needs) = self.locked_needs()
+            && let Some(need) = need()
+        {
+            needs.add(need);
+        }
+    }
+
+    /// Waits until the login ends, or a right on which the call depends.
+    pub(super) async fn rights_ended(&self) {
+        let goes_on = |login: Login| self.locked_needs().is_none_or(|needs| login.meets(&needs));
+        self.login.clone().lasts_while(goes_on).await;
+    }
+
+    /// The session in which the node takes back a write of this call.
+    pub(super) fn for_cleanup(&self) -> Session {
+        Session {
+            login: self.login.for_cleanup(),
+            needs: None,
+            ..self.clone()
+        }
+    }
+
+    /// Checks the permissions of the client. A stream depends on them from now on.
     pub(super) fn admit(&self, request: Request) -> Result<Request> {
-        self.login
+        self.depend_on(|| Need::of(&request));
+        self.check(request)
+    }
+
+    /// Checks the permissions of the client.
+    pub(super) fn check(&self, request: Request) -> Result<Request> {
+        self.present()?
             .admit(request, self.limits())
             .map_err(|failure| self.refusal(failure))
     }
@@ -198,7 +257,8 @@ impl Session {
 
     /// Returns whether the users of the cluster decide about the client, so that all of etcd's rules hold.
     pub(super) fn has_users(&self) -> bool {
-        self.login.rules() == RuleSource::Users
+        self.present()
+            .is_ok_and(|login| login.rules() == RuleSource::Users)
     }
 
     /// Checks a call that etcd reserves for administrators, and the access file does not.
@@ -245,11 +305,9 @@ impl Session {
 
     /// Returns whether the client has a name, and the lease does not belong to it.
     pub(super) fn is_foreign(&self, lease: LeaseId) -> bool {
-        self.login.name().is_some()
-            && self
-                .login
-                .grants()
-                .is_some_and(|grants| !grants.may_use_lease(lease))
+        self.present().is_ok_and(|login| {
+            login.name().is_some() && login.grants().is_some_and(|grants| !grants.may_use_lease(lease))
+        })
     }
 
     /// Checks that the client may run `command`. Returns a session without restrictions for the reads that
@@ -271,20 +329,42 @@ impl Session {
 
     /// Sends a request at once, if the client is permitted to.
     pub(super) fn ask(&self, request: Request) -> impl Future<Output = Result<(Header, Answer)>> {
-        let admitted = Admitted::new(self.login.grants(), request, self.limits());
+        self.depend_on(|| match &request {
+            Request::Get { key, .. } => Some(Need::Read(KeySpan::one(key))),
+            other => Need::of(other),
+        });
+        let admitted = self.present().and_then(|login| {
+            Admitted::new(login.grants(), request, self.limits()).map_err(|failure| self.refusal(failure))
+        });
         let asked = admitted.map(|admitted| self.service.ask(admitted));
-        let asked = asked.map_err(|failure| self.refusal(failure));
         async move { asked?.await }
     }
 
     pub(super) async fn write(&self, command: &Command<'_>) -> Result<(Header, Answer)> {
-        let asked = self.ask(self.request(command)?);
-        match asked.await {
+        let outcome = match self.needs {
+            Some(_) => Box::pin(self.write_across_changes(command)).await,
+            None => self.ask(self.request(command)?).await,
+        };
+        match outcome {
             Err(status) if status == errors::PERMISSION_DENIED => {}
             outcome => return outcome,
         }
         Box::pin(lease::check_existence(self, command)).await?;
         Err(errors::PERMISSION_DENIED)
+    }
+
+    /// Repeats a write whose guard has failed, because the client may have lost only rights that it does not need.
+    async fn write_across_changes(&self, command: &Command<'_>) -> Result<(Header, Answer)> {
+        loop {
+            let admitted = self.present()?.into_owned();
+            let outcome = self.ask(self.request(command)?).await;
+            let is_repeated = matches!(&outcome, Err(status) if *status == errors::STOPPED)
+                && self.service.catch_up_with_users().await.is_ok()
+                && admitted.is_outdated();
+            if !is_repeated {
+                return outcome;
+            }
+        }
     }
 
     /// Returns the status that ends a failed stream. After "no leader" the Go client closes its watches for

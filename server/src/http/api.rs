@@ -116,6 +116,15 @@ impl Api {
         }
     }
 
+    /// Like [`Api::status`], also during the replay of the log.
+    pub(super) async fn probe(&self) -> Result<(Header, Box<Status>), HttpError> {
+        let response = self.node_handle.probe().await?;
+        match response.outcome? {
+            Answer::Status(status) => Ok((response.header, status)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
     /// The metrics of this node in the Prometheus text format.
     pub(super) async fn metrics(&self) -> Result<String, Failure> {
         let statistics = self.node_handle.statistics(self.request_timeout).await?;

@@ -20,6 +20,7 @@ use super::answer::{JSON, json_bytes};
 use super::documents::{Identity, KeyRange, Nullable, Octets};
 use super::error::HttpError;
 use crate::access::{Caller, Grants, Login, NodeAccess};
+use crate::rights::{Need, Needs};
 
 const USAGE: &str =
     "send one header field `Authorization: Bearer TOKEN`, or the token as the password of Basic";
@@ -156,8 +157,9 @@ impl Challenge {
     }
 }
 
-/// Completes an answer: a refused anonymous client is asked to log in, and a stream ends with its login.
-pub(super) fn complete(response: Response, login: Login, challenge: Challenge) -> Response {
+/// Completes an answer: a refused anonymous client is asked to log in, and a stream ends with its login or
+/// with the [`Need`] among its extensions.
+pub(super) fn complete(mut response: Response, login: Login, challenge: Challenge) -> Response {
     if response.status() == StatusCode::FORBIDDEN && login.name().is_none() && login.caller().has_tokens() {
         let reason = match login.rules() {
             RuleSource::Users => "this request needs a login: send a name and password with Basic, or `Authorization: Bearer TOKEN`".to_owned(),
@@ -168,8 +170,9 @@ pub(super) fn complete(response: Response, login: Login, challenge: Challenge) -
     if response.body().size_hint().exact().is_some() {
         return response;
     }
-    // A task that has used up its budget would skip the check, and still send data.
-    let ended = tokio::task::unconstrained(login.ended()).boxed().fuse();
+    let need = response.extensions_mut().remove::<Need>();
+    let needs = need.map_or_else(|| login.all_rights(), Needs::from);
+    let ended = login.lasts_while(move |login| login.meets(&needs)).boxed().fuse();
     response.map(|body| Body::new(WhileLoggedIn { body, ended }))
 }
 
@@ -187,11 +190,13 @@ impl HttpBody for WhileLoggedIn {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        // The check comes last, so that it sees each change of the rules that precedes the frame.
+        let frame = Pin::new(&mut self.body).poll_frame(context);
         if self.ended.is_terminated() || self.ended.poll_unpin(context).is_ready() {
             let error = io::Error::other("the client's token or permissions have ended");
             return Poll::Ready(Some(Err(axum::Error::new(error))));
         }
-        Pin::new(&mut self.body).poll_frame(context)
+        frame
     }
 }
 

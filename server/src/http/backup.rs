@@ -21,6 +21,7 @@ use super::connection::Client;
 use super::error::HttpError;
 use super::foreign_page;
 use crate::access::Login;
+use crate::rights::Need;
 
 /// Time-out of a piece. The first one waits until the node has flushed its memory to disk.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -47,7 +48,8 @@ pub(super) async fn read(
     }
     let (header, first) = api.piece(BackupRequest::Begin).await?;
     let next = Next::Piece(first);
-    Ok((answer::header_fields(&header), Pieces { api, next }).into_response())
+    let need = Extension(Need::Administrator);
+    Ok((answer::header_fields(&header), need, Pieces { api, next }).into_response())
 }
 
 /// `HEAD`, without starting a backup.

@@ -90,7 +90,7 @@ pub(super) async fn status(State(api): Shared) -> Outcome {
 }
 
 pub(super) async fn ready(State(api): Shared) -> Outcome {
-    let (header, status) = api.status().await?;
+    let (header, status) = api.probe().await?;
     if status.ready {
         return Ok(answer::ready(&header));
     }

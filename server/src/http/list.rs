@@ -7,6 +7,7 @@ pub(super) mod usage;
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
@@ -29,6 +30,7 @@ use super::parameter::{self, Parameter};
 use super::query::{Query, refused};
 use super::read::{ReadOf, previous, shape};
 use super::read_state::ReadState;
+use crate::rights::Need;
 
 /// The parameters of `GET /v1/kv`.
 pub(super) static LIST: [&Parameter; 13] = [
@@ -115,8 +117,9 @@ pub(super) async fn answer(api: Arc<Api>, query: &Query<'_>, span: KeySpan, head
         (_, Extent::Page) => one_page(&header, format, request.shape, &page),
         (_, Extent::Whole) => {
             let fields = (answer::header_fields(&header), format.fields());
+            let need = Extension(Need::Read(request.span.clone()));
             let body = Body::new(Listing::new(api, request, page, format));
-            (fields.0, fields.1, body).into_response()
+            (fields.0, fields.1, need, body).into_response()
         }
     };
     Ok(answer::with_state(response, basis, Some(at)))

@@ -43,6 +43,7 @@ use super::query::{Query, refused};
 use super::read::previous;
 use super::tag::Tag;
 use crate::membership::FIRST_EPOCH;
+use crate::rights::Need;
 use crate::runtime::{WatchCall, stopping};
 use crate::workers::{Form, SharedPart};
 
@@ -93,6 +94,7 @@ async fn begin(api: &Api, uri: &Uri, headers: &HeaderMap) -> Outcome {
     let request = parse(uri.query(), headers, &api.limits)?;
     // `NodeHandle::watch` does not check the rights of the client.
     api.admitted(Request::Watch(request.clone()))?;
+    let need = Extension(Need::Read(request.span.clone()));
     let place = api.watches.clone().try_acquire_owned().map_err(|_| {
         let message = "limit of watches over HTTP reached: use another node, or the native protocol";
         HttpError::from_code(ErrorCode::Overloaded, message)
@@ -115,7 +117,7 @@ async fn begin(api: &Api, uri: &Uri, headers: &HeaderMap) -> Outcome {
         _place: place,
     };
     let kind = [(header::CONTENT_TYPE, EVENT_STREAM)];
-    Ok((fields, kind, Extension(client), Body::new(stream)).into_response())
+    Ok((fields, kind, Extension(client), need, Body::new(stream)).into_response())
 }
 
 /// The parameters of `/v1/watch`.

@@ -1,21 +1,22 @@
 //! Connection of a client or of a forwarding node. Many requests can be pending at once; answers are sent in
 //! any order.
 
+use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
 use raftkv_protocol::{
     Answer, AuthRequest, ClientRequest, ErrorCode, Failure, MAX_VALUE_BYTES, Request, RequestId, Response,
-    ScrubCommand, decode_request,
+    RuleSource, ScrubCommand, decode_request,
 };
 use raftkv_tls::Stream;
 
 use super::ListenerContext;
-use crate::access::{Admitted, Login};
+use crate::access::{Admitted, Caller, Login};
 use crate::metrics::{Asking, RequestKind};
 use crate::replica::Hop;
+use crate::rights::Need;
 use crate::runtime::{Asked, ClientOutbox, Origin, UNCOUNTED_BYTES};
 use crate::transport::handshake::{self, Incoming};
 use crate::transport::socket::Read;
@@ -46,19 +47,20 @@ pub(super) async fn serve(
     let from = stream.peer_address();
     let watches_end = EndsWatches(shared, outbox.connection());
     shared.clients.add(&outbox);
-    let login_ended = OptionFuture::from(login.clone().map(Login::ended));
+    let login = login.map(RefCell::new);
+    let login_ended = follow_rules(login.as_ref(), outbox.connection(), shared);
     let reader = Reader {
         stream,
         incoming,
         hop,
-        login,
+        login: login.as_ref(),
         outbox: outbox.clone(),
         shared,
     };
     let until_login_ends = async {
         tokio::select! {
             biased;
-            Some(()) = login_ended => {}
+            () = login_ended => {}
             ended = reader.read_requests() => return ended,
         }
         // Pending requests get their answers, because one of them may have changed the rights.
@@ -75,6 +77,30 @@ pub(super) async fn serve(
     }
 }
 
+/// Keeps the login of a connection current, until it ends or a watch loses its right. The frames of watches cannot
+/// be taken back one by one, so the connection ends then, and its client resumes the other watches.
+async fn follow_rules(login: Option<&RefCell<Login>>, connection: ConnectionId, shared: &ListenerContext) {
+    let first = login.map(|login| login.borrow().clone()).unwrap_or_else(|| {
+        // A forwarding node has no rights beyond those of all clients for its own reads.
+        let users = shared.context.users.clone();
+        let anonymous = Caller {
+            users,
+            ..Caller::default()
+        };
+        anonymous.log_in(None).expect("only a token can be refused")
+    });
+    let goes_on = |present: Login| {
+        let is_permitted = shared
+            .watches
+            .are_permitted(connection, |need| present.permits(need));
+        // A client that has a password logs in only when it connects.
+        let can_log_in = present.rules() == RuleSource::Users && !present.is_by_token();
+        let former = login.map(|login| login.replace(present).rules());
+        is_permitted && !(can_log_in && former.is_some_and(|rules| rules != RuleSource::Users))
+    };
+    first.lasts_while(goes_on).await;
+}
+
 /// Ends the watches of a connection, however the connection ends.
 struct EndsWatches<'a>(&'a ListenerContext, ConnectionId);
 
@@ -88,7 +114,7 @@ struct Reader<'a> {
     stream: Rc<Stream>,
     incoming: Incoming,
     hop: Hop,
-    login: Option<Login>,
+    login: Option<&'a RefCell<Login>>,
     outbox: Rc<ClientOutbox>,
     shared: &'a ListenerContext,
 }
@@ -157,22 +183,23 @@ impl Reader<'_> {
             command.set_author(None);
         }
         let limits = &self.shared.context.limits;
-        let admitted = match (received, &self.login) {
+        let admitted = match (received, self.login) {
             (Ok(Request::Auth(auth)), Some(login)) => {
-                return self.manage(login.clone(), request.id, *auth, timeout);
+                return self.manage(login.borrow().clone(), request.id, *auth, timeout);
             }
             (received, Some(login)) => {
-                received.and_then(|request| Admitted::new(login.grants(), request, limits))
+                received.and_then(|request| Admitted::new(login.borrow().grants(), request, limits))
             }
             (received, None) => received.and_then(|request| self.forwarded(request)),
         };
-        let is_watch = admitted
-            .as_ref()
-            .is_ok_and(|admitted| matches!(admitted.request, Request::Watch(_)));
+        let watched = match admitted.as_ref().map(|admitted| &admitted.request) {
+            Ok(Request::Watch(watch)) => Some(Need::Read(watch.span.clone())),
+            _ => None,
+        };
         let (outbox, id) = (self.outbox.clone(), request.id);
         let mut origin = Origin::Native { outbox, request: id };
-        if is_watch {
-            if let Err(failure) = self.shared.watches.ask(&self.outbox, id) {
+        if let Some(need) = watched {
+            if let Err(failure) = self.shared.watches.ask(&self.outbox, id, need) {
                 return self.refuse(RequestKind::Watch, failure, origin);
             }
             let outbox = self.outbox.clone();
@@ -206,8 +233,10 @@ impl Reader<'_> {
                 | Request::RaiseClusterVersion
                 | Request::Scrub(ScrubCommand::Start)
         );
-        match is_forwardable || !self.shared.context.users.is_enabled() {
+        let context = &self.shared.context;
+        match is_forwardable {
             true => Ok(request.into()),
+            false if !context.users.is_enabled() => Admitted::new(None, request, &context.limits),
             false => Err(Failure::new(
                 ErrorCode::PermissionDenied,
                 "nodes do not forward this request: connect as a client",

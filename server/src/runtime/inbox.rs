@@ -15,6 +15,7 @@ use crate::access::{Admitted, LeaseCheck, Users};
 use crate::metrics::{Asking, RequestKind};
 use crate::queues::{Clock, LocalEvents};
 use crate::replica::{Event, Hop, Token};
+use crate::rights::Need;
 
 /// A received request.
 #[derive(Debug)]
@@ -88,6 +89,7 @@ impl Inbox {
             origin,
             asking,
             since: now,
+            need: guard.as_ref().and_then(|_| Need::of(&request)).map(Box::new),
             guard,
         };
         let token = self.pending.borrow_mut().insert(waiting, size_bytes);

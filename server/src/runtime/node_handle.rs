@@ -145,6 +145,11 @@ impl NodeHandle {
         }
     }
 
+    /// Requests the status for a probe. Unlike that of a client, it does not wait for the replay of the log.
+    pub(crate) fn probe(&self) -> impl Future<Output = Result<Response, Failure>> {
+        self.call(Request::Status, Duration::ZERO)
+    }
+
     /// Requests the node's statistics for metrics.
     ///
     /// # Errors

@@ -384,8 +384,11 @@ impl NodeLoop {
                 asking,
                 since,
                 guard,
+                need,
             }) => {
-                if let Some(Err(failure)) = guard.map(|guard| self.state.users.confirm(&guard)) {
+                if let Some(Err(failure)) =
+                    guard.map(|guard| self.state.users.confirm(&guard, need.as_deref()))
+                {
                     response.outcome = Err(failure);
                 }
                 let failure = response.outcome.as_ref().err().map(|failure| failure.code);

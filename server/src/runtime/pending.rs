@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use super::client_outbox::ClientOutbox;
 use crate::metrics::Asking;
 use crate::replica::Token;
+use crate::rights::Need;
 
 use super::node_handle::Watcher;
 
@@ -42,6 +43,8 @@ pub(crate) struct Waiting {
     pub(crate) since: Time,
     /// The rules that must still hold when the answer is ready.
     pub(crate) guard: Option<Guard>,
+    /// The only right among them that counts, if the request belongs to a stream.
+    pub(crate) need: Option<Box<Need>>,
 }
 
 /// Pending requests in reusable slots. Each token contains the generation of its slot, so that tokens are
@@ -140,6 +143,7 @@ mod tests {
             },
             since: Time(0),
             guard: None,
+            need: None,
         }
     }
 

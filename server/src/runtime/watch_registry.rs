@@ -9,6 +9,7 @@ use raftkv_protocol::{ErrorCode, Failure, RequestId, WatchControl};
 use super::client_outbox::ClientOutbox;
 use crate::config::Bounds;
 use crate::queues::Bundle;
+use crate::rights::Need;
 use crate::watch::ConnectionId;
 use crate::workers::{WatchKey, WatchSender};
 
@@ -26,7 +27,8 @@ enum WatchState {
 #[derive(Debug)]
 struct Connection {
     outbox: Rc<ClientOutbox>,
-    watches: BTreeMap<RequestId, WatchState>,
+    /// Each watch, with the right that it needs.
+    watches: BTreeMap<RequestId, (WatchState, Need)>,
 }
 
 /// Messages of a client about a watch before it began.
@@ -72,7 +74,12 @@ impl WatchRegistry {
     ///
     /// # Errors
     /// `overloaded` at the limit of watches, `bad_request` for a request id that is in use.
-    pub(crate) fn ask(&self, outbox: &Rc<ClientOutbox>, request: RequestId) -> Result<(), Failure> {
+    pub(crate) fn ask(
+        &self,
+        outbox: &Rc<ClientOutbox>,
+        request: RequestId,
+        need: Need,
+    ) -> Result<(), Failure> {
         let mut connections = self.connections.borrow_mut();
         let connection = connections
             .entry(outbox.connection())
@@ -93,8 +100,18 @@ impl WatchRegistry {
             credit_bytes: 0,
             is_cancelled: false,
         };
-        connection.watches.insert(request, asked);
+        connection.watches.insert(request, (asked, need));
         Ok(())
+    }
+
+    /// Returns whether `permits` accepts the needs of all watches of a connection.
+    pub(crate) fn are_permitted(&self, connection: ConnectionId, permits: impl Fn(&Need) -> bool) -> bool {
+        let connections = self.connections.borrow();
+        let mut watches = connections
+            .get(&connection)
+            .into_iter()
+            .flat_map(|this| this.watches.values());
+        watches.all(|(_, need)| permits(need))
     }
 
     /// Processes a client's message about its watch.
@@ -102,7 +119,7 @@ impl WatchRegistry {
         let mut connections = self.connections.borrow_mut();
         let connection = connections.get_mut(&key.connection);
         // The watch may have just ended.
-        let Some(state) = connection.and_then(|this| this.watches.get_mut(&key.request)) else {
+        let Some((state, _)) = connection.and_then(|this| this.watches.get_mut(&key.request)) else {
             return;
         };
         match (state, control) {
@@ -122,7 +139,7 @@ impl WatchRegistry {
             return SaidBefore::Cancelled;
         };
         match connection.watches.get_mut(&key.request) {
-            Some(state) => match *state {
+            Some((state, _)) => match *state {
                 WatchState::Asked {
                     credit_bytes,
                     is_cancelled: false,

@@ -34,11 +34,13 @@ use raftkv_raft::{self as raft, Entry, RestoreError, Time};
 
 use super::attention::Attention;
 use super::backups::Backups;
+use super::commit_writes::CommitWrites;
 use super::core::Core;
 use super::flushes::FlushCycle;
 use super::forwarding::Forwards;
 use super::integrity::Integrity;
 use super::lookups::Lookups;
+use super::node::Asked;
 use super::outbox::Outbox;
 use super::peers::Peers;
 use super::ranges::Ranges;
@@ -46,6 +48,7 @@ use super::reads::Reads;
 use super::receiving::{NewState, Receiving};
 use super::releasing::Releasing;
 use super::sending::Sendings;
+use super::starting::{Starting, own_purpose};
 use super::watches::Watches;
 use super::writes::Writes;
 use super::{Effect, Event, FormedStatistics, LogEvent, NodeConfig, Restored, ScrubStatus, translate};
@@ -56,6 +59,8 @@ use crate::store::{MemtableNumber, StoreNumber};
 #[derive(Debug)]
 pub(super) struct Formed {
     pub(super) core: Core,
+    pub(super) starting: Starting,
+    commit_writes: CommitWrites,
     peers: Peers,
     writes: Writes,
     forwards: Forwards,
@@ -85,6 +90,8 @@ impl Formed {
         let (base, commit) = (restored.log.base.index, restored.log.hard_state.commit);
         let core = Core::new(config, restored, seed, now)?;
         Ok(Formed {
+            starting: Starting::new(&core, now),
+            commit_writes: CommitWrites::default(),
             peers: Peers::new(&core, commit, now),
             writes: Writes::new(),
             forwards: Forwards::new(),
@@ -118,8 +125,8 @@ impl Formed {
                 self.core.raft.persisted(now, number);
                 self.receiving.persisted(&self.core, number, out);
             }
-            Event::Fetched { fetch, entries } => self.core.raft.fetched(now, fetch, entries),
-            Event::FetchGone(fetch) => self.core.raft.fetch_gone(fetch),
+            Event::Fetched { fetch, entries } => self.fetched(now, fetch, Some(entries), out),
+            Event::FetchGone(fetch) => self.fetched(now, fetch, None, out),
             Event::Forwarded { token, outcome } => {
                 if let Some(request) = self.forwards.answered(&self.core, token, outcome, out) {
                     self.not_forwarded(now, request, out);
@@ -173,6 +180,17 @@ impl Formed {
         self.end_requests(out);
     }
 
+    /// Handles the result of a fetch; `None`: its entries are gone.
+    fn fetched(&mut self, now: Time, fetch: raft::Fetch, entries: Option<Vec<Entry>>, out: &mut Outbox) {
+        match entries {
+            _ if fetch.purpose == own_purpose(&self.core) => {
+                self.starting.fetched(&self.core, entries.as_deref(), out);
+            }
+            Some(entries) => self.core.raft.fetched(now, fetch, entries),
+            None => self.core.raft.fetch_gone(fetch),
+        }
+    }
+
     /// Frees flushed memtables while memory is over its limit.
     fn release_flushed(&mut self, out: &mut Outbox) {
         let released = self.core.store.release();
@@ -211,6 +229,8 @@ impl Formed {
         } = new;
         self.core.replace_state(members, received);
         self.unapplied.clear();
+        self.starting.state_replaced();
+        self.reads.leader_changed();
         let why = "this node's state was replaced by a snapshot: start the backup again";
         self.backups.end(&self.core, (ErrorCode::NotServing, why), out);
         self.lookups.ask_again();
@@ -283,10 +303,13 @@ impl Formed {
 
     /// Turns everything that was handled since the last poll into one batch of effects. A result of the core
     /// or an applied entry may unblock something else, so the work is repeated until nothing changes: the
-    /// next event may be hours away.
-    pub(super) fn poll(&mut self, now: Time, out: &mut Outbox) {
+    /// next event may be hours away. Returns the requests that have waited for the start of the node.
+    pub(super) fn poll(&mut self, now: Time, is_stopping: bool, out: &mut Outbox) -> Vec<Asked> {
         self.attention.look_around(&mut self.core, now);
+        self.commit_writes.is_stopping = is_stopping;
         while self.act(now, out) {}
+        let progress = (self.reads.is_caught_up(), is_stopping);
+        self.starting.poll(&self.core, now, progress, out)
     }
 
     /// Does everything that is due. Returns whether the core produced anything or an entry was applied.
@@ -326,6 +349,7 @@ impl Formed {
             self.reads.submit(&mut self.core, now);
             self.core.propose_tick(now);
             self.integrity.propose(&mut self.core, now);
+            self.commit_writes.propose(&mut self.core.raft, now);
             let ready = self.core.raft.take_ready(now);
             if ready.is_empty() {
                 break;
@@ -363,6 +387,8 @@ impl Formed {
             .min(self.backups.next_deadline())
             .min(self.watches.next_deadline())
             .min(self.integrity.next_deadline(&self.core))
+            .min(self.starting.next_deadline(&self.core))
+            .min(self.commit_writes.next_deadline())
             .min(self.core.next_tick())
     }
 

@@ -74,6 +74,7 @@
 //! peers/relief.rs    transfers of leadership because of disk trouble
 //!
 //! Requests
+//! starting.rs        requests that wait for the replay of the log, or for the present users
 //! writes.rs          pending and proposed writes
 //! forwarding.rs      writes forwarded to the leader
 //! writes/proposals.rs  log entries for a batch of writes
@@ -95,6 +96,7 @@
 //!
 //! Storage
 //! flushes.rs         the flush cycle: freeze, sync, flush, cut the log, trim history
+//! commit_writes.rs   the commit index, stored without entries
 //! history_age.rs     history trimmed because of its age
 //! history_limits.rs  how much history the leader keeps
 //! space.rs           puts refused before the disk is full
@@ -120,6 +122,7 @@ mod attention;
 mod backups;
 mod bootstrap;
 mod bootstrapping;
+mod commit_writes;
 mod config;
 mod consistency;
 mod core;
@@ -150,6 +153,7 @@ mod receiving;
 mod releasing;
 mod sending;
 mod space;
+mod starting;
 mod statistics;
 mod status;
 #[cfg(test)]

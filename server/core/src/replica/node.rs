@@ -209,10 +209,15 @@ impl Node {
             }
             Phase::Creating { .. } => {}
             Phase::Formed(formed) => {
-                if self.admission == Admission::ShuttingDown && formed.core.could_hand_over() {
+                let is_stopping = self.admission == Admission::ShuttingDown;
+                if is_stopping && formed.core.could_hand_over() {
                     formed.hand_over(now);
                 }
-                formed.poll(now, &mut self.out);
+                let released = formed.poll(now, is_stopping, &mut self.out);
+                if !released.is_empty() {
+                    released.into_iter().for_each(|asked| self.request(now, asked));
+                    return self.poll(now, effects);
+                }
             }
         }
         self.out.drain_into(effects);
@@ -292,6 +297,18 @@ impl Node {
         self.formed().map(|formed| formed.core.store_number)
     }
 
+    /// Returns whether the node has caught up with a leader since its start and its last snapshot.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.formed()
+            .is_some_and(|formed| formed.starting.has_caught_up())
+    }
+
+    /// Returns whether the applied users may decide about local reads.
+    pub(crate) fn knows_users(&self, now: Time) -> bool {
+        self.formed()
+            .is_some_and(|formed| formed.starting.knows_users(&formed.core, now))
+    }
+
     /// Number of pending requests.
     pub(super) fn waiting_requests(&self) -> usize {
         self.out.waiting()
@@ -358,6 +375,10 @@ impl Node {
 
     /// Handles a request of any protocol.
     fn request(&mut self, now: Time, asked: Asked) {
+        let must_wait = |formed: &Formed| formed.starting.must_wait(&formed.core, now, &asked);
+        if self.formed().is_some_and(must_wait) {
+            return self.hold(now, asked);
+        }
         if matches!(asked.request, Request::Status) {
             let outcome = Ok(Answer::Status(Box::new(self.status(now))));
             self.refuse(asked.token, outcome);
@@ -383,6 +404,15 @@ impl Node {
             Phase::Bootstrapping(_) | Phase::Creating { .. } => {
                 unreachable!("an unformed node refuses requests")
             }
+        }
+    }
+
+    /// Lets a request wait for the start of the node, within the limits of all requests.
+    fn hold(&mut self, now: Time, asked: Asked) {
+        if let Some(failure) = self.refusal(now, asked.deadline) {
+            self.refuse(asked.token, Err(failure));
+        } else if let Phase::Formed(formed) = &mut self.phase {
+            formed.starting.hold(&formed.core, now, asked, &mut self.out);
         }
     }
 

@@ -26,6 +26,11 @@ impl Outbox {
         self.waiting += 1;
     }
 
+    /// Stops counting a request that is accepted anew.
+    pub(super) fn release_request(&mut self) {
+        self.waiting -= 1;
+    }
+
     /// Answers a request that was never pending.
     pub(super) fn refuse(&mut self, token: Token, response: Response) {
         self.effects.push(Effect::Answer { token, response });

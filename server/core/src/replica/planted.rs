@@ -128,6 +128,18 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a scrub chunk is read as of the end of the batch, not as of its entry (R47)",
     ),
     (
+        "restart_ignores_changes_of_users_in_the_log",
+        "the commit index is stored only with entries, and a restarted node trusts the users that it has applied (R79)",
+    ),
+    (
+        "streams_miss_the_start_of_authentication",
+        "open streams are not checked when authentication is enabled (R80)",
+    ),
+    (
+        "status_answered_during_the_replay",
+        "a restarted node reports its revision before it has applied its log (R81)",
+    ),
+    (
         "quarantine_forgotten_at_restart",
         "a diverged replica serves again after a restart (R47)",
     ),

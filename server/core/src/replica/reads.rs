@@ -123,7 +123,7 @@ impl Reads {
     }
 
     /// Requests confirmation at once, and proves again that this node has caught up, because the leader
-    /// changed.
+    /// changed or has sent a snapshot.
     pub(super) fn leader_changed(&mut self) {
         self.retry_at = Time(0);
         self.readiness = Readiness::Wanted;

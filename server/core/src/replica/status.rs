@@ -184,7 +184,7 @@ impl Core {
 
     /// Returns whether this node was admitted to a running cluster and has not yet read the log up to its
     /// admission.
-    fn has_joined(&self) -> bool {
+    pub(super) fn has_joined(&self) -> bool {
         let identity = self.config.introduction.identity;
         !self.members.current().was_removed(identity) && !self.members.ever_named(self.raft.id())
     }

@@ -5,8 +5,8 @@
 //! | write | by the state machine, at its entry |
 //! | read | when its answer is ready, so a linearizable one meets all acknowledged changes of users |
 //! | change of members, and the like | after a read that precedes it, if this node can lag |
-
-use std::sync::Arc;
+//!
+//! A node that has just started holds local reads back itself, until it knows its users.
 
 use raftkv_protocol::{
     CheckedCommand, Command, ErrorCode, Failure, Guard, Limits, Owner, Request, ScrubCommand, decode_command,
@@ -30,7 +30,7 @@ impl Grants {
             Basis::File(_) => {
                 let leases = decoded(command.encoded())?.used_leases();
                 if leases.into_iter().any(|id| !self.owns(Owner::of_lease(id))) {
-                    let (name, writes) = (self.name.as_str().into(), self.writes.as_slice().into());
+                    let (name, writes) = (self.name.as_str().into(), self.rights.writes.as_slice().into());
                     command.set_guard(&Guard::File { name, writes });
                 }
             }
@@ -55,7 +55,7 @@ pub(super) fn refuse_guard(request: &Request) -> Result<(), Failure> {
 
 impl Admitted {
     /// Prepares a request for the node. Afterwards `guard` is the one to check before the answer is returned.
-    pub(crate) fn guarded(mut self, users: &Arc<Users>) -> Admitted {
+    pub(crate) fn guarded(mut self, users: &Users) -> Admitted {
         let Some(guard) = self.guard.take() else {
             return self;
         };
@@ -69,13 +69,10 @@ impl Admitted {
                 command.only_reads(),
                 is_unguarded_trim(command) && users.may_lag(),
             ),
-            Request::Get { consistency, .. } => (true, consistency.is_local() && users.is_starting()),
-            Request::Range(range) => (true, range.consistency.is_local() && users.is_starting()),
-            Request::History(history) => (true, history.consistency.is_local() && users.is_starting()),
             _ => (true, false),
         };
         if must_catch_up {
-            return self.after_barrier(guard, is_read.then(|| Arc::clone(users)));
+            return self.after_barrier(guard);
         }
         self.guard = is_read.then_some(guard);
         self

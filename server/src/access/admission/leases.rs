@@ -12,7 +12,7 @@ use raftkv_protocol::{
     Answer, Command, ErrorCode, Failure, Guard, Keys, LeaseId, LeaseQuery, Limits, Request, Response,
 };
 
-use super::super::users::{Users, barrier};
+use super::super::users::barrier;
 use super::guards::refuse_guard;
 use super::{Grants, Right, decoded};
 use crate::replica::NO_LEADER_FOR_CHANGE;
@@ -38,9 +38,8 @@ pub(crate) struct LeaseCheck {
 
 #[derive(Debug)]
 enum Purpose {
-    /// The request runs if its guard holds after the read, which is only a barrier. A stale read comes with the
-    /// users: it needs no leader if the node has finished its start meanwhile.
-    CatchUp(Box<Admitted>, Option<Arc<Users>>),
+    /// The request runs if its guard holds after the read, which is only a barrier.
+    CatchUp(Box<Admitted>),
     /// The client gets the state, without the keys that it may not see.
     Show,
     /// The request runs if the client may delete the keys.
@@ -80,8 +79,8 @@ impl Admitted {
     }
 
     /// Makes the request wait until the node has applied all acknowledged changes of users.
-    pub(super) fn after_barrier(self, guard: Guard, of_stale_read: Option<Arc<Users>>) -> Admitted {
-        let (grants, purpose) = (None, Purpose::CatchUp(Box::new(self), of_stale_read));
+    pub(super) fn after_barrier(self, guard: Guard) -> Admitted {
+        let (grants, purpose) = (None, Purpose::CatchUp(Box::new(self)));
         Admitted {
             request: barrier(),
             check: Some(Box::new(LeaseCheck { grants, purpose })),
@@ -136,7 +135,7 @@ impl Admitted {
     pub(crate) fn last_request(&self) -> &Request {
         match self.check.as_ref().map(|check| &check.purpose) {
             Some(Purpose::Revoke(request) | Purpose::Grant { named: request, .. }) => request,
-            Some(Purpose::CatchUp(admitted, _)) => admitted.last_request(),
+            Some(Purpose::CatchUp(admitted)) => admitted.last_request(),
             Some(Purpose::Show) | None => &self.request,
         }
     }
@@ -145,14 +144,10 @@ impl Admitted {
 impl LeaseCheck {
     /// Takes the state of the lease. Returns the next request, or the response for the client.
     pub(crate) fn next(self, mut response: Response) -> ControlFlow<Response, Admitted> {
-        if let Purpose::CatchUp(admitted, of_stale_read) = self.purpose {
+        if let Purpose::CatchUp(admitted) = self.purpose {
             let Err(failure) = &mut response.outcome else {
                 return ControlFlow::Continue(*admitted);
             };
-            if failure.code == ErrorCode::NoLeader && of_stale_read.is_some_and(|users| !users.is_starting())
-            {
-                return ControlFlow::Continue(*admitted);
-            }
             let is_change = matches!(
                 admitted.request,
                 Request::Member(_) | Request::RaiseClusterVersion
@@ -167,7 +162,7 @@ impl LeaseCheck {
         };
         let may_delete = |key: &[u8]| grants.check(Right::Write, &Keys::One(key)).is_ok();
         let next = match (self.purpose, state) {
-            (Purpose::CatchUp(admitted, _), _) => Ok(*admitted),
+            (Purpose::CatchUp(admitted), _) => Ok(*admitted),
             (Purpose::Show, state) => {
                 if let Some(state) = state {
                     state

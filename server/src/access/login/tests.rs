@@ -60,6 +60,7 @@ async fn a_login_ends_only_by_changes_that_concern_it() {
     for (changed, ends) in [
         (format!("alice read a\nbob admin\n{token}"), false),
         (format!("alice read a\n{limited}"), false),
+        (format!("alice read,write a\nalice read c\n{token}"), false),
         (format!("alice read a/\n{token}"), true),
         ("alice read a\n".to_owned(), true),
     ] {

@@ -23,6 +23,7 @@ use crate::etcd::range::range;
 use crate::etcd::session::Session;
 use crate::etcd::txn::{execute, put_op};
 use crate::etcd::{Result, errors, lease, records};
+use crate::rights::Need;
 
 /// Time to live in seconds for a participant without a lease, as in etcd.
 const DEFAULT_TTL: i64 = 60;
@@ -66,6 +67,7 @@ pub(super) async fn acquire(session: &Session, request: CampaignRequest) -> Resu
         name,
         idempotency_key: Owner::of(KEY_OWNER).idempotency_key(&random),
     };
+    session.depend_on(|| Some(Need::Write(KeySpan::one(&participant.put.key))));
     let (call, outcome) = oneshot::channel();
     session.service.settings.stop.spawn(participant.run(call));
     outcome.await.map_err(|_| errors::STOPPED)?
@@ -181,7 +183,7 @@ impl Participant {
     async fn wait(&self, place: &mut Place) -> Result<Acquired> {
         let (session, service) = (&self.session, &self.session.service);
         loop {
-            let position = service.retry(|| self.position(&place.own)).await?;
+            let position = service.retry(|| position(session, &place.own)).await?;
             let Some(predecessor) = position.predecessor else {
                 let header = match position.own.mod_revision.cast_unsigned() == place.written.0 {
                     true => position.header,
@@ -198,29 +200,14 @@ impl Participant {
         }
     }
 
-    async fn position(&self, own: &LeaderKey) -> Result<Position> {
-        let youngest = RangeRequest {
-            limit: 2,
-            keys_only: true,
-            max_create_revision: own.rev,
-            ..by_age(&own.name, SortOrder::Descend)
-        };
-        let found = range(&self.session, youngest).await?;
-        let mut kvs = found.kvs.into_iter();
-        Ok(Position {
-            header: found.header,
-            own: kvs.next().filter(|kv| kv.key == own.key).ok_or(EXPIRED)?,
-            predecessor: kvs.next(),
-        })
-    }
-
     async fn write_again(&self, own: &LeaderKey) -> Result<Option<ResponseHeader>> {
         let (header, result) = execute(&self.session, if_present(own, vec![put_op(&self.put)])).await?;
         result.succeeded().then_some(header).ok_or(EXPIRED)
     }
 
     async fn leave(&self, place: &Place) -> Result<()> {
-        if place.may_be_held && self.position(&place.own).await?.predecessor.is_none() {
+        let session = self.session.for_cleanup();
+        if place.may_be_held && position(&session, &place.own).await?.predecessor.is_none() {
             return Ok(());
         }
         let keys = Keys::One(&self.put.key);
@@ -233,6 +220,22 @@ impl Participant {
             then: vec![Op::Delete { keys, previous }],
             otherwise: Vec::new(),
         };
-        execute(&self.session, txn).await.map(drop)
+        execute(&session, txn).await.map(drop)
     }
+}
+
+async fn position(session: &Session, own: &LeaderKey) -> Result<Position> {
+    let youngest = RangeRequest {
+        limit: 2,
+        keys_only: true,
+        max_create_revision: own.rev,
+        ..by_age(&own.name, SortOrder::Descend)
+    };
+    let found = range(session, youngest).await?;
+    let mut kvs = found.kvs.into_iter();
+    Ok(Position {
+        header: found.header,
+        own: kvs.next().filter(|kv| kv.key == own.key).ok_or(EXPIRED)?,
+        predecessor: kvs.next(),
+    })
 }

@@ -4,13 +4,14 @@
 //! New watches begin together, and those from the present share their linearizable read. Any other request waits
 //! until they have begun. Events continue meanwhile.
 
+mod permissions;
 mod sharing;
 mod translate;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use futures_util::stream::{self, Stream};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use raftkv_etcd::messages::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
 use raftkv_protocol::{self as native, ErrorCode, Failure, Header, Request, RequestId, Revision};
 
@@ -18,6 +19,8 @@ use self::sharing::Unsent;
 use super::call::Requests;
 use super::session::Session;
 use super::{Result, errors, records};
+use crate::access::Login;
+use crate::rights::Need;
 use crate::runtime::WatchSet;
 use crate::workers::{Delivery, Received, SharedPart};
 
@@ -39,6 +42,7 @@ pub(super) fn stream(
 ) -> impl Stream<Item = Result<Unsent>> {
     let watches = Box::new(Watches {
         set: session.service.node.watch_set(),
+        logins: session.login.clone().changes(),
         session,
         requests,
         has_requests: true,
@@ -67,6 +71,7 @@ pub(super) fn stream(
 struct Watch {
     /// The id that the client knows. It may be used again after a cancellation; a [`RequestId`] never is.
     id: i64,
+    need: Need,
     /// First revision that was not sent; `None`: the watch has not begun, and starts with the next change.
     next: Option<Revision>,
     /// The compacted revision when the watch began. etcd has no previous records for its events.
@@ -104,6 +109,8 @@ impl Watch {
 /// The state of a stream.
 struct Watches {
     session: Session,
+    /// The client after each change of its rights.
+    logins: BoxStream<'static, Login>,
     set: WatchSet,
     requests: Requests<WatchRequest>,
     /// The client may send more requests. Its watches continue when it has sent the last one.
@@ -128,6 +135,9 @@ struct Watches {
 impl Watches {
     async fn next(&mut self) -> Result<Unsent> {
         loop {
+            if !self.unsent.is_empty() {
+                self.follow_rules().await?;
+            }
             if let Some(response) = self.unsent.pop_front() {
                 return Ok(response);
             }
@@ -156,6 +166,7 @@ impl Watches {
                     },
                     Delivery::Progress(header) => return Ok(response(&header, NO_WATCH).into()),
                 },
+                login = self.logins.next() => Box::pin(self.end_forbidden(login)).await?,
                 request = self.requests.next(), if reads => {
                     match request? {
                         Some(request) if self.has_to_wait(&request) => self.waiting = Some(request.into()),
@@ -221,8 +232,8 @@ impl Watches {
     fn refusal(&self, create: &WatchCreateRequest, watch: &native::WatchRequest) -> Option<String> {
         Some(if create.start_revision < 0 {
             errors::COMPACTED.to_string()
-        } else if let Err(status) = self.session.admit(Request::Watch(watch.clone())) {
-            format!("rpc error: code = {} desc = {status}", status.code.name())
+        } else if let Err(status) = self.session.check(Request::Watch(watch.clone())) {
+            permissions::cancel_reason(&status)
         } else if watch.span.is_empty() {
             "mvcc: watcher range is empty".to_owned()
         } else if create.watch_id != 0 && self.by_id.contains_key(&create.watch_id) {
@@ -235,7 +246,7 @@ impl Watches {
     }
 
     fn begin(&mut self, create: &WatchCreateRequest, watch: native::WatchRequest) -> Result<()> {
-        let request = self.set.name();
+        let (request, need) = (self.set.name(), Need::Read(watch.span.clone()));
         if create.start_revision == 0 {
             self.reading.push_back(request);
             self.submit(request, watch)?;
@@ -252,6 +263,7 @@ impl Watches {
         }
         let watch = Watch {
             id,
+            need,
             next: records::past(create.start_revision),
             compacted: self.session.service.node.state().compacted(),
             omits_all: translate::omits(create, FilterType::NoPut)

@@ -7,6 +7,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::Uri;
@@ -23,6 +24,7 @@ use crate::http::parameter::{self, Parameter};
 use crate::http::query::{Query, refused};
 use crate::http::read::ReadOf;
 use crate::http::read_state::ReadState;
+use crate::rights::Need;
 
 const DEFAULT_ENTRIES: u64 = 100;
 const MAX_ENTRIES: u64 = 1000;
@@ -58,6 +60,7 @@ pub(in crate::http) async fn read(State(api): Shared, uri: Uri) -> Outcome {
     request.check(&api.limits)?;
     let (header, page) = api.page(request.clone()).await?;
     let (basis, at) = (page.basis, ReadState::of(&page));
+    let need = Extension(Need::Read(request.span.clone()));
     let count = Count {
         api,
         request,
@@ -70,7 +73,7 @@ pub(in crate::http) async fn read(State(api): Shared, uri: Uri) -> Outcome {
             Some((Ok::<_, Infallible>(text), rest))
         })),
     };
-    let response = (answer::header_fields(&header), Format::Json.fields(), body).into_response();
+    let response = (answer::header_fields(&header), Format::Json.fields(), need, body).into_response();
     Ok(answer::with_state(response, basis, Some(at)))
 }
 

@@ -3,13 +3,13 @@
 use std::time::{Duration, SystemTime};
 
 use raftkv_protocol::{ClusterVersion, PeerMessage, RaftBody};
-use raftkv_raft::{Raft, RoleName, Time};
+use raftkv_raft::{Raft, Time};
 use tracing::info;
 
 use super::NodeLoop;
-use crate::access::Freshness;
 use crate::metrics::Statistics;
 use crate::replica::LogEvent;
+use crate::store::Store;
 
 /// Interval between log lines about the progress of a received snapshot.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -21,8 +21,6 @@ const READY_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     is_ready_reported: bool,
-    /// The node has caught up with a leader since its start.
-    was_ready: bool,
     have_users_changed: bool,
     next_look: Time,
     next_progress: Time,
@@ -70,28 +68,9 @@ impl NodeLoop {
 
     /// Publishes the applied users, and how far they can be trusted.
     pub(super) fn publish_users(&mut self, now: Time) {
-        let (Some(store), Some(raft)) = (self.node.store(), self.node.raft()) else {
-            return;
-        };
-        let reports = &mut self.reports;
-        reports.was_ready = reports.was_ready || self.node.status(now).ready;
-        let (auth, has_leader) = (store.auth(), raft.leader().is_some());
-        let can_have_users = match reports.was_ready {
-            true => store.cluster_version() > ClusterVersion::V1,
-            false => self.node.info().cluster_version > Some(ClusterVersion::V1),
-        };
-        let is_replaying = store.applied() < Some(raft.commit());
-        let is_follower = raft.role() != RoleName::Leader;
-        let freshness = Freshness {
-            is_starting: !reports.was_ready
-                && can_have_users
-                && (auth.is_enabled() || is_replaying || has_leader),
-            can_catch_up: can_have_users && has_leader,
-            may_lag: auth.is_enabled() || (is_follower && (can_have_users || !reports.was_ready)),
-        };
-        reports.have_users_changed |= self.state.users.publish(auth, freshness);
+        self.reports.have_users_changed |= self.state.users.publish(&self.node, now);
         if let Some(file) = &self.context.access
-            && store.cluster_version() > ClusterVersion::V1
+            && self.node.store().map(Store::cluster_version) > Some(ClusterVersion::V1)
         {
             file.share_leases();
         }

@@ -49,13 +49,14 @@ impl NodeLoop {
             asking,
             since,
             guard,
+            need,
         }) = waiting
         else {
             tracing::error!(?token, "a watch began twice; this is a defect of the server");
             return Ok(());
         };
         let took = self.answered_at.since(since);
-        if let Some(Err(failure)) = guard.map(|guard| self.state.users.confirm(&guard)) {
+        if let Some(Err(failure)) = guard.map(|guard| self.state.users.confirm(&guard, need.as_deref())) {
             self.requests.record(asking, Some(failure.code), took);
             let outcome = Err(failure);
             self.deliver(origin, Response { header, outcome });

@@ -26,6 +26,7 @@ impl Formed {
             self.core.members.follow(&write);
             self.core.clock.follow(&write, now);
             self.flushes.note_written();
+            self.commit_writes.note_written();
             // Pushed before the messages, so that the disk starts while they are encoded.
             out.push(Effect::Write(write));
         }

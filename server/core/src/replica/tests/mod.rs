@@ -24,6 +24,7 @@ mod reservations;
 mod scrub;
 mod snapshots;
 mod sources;
+mod starting;
 mod sweeps;
 mod tenure;
 mod ticks;

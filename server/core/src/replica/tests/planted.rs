@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use raftkv_raft::simulation::set_mutant;
 
-use super::{backups, bootstrapping, cluster_version, flushes, forced, reads, scrub, ttl, writes};
+use super::{backups, bootstrapping, cluster_version, flushes, forced, reads, scrub, starting, ttl, writes};
 use crate::replica::planted::MUTANTS;
 
 /// The scenario that must fail with the planted bug.
@@ -23,6 +23,13 @@ fn catcher(mutant: &str) -> fn() {
             forced::r64_forced_removal_is_proposed_and_completes_once_the_nodes_it_needs_are_back
         }
         "gathered_record_of_a_key_lost" => flushes::entries_that_depend_on_flushed_records_wait_for_them,
+        "restart_ignores_changes_of_users_in_the_log" => {
+            starting::r79_a_change_of_users_in_the_log_keeps_local_reads_waiting_for_a_leader
+        }
+        "streams_miss_the_start_of_authentication" => starting::r80_each_change_of_users_is_a_new_edition,
+        "status_answered_during_the_replay" => {
+            starting::r81_a_status_waits_for_the_replay_and_a_probe_does_not
+        }
         "quarantine_forgotten_at_restart" => scrub::a_restart_does_not_end_a_quarantine,
         "backup_without_what_memory_holds" => {
             backups::everything_acknowledged_before_is_in_it_whoever_is_asked

@@ -7,7 +7,7 @@ use raftkv_protocol::{
 use raftkv_raft::Entry;
 
 use super::super::machine::Store;
-use super::AuthState;
+use super::{AuthState, User};
 
 impl AuthState {
     /// The guard for the present rights of a user, who has logged in with the token of this hash, if any.
@@ -37,18 +37,9 @@ impl AuthState {
             Guard::Local | Guard::File { .. } => false,
             Guard::Node => true,
             Guard::Public { since } => *since == self.settings.public_since,
-            Guard::User {
-                name,
-                since,
-                token,
-                token_since,
-            } => {
-                let user = self.user(name);
-                let stored = |name: &str| self.tokens.get(self.token_hashes.get(name)?);
-                user.is_some_and(|user| user.rights_since.max(self.settings.public_since) == *since)
-                    && token
-                        .as_deref()
-                        .is_none_or(|name| stored(name).is_some_and(|stored| stored.since == *token_since))
+            Guard::User { name, since, .. } => {
+                let is_unchanged = |user: &User| user.rights_since.max(self.settings.public_since) == *since;
+                self.user(name).is_some_and(is_unchanged) && self.is_same_login(guard)
             }
         };
         let message =
@@ -56,6 +47,24 @@ impl AuthState {
         holds
             .then_some(())
             .ok_or_else(|| Failure::new(ErrorCode::NotServing, message))
+    }
+
+    /// Returns whether the user of a guard still has the password and the token of that time.
+    pub(crate) fn is_same_login(&self, guard: &Guard) -> bool {
+        let Guard::User {
+            name,
+            since,
+            token,
+            token_since,
+        } = guard
+        else {
+            return false;
+        };
+        let stored = |name: &str| self.tokens.get(self.token_hashes.get(name)?);
+        match token {
+            Some(token) => stored(token).is_some_and(|stored| stored.since == *token_since),
+            None => self.user(name).is_some_and(|user| user.password_since <= *since),
+        }
     }
 }
 

@@ -1,0 +1,122 @@
+//! Logins of streams and connections, which outlast changes of the rules.
+
+use std::borrow::Cow;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures_util::future::OptionFuture;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use raftkv_protocol::{Guard, RuleSource};
+use raftkv_tls::token::Expiry;
+use tokio::task::unconstrained;
+
+use super::super::{Basis, Grants};
+use super::{Login, LoginError};
+use crate::rights::{Need, Needs, Rights};
+
+/// Longest wait for an expiry without a look at the wall clock, which can jump.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
+
+impl Login {
+    /// Like [`Login::renewed`], but without a lookup if the rules cannot have changed.
+    pub(crate) fn present(&self) -> Result<Cow<'_, Login>, LoginError> {
+        let is_same = self.rules() != RuleSource::File && self.generation == self.caller.users.generation();
+        match is_same {
+            true => Ok(Cow::Borrowed(self)),
+            false => self.renewed().map(Cow::Owned),
+        }
+    }
+
+    /// Returns whether the client has this right.
+    pub(crate) fn permits(&self, need: &Need) -> bool {
+        self.grants
+            .as_ref()
+            .is_none_or(|grants| grants.rights.permits(need))
+    }
+
+    /// Returns whether the client has all rights that a stream needs.
+    pub(crate) fn meets(&self, needs: &Needs) -> bool {
+        self.grants
+            .as_ref()
+            .is_none_or(|grants| needs.are_met(&grants.rights))
+    }
+
+    /// The needs of a stream about which nothing else is known.
+    pub(crate) fn all_rights(&self) -> Needs {
+        match &self.grants {
+            Some(grants) => Needs::all_of(&grants.rights),
+            None => Need::Administrator.into(),
+        }
+    }
+
+    /// The login with which the node takes back a write of an ended call. Its client may have lost the right to.
+    pub(crate) fn for_cleanup(&self) -> Login {
+        if !self.caller.users.is_enabled() {
+            return self.clone();
+        }
+        let grants = Grants {
+            name: self.name().unwrap_or_default().to_owned(),
+            rights: Rights::unlimited(),
+            owner: None,
+            basis: Basis::Users(Guard::Node),
+        };
+        Login {
+            grants: Some(Arc::new(grants)),
+            ..self.clone()
+        }
+    }
+
+    /// Waits until the token is revoked or expires, or the client loses one of its present permissions.
+    pub async fn ended(self) {
+        let needs = self.all_rights();
+        self.lasts_while(|login| login.meets(&needs)).await;
+    }
+
+    /// Waits until the login ends, or `goes_on` refuses the client under changed rules.
+    pub(crate) async fn lasts_while(self, mut goes_on: impl FnMut(Login) -> bool) {
+        let mut logins = self.changes();
+        while logins.next().await.is_some_and(&mut goes_on) {}
+    }
+
+    /// The client after each change of the rules since this login. The stream ends with the login.
+    ///
+    /// A change is visible here before any data that was written after it. So a caller that polls this stream
+    /// between reading data and sending it sends nothing under outdated rules.
+    pub(crate) fn changes(self) -> BoxStream<'static, Login> {
+        let users = self.caller.users.subscribe();
+        let file = self.credentials().rules.as_ref().map(|rules| rules.subscribe());
+        let first = self.present().map(Cow::into_owned);
+        let is_changed = !first
+            .as_ref()
+            .is_ok_and(|first| (first.generation, &first.grants) == (self.generation, &self.grants));
+        let state = (first.unwrap_or(self), is_changed, users, file);
+        // A task that has used up its budget would skip the check, and still send data.
+        let logins = stream::unfold(state, |(former, is_changed, mut users, mut file)| {
+            unconstrained(async move {
+                if !is_changed {
+                    // The login owns the senders, so the channels stay open.
+                    tokio::select! {
+                        _ = users.changed() => {}
+                        Some(_) = OptionFuture::from(file.as_mut().map(|file| file.changed())) => {}
+                        () = next_clock_check(former.expires) => {}
+                    }
+                }
+                let login = former.renewed().ok()?;
+                Some((login.clone(), (login, false, users, file)))
+            })
+        });
+        logins.fuse().boxed()
+    }
+}
+
+async fn next_clock_check(expires: Option<Expiry>) {
+    let Some(expiry) = expires else {
+        return pending().await;
+    };
+    let left = expiry
+        .time()
+        .duration_since(SystemTime::now())
+        .unwrap_or_default();
+    tokio::time::sleep(left.min(CLOCK_INTERVAL)).await;
+}
