@@ -91,7 +91,7 @@ impl Formed {
         let core = Core::new(config, restored, seed, now)?;
         Ok(Formed {
             starting: Starting::new(&core, now),
-            commit_writes: CommitWrites::default(),
+            commit_writes: CommitWrites::new(&core),
             peers: Peers::new(&core, commit, now),
             writes: Writes::new(),
             forwards: Forwards::new(),
@@ -349,7 +349,7 @@ impl Formed {
             self.reads.submit(&mut self.core, now);
             self.core.propose_tick(now);
             self.integrity.propose(&mut self.core, now);
-            self.commit_writes.propose(&mut self.core.raft, now);
+            self.commit_writes.propose(&mut self.core, now);
             let ready = self.core.raft.take_ready(now);
             if ready.is_empty() {
                 break;

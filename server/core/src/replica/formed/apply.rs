@@ -26,7 +26,7 @@ impl Formed {
             self.core.members.follow(&write);
             self.core.clock.follow(&write, now);
             self.flushes.note_written();
-            self.commit_writes.note_written();
+            self.commit_writes.note_written(&write);
             // Pushed before the messages, so that the disk starts while they are encoded.
             out.push(Effect::Write(write));
         }
@@ -120,6 +120,7 @@ impl Formed {
                 break;
             };
             let (id, size_bytes) = (entry.id, entry.size_bytes());
+            self.commit_writes.note_applied(entry);
             self.unapplied.pop_front();
             self.flushes
                 .note_applied(id.index, size_bytes, &self.core.config.retention);

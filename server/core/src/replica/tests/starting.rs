@@ -46,6 +46,8 @@ fn enable() -> AuthCommand {
 
 fn restart_alone(cluster: &mut Cluster, machine: usize) {
     (0..3).for_each(|machine| cluster.kill(machine));
+    // The messages in transit are lost.
+    cluster.run_for(SECOND);
     cluster.start(machine);
 }
 
