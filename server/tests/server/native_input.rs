@@ -18,14 +18,14 @@ use tokio_util::codec::Decoder;
 use crate::start_nodes;
 
 /// A blocking connection.
-struct Connection {
+pub(crate) struct Connection {
     stream: TcpStream,
     received: BytesMut,
     decoder: FrameDecoder,
 }
 
 impl Connection {
-    fn open(address: SocketAddr) -> Connection {
+    pub(crate) fn open(address: SocketAddr) -> Connection {
         let stream = TcpStream::connect(address).expect("connects");
         stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
         Connection {
@@ -51,38 +51,39 @@ impl Connection {
         }
     }
 
-    fn greet(&mut self, hello: &Hello) -> HandshakeReply {
+    pub(crate) fn greet(&mut self, hello: &Hello) -> HandshakeReply {
         let mut out = BytesMut::new();
         encode_hello(&mut out, hello);
         self.send(&out);
         decode_handshake_reply(&self.frame()).expect("a reply")
     }
 
-    fn welcome(&mut self, speaker: Speaker) -> Welcome {
+    pub(crate) fn welcome(&mut self, speaker: Speaker) -> Welcome {
         match self.greet(&Hello::new(speaker, None, None)) {
             HandshakeReply::Welcome(welcome) => welcome,
             HandshakeReply::Rejection(rejection) => panic!("{rejection}"),
         }
     }
 
-    fn ask(&mut self, id: u64, request: &Request) {
+    pub(crate) fn ask(&mut self, id: u64, request: &Request) {
         let mut out = BytesMut::new();
         encode_request(&mut out, RequestId(id), 5000, request);
         self.send(&out);
     }
 
-    fn response(&mut self, welcome: &Welcome) -> (u64, Response) {
+    pub(crate) fn response(&mut self, welcome: &Welcome) -> (u64, Response) {
         let (id, response) = decode_response(self.frame(), &welcome.into()).expect("an answer");
         (id.0, response)
     }
 
-    /// Waits for the end of the connection and discards all data before it.
-    fn wait_closed(&mut self) {
+    /// Waits for the end of the connection and returns the data before it.
+    pub(crate) fn wait_closed(&mut self) -> Vec<u8> {
         let mut rest = Vec::new();
         match self.stream.read_to_end(&mut rest) {
             Ok(_) => {}
             Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "{error}"),
         }
+        rest
     }
 }
 

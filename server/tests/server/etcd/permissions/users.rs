@@ -1,5 +1,8 @@
 //! The users of the cluster, in all interfaces. `tests/etcd` compares the service `Auth` with that of etcd.
 
+mod starts;
+mod streams;
+
 use std::io::{Read, Write};
 
 use base64::Engine;
