@@ -385,6 +385,9 @@ pub struct Plan {
     /// Mean pause between two backups, in microseconds; 0: no backups.
     #[serde(default)]
     pub backup_pause_us: u64,
+    /// Mean pause between two requests of visitors, in microseconds; 0: no visitors.
+    #[serde(default)]
+    pub visit_pause_us: u64,
     /// Whether processes are scheduled late, and disks are slow for a write, though never for an election
     /// timeout or longer. Neither is a reason for an election (I21).
     #[serde(default)]
@@ -507,6 +510,7 @@ impl Plan {
             tenants: TenantPlan::default(),
             operators: OperatorPlan::default(),
             backup_pause_us: 0,
+            visit_pause_us: 0,
             busy: false,
             upgrade_pause_us: 0,
             buggify: false,

@@ -28,6 +28,7 @@ pub(crate) enum Stream {
     Backups = 18,
     Busy = 19,
     Upgrades = 20,
+    Visitors = 29,
 }
 
 /// Returns the stream of one component; `which` distinguishes components of a kind.

@@ -81,6 +81,10 @@ fn draw_plan(seed: u64) -> Plan {
     tenants::draw_tenants(&mut plan);
     draw_backups(&mut plan);
     draw_upgrades(&mut plan);
+    // These are the seeds in which tenants change users, too.
+    if plan.upgrade_pause_us == 0 && plan.seed % 4 == 1 {
+        plan.visit_pause_us = log_uniform(&mut stream(plan.seed, Stream::Visitors, 1), 2_000, 20_000);
+    }
     let is_busy = stream(plan.seed, Stream::Busy, 0).bool();
     plan.busy = is_busy && plan.ending == Ending::Calm;
     plan

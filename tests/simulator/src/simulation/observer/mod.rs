@@ -19,6 +19,7 @@
 //! pages.rs      pages of listings
 //! tenure.rs     transactions, leases, sessions
 //! watches.rs    watch events
+//! sights.rs     what clients may see, and the state after a restart
 //! states.rs     state in memory and on disk
 //! recovered.rs  recovery after the loss of a majority
 //! model/        model of the store
@@ -32,6 +33,7 @@ mod messages;
 mod model;
 mod pages;
 mod recovered;
+mod sights;
 mod states;
 mod tenure;
 mod view;
@@ -46,6 +48,7 @@ pub(crate) use answers::{Attempt, Invocation};
 pub(crate) use model::ProposalId;
 pub(crate) use pages::Listing;
 pub(crate) use recovered::Recovery;
+pub(crate) use sights::Sight;
 pub(crate) use states::PastCheck;
 pub(crate) use tenure::{Floor, Timekeeping, is_outcome};
 pub(crate) use watches::WatchView;
@@ -57,7 +60,7 @@ use super::queue::Micros;
 /// Violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Name of the invariant: `I1` to `I27`, or `panic`.
+    /// Name of the invariant: `I1` to `I30`, or `panic`.
     pub invariant: &'static str,
     /// Virtual time of the violation, in microseconds.
     pub at_us: Micros,
@@ -279,7 +282,11 @@ impl Observer {
                 Effect::FlushMemtable { immutable, .. } => {
                     self.check_flush(view, immutable.flush_metadata().applied.index.get())
                 }
-                Effect::Install { install, .. } => self.install_asked(view, install),
+                Effect::Install { install, .. } => {
+                    self.install_asked(view, install);
+                    self.note_new_state(view);
+                }
+                Effect::CreateLog { .. } => self.note_new_state(view),
                 Effect::LogEvent(LogEvent::Transition(raftkv_raft::Transition::Elected { term, .. })) => {
                     self.elected(view, term.0);
                 }
@@ -294,7 +301,6 @@ impl Observer {
                 }
                 Effect::Send { .. }
                 | Effect::Fetch(_)
-                | Effect::CreateLog { .. }
                 | Effect::Answer { .. }
                 | Effect::BeginWatch(_)
                 | Effect::EndWatches(_)

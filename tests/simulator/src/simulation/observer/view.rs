@@ -57,6 +57,10 @@ pub(crate) struct NodeView {
     pub(crate) installed_up_to: u64,
     /// Number of committed entries at the last start of the process.
     pub(crate) decided_at_start: u64,
+    /// Commit index that the process found at its start.
+    pub(crate) stored_commit: u64,
+    /// Entry whose users the node must respect, even if it has not applied it.
+    pub(crate) users_floor: u64,
 }
 
 impl NodeView {
@@ -77,6 +81,8 @@ impl NodeView {
             checked_change: None,
             installed_up_to: 0,
             decided_at_start: 0,
+            stored_commit: 0,
+            users_floor: 0,
         }
     }
 

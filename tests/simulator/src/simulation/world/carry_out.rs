@@ -33,6 +33,7 @@ impl World {
             let what = "a vote request that it refused restarted its election timer".to_owned();
             self.observer.violate("I20", Some(id.slot), what);
         }
+        self.publish_users(id);
         self.check_quarantine(id, &effects);
         self.check_queues(id, &effects);
         for effect in effects.drain(..) {
@@ -150,6 +151,7 @@ impl World {
                 self.arrange_making(id, request);
             }
             Effect::Answer { token, response } => self.answer(id, token, response),
+            Effect::BeginWatch(begin) if self.visit_begins(id, begin.token) => {}
             Effect::BeginWatch(begin) => self.begin_watch(id, *begin),
             Effect::EndWatches(failure) => self.order(id, Order::EndAll(failure)),
             Effect::Forward {
@@ -275,6 +277,7 @@ impl World {
                     },
                 );
             }
+            Some(Waiting::Visitor(number)) => self.visitor_hears(id, number, &response),
             Some(Waiting::Backup(name)) => {
                 let by = id.slot;
                 self.tell_of_piece(name, Reply::Answered { by, response });

@@ -372,6 +372,7 @@ impl World {
                 Waiting::Client { .. }
                 | Waiting::Tenant(_)
                 | Waiting::Watcher(_)
+                | Waiting::Visitor(_)
                 | Waiting::Operator(_)
                 | Waiting::Backup(_) => {}
                 Waiting::Node { origin, token } => self.forward_lost(slot, origin, token),

@@ -38,6 +38,7 @@ pub(super) enum Waiting {
     Node { origin: ProcessId, token: Token },
     Tenant(CallName),
     Watcher(WatchName),
+    Visitor(u64),
     Operator(OperationId),
     Backup(PieceName),
 }

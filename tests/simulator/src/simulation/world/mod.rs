@@ -17,6 +17,7 @@
 //! ranges.rs         clients that list ranges
 //! tenants/          transactions, leases, sessions
 //! watchers.rs       clients that watch keys
+//! visitors.rs       clients with limited rights, and their admission
 //! watch_threads.rs  the watch thread of a process
 //! backups.rs        backups, restored and checked
 //! requests.rs       delivery of requests to a node
@@ -52,6 +53,7 @@ mod storage;
 mod store;
 mod tenants;
 mod upgrades;
+mod visitors;
 mod watch_threads;
 mod watchers;
 mod wire;
@@ -75,6 +77,7 @@ use self::snapshots::SnapshotStep;
 use self::store::StoreStep;
 use self::tenants::{TenantStep, Tenants};
 use self::upgrades::Upgrades;
+use self::visitors::{VisitStep, Visitors};
 use self::watchers::{WatchStep, Watchers};
 use self::wire::fingerprint;
 use super::network::{Arrival, Network};
@@ -206,6 +209,8 @@ enum Happening {
     },
     /// An event of watches.
     Watch(WatchStep),
+    /// An event of visitors.
+    Visit(VisitStep),
     /// An event of tenants.
     Tenant(TenantStep),
     /// An event of backups.
@@ -236,6 +241,7 @@ impl Happening {
             | Happening::MakeLog(process, _)
             | Happening::ForwardEnds { at: process, .. } => Some(process.slot),
             Happening::Message { to, .. }
+            | Happening::Visit(VisitStep::Arrives(to))
             | Happening::Request { to, .. }
             | Happening::Reset { at: to, .. } => Some(*to),
             Happening::Forwarded(request) => Some(request.to),
@@ -254,6 +260,7 @@ impl Happening {
             | Happening::Reply { .. }
             | Happening::ClientTimeout { .. }
             | Happening::ClientRetry { .. }
+            | Happening::Visit(VisitStep::Next)
             | Happening::Upgrade
             | Happening::SweepBegins
             | Happening::SweepEnds
@@ -273,6 +280,7 @@ pub(crate) struct World {
     clients: Clients,
     tenants: Tenants,
     watchers: Watchers,
+    visitors: Visitors,
     backups: Backups,
     upgrades: Upgrades,
     operators: Operators,
@@ -308,6 +316,7 @@ impl World {
             clients: Clients::new(plan),
             tenants: Tenants::new(plan),
             watchers: Watchers::new(plan),
+            visitors: Visitors::new(plan),
             backups: Backups::new(plan),
             upgrades: Upgrades::new(plan),
             operators: Operators::default(),
@@ -355,6 +364,7 @@ impl World {
             self.queue.push(at_us, Happening::Accuse { slot, tries });
         }
         self.begin_watchers();
+        self.arrange_visit();
         self.begin_backups();
         self.arrange_upgrade();
         self.arrange_sweep();
@@ -422,6 +432,7 @@ impl World {
             Happening::Accuse { slot, tries } => self.accuse(slot, tries),
             Happening::LeftOutEnds { slot } => self.left_out_ends(slot),
             Happening::Watch(step) => self.watch_step(step),
+            Happening::Visit(step) => self.visit_step(&step),
             Happening::Tenant(step) => self.tenant_step(step),
             Happening::Backup(step) => self.backup_step(step),
             Happening::Upgrade => self.upgrade_step(),

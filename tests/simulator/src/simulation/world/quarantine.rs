@@ -2,7 +2,7 @@
 
 use raftkv_core::data_directory::quarantine;
 use raftkv_core::replica::{Effect, Event, Quarantine};
-use raftkv_protocol::{ClusterId, GroupId, NodeId, PeerMessage, RaftBody, RaftMessage};
+use raftkv_protocol::{Answer, ClusterId, GroupId, NodeId, PeerMessage, RaftBody, RaftMessage};
 
 use super::store::StoreStep;
 use super::{Happening, Micros, ProcessId, World};
@@ -78,9 +78,11 @@ impl World {
         let is_forgotten = process.node.raft().is_some() && process.node.quarantine().is_none();
         // Reads and watches accepted before the quarantine may still complete in that incarnation.
         let is_served = process.life > since
-            && effects.iter().any(|effect| {
-                matches!(effect, Effect::BeginWatch(_))
-                    || matches!(effect, Effect::Answer { response, .. } if response.outcome.is_ok())
+            && effects.iter().any(|effect| match effect {
+                Effect::Answer { response, .. } => {
+                    !matches!(response.outcome, Ok(Answer::Status(_)) | Err(_))
+                }
+                other => matches!(other, Effect::BeginWatch(_)),
             });
         if is_forgotten || is_served {
             let what = "it was put in quarantine, but serves requests again".to_owned();

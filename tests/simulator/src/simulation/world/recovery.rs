@@ -213,6 +213,7 @@ fn outlives_recovery(happening: &Happening) -> bool {
         | Happening::LagEnds { .. }
         | Happening::ClockIsTrue { .. }
         | Happening::Accuse { .. }
+        | Happening::Visit(_)
         | Happening::Upgrade
         | Happening::SweepBegins
         | Happening::SweepEnds

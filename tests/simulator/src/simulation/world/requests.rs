@@ -24,6 +24,7 @@ impl World {
             Waiting::Client { .. }
             | Waiting::Tenant(_)
             | Waiting::Watcher(_)
+            | Waiting::Visitor(_)
             | Waiting::Operator(_)
             | Waiting::Backup(_) => Hop::First,
             Waiting::Node { .. } => Hop::Last,

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_core::store::AuthState;
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthError, Command, Guard, Password, Permission, PermissionKind, ROOT,
-    split_guard,
+    Answer, AuthAnswer, AuthCommand, AuthError, Command, Guard, KeySpan, Password, Permission,
+    PermissionKind, ROOT, split_guard,
 };
 use raftkv_raft::Entry;
 
@@ -217,6 +217,24 @@ impl Model {
             .at_of(index, &())
             .map(|users| users.listed.clone())
             .unwrap_or_default()
+    }
+
+    /// Returns whether the users as of an entry let a client read a span. Visitors ask for no span that only two
+    /// permissions together would cover.
+    pub(in super::super) fn may_read(&self, index: u64, name: Option<&str>, span: &KeySpan) -> bool {
+        let Some(Users { listed, .. }) = self.users.at_of(index, &()) else {
+            return true;
+        };
+        let covers = |permission: &Permission| {
+            let KeySpan { from, to } = permission.span();
+            let ends_within = to.is_none_or(|end| span.to.as_ref().is_some_and(|to| *to <= end));
+            permission.reads() && from <= span.from && ends_within
+        };
+        let user = name.and_then(|name| listed.users.get(name));
+        let mut roles = user.into_iter().flat_map(|(_, roles)| roles);
+        !listed.is_enabled
+            || listed.public.iter().any(covers)
+            || roles.any(|role| role == ROOT || listed.roles[role].iter().any(covers))
     }
 
     pub(super) fn change_users(&mut self, command: &AuthCommand) -> Outcome {

@@ -17,7 +17,7 @@ fn user(number: usize) -> String {
 }
 
 /// Draws a change among so few names that most changes meet existing users and roles.
-pub(super) fn change(draw: u32) -> CheckedCommand {
+pub(in super::super) fn change(draw: u32) -> CheckedCommand {
     let rng = &mut Rng::with_seed(u64::from(draw));
     let number = rng.usize(..USERS);
     let name = if rng.u32(..8) == 0 {
