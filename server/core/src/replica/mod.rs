@@ -75,6 +75,7 @@
 //! peers/relief.rs    transfers of leadership because of disk trouble
 //!
 //! Requests
+//! starting.rs        requests that wait for the replay of the log, or for the present users
 //! writes.rs          pending and proposed writes
 //! forwarding.rs      writes forwarded to the leader
 //! writes/proposals.rs  log entries for a batch of writes
@@ -96,6 +97,7 @@
 //!
 //! Storage
 //! flushes.rs         the flush cycle: freeze, sync, flush, cut the log, trim history
+//! commit_writes.rs   the commit index, stored without entries
 //! history_age.rs     history trimmed because of its age
 //! history_limits.rs  how much history the leader keeps
 //! last_trim.rs       the flush after a trim up to the current revision
@@ -124,6 +126,7 @@ mod attention;
 mod backups;
 mod bootstrap;
 mod bootstrapping;
+mod commit_writes;
 mod config;
 mod consistency;
 mod core;
@@ -157,6 +160,7 @@ mod restoring;
 mod sending;
 mod shortage;
 mod space;
+mod starting;
 mod statistics;
 mod status;
 #[cfg(test)]

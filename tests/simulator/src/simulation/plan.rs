@@ -389,6 +389,9 @@ pub struct Plan {
     /// Mean pause between two backups, in microseconds; 0: no backups.
     #[serde(default)]
     pub backup_pause_us: u64,
+    /// Mean pause between two requests of visitors, in microseconds; 0: no visitors.
+    #[serde(default)]
+    pub visit_pause_us: u64,
     /// Whether processes are scheduled late, and disks are slow for a write, though never for an election
     /// timeout or longer. Neither is a reason for an election (I21).
     #[serde(default)]
@@ -512,6 +515,7 @@ impl Plan {
             operators: OperatorPlan::default(),
             jobs: JobPlan::default(),
             backup_pause_us: 0,
+            visit_pause_us: 0,
             busy: false,
             upgrade_pause_us: 0,
             buggify: false,

@@ -30,6 +30,7 @@ pub(crate) enum Stream {
     Upgrades = 20,
     Jobs = 31,
     Roster = 32,
+    Visitors = 29,
 }
 
 /// Returns the stream of one component; `which` distinguishes components of a kind.

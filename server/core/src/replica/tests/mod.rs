@@ -26,6 +26,7 @@ mod scrub;
 mod snapshots;
 mod sources;
 mod space;
+mod starting;
 mod sweeps;
 mod tenure;
 mod ticks;

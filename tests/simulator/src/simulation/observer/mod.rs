@@ -23,6 +23,7 @@
 //! replay.rs     replay of another store
 //! tenure.rs     transactions, leases, sessions
 //! watches.rs    watch events
+//! sights.rs     what clients may see, and the state after a restart
 //! states.rs     state in memory and on disk
 //! recovered.rs  recovery after the loss of a majority
 //! model/        model of the store
@@ -40,6 +41,7 @@ mod pages;
 mod recovered;
 mod replay;
 mod roster;
+mod sights;
 mod states;
 mod tenure;
 mod view;
@@ -57,6 +59,7 @@ pub(crate) use model::ProposalId;
 pub(crate) use pages::Listing;
 pub(crate) use recovered::Recovery;
 pub(crate) use roster::RosterRequestSent;
+pub(crate) use sights::Sight;
 pub(crate) use states::PastCheck;
 pub(crate) use tenure::{Floor, Timekeeping, is_outcome};
 pub(crate) use watches::WatchView;
@@ -68,7 +71,7 @@ use super::queue::Micros;
 /// Violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Name of the invariant: `I1` to `I27`, or `panic`.
+    /// Name of the invariant: `I1` to `I30`, or `panic`.
     pub invariant: &'static str,
     /// Virtual time of the violation, in microseconds.
     pub at_us: Micros,
@@ -292,7 +295,11 @@ impl Observer {
                 Effect::FlushMemtable { immutable, .. } => {
                     self.check_flush(view, immutable.flush_metadata().applied.index.get())
                 }
-                Effect::Install { install, .. } => self.install_asked(view, install),
+                Effect::Install { install, .. } => {
+                    self.install_asked(view, install);
+                    self.note_new_state(view);
+                }
+                Effect::CreateLog { .. } => self.note_new_state(view),
                 Effect::LogEvent(LogEvent::Transition(raftkv_raft::Transition::Elected { term, .. })) => {
                     self.elected(view, term.0);
                 }
@@ -307,7 +314,6 @@ impl Observer {
                 }
                 Effect::Send { .. }
                 | Effect::Fetch(_)
-                | Effect::CreateLog { .. }
                 | Effect::Answer { .. }
                 | Effect::BeginWatch(_)
                 | Effect::EndWatches(_)

@@ -373,6 +373,7 @@ impl World {
                 Waiting::Client { .. }
                 | Waiting::Tenant(_)
                 | Waiting::Watcher(_)
+                | Waiting::Visitor(_)
                 | Waiting::Operator(_)
                 | Waiting::Job(_)
                 | Waiting::Backup(_) => {}

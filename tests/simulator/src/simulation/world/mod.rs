@@ -19,6 +19,7 @@
 //! ranges.rs         clients that list ranges
 //! tenants/          transactions, leases, sessions
 //! watchers.rs       clients that watch keys
+//! visitors.rs       clients with limited rights, and their admission
 //! watch_threads.rs  the watch thread of a process
 //! backups.rs        backups, restored and checked
 //! jobs/             readers of history, archivers, replays
@@ -59,6 +60,7 @@ mod storage;
 mod store;
 mod tenants;
 mod upgrades;
+mod visitors;
 mod watch_threads;
 mod watchers;
 mod wire;
@@ -84,6 +86,7 @@ use self::snapshots::SnapshotStep;
 use self::store::StoreStep;
 use self::tenants::{TenantStep, Tenants};
 use self::upgrades::Upgrades;
+use self::visitors::{VisitStep, Visitors};
 use self::watchers::{WatchStep, Watchers};
 use self::wire::fingerprint;
 use super::network::{Arrival, Network};
@@ -215,6 +218,8 @@ enum Happening {
     },
     /// An event of watches.
     Watch(WatchStep),
+    /// An event of visitors.
+    Visit(VisitStep),
     /// An event of tenants.
     Tenant(TenantStep),
     /// An event of backups.
@@ -247,6 +252,7 @@ impl Happening {
             | Happening::MakeLog(process, _)
             | Happening::ForwardEnds { at: process, .. } => Some(process.slot),
             Happening::Message { to, .. }
+            | Happening::Visit(VisitStep::Arrives(to))
             | Happening::Request { to, .. }
             | Happening::Reset { at: to, .. } => Some(*to),
             Happening::Forwarded(request) => Some(request.to),
@@ -266,6 +272,7 @@ impl Happening {
             | Happening::Reply { .. }
             | Happening::ClientTimeout { .. }
             | Happening::ClientRetry { .. }
+            | Happening::Visit(VisitStep::Next)
             | Happening::Upgrade
             | Happening::SweepBegins
             | Happening::SweepEnds
@@ -285,6 +292,7 @@ pub(crate) struct World {
     clients: Clients,
     tenants: Tenants,
     watchers: Watchers,
+    visitors: Visitors,
     backups: Backups,
     jobs: Vec<Job>,
     upgrades: Upgrades,
@@ -321,6 +329,7 @@ impl World {
             clients: Clients::new(plan),
             tenants: Tenants::new(plan),
             watchers: Watchers::new(plan),
+            visitors: Visitors::new(plan),
             backups: Backups::new(plan),
             jobs: jobs::jobs_of(plan),
             upgrades: Upgrades::new(plan),
@@ -369,6 +378,7 @@ impl World {
             self.queue.push(at_us, Happening::Accuse { slot, tries });
         }
         self.begin_watchers();
+        self.arrange_visit();
         self.begin_backups();
         self.begin_jobs();
         self.arrange_upgrade();
@@ -437,6 +447,7 @@ impl World {
             Happening::Accuse { slot, tries } => self.accuse(slot, tries),
             Happening::LeftOutEnds { slot } => self.left_out_ends(slot),
             Happening::Watch(step) => self.watch_step(step),
+            Happening::Visit(step) => self.visit_step(&step),
             Happening::Tenant(step) => self.tenant_step(step),
             Happening::Backup(step) => self.backup_step(step),
             Happening::Job(step) => self.job_step(step),
