@@ -95,7 +95,7 @@ async fn report(service: &Service, checks: &[(&str, Check)], uri: &Uri) -> Respo
         if values(uri, "exclude").any(|excluded| excluded == *name) {
             continue;
         }
-        let outcome = check.run(service).await;
+        let outcome = explained(service, check.run(service).await).await;
         has_failed |= outcome.is_err();
         lines += &match outcome {
             Ok(()) => format!("[+]{name} ok\n"),
@@ -134,7 +134,21 @@ async fn health(service: &Service, uri: &Uri) -> Health {
         Some("true") => Check::SerializableRead,
         _ => Check::LinearizableRead,
     };
-    read.run(service).await
+    explained(service, read.run(service).await).await
+}
+
+/// Adds the node's own reason to etcd's fixed text for a node that does not serve.
+async fn explained(service: &Service, health: Health) -> Health {
+    match health {
+        Err(error) if error.downcast_ref() == Some(&errors::STOPPED) => {
+            let status = service.statistics().await?.node.status;
+            match status.not_ready_because.filter(|_| !status.ready) {
+                Some(reason) => Err(format!("{error}: {reason}").into()),
+                None => Err(error),
+            }
+        }
+        other => other,
+    }
 }
 
 async fn check_alarms(service: &Service, counts: impl Fn(&str) -> bool) -> Health {

@@ -158,11 +158,11 @@ fn a_restored_node_does_not_serve_beside_another_cluster_and_every_interface_say
     };
     says_why("status", &|| status(&cluster, 1)["not_ready_because"].to_string());
     says_why("health", &|| get(&cluster.url(1, "/health")).body.to_string());
-    says_why("range", &|| {
-        post(&cluster.url(1, "/v3/kv/range"), r#"{"key":"aw=="}"#)
-            .body
-            .to_string()
-    });
+    let range = post(
+        &cluster.url(1, "/v3/kv/range"),
+        r#"{"key":"aw==","serializable":true}"#,
+    );
+    assert_eq!(range.status, 503, "{range:?}");
     for ports in [&cluster.native_ports()[1..2], &cluster.native_ports()] {
         says_why("kvctl status", &|| Kvctl::new(ports).run(&["status"]).stdout);
         says_why("kvctl status --wait", &|| {
