@@ -147,11 +147,11 @@ impl Rosters {
     }
 
     /// Checks that a change was requested and is allowed. Each request explains one change.
-    fn take(&mut self, before: &MemberList, change: RosterChange) -> Result<(), String> {
-        let place = self.open.iter().position(|open| *open == change);
+    fn take(&mut self, before: &MemberList, change: &RosterChange) -> Result<(), String> {
+        let place = self.open.iter().position(|open| open == change);
         let place = place.ok_or_else(|| format!("{change:?} was not requested, or was refused"))?;
         self.open.swap_remove(place);
-        match objections(before, &change).first() {
+        match objections(before, change).first() {
             Some(error) => Err(format!("{change:?} had to be refused as {error:?}")),
             None => Ok(()),
         }
@@ -189,15 +189,15 @@ impl Rosters {
                 _ => false,
             };
             if is_removed && !self.was_commanded(removes) {
-                self.take(before, RosterChange::Remove(old.id))?;
+                self.take(before, &RosterChange::Remove(old.id))?;
             }
         }
         for new in &after.reservations {
             match before.reservations.iter().find(|old| old.id == new.id) {
-                None => self.take(before, RosterChange::Reserve(new.clone()))?,
+                None => self.take(before, &RosterChange::Reserve(new.clone()))?,
                 Some(old) if old == new => {}
                 Some(old) if old.promotion != new.promotion => return Err(format!("{old:?} has changed")),
-                Some(_) => self.take(before, update(new.id, &new.peer_urls))?,
+                Some(_) => self.take(before, &update(new.id, &new.peer_urls))?,
             }
         }
         let ids = peer_urls(after);
@@ -205,7 +205,7 @@ impl Rosters {
             .reservations
             .iter()
             .filter(|old| !ids.contains_key(&old.id));
-        ended.try_for_each(|old| self.take(before, RosterChange::Remove(old.id)))
+        ended.try_for_each(|old| self.take(before, &RosterChange::Remove(old.id)))
     }
 
     fn check_member(
@@ -220,7 +220,7 @@ impl Rosters {
         }
         let promotes = |command: &MemberCommand| matches!(command, MemberCommand::Promote { name: of, .. } if of == name);
         if new.member.voter && old.promotion == Promotion::Asked && !self.was_commanded(promotes) {
-            self.take(before, RosterChange::Promote(new.id))?;
+            self.take(before, &RosterChange::Promote(new.id))?;
             mark("operators: a learner was promoted by its public id");
         }
         let reports = self.advertised.iter().filter(|(of, _)| of == name);
@@ -247,7 +247,7 @@ impl Rosters {
             return Ok(());
         }
         mark("operators: the peer URLs of a member were updated");
-        self.take(before, update(new.id, &new.urls.peer))
+        self.take(before, &update(new.id, &new.urls.peer))
     }
 
     /// Checks that a new member takes the reservation for its address, if there is one.

@@ -74,7 +74,7 @@ fn assert_shows_nothing(cluster: &Cluster, node: usize) {
         let welcome = connection.welcome(Speaker::Client);
         let (key, consistency) = ("k".into(), Consistency::Stale);
         connection.ask(1, &Request::Get { key, consistency });
-        connection.response(&welcome).1.outcome.unwrap_err();
+        connection.response(&welcome).1.outcome.expect_err("a refusal");
     };
     std::thread::scope(|scope| {
         scope.spawn(native);

@@ -45,14 +45,14 @@ impl Etcd {
 /// Returns `root`, and the token of `alice`.
 async fn root_and_token(cluster: &Cluster) -> (Etcd, String) {
     let anonymous = enable(cluster, 0).await;
-    let token = anonymous.log_in("alice", "alice").await.unwrap();
+    let token = anonymous.log_in("alice", "alice").await.expect("a login");
     (anonymous.as_user("root").await, token)
 }
 
 fn open(cluster: &Cluster, path: &str, token: &str) -> impl BufRead + use<> {
     let request = agent().get(cluster.url(0, path));
     let response = request.header("authorization", format!("Bearer {token}")).call();
-    let response = response.unwrap();
+    let response = response.expect("a response");
     assert_eq!(response.status(), 200);
     BufReader::new(response.into_body().into_reader())
 }
@@ -165,7 +165,7 @@ fn a_native_connection_follows_the_rights_of_its_user() {
         let (root, token) = root_and_token(&cluster).await;
         let mut connection = Connection::open(([127, 0, 0, 1], cluster.node(0).native_port()).into());
         let mut hello = Hello::new(Speaker::Client, None, None);
-        hello.authentication = Some(token.into_bytes().into());
+        hello.authentication = Some(token.into_bytes());
         let HandshakeReply::Welcome(welcome) = connection.greet(&hello) else {
             panic!("the token is valid");
         };
