@@ -21,6 +21,7 @@
 //! intake.rs     chooses between these two by the free disk space
 //! room.rs       checks of the free disk space
 //! size.rs       the size that the first part announces
+//! twin.rs       stores in memory, for the simulator and tests
 //! backup.rs     backup files
 //! state_file.rs fills a store from an extract of an archive
 //! contents.rs   reads the state in a snapshot, for its conversion to another format
@@ -37,6 +38,8 @@ mod source;
 mod state_file;
 #[cfg(test)]
 pub(crate) mod tests;
+#[cfg(any(test, feature = "simulation"))]
+mod twin;
 
 use raftkv_protocol::backup_file as part;
 
@@ -49,6 +52,8 @@ pub use room::Shortage;
 pub(crate) use size::announced_bytes;
 pub use source::Source;
 pub use state_file::load_state;
+#[cfg(any(test, feature = "simulation"))]
+pub use twin::TwinStores;
 
 /// Maximum size of the rows or file data in a part, in bytes.
 pub const PART_BYTES: usize = 1 << 20;

@@ -16,7 +16,8 @@ use crate::store::base::{
     Base, BaseConfig, BaseView, Collection, CompactionStep, LsmBase, TwinBase, TwinView, VALUES,
 };
 use crate::store::history::{Direction, History, KeyRange, Past};
-use crate::store::snapshot::tests::tight::{TwinStores, difference};
+use crate::store::snapshot::TwinStores;
+use crate::store::snapshot::tests::tight::difference;
 use crate::store::snapshot::{Contents, Position, Received, Receiver, Stores, Taken, positions_of};
 use crate::store::state::record_of_row;
 use crate::store::values::{freed_at, replaced_in};
@@ -232,7 +233,7 @@ proptest! {
                     if applier.base().ingests() > 0 {
                         check_differences(&applier, &mut followers[..1], &then);
                     }
-                    let stores = TwinStores(applier.base().clone(), applier.disk().clone());
+                    let stores = TwinStores { current: applier.base().clone(), disk: applier.disk().clone() };
                     followers.push(stores.fork(StoreNumber(2)).unwrap());
                 }
                 Step::Restart => {

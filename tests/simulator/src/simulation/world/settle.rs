@@ -183,6 +183,7 @@ impl World {
                 self.queue.push(self.now, Happening::Start { slot, after });
             } else {
                 self.restart_stuck(slot);
+                self.restart_if_without_room(slot);
             }
         }
     }

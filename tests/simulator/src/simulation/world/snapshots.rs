@@ -7,9 +7,11 @@ use bytes::Bytes;
 use raftkv_core::disk::{SimulatedDisk, SimulatedFile};
 use raftkv_core::replica::{Effect, Event, PartTaken, ReceivedState, SnapshotNumber};
 use raftkv_core::store::base::{TwinBase, TwinView};
-use raftkv_core::store::snapshot::{Position, Received, Receiver, Source, Taken, remove_history_of};
+use raftkv_core::store::snapshot::{
+    Intake, NO_ROOM, Position, Received, Source, Taken, TwinStores, remove_history_of,
+};
 use raftkv_core::store::{PageReader, StoreNumber, make_current};
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{EntryId, Install, NodeId};
 
 use super::watch_threads::Order;
@@ -17,7 +19,11 @@ use super::workers::{Job, Worker};
 use super::{ProcessId, World};
 use crate::simulation::mutants::LOG_BEGUN_BEFORE_THE_SWITCH;
 use crate::simulation::random::exponential;
+use crate::simulation::schedule::Remains;
 use crate::simulation::trace::Traced;
+
+/// One in this many snapshots finds a disk without room for a second copy.
+const TIGHT_ONE_IN: u32 = 4;
 
 /// Snapshots of a process.
 #[derive(Default)]
@@ -29,6 +35,8 @@ pub(super) struct Snapshots {
     /// Parts that wait while an earlier one is stored.
     parts: VecDeque<Part>,
     received: Option<Box<Received<TwinBase, SimulatedDisk>>>,
+    /// Whether a snapshot has found the disk full. The node then waits for minutes, unless it measures more space.
+    pub(super) lacks_room: bool,
     /// Highest store number that received a snapshot.
     newest: u64,
     /// The installed store, until the removal of the earlier ones begins.
@@ -47,7 +55,7 @@ pub(super) struct Part {
 struct Incoming {
     from: NodeId,
     snapshot: SnapshotNumber,
-    receiver: Receiver<TwinBase, SimulatedDisk>,
+    intake: Intake<TwinBase, SimulatedDisk>,
 }
 
 /// Disk operation for a snapshot.
@@ -218,26 +226,25 @@ impl World {
             return;
         };
         let is_known = |incoming: &Incoming| incoming.from == from && incoming.snapshot == snapshot;
-        let known = snapshots.incoming.take().filter(is_known).ok_or_else(|| {
+        let mut incoming = snapshots.incoming.take().filter(is_known).unwrap_or_else(|| {
             snapshots.newest = snapshots.newest.max(process.store.0) + 1;
-            let (store, base) = (StoreNumber(snapshots.newest), TwinBase::new());
-            machine.bases.insert(store, base.clone());
-            (store, base)
+            // Such a reserve leaves room for a difference only.
+            let is_tight = machine.store_rng.u32(..TIGHT_ONE_IN) == 0;
+            let reserve_bytes = if is_tight { u64::MAX } else { 0 };
+            let intake = Intake::new(disk.clone(), StoreNumber(snapshots.newest), last, reserve_bytes);
+            Incoming {
+                from,
+                snapshot,
+                intake,
+            }
         });
+        let stores = TwinStores {
+            current: machine.base.clone(),
+            disk,
+        };
         let take = move || {
-            let mut receiver = match known {
-                Ok(incoming) => incoming.receiver,
-                Err((store, base)) => Receiver::begin(base, disk, store, last)?,
-            };
-            let taken = receiver.take(bytes)?;
-            Ok((
-                Incoming {
-                    from,
-                    snapshot,
-                    receiver,
-                },
-                taken,
-            ))
+            let taken = incoming.intake.take(&stores, &bytes)?;
+            Ok((incoming, taken))
         };
         let mean_us = self.scenario.plan.store.seal_us / 4;
         let job = Job::new(mean_us, take, move |world, (incoming, taken)| {
@@ -257,15 +264,24 @@ impl World {
                 process.snapshots.incoming = Some(incoming);
                 PartTaken::Wanted(position.encode())
             }
-            Taken::Broken(what) => PartTaken::Broken(what),
+            Taken::Broken(what) => {
+                process.snapshots.lacks_room |= what == NO_ROOM;
+                PartTaken::Broken(what)
+            }
             Taken::Whole(received) => {
                 let state = ReceivedState {
                     store: received.store,
                     flush_metadata: received.flush_metadata.clone(),
                     tables: received.tables.clone(),
                 };
+                if incoming.intake.omits_history() {
+                    mark("snapshot: received as a difference");
+                    self.observer.past_given_up(state.flush_metadata.revision);
+                }
                 self.observer.flushed(id.slot, &received.base);
+                let base = received.base.clone();
                 process.snapshots.received = Some(received);
+                self.machines[id.slot].bases.insert(state.store, base);
                 PartTaken::Whole(Box::new(state))
             }
         };
@@ -277,6 +293,17 @@ impl World {
                 taken,
             },
         );
+        if self.now >= self.scenario.plan.length_us {
+            self.restart_if_without_room(id.slot);
+        }
+    }
+
+    /// Ends the wait of a node whose disk was full. Its measurements do not show that fault, nor its end.
+    pub(super) fn restart_if_without_room(&mut self, slot: usize) {
+        let process = self.machines[slot].process.as_ref();
+        if process.is_some_and(|process| process.snapshots.lacks_room) {
+            self.kill(slot, Remains::Synced, 0);
+        }
     }
 
     /// Switches the process to the received store. It becomes the current store after the running sync.

@@ -14,7 +14,7 @@ use crate::replica::{
 };
 use crate::store::base::{Base, TwinBase, TwinView};
 use crate::store::history::History;
-use crate::store::snapshot::tests::tight::TwinStores;
+use crate::store::snapshot::TwinStores;
 use crate::store::snapshot::{Intake, Received, Source, Taken};
 use crate::store::{
     BaseRecords, FlushMetadata, ImmutableMemtable, PageJob, PageReader, ScanWanted, StoreNumber,
@@ -178,7 +178,10 @@ impl Disk {
             self.incoming = Some((from, snapshot, intake));
         }
         let (_, _, intake) = self.incoming.as_mut().expect("begun just now");
-        let stores = TwinStores(self.base.clone(), self.files.clone());
+        let stores = TwinStores {
+            current: self.base.clone(),
+            disk: self.files.clone(),
+        };
         match intake.take(&stores, part).unwrap() {
             Taken::Next(position) => PartTaken::Wanted(position.encode()),
             Taken::Broken(what) => {

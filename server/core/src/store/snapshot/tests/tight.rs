@@ -8,37 +8,10 @@ use raftkv_protocol::Condition;
 use crate::disk::{Disk, SimulatedDisk};
 use crate::store::base::{Base, BaseConfig, BaseView, LsmBase, Row, TwinBase, VALUES};
 use crate::store::snapshot::{
-    Intake, NO_ROOM, Position, Received, Stores, Taken, announced_bytes, part, remove_history_of,
+    Intake, NO_ROOM, Position, Received, Stores, Taken, TwinStores, announced_bytes, part,
 };
 use crate::store::tests::rig::{Applier, delete, put};
 use crate::store::{StoreError, StoreNumber, Stored, record_in, rows};
-
-/// Stores whose rows are in memory, with the current one.
-pub(crate) struct TwinStores(pub(crate) TwinBase, pub(crate) SimulatedDisk);
-
-impl Stores for TwinStores {
-    type Base = TwinBase;
-
-    fn create(&self, _: StoreNumber) -> Result<TwinBase, StoreError> {
-        Ok(TwinBase::new())
-    }
-
-    fn fork(&self, _: StoreNumber) -> Result<TwinBase, StoreError> {
-        let fork = TwinBase::new();
-        let rows = self.0.view()?.range(&[], None);
-        fork.ingest(&mut rows.map(|row| {
-            row.map(|(key, value)| Row {
-                key,
-                value: Some(value),
-            })
-        }))?;
-        Ok(fork)
-    }
-
-    fn remove(&self, store: StoreNumber) {
-        remove_history_of(&self.1, |other| other == store).unwrap();
-    }
-}
 
 /// Real stores in a directory, with the current one.
 struct RealStores(LsmBase, PathBuf);
@@ -87,7 +60,10 @@ pub(in crate::store) fn difference(
     current: &TwinBase,
 ) -> Box<Received<TwinBase, SimulatedDisk>> {
     let disk = SimulatedDisk::new(2);
-    let stores = TwinStores(current.clone(), disk.clone());
+    let stores = TwinStores {
+        current: current.clone(),
+        disk: disk.clone(),
+    };
     transfer(from, (&stores, &disk), u64::MAX, |part| part).unwrap()
 }
 
@@ -140,7 +116,10 @@ fn the_free_space_decides_between_a_copy_a_difference_and_nothing() {
         for (room, oldest_kept) in [(300_000, Ok(1)), (50_000, Ok(112)), (5_000, Err(NO_ROOM))] {
             let disk = SimulatedDisk::new(2);
             disk.limit_free_bytes(Some(RESERVE + room));
-            let stores = TwinStores(follower.base().clone(), disk.clone());
+            let stores = TwinStores {
+                current: follower.base().clone(),
+                disk: disk.clone(),
+            };
             let mut starts = 0;
             let outcome = transfer(&leader, (&stores, &disk), RESERVE, |part| {
                 assert!(disk.free_bytes().unwrap() >= RESERVE);
@@ -168,7 +147,10 @@ fn a_disk_that_fills_up_at_any_part_leaves_nothing_of_the_snapshot() {
     let (follower, leader) = pair(TwinBase::new());
     for full_at in (0..).step_by(37) {
         let disk = SimulatedDisk::new(2);
-        let stores = TwinStores(follower.base().clone(), disk.clone());
+        let stores = TwinStores {
+            current: follower.base().clone(),
+            disk: disk.clone(),
+        };
         let mut parts = 0;
         let outcome = transfer(&leader, (&stores, &disk), 0, |part| {
             // Space that the partial store returns is taken too.
