@@ -35,7 +35,7 @@ pub(super) fn sweeps() -> Vec<Sweep> {
             name: "history becomes too old while slow flushes write large values",
             scenario: trimming(),
             disks: &[0],
-            marks: &["history: trim between the before-images and the ingest of a flush"],
+            marks: &["memtable flushed", "history: generations trimmed"],
             finds: "history_trimmed_before_the_ingest",
         },
     ]
