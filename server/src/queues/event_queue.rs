@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use crate::disk::{RealDisk, SmallFileError};
 use crate::log::{Log, LogError};
 use crate::metrics::Statistics;
-use crate::replica::{Event, Warning};
+use crate::replica::{Event, Warning, WarningKind};
 use crate::store::StoreError;
 use crate::sync::{Mutex, Notify};
 use crate::watch::ConnectionId;
@@ -84,6 +84,11 @@ pub(crate) struct EventQueue {
 }
 
 impl EventQueue {
+    /// Shows a danger to the data in the status and the metrics, for an hour.
+    pub(crate) fn warn(&self, kind: WarningKind, text: String) {
+        self.send(LoopEvent::Warning(kind.warning(text)));
+    }
+
     pub(crate) fn send(&self, loop_event: LoopEvent) {
         self.loop_events
             .lock()

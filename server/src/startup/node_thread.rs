@@ -133,6 +133,9 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     if let Some(warning) = etcd_data::warning(&storage.place.directory) {
         node.warn(warning, Time::NEVER);
     }
+    if let Some(text) = storage.history_lost {
+        setup.event_queue.warn(WarningKind::HistoryLost, text);
+    }
     let disk = storage.disk.clone();
     if disk.note_start() {
         tracing::warn!(
@@ -242,9 +245,9 @@ fn measure_space(disk: RealDisk, event_queue: EventQueue) -> impl FnMut() + Send
             if !std::mem::replace(&mut is_reported, true) {
                 tracing::warn!(%error, "failed to measure the free disk space");
             }
-            event_queue.send(LoopEvent::Warning(WarningKind::DiskSpace.warning(format!(
+            event_queue.warn(WarningKind::DiskSpace, format!(
                 "the free disk space could not be measured ({error}), so puts may fill the disk: check the file system"
-            ))));
+            ));
         }
     }
 }

@@ -36,6 +36,8 @@ pub(crate) struct Storage {
     /// Membership of the last known configuration entry.
     pub(crate) membership: Option<Membership>,
     pub(crate) origin: Option<Origin>,
+    /// Warning about history that this start has not found.
+    pub(crate) history_lost: Option<String>,
 }
 
 impl Storage {
@@ -91,7 +93,7 @@ pub(crate) fn open_on(config: &Config, disk: RealDisk, identity: NodeId) -> Resu
     let state = found.as_ref().and_then(|(_, state)| state.as_ref());
     check_fits(&place, number, recovered.as_ref(), state)?;
     let (base, state) = found.map_or_else(|| open_base(&place, number), Ok)?;
-    let store = with_history(&place, number, base, state.as_ref())?;
+    let (store, history_lost) = with_history(&place, number, base, state.as_ref())?;
     place.remove_all_but(number);
     let Some(recovered) = recovered else {
         return Ok(Storage {
@@ -103,6 +105,7 @@ pub(crate) fn open_on(config: &Config, disk: RealDisk, identity: NodeId) -> Resu
             restored: None,
             membership: None,
             origin: None,
+            history_lost,
         });
     };
     if let Some(tail) = &recovered.torn_tail {
@@ -132,6 +135,7 @@ pub(crate) fn open_on(config: &Config, disk: RealDisk, identity: NodeId) -> Resu
         }),
         membership,
         origin,
+        history_lost,
     })
 }
 
@@ -153,7 +157,7 @@ pub(crate) fn open_current_store(config: &Config, disk: &RealDisk) -> Result<Sto
         });
     }
     let (base, state) = open_base(&place, number)?;
-    with_history(&place, number, base, state.as_ref())
+    Ok(with_history(&place, number, base, state.as_ref())?.0)
 }
 
 /// Is there an LSM store, empty or not? If there are tables without the list of them, opening would create a
@@ -214,20 +218,23 @@ fn with_history(
     number: StoreNumber,
     base: LsmBase,
     state: Option<&RestoredState>,
-) -> Result<StoreFiles, ServerError> {
+) -> Result<(StoreFiles, Option<String>), ServerError> {
     let flush_metadata = state.map(|state| &state.flush_metadata);
     let (history, lost_before) = History::open_or_repair(place.disk.clone(), number, flush_metadata)?;
-    if let Some(oldest_kept) = lost_before {
-        tracing::warn!(
-            oldest_kept = oldest_kept.0,
-            "the history files are missing: all keys are intact, but this node cannot read older revisions"
-        );
+    let warning = lost_before.map(|oldest| {
+        format!("the history files are missing: all keys are intact, but this node cannot read before revision {oldest}")
+    });
+    if let Some(warning) = &warning {
+        tracing::warn!("{warning}");
     }
-    Ok(StoreFiles {
-        number,
-        base,
-        history,
-    })
+    Ok((
+        StoreFiles {
+            number,
+            base,
+            history,
+        },
+        warning,
+    ))
 }
 
 /// The latest known membership, from the log or the LSM store.

@@ -14,7 +14,7 @@ use super::store_workers::{StoreFiles, worker};
 use crate::disk::{RealDisk, RealFile};
 use crate::error::ServerError;
 use crate::queues::{EventQueue, LoopEvent};
-use crate::replica::{Event, PartTaken, ReceivedState, SnapshotNumber};
+use crate::replica::{Event, PartTaken, ReceivedState, SnapshotNumber, WarningKind};
 use crate::store::base::{BaseConfig, LsmBase, LsmView};
 use crate::store::snapshot::{Intake, NO_ROOM, Position, Source, Stores, Taken, remove_history_of};
 use crate::store::{StoreError, StoreNumber, make_current};
@@ -241,10 +241,10 @@ fn send(jobs: &Queue<SendJob>, event_queue: &EventQueue) -> Result<(), StoreErro
                                 "a history file is damaged, so a snapshot or backup omits it and all older \
                                  history: {damage}"
                             );
-                            event_queue.send(LoopEvent::Warning(crate::replica::WarningKind::DamagedFile.warning(format!(
+                            event_queue.warn(WarningKind::DamagedFile, format!(
                                 "a history file is damaged, so snapshots and backups of this node omit it and all \
                                  older history: {damage}; check the disk, and take backups from another node"
-                            ))));
+                            ));
                         }
                         part
                     }
@@ -299,7 +299,7 @@ impl Taker {
                     part,
                     base,
                 } => {
-                    let taken = self.take((from, snapshot), last, &part, &base)?;
+                    let taken = self.take((from, snapshot), last, &part, &base, event_queue)?;
                     event_queue.send(LoopEvent::Event(Event::PartTaken {
                         from,
                         snapshot,
@@ -317,6 +317,7 @@ impl Taker {
         last: EntryId,
         part: &Bytes,
         base: &LsmBase,
+        event_queue: &EventQueue,
     ) -> Result<PartTaken, StoreError> {
         let is_known = |current: &Current| current.from == from && current.snapshot == snapshot;
         if !self.current.as_ref().is_some_and(is_known) {
@@ -352,11 +353,13 @@ impl Taker {
             }
             Taken::Whole(received) => {
                 if intake.omits_history() {
-                    tracing::warn!(
-                        oldest_kept = received.flush_metadata.revision.0,
+                    let text = format!(
                         "not enough disk space for a second copy of the data: this node has taken only the changed \
-                         records of a snapshot, and no history"
+                         records of a snapshot, and no history before revision {}; free disk space",
+                        received.flush_metadata.revision
                     );
+                    tracing::warn!("{text}");
+                    event_queue.warn(WarningKind::HistoryLost, text);
                 }
                 self.current = None;
                 let files = StoreFiles {

@@ -29,7 +29,7 @@ use crate::error::ServerError;
 use crate::log::LogReader;
 use crate::metrics::StoreStatistics;
 use crate::queues::{EventQueue, LoopEvent, Work};
-use crate::replica::{Event, LookupNumber};
+use crate::replica::{Event, LookupNumber, WarningKind};
 use crate::store::base::{Base, LsmBase, LsmView};
 use crate::store::history::{EventBlock, History};
 use crate::store::{
@@ -327,10 +327,10 @@ impl Flusher {
                 oldest_kept = oldest_kept.0,
                 "not enough disk space for overwritten records: older history was removed from this node"
             );
-            event_queue.send(LoopEvent::Warning(crate::replica::WarningKind::HistoryLost.warning(format!(
+            event_queue.warn(WarningKind::HistoryLost, format!(
                 "the disk had no space for the history before revision {oldest_kept}, so this node has removed it: \
                  free disk space"
-            ))));
+            ));
         }
         // Measured before the next memtable becomes immutable, because a parallel compaction may have used
         // much space since the last measurement.

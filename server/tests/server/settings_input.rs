@@ -98,6 +98,9 @@ fn own_data_beside_that_of_etcd_opens_with_a_warning() {
     eventually("the warning", || {
         cluster.node(0).output().contains("holds data of etcd")
     });
+    cluster
+        .node(0)
+        .wait_for_warning("etcd_data", "holds data of etcd");
 }
 
 #[test]

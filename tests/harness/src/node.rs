@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Binaries, Deadline, HttpClient, wait_for};
+use super::{Binaries, Deadline, HttpClient, PATIENCE, agent, wait_for};
 
 /// Maximum time between a signal that ends a process and its end.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
@@ -238,6 +238,29 @@ impl Node {
             let _ = writeln!(text, "{line}");
         }
         text
+    }
+
+    /// Waits until the status has a warning with this text, and the metrics count one of this kind.
+    ///
+    /// # Panics
+    /// Panics if that does not happen in time.
+    #[track_caller]
+    pub fn wait_for_warning(&self, kind: &str, text: &str) {
+        let get = |path: &str| {
+            let answer = agent()
+                .get(format!("http://127.0.0.1:{}{path}", self.http_port()))
+                .call();
+            answer
+                .and_then(|mut answer| answer.body_mut().read_to_string())
+                .unwrap_or_default()
+        };
+        let metric = format!("raftkv_warnings{{kind=\"{kind}\"}} 1");
+        wait_for("a warning", Deadline::after(PATIENCE), || {
+            let status = get("/status");
+            (status.contains(text) && get("/metrics").contains(&metric))
+                .then_some(())
+                .ok_or(status)
+        });
     }
 
     /// Checks whether `/readyz` reports the node as ready.

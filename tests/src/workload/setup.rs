@@ -59,7 +59,11 @@ impl Setup {
             "no flushes: {files:?}"
         );
         for node in cluster.nodes() {
-            assert!(!node.output().contains("is missing"), "{}", node.output());
+            assert!(
+                !node.output().contains("the history files are missing"),
+                "{}",
+                node.output()
+            );
         }
     }
 }

@@ -77,8 +77,11 @@ fn a_node_killed_after_a_compaction_within_a_flush_starts_without_a_loss() {
 #[test]
 fn a_node_without_its_history_starts_and_warns_once() {
     let mut cluster = without_history();
-    for _ in 0..2 {
+    for start in 0..2 {
         restart(&mut cluster);
+        if start == 0 {
+            cluster.node(0).wait_for_warning("history_lost", WARNING);
+        }
         assert_history_begins_at_the_flush(&cluster);
         eventually("the warning", || cluster.node(0).output().contains(WARNING));
         cluster.kill9_all();

@@ -67,6 +67,9 @@ fn a_follower_with_room_for_the_changes_catches_up() {
     assert_caught_up(&cluster, 16);
     let output = cluster.node(FOLLOWER).output();
     assert!(output.contains("only the changed records"), "{output}");
+    cluster
+        .node(FOLLOWER)
+        .wait_for_warning("history_lost", "only the changed records");
     cluster.node_mut(FOLLOWER).kill9();
     cluster.node_mut(FOLLOWER).start();
     assert_caught_up(&cluster, 16);
