@@ -6,6 +6,7 @@ use raftkv_protocol::{
 };
 
 use super::*;
+use crate::rights::Rights;
 
 fn span(prefix: &str) -> KeySpan {
     KeySpan::prefix(prefix.as_bytes())
@@ -15,8 +16,11 @@ fn span(prefix: &str) -> KeySpan {
 fn alice() -> Grants {
     Grants {
         name: "alice".to_owned(),
-        reads: vec![span("app/"), span("public/")],
-        writes: vec![span("app/"), span("drop/")],
+        rights: Rights::listed(
+            false,
+            vec![span("app/"), span("public/")],
+            vec![span("app/"), span("drop/")],
+        ),
         owner: Some(Owner::of("alice")),
         ..Grants::nothing()
     }
@@ -290,7 +294,7 @@ fn administrators_alone_change_members_and_take_backups() {
     assert_admitted(&Request::Status);
     // A client that writes nothing needs no lease, and leases take memory.
     let reader = Grants {
-        writes: Vec::new(),
+        rights: Rights::listed(false, alice().rights.reads, Vec::new()),
         ..alice()
     };
     let grant = write(&Command::GrantLease { id: None, ttl_ms: 9 });

@@ -67,17 +67,17 @@ async fn receives_event(etcd: &Etcd) -> bool {
     false
 }
 
+/// A node with a leader would close the connection, so this is only for one without.
+fn assert_refuses_native_read(cluster: &Cluster, node: usize) {
+    let mut connection = Connection::open(([127, 0, 0, 1], cluster.node(node).native_port()).into());
+    let welcome = connection.welcome(Speaker::Client);
+    let (key, consistency) = ("k".into(), Consistency::Stale);
+    connection.ask(1, &Request::Get { key, consistency });
+    connection.response(&welcome).1.outcome.unwrap_err();
+}
+
 fn assert_shows_nothing(cluster: &Cluster, node: usize) {
-    let address = ([127, 0, 0, 1], cluster.node(node).native_port()).into();
-    let native = || {
-        let mut connection = Connection::open(address);
-        let welcome = connection.welcome(Speaker::Client);
-        let (key, consistency) = ("k".into(), Consistency::Stale);
-        connection.ask(1, &Request::Get { key, consistency });
-        connection.response(&welcome).1.outcome.unwrap_err();
-    };
     std::thread::scope(|scope| {
-        scope.spawn(native);
         for path in ["/v1/kv/k?consistency=stale", "/v1/kv/k?revision=2", HISTORY] {
             let url = cluster.url(node, path);
             scope.spawn(move || assert!(!shows_secret(&url), "{path}"));
@@ -102,6 +102,7 @@ fn a_restarted_node_remembers_that_authentication_is_enabled() {
     for node in 0..3 {
         start(&mut cluster, node);
         assert_shows_nothing(&cluster, node);
+        assert_refuses_native_read(&cluster, node);
         for probe in ["/metrics", "/status", "/livez", "/health?serializable=true"] {
             let response = agent().get(cluster.url(node, probe)).call().unwrap();
             assert_eq!(response.status(), 200, "{probe}");
