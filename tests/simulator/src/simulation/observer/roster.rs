@@ -340,6 +340,11 @@ impl Observer {
 
     /// Checks the answer to a request by public id.
     pub(crate) fn roster_answered(&mut self, slot: usize, call: &RosterRequestSent, response: &Response) {
+        // A restarted node lists no members until it has applied its log (R81).
+        let view = &self.views[self.current[slot]];
+        if !call.request.is_change() && response.outcome.is_err() && view.applied < view.stored_commit {
+            return;
+        }
         if let Err(what) = self.check_roster_answer(call, response) {
             let what = format!("{call:?} got {:?}: {what}", response.outcome);
             self.violate("I31", Some(slot), what);
