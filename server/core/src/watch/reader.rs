@@ -213,11 +213,18 @@ impl<D: Disk, B: Base> Views<D, B> {
     fn of(reader: &Reader<D, B>) -> Result<Views<D, B>, StoreError> {
         let base = reader.base.view()?;
         let flush_metadata = flush_metadata_in(&base)?;
-        Ok(Views {
+        let views = Views {
             base,
             flush_metadata,
             history: reader.history.view(),
-        })
+        };
+        // Two flushes and a trim can come between the two views.
+        if views.history.has_gap_after(views.flushed())
+            && flush_metadata_in(&reader.base.view()?)? != views.flush_metadata
+        {
+            return Views::of(reader);
+        }
+        Ok(views)
     }
 
     /// Checks that history still has the previous records for the event of this revision. Without the images
@@ -349,11 +356,53 @@ impl<D: Disk, B: Base> Records for Now<'_, D, B> {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
     use crate::disk::SimulatedDisk;
-    use crate::store::StoreNumber;
     use crate::store::base::TwinBase;
     use crate::store::history::EventBuffer;
+    use crate::store::{Lineage, StoreNumber};
+
+    #[test]
+    fn the_previous_record_is_found_while_a_flush_drops_its_before_images() {
+        let history = History::open(SimulatedDisk::new(1), StoreNumber(1), None, Revision(1))
+            .expect("nothing is there");
+        let stored = Stored {
+            value: Bytes::from("value"),
+            mod_revision: Revision(2),
+            lineage: Lineage::Known {
+                create_revision: Revision(2),
+                version: 1,
+            },
+            deadline_us: None,
+            lease: None,
+        };
+        for (memtable, slot) in [(1, Slot::Live(stored)), (2, Slot::Deleted(Revision(3)))] {
+            let mut buffer = EventBuffer::default();
+            buffer.push(b"key", slot.borrowed());
+            history.push(
+                buffer
+                    .take(MemtableNumber(memtable), 7)
+                    .expect("an event was pushed"),
+            );
+            history.seal(MemtableNumber(memtable)).expect("room");
+        }
+        let mut images = history.image_writer(MemtableNumber(1), Some(0)).expect("room");
+        images.push(b"key", Revision(2), None).expect("room");
+        assert_eq!(
+            images.finish().expect("room"),
+            Some(Revision(2)),
+            "they are dropped"
+        );
+        // The ingest has not committed, so the LSM store is still empty.
+        let reader = Reader::new(history, TwinBase::new());
+        let previous = reader.now().before(b"key", Revision(3)).expect("it is kept");
+        assert_eq!(
+            previous.map(|record| (record.value, record.version)),
+            Some(("value".into(), 1))
+        );
+    }
 
     /// Recovery can skip a million revisions. One window for every few thousand of them would take for ever.
     #[test]

@@ -102,9 +102,16 @@ impl<F: DiskFile> HistoryView<F> {
         at: Revision,
         flushed: Option<MemtableNumber>,
     ) -> Result<Option<Slot>, StoreError> {
-        let readable = self.readable();
-        let begin = readable.partition_point(|memtable| Some(memtable.number) <= flushed);
-        newest_of(&readable[begin..], key, at)
+        // A memtable whose before-images were dropped is unreadable before its ingest commits, but still counts.
+        let memtables = &self.memtables;
+        let begin = memtables.partition_point(|memtable| Some(memtable.number) <= flushed);
+        newest_of(&memtables[begin..], key, at)
+    }
+
+    /// Returns whether a trim has dropped events that an LSM store with the memtables up to `flushed` lacks.
+    pub(crate) fn has_gap_after(&self, flushed: Option<MemtableNumber>) -> bool {
+        let next = flushed.map_or(MemtableNumber(1), MemtableNumber::next);
+        self.memtables.first().is_some_and(|first| first.number > next)
     }
 
     /// The before-image of `key` from the first memtable that changed the key only after revision `at`.
