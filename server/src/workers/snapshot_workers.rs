@@ -41,7 +41,9 @@ enum TakeJob {
 
 /// The received snapshot until its installation, with the last revision in its LSM store, so that the node
 /// thread need not read it from disk.
-type Slot = Arc<Mutex<Option<(StoreFiles, Revision)>>>;
+///
+/// A second snapshot can be complete before the node has installed the first one.
+type Slot = Arc<Mutex<Vec<(StoreFiles, Revision)>>>;
 
 /// Queues of the threads.
 pub(crate) struct SnapshotWorkers {
@@ -148,14 +150,17 @@ impl SnapshotWorkers {
     }
 
     pub(crate) fn abandon(&self) {
-        *self.received.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        self.received
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clear();
         let _ = self.takes.send(TakeJob::Abandon);
     }
 
     /// Files of the received snapshot, if they belong to `store`, and the last revision in its LSM store.
     pub(crate) fn take_received(&self, store: StoreNumber) -> Option<(StoreFiles, Revision)> {
         let mut received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
-        received.take_if(|(files, _)| files.number == store)
+        received.drain(..).find(|(files, _)| files.number == store)
     }
 
     /// Returns the function for the log's thread that makes `store` the current one. It also removes all
@@ -368,7 +373,10 @@ impl Taker {
                     history: received.history,
                 };
                 let revision = received.flush_metadata.revision;
-                *self.received.lock().unwrap_or_else(PoisonError::into_inner) = Some((files, revision));
+                self.received
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .push((files, revision));
                 PartTaken::Whole(Box::new(ReceivedState {
                     store: received.store,
                     flush_metadata: received.flush_metadata,

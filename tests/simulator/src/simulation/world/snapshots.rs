@@ -34,7 +34,8 @@ pub(super) struct Snapshots {
     incoming: Option<Incoming>,
     /// Parts that wait while an earlier one is stored.
     parts: VecDeque<Part>,
-    received: Option<Box<Received<TwinBase, SimulatedDisk>>>,
+    /// Complete snapshots until an installation. A second one can overtake the event of the first.
+    received: Vec<Received<TwinBase, SimulatedDisk>>,
     /// Whether a snapshot has found the disk full. The node then waits for minutes, unless it measures more space.
     pub(super) lacks_room: bool,
     /// Highest store number that received a snapshot.
@@ -109,7 +110,7 @@ impl World {
             }
             Effect::AbandonSnapshot => {
                 if let Some(process) = self.machines[id.slot].process_of(id.life) {
-                    (process.snapshots.incoming, process.snapshots.received) = (None, None);
+                    (process.snapshots.incoming, process.snapshots.received) = (None, Vec::new());
                 }
                 return;
             }
@@ -280,7 +281,7 @@ impl World {
                 }
                 self.observer.flushed(id.slot, &received.base);
                 let base = received.base.clone();
-                process.snapshots.received = Some(received);
+                process.snapshots.received.push(*received);
                 self.machines[id.slot].bases.insert(state.store, base);
                 PartTaken::Whole(Box::new(state))
             }
@@ -313,11 +314,8 @@ impl World {
         let Some(process) = machine.process.as_mut().filter(|process| process.life == id.life) else {
             return;
         };
-        let Some(received) = process
-            .snapshots
-            .received
-            .take_if(|received| received.store == store)
-        else {
+        let mut all = std::mem::take(&mut process.snapshots.received).into_iter();
+        let Some(received) = all.find(|received| received.store == store) else {
             let what = format!("installs {store:?}, which was not received");
             self.observer.violate("I15", Some(id.slot), what);
             return;
