@@ -26,17 +26,22 @@ fn filled(keys: usize, change: impl Fn(&mut NodeConfig)) -> Cluster {
     let mut cluster = Cluster::new((1..=3).map(config).collect(), 7);
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_until("all nodes are ready", Cluster::all_ready);
-    overwrite(&mut cluster, keys, "x");
+    overwrite(&mut cluster, keys, b'x');
     cluster
 }
 
-fn overwrite(cluster: &mut Cluster, keys: usize, letter: &str) {
+/// A value that cannot be compressed.
+fn value(letter: u8) -> String {
+    let mut random = fastrand::Rng::with_seed(letter.into());
+    std::iter::repeat_with(|| random.alphanumeric())
+        .take(VALUE_BYTES)
+        .collect()
+}
+
+fn overwrite(cluster: &mut Cluster, keys: usize, letter: u8) {
     let leader = cluster.leader().unwrap();
     for number in 0..keys {
-        let answer = cluster.call(
-            leader,
-            put(&format!("large{number}"), &letter.repeat(VALUE_BYTES)),
-        );
+        let answer = cluster.call(leader, put(&format!("large{number}"), &value(letter)));
         assert!(answer.outcome.is_ok(), "{answer:?}");
     }
     cluster.run_for(Duration::from_secs(1));
@@ -126,7 +131,7 @@ fn lagging(changed: usize, room: u64) -> (Cluster, usize) {
     let mut cluster = filled(30, |_| {});
     let lagging = cluster.follower();
     cluster.kill(lagging);
-    overwrite(&mut cluster, changed, "y");
+    overwrite(&mut cluster, changed, b'y');
     write_many(&mut cluster, &[(lagging + 1) % 3], 40);
     cluster.run_for(Duration::from_secs(1));
     cluster.start(lagging);
@@ -142,7 +147,7 @@ fn assert_catches_up(cluster: &mut Cluster, lagging: usize) {
     assert_eq!(cluster.node(lagging).status(cluster.now).not_ready_because, None);
     for (key, letter) in [("large0", b'y'), ("large29", b'x')] {
         let answer = cluster.call(lagging, get(key, Consistency::Linearizable));
-        assert_eq!(found(&answer).unwrap().value[..], [letter; VALUE_BYTES]);
+        assert_eq!(found(&answer).unwrap().value, value(letter));
     }
 }
 
