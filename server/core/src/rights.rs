@@ -203,6 +203,7 @@ impl From<Need> for Needs {
 /// Facts about the age of a node's users.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Freshness {
+    has_caught_up: bool,
     must_catch_up: bool,
     may_lag: bool,
 }
@@ -228,6 +229,7 @@ impl Edition {
         };
         let is_follower = raft.role() != RoleName::Leader;
         let freshness = Freshness {
+            has_caught_up,
             must_catch_up: can_have_users && (raft.leader().is_some() || !node.knows_users(now)),
             may_lag: users.is_enabled() || (is_follower && (can_have_users || !has_caught_up)),
         };
@@ -253,6 +255,13 @@ impl Edition {
     #[must_use]
     pub fn users(&self) -> &AuthState {
         &self.users
+    }
+
+    /// Returns whether the node has caught up with a leader since its start. Until then it can find that
+    /// authentication has long been enabled.
+    #[must_use]
+    pub fn has_caught_up(&self) -> bool {
+        self.freshness.has_caught_up
     }
 
     /// Returns whether a refusal has to wait for the changes that other nodes have acknowledged. A node that has

@@ -60,6 +60,8 @@ pub struct Login {
     token: Option<Proof>,
     /// [`Users::generation`](super::Users::generation) under which the permissions were looked up.
     generation: u64,
+    /// Whether the node had caught up with a leader then.
+    had_caught_up: bool,
     grants: Option<Arc<Grants>>,
     expires: Option<Expiry>,
 }
@@ -96,12 +98,13 @@ impl Credentials {
 
 impl Login {
     pub(super) fn new(caller: Caller, token: Option<Proof>) -> Result<Login, LoginError> {
-        let (applied, generation) = caller.users.deciding();
+        let (applied, generation, had_caught_up) = caller.users.deciding();
         let (grants, expires) = caller.look_up(applied.as_deref(), token.as_ref())?;
         Ok(Login {
             caller,
             token,
             generation,
+            had_caught_up,
             grants,
             expires,
         })
@@ -116,6 +119,11 @@ impl Login {
     pub(crate) fn is_outdated(&self) -> bool {
         self.generation != self.caller.users.generation()
             && !self.renewed().is_ok_and(|login| login.grants == self.grants)
+    }
+
+    /// Returns whether rules decide about this client, or a starting node may still find some.
+    pub(crate) fn may_have_rules(&self) -> bool {
+        self.grants.is_some() || !self.had_caught_up
     }
 
     /// The same login with all rights, for reads whose results do not reach the client.

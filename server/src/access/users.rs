@@ -66,11 +66,11 @@ impl Users {
         Arc::clone(&self.applied.borrow())
     }
 
-    /// The state, if its users decide about all requests, and its generation in any case.
-    pub(super) fn deciding(&self) -> (Option<Arc<Applied>>, u64) {
+    /// The state, if its users decide about all requests; its generation; and [`Edition::has_caught_up`].
+    pub(super) fn deciding(&self) -> (Option<Arc<Applied>>, u64, bool) {
         let applied = self.applied.borrow();
         let deciding = applied.state().is_enabled().then(|| Arc::clone(&applied));
-        (deciding, applied.generation())
+        (deciding, applied.generation(), applied.edition.has_caught_up())
     }
 
     /// Number that differs for each state of the users.

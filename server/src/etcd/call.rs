@@ -95,7 +95,7 @@ impl Call {
             let ended = ending
                 .is_possible()
                 .then(|| Box::pin(ending.reached(session.clone())));
-            let copy = session.login.grants().map(|_| Box::new(request.clone()));
+            let copy = session.login.may_have_rules().then(|| Box::new(request.clone()));
             let outcome = {
                 let answer = pin!(async {
                     session.check_leader().await?;

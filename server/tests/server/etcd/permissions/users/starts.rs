@@ -130,6 +130,37 @@ fn a_node_that_was_down_when_authentication_was_enabled_shows_nothing() {
     assert_shows_nothing(&cluster, 2);
 }
 
+/// Clients without a password do not repeat a call after `revision of auth store is old`.
+#[test]
+fn a_call_that_arrives_before_the_users_is_served_by_them() {
+    let mut cluster = start_nodes(3);
+    let token = block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        etcd.add_users().await;
+        cluster.wait_until_caught_up();
+        cluster.stop(2);
+        cluster.wait_for_leader(Deadline::after(PATIENCE));
+        etcd.auth("AuthEnable", Empty {}).await;
+        etcd.log_in("alice", "alice").await.expect("a login")
+    });
+    (0..2).for_each(|node| cluster.node(node).pause());
+    start(&mut cluster, 2);
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 2).await.with_token(&token);
+        let put = etcd.call::<PutResponse>("KV/Put", message!(PutRequest { key: "k" }));
+        // The answer to this later call shows that the first one has arrived.
+        let resume = async {
+            let status = etcd.call::<StatusResponse>("Maintenance/Status", Empty {});
+            status.await.expect("a status");
+            (0..2).for_each(|node| cluster.node(node).resume());
+        };
+        // An election can take longer than the call waits.
+        if let (Err(status), ()) = tokio::join!(put, resume) {
+            assert_eq!(status.code, raftkv_etcd::Code::Unavailable, "{status:?}");
+        }
+    });
+}
+
 #[test]
 fn a_joining_node_admits_no_watch_of_the_history_before_authentication() {
     let mut cluster = start_nodes(1);
