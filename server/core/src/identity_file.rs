@@ -64,6 +64,8 @@ pub(crate) fn raise_version(disk: &impl Disk, version: ClusterVersion) -> io::Re
     if version == ClusterVersion::V1 || mutant("directory_keeps_its_version") {
         return Ok(());
     }
+    #[cfg(any(test, feature = "simulation"))]
+    let _one_step = crate::disk::simulated::steps::OneStep::begin();
     let _alone = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
     let version = u16::from(version.0);
     let raised = read(disk, ClusterVersion::HIGHEST).and_then(|found| match found {

@@ -40,6 +40,21 @@ pub(crate) fn pause(step: Step) {
     }
 }
 
+/// While it exists, its thread does not pause. This is for a lock that the simulator takes outside of workers too.
+pub(crate) struct OneStep(Option<fn(Step)>);
+
+impl OneStep {
+    pub(crate) fn begin() -> OneStep {
+        OneStep(SUSPEND.take())
+    }
+}
+
+impl Drop for OneStep {
+    fn drop(&mut self) {
+        SUSPEND.set(self.0);
+    }
+}
+
 /// Takes a lock that a suspended worker of this thread may hold.
 pub(crate) fn lock(mutex: &Mutex<()>) -> MutexGuard<'_, ()> {
     while SUSPEND.get().is_some() && matches!(mutex.try_lock(), Err(TryLockError::WouldBlock)) {

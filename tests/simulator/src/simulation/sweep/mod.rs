@@ -80,15 +80,16 @@ impl Sweep {
             }));
         }
         let mut crossed = Crossed::default();
-        for effect in (1..=whole.statistics.swept_effects).step_by(stride) {
-            self.crash_at(Boundary::Effect(effect), mutant)?;
-            crossed.effects += 1;
-        }
+        // There are far fewer calls to a disk than effects, so a failure among them is found sooner.
         for &node in self.disks {
             for call in (1..=whole.swept_disk_calls[node]).step_by(stride) {
                 self.crash_at(Boundary::DiskCall { node, call }, mutant)?;
                 crossed.disk_calls += 1;
             }
+        }
+        for effect in (1..=whole.statistics.swept_effects).step_by(stride) {
+            self.crash_at(Boundary::Effect(effect), mutant)?;
+            crossed.effects += 1;
         }
         Ok(crossed)
     }
