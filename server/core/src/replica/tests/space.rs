@@ -220,7 +220,9 @@ fn a_follower_without_room_says_so_votes_and_catches_up_once_there_is_room() {
     let freed_at = cluster.now;
     cluster.leave_free(lagging, 4 << 20);
     assert_catches_up(&mut cluster, lagging);
-    assert!(cluster.now.since(freed_at) < Duration::from_secs(3));
+    // The transfer takes some seconds. The next regular attempt is minutes away.
+    let took = cluster.now.since(freed_at);
+    assert!(took < Duration::from_secs(10), "{took:?}");
     assert_eq!(
         cluster.kept(lagging).1.oldest_kept,
         Revision(1),
