@@ -79,9 +79,11 @@ impl World {
         // Reads and watches accepted before the quarantine may still complete in that incarnation.
         let is_served = process.life > since
             && effects.iter().any(|effect| match effect {
-                Effect::Answer { response, .. } => {
-                    !matches!(response.outcome, Ok(Answer::Status(_)) | Err(_))
-                }
+                // Every node reports its status and its members.
+                Effect::Answer { response, .. } => !matches!(
+                    response.outcome,
+                    Ok(Answer::Status(_) | Answer::Roster(_)) | Err(_)
+                ),
                 other => matches!(other, Effect::BeginWatch(_)),
             });
         if is_forgotten || is_served {
