@@ -128,7 +128,7 @@ impl Drop for Slot {
     }
 }
 
-/// What a connection is doing.
+/// The activity of a connection.
 #[derive(Debug)]
 pub(super) struct Activity {
     began: Instant,

@@ -1,10 +1,10 @@
-//! What other machines can do at the ports of this node, for the log and the warnings of the status.
+//! The exposure of the ports of this node to other machines, for the log and the warnings of the status.
 
 use std::net::SocketAddr;
 
 use raftkv_protocol::RuleSource;
 
-/// What TLS does for an address.
+/// The protection of an address by TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protection {
     None,

@@ -62,7 +62,7 @@ impl Waiting {
         now.since(self.since) >= if has_grown { LEAST_DELAY } else { self.delay }
     }
 
-    /// What the operator has to do.
+    /// The missing space, for the operator.
     pub(super) fn shortage(&self, core: &Core) -> Shortage {
         let disk = core.space.statistics();
         Shortage {

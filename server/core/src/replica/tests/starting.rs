@@ -1,4 +1,4 @@
-//! What a node answers after its start, before it has caught up with a leader.
+//! The answers of a node after its start, before it has caught up with a leader.
 
 use std::time::Duration;
 

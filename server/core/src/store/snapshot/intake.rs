@@ -86,7 +86,7 @@ impl<B: Base, D: Disk> Intake<B, D> {
         self.is_tight
     }
 
-    /// What is needed, after [`NO_ROOM`].
+    /// The missing space, after [`NO_ROOM`].
     #[must_use]
     pub fn shortage(&self) -> Shortage {
         Shortage {

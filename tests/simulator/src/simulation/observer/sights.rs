@@ -1,4 +1,4 @@
-//! What a client may see (I29), and the oldest state that a restarted node may report (I30).
+//! The keys that a client may see (I29), and the oldest state that a restarted node may report (I30).
 
 use raftkv_protocol::{KeySpan, Revision};
 

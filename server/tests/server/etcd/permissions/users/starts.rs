@@ -1,4 +1,4 @@
-//! What a node shows right after its start or its join.
+//! The data that a node shows right after its start or its join.
 
 use std::io::Read;
 use std::sync::atomic::{AtomicBool, Ordering};
