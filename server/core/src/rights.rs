@@ -1,4 +1,4 @@
-//! What may a client see, and when does its stream end?
+//! The rights of a client: the keys that it may see, and the end of its streams.
 //!
 //! A node admits requests on many threads. They all decide by an [`Edition`], which the event loop replaces before
 //! it carries out the effects of a batch. The server identifies clients and adds the access file; the simulator

@@ -1,6 +1,6 @@
 //! Operators who refer to members by their public ids, as the member calls of etcd do.
 //!
-//! They reserve the place of a machine, which then joins by itself, and promote and remove it with the same care
+//! The operators reserve a place, wait until the machine joins, and promote and remove it with the same care
 //! as in `operators.rs`. Their other requests concern URLs and reservations at which no machine runs. These are
 //! drawn among so few ids and addresses that many must be refused.
 
