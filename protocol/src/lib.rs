@@ -59,6 +59,7 @@ mod owner;
 mod peer;
 mod query;
 mod range;
+mod repair;
 mod replay;
 mod request;
 mod roster;
@@ -115,6 +116,7 @@ pub use peer::{
 };
 pub use query::{Query, SortBy};
 pub use range::{At, Cursor, MAX_PAGE_BYTES, MAX_PAGE_KEYS, Order, RangePage, RangeRequest};
+pub use repair::{Repair, RepairKind, RepairStep};
 pub use replay::{Hold, MAX_REPLAYED_REVISION, Replay, ReplayedChange, ReplayedRecord};
 pub use request::{
     Answer, Consistency, Failure, Header, LeaderHint, LeaseQuery, LeaseState, MAX_PAGE_LEASES, Member,

@@ -45,6 +45,8 @@ pub(super) struct Core {
     pub(super) clock: LogClock,
     pub(super) space: Space,
     pub(super) history_defaults: HistoryDefaults,
+    /// See [`Node::set_repair`](super::Node::set_repair).
+    pub(super) may_repair: bool,
     /// Finding that made this replica stop serving, if it has diverged.
     pub(super) quarantine: Option<Quarantine>,
     /// Latest time for which it is proven that the store contains everything acknowledged before.
@@ -115,6 +117,7 @@ impl Core {
             clock: LogClock::restored(log.log_times),
             space: Space::new(config.retention.reserve_bytes),
             history_defaults: HistoryDefaults::default(),
+            may_repair: true,
             quarantine: quarantine.filter(|_| !mutant("quarantine_forgotten_at_restart")),
             fresh_as_of: None,
             archive_report: None,

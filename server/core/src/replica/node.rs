@@ -2,7 +2,8 @@
 
 use raftkv_protocol::{
     Answer, ClusterVersion, ErrorCode, Failure, Header, MemberId, MemberList, MembershipMessage, NodeId,
-    NodeInfo, PeerMessage, RaftBody, Request, Response, Revision, RoleName, ScrubCommand, Status, Urls,
+    NodeInfo, PeerMessage, RaftBody, Repair, Request, Response, Revision, RoleName, ScrubCommand, Status,
+    Urls,
 };
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, RestoreError, Time};
@@ -35,6 +36,8 @@ pub struct Node {
     history_defaults: HistoryDefaults,
     /// See [`Node::warn`].
     reported: Reported,
+    /// See [`Node::set_repair`].
+    may_repair: bool,
     out: Outbox,
 }
 
@@ -130,6 +133,7 @@ impl Node {
             urls: Urls::default(),
             history_defaults: HistoryDefaults::default(),
             reported: Reported::default(),
+            may_repair: true,
             out,
         })
     }
@@ -140,6 +144,20 @@ impl Node {
         if let Phase::Formed(formed) = &mut self.phase {
             formed.core.history_defaults = defaults;
         }
+    }
+
+    /// Tells the node whether it repairs itself, which is the default. It must precede all events and polls.
+    pub fn set_repair(&mut self, may_repair: bool) {
+        self.may_repair = may_repair;
+        if let Phase::Formed(formed) = &mut self.phase {
+            formed.core.may_repair = may_repair;
+        }
+    }
+
+    /// The latest repair of each kind.
+    #[must_use]
+    pub fn repairs(&self) -> Vec<Repair> {
+        Vec::new()
     }
 
     /// Tells the node which restore or recovery has created its data directory. It must precede all events and
@@ -593,6 +611,7 @@ impl Node {
             formed.core.clock.set_wall_origin(origin_us);
         }
         formed.core.history_defaults = self.history_defaults;
+        formed.core.may_repair = self.may_repair;
         formed.core.admitted_as = bootstrapped.admitted_as;
         formed.core.urls = self.urls.clone();
         if *author == Author::Itself {
