@@ -5,12 +5,13 @@ mod streams;
 
 use std::sync::Arc;
 
-use raftkv_protocol::{Failure, Guard, Limits, Request, RuleSource};
+use raftkv_protocol::{Failure, Limits, Request, RuleSource};
 use raftkv_tls::token::Expiry;
 use thiserror::Error;
 
 use super::caller::Proof;
 use super::{AccessFile, Basis, Caller, Grants};
+use crate::client::Client;
 use crate::rights::Rights;
 
 /// The facts of one connection that identify its client. The default has no access rules.
@@ -65,6 +66,8 @@ pub struct Login {
     had_caught_up: bool,
     grants: Option<Arc<Grants>>,
     expires: Option<Expiry>,
+    /// [`Login::name`], shared with the requests of the client.
+    user: Option<Arc<str>>,
 }
 
 impl Credentials {
@@ -101,14 +104,17 @@ impl Login {
     pub(super) fn new(caller: Caller, token: Option<Proof>) -> Result<Login, LoginError> {
         let (applied, generation, had_caught_up) = caller.users.deciding();
         let (grants, expires) = caller.look_up(applied.as_deref(), token.as_ref())?;
-        Ok(Login {
+        let mut login = Login {
             caller,
             token,
             generation,
             had_caught_up,
             grants,
             expires,
-        })
+            user: None,
+        };
+        login.user = login.name().map(Arc::from);
+        Ok(login)
     }
 
     /// The same client under the present rules.
@@ -160,14 +166,6 @@ impl Login {
         }
     }
 
-    /// Name of the cluster's token that identifies the client.
-    pub(crate) fn token_name(&self) -> Option<&str> {
-        match self.grants.as_ref()?.guard() {
-            Guard::User { token, .. } => token.as_deref(),
-            _ => None,
-        }
-    }
-
     pub(super) fn is_by_password(&self) -> bool {
         matches!(self.token, Some(Proof::Login(_)))
     }
@@ -185,6 +183,16 @@ impl Login {
             true => Some(&self.grants.as_ref()?.name),
             false => self.caller.certified_name(),
         }
+    }
+
+    /// The client as the sender of requests.
+    pub(crate) fn client(&self) -> Client {
+        let mut client = Client::new(self.user.clone(), self.caller.address);
+        client.is_administrator = self
+            .grants
+            .as_ref()
+            .is_some_and(|grants| grants.is_administrator());
+        client
     }
 
     /// Credentials of the client's connection.

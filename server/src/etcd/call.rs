@@ -53,9 +53,10 @@ impl Call {
             Encoding::Grpc => HAS_LEADER,
             Encoding::Json => GATEWAY_HAS_LEADER,
         };
+        let login = login.inspect_err(|status| count.code = status.code)?;
         let session = Session {
-            service: service.clone(),
-            login: login.inspect_err(|status| count.code = status.code)?,
+            service: service.for_client(&login),
+            login,
             needs: None,
             requires_leader: fields.get(has_leader).is_some_and(|value| value == "true"),
         };

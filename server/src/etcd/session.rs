@@ -51,10 +51,24 @@ pub(crate) struct Settings {
     pub(crate) scratch: Scratch,
 }
 
-/// The state that all calls share.
+/// The node as one client uses it, and the state that all calls share.
 #[derive(Debug)]
 pub(crate) struct Service {
     pub(super) node: NodeHandle,
+    shared: Arc<Shared>,
+}
+
+impl std::ops::Deref for Service {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
+}
+
+/// The state that all calls share.
+#[derive(Debug)]
+pub(crate) struct Shared {
     pub(super) settings: Settings,
     pub(super) pages: Semaphore,
     pub(super) large_ranges: Arc<Semaphore>,
@@ -65,15 +79,21 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) fn new(node: NodeHandle, settings: Settings, calls: CallCounts) -> Service {
-        Service {
-            node,
+        let shared = Arc::new(Shared {
             settings,
             pages: Semaphore::new(CONCURRENT_PAGES),
             large_ranges: Semaphore::new(CONCURRENT_LARGE_RANGES).into(),
             snapshots: Semaphore::new(CONCURRENT_SNAPSHOTS).into(),
             key_counts: KeyCounts::default(),
             calls,
-        }
+        });
+        Service { node, shared }
+    }
+
+    /// The service for the calls of this client.
+    pub(super) fn for_client(&self, login: &Login) -> Arc<Service> {
+        let (node, shared) = (self.node.for_client(login.client()), self.shared.clone());
+        Arc::new(Service { node, shared })
     }
 
     /// Sends a request at once, without a check of permissions.

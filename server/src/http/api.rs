@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{Request as HttpRequest, State};
+use axum::extract::{Extension, Request as HttpRequest};
 use axum::http::{HeaderMap, header};
 use axum::response::Response;
 use bytes::Bytes;
@@ -46,7 +46,7 @@ pub(super) struct Api {
     pub(super) grants: Option<Arc<Grants>>,
 }
 
-pub(super) type Shared = State<Arc<Api>>;
+pub(super) type Shared = Extension<Arc<Api>>;
 pub(super) type Outcome = Result<Response, HttpError>;
 
 /// Limit for the part of a refused body that is read and discarded, as a multiple of the size limit. A client

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
-use axum::extract::{Extension, State};
+use axum::extract::Extension;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -32,7 +32,7 @@ pub(super) const PATH: &str = "/v1/backup";
 /// `GET`. Web pages of another origin are refused: a backup changes nothing, but it costs work, and a node
 /// allows only a few at a time.
 pub(super) async fn read(
-    State(api): Shared,
+    Extension(api): Shared,
     client: Option<Extension<Client>>,
     Extension(login): Extension<Login>,
     headers: HeaderMap,
@@ -53,7 +53,7 @@ pub(super) async fn read(
 }
 
 /// `HEAD`, without starting a backup.
-pub(super) async fn head(State(api): Shared) -> Outcome {
+pub(super) async fn head(Extension(api): Shared) -> Outcome {
     api.admitted(Request::Backup(BackupRequest::Begin))?;
     let next = Next::Nothing;
     Ok(Pieces { api, next }.into_response())

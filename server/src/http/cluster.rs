@@ -4,7 +4,7 @@
 use std::io;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use axum::extract::State;
+use axum::extract::Extension;
 use axum::http::Uri;
 use futures_util::future::join_all;
 use raftkv_protocol::{Member, Status};
@@ -44,7 +44,7 @@ struct Report {
 }
 
 /// `GET /v1/cluster`
-pub(super) async fn read(State(api): Shared, uri: Uri) -> Outcome {
+pub(super) async fn read(Extension(api): Shared, uri: Uri) -> Outcome {
     Query::parse(uri.query(), &[])?;
     let mut latest = api.survey.0.lock().await;
     // This also checks the rights of the client.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use axum::extract::{MatchedPath, Request as HttpRequest, State};
+use axum::extract::{Extension, MatchedPath, Request as HttpRequest};
 use axum::http::{HeaderValue, Method, Uri, header};
 use axum::response::{IntoResponse, Response};
 use raftkv_protocol::{Answer, ErrorCode, Keys, Op, Previous, Request};
@@ -42,7 +42,7 @@ pub(super) static GET: [&Parameter; 6] = [
 /// The parameters of `/delete`.
 pub(super) static DELETE: [&Parameter; 2] = [&parameter::KEY, &parameter::IF_REVISION];
 
-pub(super) async fn get_key(State(api): Shared, uri: Uri) -> Outcome {
+pub(super) async fn get_key(Extension(api): Shared, uri: Uri) -> Outcome {
     let query = Query::parse(uri.query(), &GET)?;
     let key = query.required(&parameter::KEY)?;
     let reading = api.read(&key, ReadOf::parse(&query)?).await?;
@@ -53,7 +53,7 @@ pub(super) async fn get_key(State(api): Shared, uri: Uri) -> Outcome {
     Ok(answer::with_state(response, reading.basis, reading.at))
 }
 
-pub(super) async fn set_key(State(api): Shared, request: HttpRequest) -> Outcome {
+pub(super) async fn set_key(Extension(api): Shared, request: HttpRequest) -> Outcome {
     let (node, once) = api.read_json(request, SET_EXAMPLE).await?;
     let set = Set::parse(&node, &api.limits)?;
     let put = Op::Put {
@@ -67,7 +67,7 @@ pub(super) async fn set_key(State(api): Shared, request: HttpRequest) -> Outcome
     Ok(answer::put(&header, &set.key, &written, Previous::Unwanted))
 }
 
-pub(super) async fn delete_key(State(api): Shared, request: HttpRequest) -> Outcome {
+pub(super) async fn delete_key(Extension(api): Shared, request: HttpRequest) -> Outcome {
     let (parts, _) = request.into_parts();
     let query = Query::parse(parts.uri.query(), &DELETE)?;
     let key = query.required(&parameter::KEY)?;
@@ -81,7 +81,7 @@ pub(super) async fn delete_key(State(api): Shared, request: HttpRequest) -> Outc
     Ok(answer::deleted(&header, &key, &written, Previous::Unwanted))
 }
 
-pub(super) async fn status(State(api): Shared) -> Outcome {
+pub(super) async fn status(Extension(api): Shared) -> Outcome {
     let (header, status) = api.status().await?;
     match api.ask(Request::NodeInfo).await? {
         (_, Answer::NodeInfo(info)) => Ok(answer::status(&header, &status, info)),
@@ -89,7 +89,7 @@ pub(super) async fn status(State(api): Shared) -> Outcome {
     }
 }
 
-pub(super) async fn ready(State(api): Shared) -> Outcome {
+pub(super) async fn ready(Extension(api): Shared) -> Outcome {
     let (header, status) = api.probe().await?;
     if status.ready {
         return Ok(answer::ready(&header));
@@ -102,7 +102,7 @@ pub(super) async fn ready(State(api): Shared) -> Outcome {
 
 /// Liveness: the process and its threads run. It does not involve the node, so it needs no quorum and no
 /// disk.
-pub(super) async fn healthy(State(api): Shared) -> Outcome {
+pub(super) async fn healthy(Extension(api): Shared) -> Outcome {
     if api.node_handle.is_open() {
         let body = answer::json_bytes(&Healthy { healthy: true });
         Ok(([(header::CONTENT_TYPE, answer::JSON)], body).into_response())
@@ -112,7 +112,7 @@ pub(super) async fn healthy(State(api): Shared) -> Outcome {
 }
 
 /// Metrics. They only need the node's thread, no quorum and no disk.
-pub(super) async fn metrics(State(api): Shared) -> Outcome {
+pub(super) async fn metrics(Extension(api): Shared) -> Outcome {
     let text = api.metrics().await?;
     let plain = HeaderValue::from_static(metrics::CONTENT_TYPE);
     Ok(([(header::CONTENT_TYPE, plain)], text).into_response())

@@ -3,7 +3,7 @@
 mod plans;
 mod undo;
 
-use axum::extract::State;
+use axum::extract::Extension;
 use axum::http::Uri;
 use bytes::Bytes;
 use raftkv_protocol::{
@@ -77,7 +77,7 @@ pub(super) static DIFF: [&Parameter; 11] = [
 ];
 
 /// `GET /v1/history`
-pub(super) async fn history(State(api): Shared, uri: Uri) -> Outcome {
+pub(super) async fn history(Extension(api): Shared, uri: Uri) -> Outcome {
     let query = Query::parse(uri.query(), &HISTORY)?;
     let key = query.required(&parameter::KEY)?;
     let request = request(&query, HistorySubject::Key(key.clone()), &NEWEST)?;
@@ -95,7 +95,7 @@ pub(super) async fn history(State(api): Shared, uri: Uri) -> Outcome {
 }
 
 /// `GET /v1/diff`
-pub(super) async fn diff(State(api): Shared, uri: Uri) -> Outcome {
+pub(super) async fn diff(Extension(api): Shared, uri: Uri) -> Outcome {
     let query = Query::parse(uri.query(), &DIFF)?;
     let from = match (query.whole(&FROM_REVISION)?, query.duration_ms(&AGO)?) {
         (Some(revision), None) => At::Revision(Revision(revision)),

@@ -10,7 +10,7 @@
 //! `If-None-Match: *` make a write conditional. A condition in the header that does not hold is answered 412,
 //! as RFC 9110 demands; one in a body or query 409. The body is the same, with the current revision.
 
-use axum::extract::{Request as HttpRequest, State};
+use axum::extract::{Extension, Request as HttpRequest};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -67,7 +67,7 @@ pub(super) static DELETE: [&Parameter; 1] = [&parameter::PREVIOUS];
 static DELETE_OR_PREFIX: [&Parameter; 2] = [&parameter::PREVIOUS, &parameter::IS_PREFIX];
 
 /// `GET` and `HEAD`.
-pub(super) async fn read(State(api): Shared, uri: Uri, headers: HeaderMap) -> Outcome {
+pub(super) async fn read(Extension(api): Shared, uri: Uri, headers: HeaderMap) -> Outcome {
     let query = Query::parse(uri.query(), &READ)?;
     let key = key(&uri)?;
     if query.is_set(&parameter::IS_PREFIX)? {
@@ -93,7 +93,7 @@ pub(super) async fn read(State(api): Shared, uri: Uri, headers: HeaderMap) -> Ou
 }
 
 /// `PUT`
-pub(super) async fn put(State(api): Shared, request: HttpRequest) -> Outcome {
+pub(super) async fn put(Extension(api): Shared, request: HttpRequest) -> Outcome {
     let (parts, body) = request.into_parts();
     let key = key(&parts.uri)?;
     let query = Query::parse(parts.uri.query(), &PUT)?;
@@ -116,7 +116,7 @@ pub(super) async fn put(State(api): Shared, request: HttpRequest) -> Outcome {
 }
 
 /// `DELETE`
-pub(super) async fn delete(State(api): Shared, request: HttpRequest) -> Outcome {
+pub(super) async fn delete(Extension(api): Shared, request: HttpRequest) -> Outcome {
     let (parts, _) = request.into_parts();
     let key = key(&parts.uri)?;
     let query = Query::parse(parts.uri.query(), &DELETE_OR_PREFIX)?;

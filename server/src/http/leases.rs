@@ -3,7 +3,7 @@
 //! The id of a lease is a string of sixteen hexadecimal digits, because some JSON parsers round numbers of 64
 //! bits.
 
-use axum::extract::{Request as HttpRequest, State};
+use axum::extract::{Extension, Request as HttpRequest};
 use axum::http::Uri;
 use raftkv_protocol::{
     Answer, Command, ErrorCode, Header, LeaseId, LeaseQuery, LeaseState, MAX_PAGE_LEASES, Request,
@@ -26,7 +26,7 @@ pub(super) static LIST: [&Parameter; 1] = [&parameter::CURSOR];
 const GRANT_EXAMPLE: &str = r#"{"ttl_seconds":30}"#;
 
 /// `POST /v1/leases`
-pub(super) async fn grant(State(api): Shared, request: HttpRequest) -> Outcome {
+pub(super) async fn grant(Extension(api): Shared, request: HttpRequest) -> Outcome {
     let (node, once) = api.read_json(request, GRANT_EXAMPLE).await?;
     let Grant { ttl_seconds, id } = Grant::parse(&node, &api.limits)?;
     let ttl_ms = ttl_seconds.0;
@@ -38,7 +38,7 @@ pub(super) async fn grant(State(api): Shared, request: HttpRequest) -> Outcome {
 }
 
 /// `GET /v1/leases`
-pub(super) async fn list(State(api): Shared, uri: Uri) -> Outcome {
+pub(super) async fn list(Extension(api): Shared, uri: Uri) -> Outcome {
     let query = Query::parse(uri.query(), &LIST)?;
     let after = query.get(&parameter::CURSOR).map(cursor_of).transpose()?;
     let (header, leases) = page(&api, after.unwrap_or(LeaseId(0))).await?;
@@ -61,7 +61,7 @@ async fn page(api: &Api, after: LeaseId) -> Result<(Header, Vec<LeaseState>), Ht
 }
 
 /// `GET /v1/leases/{id}`
-pub(super) async fn one(State(api): Shared, uri: Uri) -> Outcome {
+pub(super) async fn one(Extension(api): Shared, uri: Uri) -> Outcome {
     Query::parse(uri.query(), &[])?;
     let id = id(&uri)?;
     match api.ask(Request::Lease(LeaseQuery::One(id))).await? {
@@ -77,7 +77,7 @@ pub(super) async fn one(State(api): Shared, uri: Uri) -> Outcome {
 }
 
 /// `POST /v1/leases/{id}/renew`
-pub(super) async fn renew(State(api): Shared, uri: Uri) -> Outcome {
+pub(super) async fn renew(Extension(api): Shared, uri: Uri) -> Outcome {
     Query::parse(uri.query(), &[])?;
     let id = id(&uri)?;
     let command = Command::RenewLeases { ids: vec![id] };
@@ -91,7 +91,7 @@ pub(super) async fn renew(State(api): Shared, uri: Uri) -> Outcome {
 }
 
 /// `DELETE /v1/leases/{id}`
-pub(super) async fn revoke(State(api): Shared, uri: Uri) -> Outcome {
+pub(super) async fn revoke(Extension(api): Shared, uri: Uri) -> Outcome {
     Query::parse(uri.query(), &[])?;
     let id = id(&uri)?;
     match api.write(&Command::RevokeLease { id }, None).await? {

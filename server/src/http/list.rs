@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
@@ -58,14 +57,14 @@ pub(super) static DELETE: [&Parameter; 4] = [
 ];
 
 /// `GET /v1/kv`
-pub(super) async fn list(State(api): Shared, uri: Uri, headers: HeaderMap) -> Outcome {
+pub(super) async fn list(Extension(api): Shared, uri: Uri, headers: HeaderMap) -> Outcome {
     let query = Query::parse(uri.query(), &LIST)?;
     let span = span(&query)?.unwrap_or_else(KeySpan::all);
     answer(api, &query, span, &headers).await
 }
 
 /// `DELETE /v1/kv`
-pub(super) async fn delete(State(api): Shared, uri: Uri, headers: HeaderMap) -> Outcome {
+pub(super) async fn delete(Extension(api): Shared, uri: Uri, headers: HeaderMap) -> Outcome {
     let query = Query::parse(uri.query(), &DELETE)?;
     // Some clients and proxies shorten /v1/kv/.?prefix to this path, which was never meant to select all
     // keys.

@@ -1,7 +1,7 @@
 //! `/v1/members`: lists and changes the members of the cluster.
 
 use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, Request as HttpRequest, State};
+use axum::extract::{Extension, Path, Request as HttpRequest};
 use axum::http::Uri;
 use bytes::Bytes;
 use raftkv_protocol::{
@@ -24,13 +24,13 @@ type Named = Result<Path<String>, PathRejection>;
 
 /// Returns the current members. A node that was removed or is partitioned only knows earlier ones, and
 /// refuses.
-pub(super) async fn list(State(api): Shared) -> Outcome {
+pub(super) async fn list(Extension(api): Shared) -> Outcome {
     api.catch_up_with_leader().await?;
     let (header, status) = api.status().await?;
     Ok(answer::members(&header, &status.members))
 }
 
-pub(super) async fn add(State(api): Shared, request: HttpRequest) -> Outcome {
+pub(super) async fn add(Extension(api): Shared, request: HttpRequest) -> Outcome {
     let (parts, body) = request.into_parts();
     let node = json::parse(&api.read_body(&parts.headers, body).await?, ADD_EXAMPLE)?;
     let body = AddMember::parse(&node, &api.limits)?;
@@ -45,22 +45,22 @@ pub(super) async fn add(State(api): Shared, request: HttpRequest) -> Outcome {
     .await
 }
 
-pub(super) async fn promote(State(api): Shared, named: Named, uri: Uri) -> Outcome {
+pub(super) async fn promote(Extension(api): Shared, named: Named, uri: Uri) -> Outcome {
     let (name, force) = (path_name(named)?, force(&uri)?);
     api.change(MemberCommand::Promote { name, force }).await
 }
 
-pub(super) async fn remove(State(api): Shared, named: Named, uri: Uri) -> Outcome {
+pub(super) async fn remove(Extension(api): Shared, named: Named, uri: Uri) -> Outcome {
     let (name, force) = (path_name(named)?, force(&uri)?);
     api.change(MemberCommand::Remove { name, force }).await
 }
 
-pub(super) async fn replace(State(api): Shared, named: Named, uri: Uri) -> Outcome {
+pub(super) async fn replace(Extension(api): Shared, named: Named, uri: Uri) -> Outcome {
     let (name, force) = (path_name(named)?, force(&uri)?);
     api.change(MemberCommand::Replace { name, force }).await
 }
 
-pub(super) async fn transfer_leader(State(api): Shared, request: HttpRequest) -> Outcome {
+pub(super) async fn transfer_leader(Extension(api): Shared, request: HttpRequest) -> Outcome {
     let (parts, body) = request.into_parts();
     let body = api.read_body(&parts.headers, body).await?;
     let to = match &body[..] {

@@ -1,17 +1,17 @@
 //! `/v1/scrub`: starts the consistency check, in which the members compare their data, and returns its state.
 
-use axum::extract::State;
+use axum::extract::Extension;
 use raftkv_protocol::{Answer, Request, ScrubCommand, ScrubPass, ScrubState};
 
 use super::answer;
 use super::api::{Api, Outcome, Shared, unexpected};
 use super::documents::{self, Agreed, CheckedFiles, Differing, Nullable, Scrub};
 
-pub(super) async fn start(State(api): Shared) -> Outcome {
+pub(super) async fn start(Extension(api): Shared) -> Outcome {
     api.scrub(ScrubCommand::Start).await
 }
 
-pub(super) async fn status(State(api): Shared) -> Outcome {
+pub(super) async fn status(Extension(api): Shared) -> Outcome {
     api.scrub(ScrubCommand::Status).await
 }
 

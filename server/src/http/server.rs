@@ -320,7 +320,7 @@ async fn serve(
         let activity = slot.activity().clone();
         let connection = Connection {
             http: group.http.clone(),
-            services: group.services.clone(),
+            services: group.services.for_connection(),
             counts: groups.counts.clone(),
             activity: activity.clone(),
             client: stream.client(),

@@ -1,8 +1,7 @@
-//! Passes each request to the etcd API, or to a router that has the permissions of its client.
+//! Passes each request to the etcd API, or to the router together with the context of its client.
 
 mod tunnel;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::Router;
@@ -23,20 +22,14 @@ use crate::etcd;
 use crate::runtime::{MemoryBudget, Stop, Transfer, boxed, discard};
 use crate::transport::is_tunnel;
 
-/// Maximum number of clients whose routers are kept. Building a router costs more than a request.
-const KEPT_ROUTERS: usize = 256;
-
 pub(super) type Routes = TowerToHyperService<Router>;
-
-/// Routers by the names of the client and its token, each with the context that has their permissions.
-type ByName = BTreeMap<(String, Option<String>), (Arc<Api>, Routes)>;
 
 /// Answers the requests of connections.
 #[derive(Clone, Debug)]
 pub(super) struct Services {
-    /// Router of a node without access rules.
-    unrestricted: Routes,
-    restricted: Arc<Mutex<ByName>>,
+    routes: Routes,
+    /// The context of the connection's last request. The next one usually has the same client.
+    last: Arc<Mutex<Option<Arc<Api>>>>,
     api: Arc<Api>,
     etcd: Arc<etcd::Service>,
     served: Served,
@@ -62,11 +55,19 @@ impl Services {
                 settings,
                 api.counts.etcd_calls(),
             )),
-            unrestricted: TowerToHyperService::new(router(Arc::clone(api), served)),
-            restricted: Arc::default(),
+            routes: TowerToHyperService::new(router(served)),
+            last: Arc::default(),
             api: Arc::clone(api),
             served,
             memory: memory.clone(),
+        }
+    }
+
+    /// A copy for a new connection.
+    pub(super) fn for_connection(&self) -> Services {
+        Services {
+            last: Arc::default(),
+            ..self.clone()
         }
     }
 
@@ -118,7 +119,7 @@ impl Services {
             return boxed(|| self.call_router(&credentials, Ok(login), client, request));
         };
         let challenge = Challenge::new(login.caller(), request.headers());
-        let api = self.with_rights(&login, |api, _| api.clone());
+        let api = self.api_of(&login);
         short.answer(api, self.meter(client), request, move |response| {
             authentication::complete(response, login, challenge)
         })
@@ -145,8 +146,8 @@ impl Services {
                 if [authentication::WHOAMI, super::backup::PATH].contains(&request.uri().path()) {
                     request.extensions_mut().insert(login.clone());
                 }
-                let routes = self.with_rights(&login, |_, routes| routes.clone());
-                Ok((self.meter(client), routes, request, login))
+                request.extensions_mut().insert(self.api_of(&login));
+                Ok((self.meter(client), self.routes.clone(), request, login))
             }
             Err(reason) => Err((reason, self.api.limits.request_bytes, Box::new(request))),
         };
@@ -167,28 +168,22 @@ impl Services {
         }
     }
 
-    /// Passes the context and the router that enforce the rights of a client to `select`.
-    fn with_rights<T>(&self, login: &Login, select: impl FnOnce(&Arc<Api>, &Routes) -> T) -> T {
-        let Some(grants) = login.grants() else {
-            return select(&self.api, &self.unrestricted);
-        };
-        let name = (
-            login.name().unwrap_or_default().to_owned(),
-            login.token_name().map(str::to_owned),
-        );
-        let mut kept = self.restricted.lock().unwrap_or_else(PoisonError::into_inner);
-        match kept.get(&name) {
-            Some((api, routes)) if api.grants.as_ref() == Some(grants) => return select(api, routes),
-            None if kept.len() >= KEPT_ROUTERS => kept.clear(),
-            Some(_) | None => {}
+    /// The context with the rights and the identity of a client.
+    fn api_of(&self, login: &Login) -> Arc<Api> {
+        let client = login.client();
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*last {
+            Some(api) if api.grants.as_ref() == login.grants() && *api.node_handle.client() == client => {
+                api.clone()
+            }
+            _ => {
+                let api = Api {
+                    grants: login.grants().cloned(),
+                    node_handle: self.api.node_handle.for_client(client),
+                    ..Api::clone(&self.api)
+                };
+                last.insert(Arc::new(api)).clone()
+            }
         }
-        let api = Arc::new(Api {
-            grants: Some(Arc::clone(grants)),
-            ..Api::clone(&self.api)
-        });
-        let routes = TowerToHyperService::new(router(api.clone(), self.served));
-        let selected = select(&api, &routes);
-        kept.insert(name, (api, routes));
-        selected
     }
 }

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody};
-use axum::extract::State;
+use axum::extract::Extension;
 use axum::http::{Method, Request, Uri};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
@@ -47,7 +47,7 @@ impl ShortCall {
                 let uri: Uri = request.into_parts().0.uri;
                 boxed(|| async move {
                     let read = || {
-                        handlers::get_key(State(api.clone()), uri.clone())
+                        handlers::get_key(Extension(api.clone()), uri.clone())
                             .map(|outcome| Ok::<_, Infallible>(outcome.into_response()))
                     };
                     let Ok(response) = held.add(read, Meter::size).await;
@@ -55,7 +55,7 @@ impl ShortCall {
                 })
             }
             ShortCall::Set => boxed(|| {
-                handlers::set_key(State(api), request.map(Body::new))
+                handlers::set_key(Extension(api), request.map(Body::new))
                     .map(|outcome| complete(meter.until_sent(outcome.into_response(), held)))
             }),
         }

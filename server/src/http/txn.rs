@@ -1,6 +1,6 @@
 //! `POST /v1/txn` and `POST /v1/increment`.
 
-use axum::extract::{Request as HttpRequest, State};
+use axum::extract::{Extension, Request as HttpRequest};
 use raftkv_protocol::{Answer, Branch, Command, Op, OpResult, Shape, Txn};
 
 use super::answer;
@@ -14,7 +14,7 @@ const TXN_EXAMPLE: &str = r#"{"then":[{"put":{"key":"k","value":"v"}}]}"#;
 const INCREMENT_EXAMPLE: &str = r#"{"key":"k","by":1}"#;
 
 /// `POST /v1/txn`
-pub(super) async fn txn(State(api): Shared, request: HttpRequest) -> Outcome {
+pub(super) async fn txn(Extension(api): Shared, request: HttpRequest) -> Outcome {
     let (node, once) = api.read_json(request, TXN_EXAMPLE).await?;
     let body = documents::Txn::parse(&node, &api.limits)?;
     let command = Command::Txn(body.txn()?);
@@ -33,7 +33,7 @@ pub(super) async fn txn(State(api): Shared, request: HttpRequest) -> Outcome {
 }
 
 /// `POST /v1/increment`
-pub(super) async fn increment(State(api): Shared, request: HttpRequest) -> Outcome {
+pub(super) async fn increment(Extension(api): Shared, request: HttpRequest) -> Outcome {
     let (node, once) = api.read_json(request, INCREMENT_EXAMPLE).await?;
     let increment = documents::Increment::parse(&node, &api.limits)?;
     let txn = Txn {

@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::body::{Body, HttpBody};
-use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -61,7 +60,7 @@ const PROGRESS_MS: u32 = 60_000;
 const CREDIT_BYTES: u32 = 256 << 10;
 
 /// `GET /v1/watch`
-pub(super) async fn watch(State(api): Shared, uri: Uri, headers: HeaderMap) -> Response {
+pub(super) async fn watch(Extension(api): Shared, uri: Uri, headers: HeaderMap) -> Response {
     let begun = begin(&api, &uri, &headers).await;
     begun.unwrap_or_else(|error| refusal(&headers, error))
 }

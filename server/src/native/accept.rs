@@ -16,6 +16,7 @@ use super::connection_limit::{ConnectionLimit, Slot};
 use super::node_calls::NodeCalls;
 use super::{client, peer};
 use crate::access::Standing;
+use crate::client::Client;
 use crate::queues::LocalEvents;
 use crate::runtime::{Clients, Inbox, MemoryBudget, WatchRegistry};
 use crate::transport::handshake::{self, HandshakeError, Port, Speaks};
@@ -40,9 +41,13 @@ pub(crate) struct ListenerContext {
 }
 
 impl ListenerContext {
-    pub(super) fn node_calls(&self, timeout: Duration) -> NodeCalls {
+    pub(super) fn node_calls(&self, client: Client, timeout: Duration) -> NodeCalls {
         let inbox = self.inbox.clone();
-        NodeCalls { inbox, timeout }
+        NodeCalls {
+            inbox,
+            client,
+            timeout,
+        }
     }
 }
 
@@ -122,7 +127,7 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
         presented.as_deref(),
         from,
     );
-    let node = shared.node_calls(context.bounds.request_timeout);
+    let node = shared.node_calls(Client::default(), context.bounds.request_timeout);
     let receiving = handshake::receive((&stream, Port::Native), context, slot.open(), &credentials, &node);
     let received = tokio::time::timeout_at(deadline, receiving).await;
     let (speaks, incoming) = match received.unwrap_or(Err(HandshakeError::TooSlow)) {
@@ -178,7 +183,7 @@ async fn serve_tunnel(
     shared: &Rc<ListenerContext>,
 ) -> io::Result<()> {
     let (context, stream) = (&shared.context, Stream::relayed(tunnel.socket, from)?);
-    let node = shared.node_calls(context.bounds.request_timeout);
+    let node = shared.node_calls(Client::default(), context.bounds.request_timeout);
     let receiving = handshake::receive((&stream, Port::Http), context, slot.open(), &tunnel.caller, &node);
     let received = tokio::time::timeout(context.bounds.handshake_timeout, receiving).await;
     let received = received.unwrap_or(Err(HandshakeError::TooSlow));

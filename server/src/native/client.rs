@@ -218,9 +218,11 @@ impl Reader<'_> {
         match admitted {
             Ok(request) => {
                 let hop = self.hop;
+                let client = self.login.map(|login| login.borrow().client());
                 self.shared.inbox.ask(
                     Asked {
                         request,
+                        client: client.unwrap_or_default(),
                         hop,
                         timeout,
                     },
@@ -256,7 +258,10 @@ impl Reader<'_> {
 
     /// Serves a request about users in a task of its own, because it can wait for a hash.
     fn manage(&self, login: Login, request: RequestId, auth: AuthRequest, timeout: Duration) {
-        let (node, outbox) = (self.shared.node_calls(timeout), self.outbox.clone());
+        let (node, outbox) = (
+            self.shared.node_calls(login.client(), timeout),
+            self.outbox.clone(),
+        );
         tokio::task::spawn_local(async move {
             match login.manage(&node, auth).await {
                 Ok((header, answer)) => {

@@ -7,12 +7,14 @@ use raftkv_protocol::{Failure, Response};
 use tokio::sync::oneshot;
 
 use crate::access::{Admitted, NodeAccess};
+use crate::client::Client;
 use crate::replica::Hop;
 use crate::runtime::{Asked, Inbox, Origin, stopping};
 
 /// Access to the node from its own thread.
 pub(super) struct NodeCalls {
     pub(super) inbox: Rc<Inbox>,
+    pub(super) client: Client,
     pub(super) timeout: Duration,
 }
 
@@ -23,6 +25,7 @@ impl NodeAccess for NodeCalls {
         self.inbox.ask(
             Asked {
                 request,
+                client: self.client.clone(),
                 hop,
                 timeout,
             },

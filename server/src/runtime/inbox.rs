@@ -12,6 +12,7 @@ use raftkv_raft::Time;
 
 use super::pending::{Origin, Pending, Waiting};
 use crate::access::{Admitted, LeaseCheck, Users};
+use crate::client::Client;
 use crate::metrics::{Asking, RequestKind};
 use crate::queues::{Clock, LocalEvents};
 use crate::replica::{Event, Hop, Token};
@@ -21,6 +22,7 @@ use crate::rights::Need;
 #[derive(Debug)]
 pub(crate) struct Asked {
     pub(crate) request: Admitted,
+    pub(crate) client: Client,
     pub(crate) hop: Hop,
     pub(crate) timeout: Duration,
 }
@@ -41,8 +43,8 @@ pub(crate) struct Inbox {
     events: Rc<LocalEvents>,
     refusals: RefCell<Vec<Refusal>>,
     pending: RefCell<Pending>,
-    /// Checks that wait for the answer to a pending request, each with the client's deadline.
-    checks: RefCell<BTreeMap<Token, (Box<LeaseCheck>, Time)>>,
+    /// Checks that wait for the answer to a pending request, each with its client and deadline.
+    checks: RefCell<BTreeMap<Token, (Box<LeaseCheck>, Client, Time)>>,
     max_pending_bytes: usize,
     is_closed: Cell<bool>,
 }
@@ -95,7 +97,9 @@ impl Inbox {
         let token = self.pending.borrow_mut().insert(waiting, size_bytes);
         let deadline = now.after(asked.timeout);
         if let Some(check) = check {
-            self.checks.borrow_mut().insert(token, (check, deadline));
+            self.checks
+                .borrow_mut()
+                .insert(token, (check, asked.client, deadline));
         }
         self.events.push(Event::Request {
             token,
@@ -113,7 +117,7 @@ impl Inbox {
         origin: Origin,
         response: Response,
     ) -> Option<(Origin, Response)> {
-        let Some((check, deadline)) = self.checks.borrow_mut().remove(&token) else {
+        let Some((check, client, deadline)) = self.checks.borrow_mut().remove(&token) else {
             return Some((origin, response));
         };
         match check.next(response) {
@@ -123,6 +127,7 @@ impl Inbox {
                 self.ask(
                     Asked {
                         request,
+                        client,
                         hop,
                         timeout,
                     },
@@ -209,6 +214,7 @@ mod tests {
         };
         Asked {
             request: Request::Write(CheckedCommand::new(&put, &Limits::default()).expect("valid")).into(),
+            client: Client::default(),
             hop: Hop::First,
             timeout: Duration::from_secs(1),
         }

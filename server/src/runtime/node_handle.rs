@@ -11,6 +11,7 @@ use super::node_state::NodeState;
 use super::request_queue::{Calls, PutError, RequestQueue, request_queue};
 use super::watch_set::WatchSet;
 use crate::access::{Admitted, LeaseCheck, NodeAccess};
+use crate::client::Client;
 use crate::metrics::Statistics;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::watch::ConnectionId;
@@ -22,6 +23,7 @@ pub(crate) struct Call {
     pub(crate) request: Request,
     pub(super) check: Option<Box<LeaseCheck>>,
     pub(super) guard: Option<Guard>,
+    pub(super) client: Client,
     /// Time limit for the answer.
     pub(crate) timeout: Duration,
     pub(crate) answer: CallAnswer,
@@ -38,6 +40,7 @@ impl Call {
             request,
             check,
             guard,
+            client: Client::default(),
             timeout,
             answer,
         }
@@ -89,6 +92,8 @@ pub(crate) struct NodeHandle {
     /// Number of watches begun so far.
     watches: Arc<AtomicU64>,
     state: Arc<NodeState>,
+    /// The sender of all requests of this handle.
+    client: Client,
 }
 
 impl NodeHandle {
@@ -100,8 +105,26 @@ impl NodeHandle {
             event_queue,
             watches: Arc::default(),
             state: taken.state.clone(),
+            client: Client::default(),
         };
         (node_handle, taken)
+    }
+
+    /// A handle for the requests of this client.
+    pub(crate) fn for_client(&self, client: Client) -> NodeHandle {
+        NodeHandle {
+            client,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    fn put(&self, call: Call) -> Result<u64, PutError> {
+        let client = self.client.clone();
+        self.calls.put(Call { client, ..call })
     }
 
     /// Wakes the node thread when requests are queued; without it none is processed. Runs as a task of the
@@ -130,9 +153,7 @@ impl NodeHandle {
             Request::Member(_) | Request::RaiseClusterVersion | Request::Scrub(ScrubCommand::Start) => true,
             _ => false,
         };
-        let put = self
-            .calls
-            .put(Call::new(request, timeout, CallAnswer::Call(answer)));
+        let put = self.put(Call::new(request, timeout, CallAnswer::Call(answer)));
         async move {
             let number = put.map_err(refusal)?;
             answered.await.map_err(|_| {
@@ -204,7 +225,7 @@ impl NodeHandle {
             watch_sender,
         };
         let call = Call::new(Request::Watch(request), timeout, CallAnswer::Watch(watcher));
-        self.calls.put(call).map_err(refusal)?;
+        self.put(call).map_err(refusal)?;
         Ok(received)
     }
 

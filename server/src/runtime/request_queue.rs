@@ -165,6 +165,7 @@ impl Calls {
                         check: call.check,
                         guard: call.guard,
                     },
+                    client: call.client,
                     hop: Hop::First,
                     timeout: call.timeout,
                 };

@@ -8,8 +8,6 @@
 mod openapi;
 mod table;
 
-use std::sync::Arc;
-
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{self, HeaderValue, header};
@@ -18,7 +16,6 @@ use axum::routing::{MethodRouter, options};
 use utoipa::openapi::RefOr;
 use utoipa::openapi::schema::Schema;
 
-use super::api::Api;
 use super::console;
 use super::documents::Schemas;
 use super::error::HttpError;
@@ -37,7 +34,7 @@ struct Call {
     headers: &'static [&'static RequestHeader],
     takes: Content,
     answers: Content,
-    handler: fn() -> MethodRouter<Arc<Api>>,
+    handler: fn() -> MethodRouter,
 }
 
 /// The HTTP methods of the API.
@@ -100,15 +97,15 @@ impl Served {
     }
 }
 
-/// The router of all calls of a port.
-pub(super) fn router(api: Arc<Api>, served: Served) -> Router {
-    let routed = |router: Router<Arc<Api>>, call: &Call| router.route(call.path, (call.handler)());
+/// The router of all calls of a port. Each request needs the context of its client as an extension.
+pub(super) fn router(served: Served) -> Router {
+    let routed = |router: Router, call: &Call| router.route(call.path, (call.handler)());
     let pages = match served {
         Served::All => console::add_routes(Router::new()),
         Served::Probes | Served::ProbesWhenFull => Router::new(),
     };
     let calls = served.calls().fold(pages, routed);
-    let with_options = |router: Router<Arc<Api>>, path: &'static str| {
+    let with_options = |router: Router, path: &'static str| {
         let allowed = methods(path) + ", OPTIONS";
         router.route(path, options(async move || allow(&allowed)))
     };
@@ -126,7 +123,6 @@ pub(super) fn router(api: Arc<Api>, served: Served) -> Router {
             },
         )
         .method_not_allowed_fallback(handlers::wrong_method)
-        .with_state(api)
 }
 
 const ALL_METHODS: &str = "GET, HEAD, POST, PUT, DELETE, OPTIONS";

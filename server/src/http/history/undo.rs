@@ -1,6 +1,6 @@
 //! `POST /v1/undo`
 
-use axum::extract::{Request as HttpRequest, State};
+use axum::extract::{Extension, Request as HttpRequest};
 use raftkv_protocol::{
     At, DiffPage, HistoryRequest, HistorySubject, KeySpan, Request, Revision, UndoAction, UndoOptions,
     UndoStep, undo_permission_check,
@@ -19,7 +19,7 @@ use crate::http::list::cursor_of;
 const EXAMPLE: &str = r#"{"prefix":"app/","to_revision":7}"#;
 
 /// `POST /v1/undo`
-pub(in crate::http) async fn undo(State(api): Shared, request: HttpRequest) -> Outcome {
+pub(in crate::http) async fn undo(Extension(api): Shared, request: HttpRequest) -> Outcome {
     let (node, once) = api.read_json(request, EXAMPLE).await?;
     if once.is_some() {
         let message = "an undo takes no Idempotency-Key; with until_revision it can be repeated safely";

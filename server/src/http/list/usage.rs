@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::Uri;
 use axum::response::IntoResponse;
 use bytes::Bytes;
@@ -45,7 +44,7 @@ pub(in crate::http) static PARAMETERS: [&Parameter; 6] = [
 ];
 
 /// `GET /v1/usage`
-pub(in crate::http) async fn read(State(api): Shared, uri: Uri) -> Outcome {
+pub(in crate::http) async fn read(Extension(api): Shared, uri: Uri) -> Outcome {
     let query = Query::parse(uri.query(), &PARAMETERS)?;
     let limit = query.whole(&LIMIT)?.unwrap_or(DEFAULT_ENTRIES);
     if !(1..=MAX_ENTRIES).contains(&limit) {

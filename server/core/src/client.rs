@@ -1,0 +1,62 @@
+//! The sender of a request, for shares of budgets, limits and logs.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The sender of a request. The default is the node itself, or another node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Client {
+    /// Name of its user, token or certificate; `None`: it is anonymous.
+    pub user: Option<Arc<str>>,
+    /// Address of its connection; `None`: a Unix socket.
+    pub address: Option<IpAddr>,
+    /// True if rules of access make it an administrator. Without such rules no client is one.
+    pub is_administrator: bool,
+}
+
+impl Client {
+    /// Creates a client that is no administrator.
+    #[must_use]
+    pub fn new(user: Option<Arc<str>>, address: Option<IpAddr>) -> Client {
+        Client {
+            user,
+            address: address.map(|address| address.to_canonical()),
+            is_administrator: false,
+        }
+    }
+
+    /// The owner of its share of a budget.
+    #[must_use]
+    pub fn key(&self) -> ClientKey {
+        match (&self.user, self.address) {
+            (Some(user), _) => ClientKey::User(user.clone()),
+            (None, Some(address)) => ClientKey::Address(address),
+            (None, None) => ClientKey::Unknown,
+        }
+    }
+}
+
+/// The owner of a share: a user, or else an address.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum ClientKey {
+    /// All clients without a user and an address.
+    #[default]
+    Unknown,
+    /// All anonymous clients at this address.
+    Address(IpAddr),
+    /// All clients of this user.
+    User(Arc<str>),
+}
+
+impl fmt::Display for ClientKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ClientKey::Unknown => f.write_str("a client without a user or address"),
+            ClientKey::Address(address) => write!(f, "address {address}"),
+            ClientKey::User(user) => write!(f, "user {user:?}"),
+        }
+    }
+}
