@@ -85,6 +85,14 @@ impl AccessFile {
         Arc::clone(&self.access.borrow())
     }
 
+    /// Returns whether the file names only `root`. Such a file just keeps clients out while authentication is disabled.
+    pub(crate) fn names_only_root(&self) -> bool {
+        let access = self.access();
+        access.by_name.keys().eq([raftkv_protocol::ROOT])
+            && access.everybody.is_empty()
+            && access.tokens.is_empty()
+    }
+
     /// Describes a failed reload and the first ten doubtful lines, without content of the file. Never waits for
     /// the file.
     #[must_use]

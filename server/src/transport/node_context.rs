@@ -105,6 +105,7 @@ impl NodeContext {
         info.sizes = Some(self.sizes);
         let has_users = self.users.is_enabled();
         match &self.access {
+            Some(file) if has_users && file.names_only_root() => {}
             Some(_) if has_users => info.warnings.push(FILE_IGNORED.to_owned()),
             Some(file) => info.warnings.extend(file.warnings()),
             None => {}

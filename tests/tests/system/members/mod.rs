@@ -3,6 +3,7 @@
 
 mod http;
 mod identity;
+mod set;
 
 use std::path::Path;
 use std::sync::Arc;

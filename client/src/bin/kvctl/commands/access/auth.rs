@@ -5,6 +5,7 @@ mod import;
 mod lockout;
 mod mistyped;
 mod role;
+mod setup;
 mod user;
 mod whoami;
 
@@ -18,6 +19,7 @@ pub(crate) use self::format::{changed, listing, name, time};
 use self::import::ImportAccess;
 pub(crate) use self::lockout::{Change, Lockout};
 pub(crate) use self::role::RoleArguments;
+use self::setup::Setup;
 pub(crate) use self::user::UserArguments;
 pub(crate) use self::whoami::WhoAmI;
 use crate::connection::Options;
@@ -40,6 +42,7 @@ enum Action {
     Status,
     /// Make the users decide about all requests. Needs the user root with the role root
     Enable(Lockout),
+    Setup(Setup),
     /// Return to the file of --access, or to no rules. Users, roles and tokens stay stored
     Disable,
     /// Set the keys that all clients may read, also anonymous ones. The list replaces the previous one
@@ -73,6 +76,7 @@ impl AuthArguments {
                 lockout.check(&auth, Change::Enable).await?;
                 auth.enable().await?
             }
+            Action::Setup(setup) => setup.run(options).await?,
             Action::Disable => auth.disable().await?,
             Action::Public { all: true, .. } => auth.set_public(&[KeySpan::all()]).await?,
             Action::Public { prefixes, force, .. } => {

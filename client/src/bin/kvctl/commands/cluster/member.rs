@@ -1,11 +1,14 @@
 //! `kvctl member`
 
+mod set;
+
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use raftkv_client::{Address, Client, Force, Member, MemberCommand, NodeName, Promotion, Reservation};
 use serde_json::json;
 
+use self::set::SetMembers;
 use crate::commands::cluster::status::member_json;
 use crate::connection::Options;
 use crate::outcome::{Outcome, Trouble};
@@ -68,6 +71,7 @@ pub(crate) enum Action {
         #[arg(long)]
         force: bool,
     },
+    Set(SetMembers),
     /// Transfer leadership to another member
     TransferLeader {
         /// Name of the new leader. Default: the member that can take over soonest
@@ -78,6 +82,10 @@ pub(crate) enum Action {
 impl MemberArguments {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
         let client = options.client()?;
+        if let Action::Set(set) = &self.action {
+            output::write_change(&printed(options.output, &set.run(&client).await?, &[]))?;
+            return Ok(Outcome::Done);
+        }
         if let Action::Remove { name, .. } = &self.action
             && let Some(reservation) = reservation_named(&client, name).await?
         {
@@ -109,11 +117,11 @@ impl MemberArguments {
 }
 
 impl Action {
-    /// Returns the command to send to the cluster, or `None` if the members are only listed.
+    /// Returns the command to send to the cluster, or `None` if the action is not a single change.
     fn command(&self) -> Option<MemberCommand> {
         let node = |name: &String| NodeName::from(name.as_str());
         Some(match self {
-            Action::List => return None,
+            Action::List | Action::Set(_) => return None,
             Action::Add {
                 name,
                 address,

@@ -1,0 +1,90 @@
+//! Tests of the commands with which a script brings a cluster into a given state.
+
+use raftkv_harness::{Cluster, Kvctl, Links, Printed, eventually, ok};
+
+use super::wait_for_voters;
+
+fn run(kvctl: &Kvctl, line: &str) -> Printed {
+    kvctl.run(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// Sets the voters, and checks the printed members.
+#[track_caller]
+fn set_voters(kvctl: &Kvctl, names: &[&str]) {
+    let printed = ok(run(kvctl, &format!("member set --wait 60s {}", names.join(" "))));
+    let rows = printed
+        .lines()
+        .map(|line| line.split_whitespace().take(2).collect());
+    let mut rows: Vec<Vec<&str>> = rows.collect();
+    rows.sort();
+    let expected: Vec<_> = names.iter().map(|name| vec![*name, "voter"]).collect();
+    assert_eq!(rows, expected);
+}
+
+#[test]
+fn member_set_grows_and_shrinks_a_cluster() {
+    let mut cluster = Cluster::start(1);
+    cluster.start_joining(0);
+    cluster.start_joining(0);
+    let names: Vec<_> = cluster
+        .nodes()
+        .iter()
+        .map(|node| node.name().to_owned())
+        .collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    let kvctl = cluster.kvctl();
+    set_voters(&kvctl, &names);
+    set_voters(&kvctl, &names);
+
+    for (flag, cause) in [
+        ("--timeout=1s", "no new node named typo"),
+        ("--remove-only", "typo is not a voter"),
+    ] {
+        let refused = run(&kvctl, &format!("member set {flag} --wait 3s {} typo", names[0]));
+        assert_eq!(refused.code, Some(5), "{refused:?}");
+        assert!(refused.stderr.contains(cause), "{refused:?}");
+    }
+    assert_eq!(run(&kvctl, "member set a,b").code, Some(2));
+    wait_for_voters(cluster.node(0), &names);
+
+    // The leader and a stopped member leave.
+    cluster.stop(2);
+    set_voters(&kvctl, &names[1..2]);
+}
+
+#[test]
+fn auth_setup_can_be_repeated_and_changes_only_a_different_password() {
+    let cluster = Cluster::start(1);
+    let kvctl = cluster.kvctl();
+    let setup = |login: &[&str], password: &str| {
+        let command = [&["auth", "setup", "--timeout=60s"], login].concat();
+        kvctl.run_with_input(&command, password.as_bytes())
+    };
+    // An earlier attempt has left the user without its role.
+    ok(run(&kvctl, "user add root --no-password"));
+    let first = ok(setup(&[], "first"));
+    assert_eq!(run(&kvctl, "set a b").code, Some(2));
+    assert_eq!(ok(setup(&[], "first")), first);
+    assert_eq!(setup(&[], "second").code, Some(2));
+    assert_ne!(ok(setup(&["--user=root:first"], "second")), first);
+    ok(run(&kvctl, "--timeout=60s --user=root:second set a b"));
+}
+
+#[test]
+fn a_file_with_only_root_keeps_clients_out_and_can_stay() {
+    let mut cluster = Cluster::prepare_with(1, Links::Direct, &["--access", "access"]);
+    let file = cluster.directory().join("access");
+    let kvctl = cluster.kvctl();
+    let created = ok(run(&kvctl, "token create root"));
+    let (token, line) = created.split_once('\n').expect("two lines");
+    std::fs::write(&file, format!("root admin\n{line}")).expect("written");
+    cluster.start_all();
+    ok(run(&kvctl, "status --wait 60s"));
+    assert_eq!(run(&kvctl, "set a b").code, Some(2));
+    let setup = ["auth", "setup", "--timeout=60s", "--token", token];
+    ok(kvctl.run_with_input(&setup, b"secret"));
+    let warns = || run(&kvctl, "status").stderr.contains("--access is ignored");
+    eventually("the warning about the token", warns);
+    std::fs::write(&file, "root admin\n").expect("written");
+    eventually("its end", || !warns());
+}
