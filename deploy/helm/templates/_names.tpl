@@ -1,0 +1,59 @@
+{{- define "raftkv.name" -}}
+{{ contains "raftkv" .Release.Name | ternary .Release.Name (print .Release.Name "-raftkv") }}
+{{- end }}
+
+{{/* Each pod has the host name POD.DOMAIN. */}}
+{{- define "raftkv.domain" -}}
+{{ include "raftkv.name" . }}.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{/* The names of the pods, separated by spaces. */}}
+{{- define "raftkv.pods" -}}
+{{ range $number := until (int .Values.replicas) }}{{ if $number }} {{ end }}{{ include "raftkv.name" $ }}-{{ $number }}{{ end }}
+{{- end }}
+
+{{- define "raftkv.clientHost" -}}
+{{ include "raftkv.name" . }}-client.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{/* The host names in the certificate of the nodes, separated by spaces. */}}
+{{- define "raftkv.hosts" -}}
+{{- $client := print (include "raftkv.name" .) "-client" }}
+{{- range list (print "*." (include "raftkv.domain" .)) (include "raftkv.domain" .) (include "raftkv.clientHost" .) }}
+{{- . }} {{ . }}.{{ $.Values.clusterDomain }} {{ end }}
+{{- $client }}.{{ .Release.Namespace }} {{ $client }} localhost
+{{- end }}
+
+{{/* The common name in that certificate. Other certificates of the same issuer are not those of nodes. */}}
+{{- define "raftkv.commonName" -}}
+{{ include "raftkv.domain" . | trunc 64 }}
+{{- end }}
+
+{{/* Empty without a connection, as in `helm template`. Each namespace has this service account. */}}
+{{- define "raftkv.isConnected" -}}
+{{ if lookup "v1" "ServiceAccount" .Release.Namespace "default" }}true{{ end }}
+{{- end }}
+
+{{- define "raftkv.tlsSecret" -}}
+{{ .Values.tls.existingSecret | default (print (include "raftkv.name" .) (empty .Values.tls.certManager.issuerRef | ternary "-tls" "-issued")) }}
+{{- end }}
+
+{{- define "raftkv.rootSecret" -}}
+{{ .Values.auth.existingSecret | default (print (include "raftkv.name" .) "-root") }}
+{{- end }}
+
+{{- define "raftkv.selector" -}}
+app.kubernetes.io/name: raftkv
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "raftkv.nodeSelector" -}}
+{{ include "raftkv.selector" . }}
+app.kubernetes.io/component: node
+{{- end }}
+
+{{- define "raftkv.labels" -}}
+{{ include "raftkv.selector" . }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ print .Chart.Name "-" .Chart.Version | replace "+" "_" }}
+{{- end }}

@@ -1,0 +1,39 @@
+{{- $archive := .Values.archive }}
+{{- if or $archive.url $archive.existingClaim }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ include "raftkv.name" . }}-archiver
+  labels: {{- include "raftkv.labels" . | nindent 4 }}
+spec:
+  replicas: 1
+  strategy: {type: Recreate}
+  selector:
+    matchLabels:
+      {{- include "raftkv.selector" . | nindent 6 }}
+      app.kubernetes.io/component: archiver
+  template:
+    metadata:
+      labels:
+        {{- include "raftkv.selector" . | nindent 8 }}
+        app.kubernetes.io/component: archiver
+    spec:
+      {{- include "raftkv.pod" . | nindent 6 }}
+      {{- with $archive.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      containers:
+        - name: archiver
+          {{- include "raftkv.container" . | nindent 10 }}
+          command: [kvctl, archive, run, {{ include "raftkv.archiveUrl" $archive }}]
+          args: [--keep={{ $archive.keep }}, --full-every={{ $archive.fullEvery }}]
+          env:
+            - {name: KVCTL_ENDPOINTS, value: "{{ include "raftkv.clientHost" . }}:7001"}
+            {{- include "raftkv.kvctlCertificate" . | nindent 12 }}
+          envFrom: {{ include "raftkv.archiveVariables" $archive }}
+          resources: {{ toJson $archive.resources }}
+          volumeMounts: [{name: tls, mountPath: /tls}, {name: archive, mountPath: /archive}]
+      volumes:
+        - {{ include "raftkv.tlsVolume" . }}
+        - {{ include "raftkv.archiveVolume" $archive }}
+{{- end }}

@@ -1,0 +1,108 @@
+{{- /* The checks that values.schema.json cannot express. */}}
+{{- $name := include "raftkv.name" . }}
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,39}$" $name) }}
+{{- fail (printf "the release name gives the name %s, which must begin with a letter, and have no dot and at most 40 characters" $name) }}
+{{- end }}
+{{- if and .Values.tls.existingSecret .Values.tls.certManager.issuerRef }}
+{{- fail "tls.existingSecret and tls.certManager.issuerRef are both set: remove one" }}
+{{- end }}
+
+{{- range $flag, $_ := .Values.settings }}
+{{- if regexMatch "^(id|config|listen|http|probes|peers|join|data-dir|advertise.*|access|tls-(cert|key|ca|peer.*|client-certificates))$" $flag }}
+{{- fail (printf "settings.%s is decided by the chart: remove it" $flag) }}
+{{- end }}
+{{- end }}
+{{- range $label, $_ := .Values.podLabels }}
+{{- if hasKey (include "raftkv.nodeSelector" $ | fromYaml) $label }}
+{{- fail (printf "podLabels has %s, by which the chart selects its pods: remove it" $label) }}
+{{- end }}
+{{- end }}
+
+{{- range $key := list "archive" "restore" }}
+{{- with get $.Values $key }}
+{{- if and .url .existingClaim }}
+{{- fail (printf "%s.url and %s.existingClaim are both set: remove one" $key $key) }}
+{{- else if and .url (not .existingSecret) (not .serviceAccountName) }}
+{{- fail (printf "%s.url needs credentials: set %[1]s.existingSecret or %[1]s.serviceAccountName" $key) }}
+{{- else if and (not .url) (not .existingClaim) (or .existingSecret .serviceAccountName .at .revision) }}
+{{- fail (printf "%s names no archive: set %[1]s.url or %[1]s.existingClaim" $key) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if and .Values.restore.at .Values.restore.revision }}
+{{- fail "restore.at and restore.revision are both set: remove one" }}
+{{- end }}
+{{- with .Values.restore.url | default .Values.restore.existingClaim | default "" | trimSuffix "/" }}
+{{- if eq . ($.Values.archive.url | default $.Values.archive.existingClaim | default "" | trimSuffix "/") }}
+{{- fail (printf "archive and restore both name %s, but a restored cluster needs a new archive" .) }}
+{{- end }}
+{{- end }}
+
+{{- /* A tool that applies the output of `helm template` would run the restore at each change, and may delete its claim. */}}
+{{- if and .Release.IsInstall (or .Values.restore.url .Values.restore.existingClaim) (not (include "raftkv.isConnected" .)) }}
+{{- fail "a restore needs `helm install` with a connection to Kubernetes, in a namespace that exists" }}
+{{- end }}
+
+{{- range $key, $group := dict "serviceMonitor.enabled" (and .Values.serviceMonitor.enabled "monitoring.coreos.com/v1") "tls.certManager" (and .Values.tls.certManager.issuerRef "cert-manager.io/v1") }}
+{{- if and $group (not ($.Capabilities.APIVersions.Has $group)) }}
+{{- fail (printf "%s needs the API %s: install its operator, or give `helm template` the flag --api-versions" $key $group) }}
+{{- end }}
+{{- end }}
+
+{{- if include "raftkv.isConnected" . }}
+{{- $restore := .Release.IsInstall | ternary .Values.restore dict }}
+{{- range list
+  (list "tls.existingSecret" "Secret" .Values.tls.existingSecret "tls.crt" "tls.key" "ca.crt")
+  (list "auth.existingSecret" "Secret" .Values.auth.existingSecret "password")
+  (list "archive.existingSecret" "Secret" .Values.archive.existingSecret)
+  (list "archive.existingClaim" "PersistentVolumeClaim" .Values.archive.existingClaim)
+  (list "restore.existingSecret" "Secret" $restore.existingSecret)
+  (list "restore.existingClaim" "PersistentVolumeClaim" $restore.existingClaim)
+}}
+{{- $value := index . 0 }}{{ $kind := index . 1 }}{{ $object := index . 2 }}
+{{- if $object }}
+{{- $found := lookup "v1" $kind $.Release.Namespace $object }}
+{{- if not $found }}
+{{- fail (printf "%s: the namespace %s has no %s %s; create it first" $value $.Release.Namespace $kind $object) }}
+{{- end }}
+{{- range slice . 3 }}
+{{- $data := dig "data" . "" $found | b64dec }}
+{{- if not $data }}
+{{- fail (printf "%s: the Secret %s lacks the key %s" $value $object .) }}
+{{- else if and (eq . "password") (gt (len (trimSuffix "\n" $data)) 72) }}
+{{- fail (printf "%s: the password in the Secret %s is longer than 72 bytes" $value $object) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- if .Values.settings }}
+# Only the server knows its flags. This Job fails before a node gets a wrong one.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-settings
+  labels: {{- include "raftkv.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  template:
+    spec:
+      {{- include "raftkv.pod" . | nindent 6 }}
+      restartPolicy: Never
+      containers:
+        - name: check
+          {{- include "raftkv.jobContainer" . | nindent 10 }}
+          command: [raftkv, config, --check]
+          {{- /* The flags of TLS need the certificate, which may not exist yet. */}}
+          {{- $flags := list }}
+          {{- range include "raftkv.settings" . | fromJsonArray }}
+          {{- if not (regexMatch "^--tls-(crl|node-names|certificate-users|min-version|cipher-suites)=" .) }}{{ $flags = append $flags . }}{{ end }}
+          {{- end }}
+          args: {{ toJson $flags }}
+{{- end }}

@@ -1,0 +1,84 @@
+{{- /*
+Three Jobs make the voters follow `replicas`. Each of them can be repeated.
+
+  shrink   before the change: removes the surplus members while their pods still run
+  setup    with the change: admits the new nodes and enables authentication. It is no hook, because `helm --wait` runs
+           hooks only after all pods are ready, and a new pod is ready only after its admission
+  finish   after the change: the same commands as a hook, so that Helm ends when they have succeeded
+*/}}
+{{- $name := include "raftkv.name" . }}
+
+{{- define "raftkv.setupJob" -}}
+backoffLimit: 6
+template:
+  metadata:
+    labels: {{- include "raftkv.selector" . | nindent 6 }}
+  spec:
+    {{- include "raftkv.pod" . | nindent 4 }}
+    restartPolicy: OnFailure
+    initContainers:
+      - name: members
+        {{- include "raftkv.jobContainer" . | nindent 8 }}
+        command: [kvctl, member, set, --wait=1h]
+        args: {{ include "raftkv.pods" . | splitList " " | toJson }}
+        env: {{- include "raftkv.kvctlVariables" . | nindent 10 }}
+        volumeMounts: [{name: tls, mountPath: /tls}]
+    containers:
+      - name: auth
+        {{- include "raftkv.jobContainer" . | nindent 8 }}
+        command: [kvctl, auth, setup, --timeout=30s, --new-password-file=/root-password/password]
+        env: {{- include "raftkv.kvctlVariables" . | nindent 10 }}
+        volumeMounts: [{name: tls, mountPath: /tls}, {name: root, mountPath: /root-password}]
+    volumes:
+      - {{ include "raftkv.tlsVolume" . }}
+      - {name: root, secret: {secretName: {{ include "raftkv.rootSecret" . | quote }}, defaultMode: 0440}}
+{{- end }}
+
+{{- /* An upgrade that removes no pod must also work without a majority. A rollback uses the hooks of an older revision. */}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $mayShrink := or (not $running) (gt (int $running.spec.replicas) (int .Values.replicas)) }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-shrink
+  labels: {{- include "raftkv.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-rollback{{ if $mayShrink }},pre-upgrade{{ end }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  template:
+    metadata:
+      labels: {{- include "raftkv.selector" . | nindent 8 }}
+    spec:
+      {{- include "raftkv.pod" . | nindent 6 }}
+      restartPolicy: Never
+      containers:
+        - name: members
+          {{- include "raftkv.jobContainer" . | nindent 10 }}
+          command: [kvctl, member, set, --remove-only, --wait=2m]
+          args: {{ include "raftkv.pods" . | splitList " " | toJson }}
+          env: {{- include "raftkv.kvctlVariables" . | nindent 12 }}
+          volumeMounts: [{name: tls, mountPath: /tls}]
+      volumes:
+        - {{ include "raftkv.tlsVolume" . }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  # A Job cannot be changed, so its name follows its content.
+  name: {{ $name }}-setup-{{ include "raftkv.setupJob" . | sha256sum | trunc 8 }}
+  labels: {{- include "raftkv.labels" . | nindent 4 }}
+spec: {{- include "raftkv.setupJob" . | nindent 2 }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-finish
+  labels: {{- include "raftkv.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: post-install,post-upgrade,post-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec: {{- include "raftkv.setupJob" . | nindent 2 }}

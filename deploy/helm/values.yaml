@@ -1,0 +1,97 @@
+# The manual is docs/kubernetes.md.
+
+# Number of voters. Change it with `helm upgrade`, never with `kubectl scale`.
+replicas: 3
+
+image:
+  repository: raftkv
+  # Default: the appVersion of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# The volume of each node. Kubernetes does not let an upgrade change these values.
+storage:
+  size: 10Gi
+  # Default: the default class of the Kubernetes cluster.
+  className: ""
+
+# Further flags of the nodes, such as `history-seconds: 24h`.
+settings: {}
+
+# By default the chart creates an authority and a certificate, which are valid for ten years.
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt.
+  existingSecret: ""
+  certManager:
+    # An issuer of cert-manager, such as {name: my-ca, kind: ClusterIssuer}. It must provide ca.crt.
+    issuerRef: {}
+
+auth:
+  # A Secret with the password of root under the key `password`. By default the chart creates one.
+  existingSecret: ""
+
+# The service for clients.
+service:
+  # With None its name resolves to the ready nodes. With "" it gets a virtual address.
+  clusterIP: None
+
+# The continuous backup. It runs if a place is set: a bucket or a claim.
+archive:
+  # s3://BUCKET/PREFIX
+  url: ""
+  # For a bucket: a Secret with the variables AWS_..., or a service account with a role.
+  existingSecret: ""
+  serviceAccountName: ""
+  # A PersistentVolumeClaim, in place of a bucket.
+  existingClaim: ""
+  keep: 30d
+  fullEvery: 1d
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
+
+# The archive from which `helm install` takes the first data. Upgrades ignore it.
+restore:
+  url: ""
+  existingSecret: ""
+  serviceAccountName: ""
+  existingClaim: ""
+  # A time such as "2026-03-01T12:00:00Z", or a revision. Default: the newest state.
+  at: ""
+  revision: 0
+
+networkPolicy:
+  enabled: false
+  # Peers of a NetworkPolicy that may connect, besides the pods with the label NAME-client: "true".
+  clients: []
+  # Peers that may read the metrics. Default: all pods.
+  monitoring: [{namespaceSelector: {}}]
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  # The alerts cover all releases that one Prometheus scrapes, so one release should install them.
+  alerts: true
+  # Labels by which Prometheus selects monitors and rules.
+  labels: {}
+
+resources:
+  requests: {cpu: 250m, memory: 1Gi}
+podAnnotations: {}
+podLabels: {}
+affinity: {}
+# Default: the nodes are spread evenly over the machines.
+topologySpreadConstraints: []
+
+# These values also apply to the Jobs and the archiver.
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podSecurityContext:
+  runAsNonRoot: true
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+clusterDomain: cluster.local

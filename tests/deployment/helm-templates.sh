@@ -1,0 +1,82 @@
+#!/usr/bin/env bash
+# Tests the Helm chart without Kubernetes: its templates, and the refusal of bad values. helm-cluster.sh installs it.
+source "$(dirname "$0")/../etcd/lib/common.sh"
+source tests/deployment/helm.sh
+
+operators=(--api-versions cert-manager.io/v1 --api-versions monitoring.coreos.com/v1)
+# render VALUES [FLAG...]
+render() { helm template raftkv "$chart" --namespace shop --set "$1" "${@:2}"; }
+part() { render "$2" "${operators[@]}" --show-only "templates/$1.yaml"; }
+kinds() { render "$1" "${operators[@]}" | sed -n 's/^kind: //p' | sort -u; }
+pod_template() { part nodes "$1" | sed -n '/^  template:/,$p'; }
+
+the_chart_is_valid_and_has_the_version_of_the_programs() {
+    local version
+    version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+    prints '*0 chart(s) failed' helm lint --strict "$chart"
+    prints "*appVersion: $version * version: $version" helm show chart "$chart"
+    prints "* image: raftkv:$version *" pod_template replicas=3
+    prints '* image: localhost:5000/a/b:20260301 *' pod_template image.repository=localhost:5000/a/b,image.tag=20260301
+}
+
+the_alerts_are_those_of_the_manual() {
+    cmp docs/prometheus/rules.yml "$chart/alerts.yml" || fail "run: cp docs/prometheus/rules.yml $chart/alerts.yml"
+    part monitoring serviceMonitor.enabled=true | sed '1,/^kind: PrometheusRule/d' | sed '1,/^spec:/d; /^---/,$d; s/^  //' |
+        diff --ignore-blank-lines --ignore-trailing-space - docs/prometheus/rules.yml
+    prints '*targetLabel: job, replacement: raftkv/shop/raftkv}*' part monitoring serviceMonitor.enabled=true
+}
+
+each_option_changes_the_resources() {
+    prints 'ConfigMap Job PodDisruptionBudget Secret Service StatefulSet' kinds replicas=3
+    prints 'ConfigMap Job PodDisruptionBudget Service StatefulSet' kinds tls.existingSecret=a,auth.existingSecret=b
+    prints 'Certificate ConfigMap Job PodDisruptionBudget Service StatefulSet' \
+        kinds tls.certManager.issuerRef.name=a,auth.existingSecret=b
+    prints '*Deployment Job NetworkPolicy PodDisruptionBudget PrometheusRule Secret Service ServiceMonitor *' \
+        kinds archive.existingClaim=a,networkPolicy.enabled=true,serviceMonitor.enabled=true
+    prints '*PodDisruptionBudget Secret Service ServiceMonitor *' kinds serviceMonitor.enabled=true,serviceMonitor.alerts=false
+    prints '*"s3://a/b"*secretRef: {name: "keys"}*' part archiver archive.url=s3://a/b,archive.existingSecret=keys
+    prints '*"--history-events=20000000"*' render replicas=3 --values <(echo 'settings: {history-events: 20000000}')
+}
+
+the_certificate_of_cert_manager_fits_the_nodes() {
+    local values=tls.certManager.issuerRef.name=a
+    prints '*secretName: raftkv-issued *commonName: raftkv.shop.svc *"[*].raftkv.shop.svc"*"raftkv-client.shop.svc"*' \
+        part secrets $values
+    prints '*NODE_NAMES, value: raftkv.shop.svc}*secretName: "raftkv-issued"*' pod_template $values
+}
+
+a_change_of_replicas_restarts_no_pod() { diff <(pod_template replicas=1) <(pod_template replicas=5); }
+
+bad_values_are_refused_with_their_cause() {
+    local values cause
+    while read -r values cause; do refuses "$cause" render "$values"; done <<'END'
+replicas=0                                                  replicas
+replicas=10                                                 replicas
+replicas=three                                              replicas
+replicaCount=3                                              replicaCount
+image.repository=                                           repository
+image.repository=raftkv:0.3.0                               repository
+image.tag=a/b                                               tag
+storage.size=10GB                                           size
+archive.url=https://bucket                                  url
+archive.keep=month                                          keep
+archive.url=s3://a                                          archive.url needs credentials
+archive.existingSecret=a                                    archive names no archive
+archive.url=s3://a,archive.existingClaim=b                  archive.url and archive.existingClaim are both set
+restore.at=10m                                              restore names no archive
+restore.existingClaim=a,restore.at=10m,restore.revision=7   restore.at and restore.revision are both set
+restore.existingClaim=a,archive.existingClaim=a             a restored cluster needs a new archive
+restore.existingClaim=a                                     a restore needs `helm install` with a connection
+tls.existingSecret=a,tls.certManager.issuerRef.name=b       are both set
+tls.certManager.issuerRef.kind=Issuer                       name
+tls.certManager.issuerRef.name=a                            needs the API cert-manager.io/v1
+serviceMonitor.enabled=true                                 needs the API monitoring.coreos.com/v1
+settings.data-dir=/tmp                                      settings.data-dir is decided by the chart
+podLabels.app\.kubernetes\.io/name=a                        by which the chart selects its pods
+END
+    refuses 'at most 40 characters' helm template a-release-name-that-is-much-too-long "$chart"
+}
+
+check the_chart_is_valid_and_has_the_version_of_the_programs the_alerts_are_those_of_the_manual \
+    each_option_changes_the_resources the_certificate_of_cert_manager_fits_the_nodes \
+    a_change_of_replicas_restarts_no_pod bad_values_are_refused_with_their_cause
