@@ -59,6 +59,8 @@ pub enum VersionMessage {
         /// The highest version that the node can apply.
         highest: ClusterVersion,
     },
+    /// Sent only to nodes that support [`REJOINS`](crate::REJOINS).
+    Rejoin(crate::RejoinMessage),
 }
 
 /// Facts about a node in addition to its [`Status`](crate::Status). Later versions append fields, which this

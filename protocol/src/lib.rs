@@ -59,6 +59,7 @@ mod owner;
 mod peer;
 mod query;
 mod range;
+mod rejoin;
 mod repair;
 mod replay;
 mod request;
@@ -95,8 +96,8 @@ pub use frame::{
 };
 pub use handshake::{
     AUTHORS, CLUSTER_VERSIONS, EXPIRING_LOGINS, FOLDERS, HISTORY, HandshakeReply, Hello, KNOWN_FEATURES,
-    LIFETIMES, MAGIC, PROTOCOL_VERSIONS, REQUIRED_FEATURES, ROOM_REPORTS, ROSTER, Rejection, RejectionCode,
-    Speaker, USERS, Welcome,
+    LIFETIMES, MAGIC, PROTOCOL_VERSIONS, REJOINS, REQUIRED_FEATURES, ROOM_REPORTS, ROSTER, Rejection,
+    RejectionCode, Speaker, USERS, Welcome,
 };
 pub use history::{
     Change, DiffPage, Difference, HistoryCursor, HistoryPage, HistoryRequest, HistorySubject,
@@ -116,6 +117,7 @@ pub use peer::{
 };
 pub use query::{Query, SortBy};
 pub use range::{At, Cursor, MAX_PAGE_BYTES, MAX_PAGE_KEYS, Order, RangePage, RangeRequest};
+pub use rejoin::{RejoinMessage, RejoinVerdict};
 pub use repair::{Repair, RepairKind, RepairStep};
 pub use replay::{Hold, MAX_REPLAYED_REVISION, Replay, ReplayedChange, ReplayedRecord};
 pub use request::{

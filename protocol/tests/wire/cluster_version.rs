@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use raftkv_protocol::{
     Answer, AuthCommand, CLUSTER_VERSIONS, CheckedCommand, ClusterVersion, Command, ErrorCode, Guard, Hold,
-    Keys, LeaseId, Lifetime, Limits, MembershipMessage, NodeId, NodeInfo, Op, PeerMessage, Previous, Query,
-    Replay, ReplayedChange, ReplayedRecord, Request, Revision, Shape, SortBy, Txn, VersionMessage,
-    decode_peer, decode_response, encode_peer,
+    Introduction, Keys, LeaseId, Lifetime, Limits, MembershipMessage, NodeId, NodeInfo, Op, PeerMessage,
+    Previous, Query, REJOINS, RejoinMessage, RejoinVerdict, Replay, ReplayedChange, ReplayedRecord, Request,
+    Revision, Shape, SortBy, Txn, VersionMessage, decode_peer, decode_response, encode_peer,
 };
 
 use crate::body;
@@ -41,6 +41,40 @@ fn messages_between_nodes_keep_their_bytes_and_need_their_feature() {
         assert_eq!(message.features(), CLUSTER_VERSIONS);
         let encoded = body(|out| encode_peer(out, &message));
         assert_eq!(encoded, [&[0, 3, 5], golden].concat());
+        assert_eq!(decode_peer(encoded).unwrap(), message);
+    }
+}
+
+#[test]
+fn the_messages_of_a_rejoin_keep_their_bytes_and_need_their_feature() {
+    let introduction = Box::new(Introduction {
+        name: "n".into(),
+        identity: NodeId(7),
+        address: "a".into(),
+        http: None,
+        peers: Vec::new(),
+        heard: Vec::new(),
+        formed: None,
+    });
+    let (answered, to, number) = (Some(9), NodeId(7), 9);
+    let answer = |verdict| RejoinMessage::Answer { to, number, verdict };
+    for (message, golden) in [
+        (
+            RejoinMessage::Request {
+                introduction,
+                answered,
+            },
+            &b"\0\x01n\x07\x01a\0\0\0\0\x01\x09"[..],
+        ),
+        (answer(RejoinVerdict::Proceeds), &[1, 7, 9, 0]),
+        (answer(RejoinVerdict::Waits("w".into())), &[1, 7, 9, 1, 1, b'w']),
+        (answer(RejoinVerdict::Stopped("s".into())), &[1, 7, 9, 2, 1, b's']),
+        (answer(RejoinVerdict::IdentityUsed), &[1, 7, 9, 3]),
+    ] {
+        let message = PeerMessage::Membership(MembershipMessage::Version(VersionMessage::Rejoin(message)));
+        assert_eq!(message.features(), CLUSTER_VERSIONS | REJOINS);
+        let encoded = body(|out| encode_peer(out, &message));
+        assert_eq!(encoded, [&[0, 3, 5, 3], golden].concat());
         assert_eq!(decode_peer(encoded).unwrap(), message);
     }
 }

@@ -8,18 +8,21 @@
 //! The second is written at cluster version 1. The third has the cluster version, 2 or higher, as one more byte
 //! before the same fields. A build that does not know this cluster version cannot decode the entry. It therefore
 //! accepts no bootstrap, admission or snapshot with it, and no later entry of the log. In the third version a
-//! [`Roster`] follows the fields, unless it is empty.
+//! [`Roster`] follows the fields, unless it is empty. Its list of replacements comes last, unless that is empty;
+//! release 0.3 ignores the list.
 
 mod roster;
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use raftkv_protocol::{ClusterId, ClusterVersion, HistoryEpoch, Member, NodeId, NodeName};
+use raftkv_protocol::{Address, ClusterId, ClusterVersion, HistoryEpoch, Member, NodeId, NodeName};
 use raftkv_raft as raft;
+use raftkv_raft::simulation::mutant;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+pub(crate) use self::roster::Initiator;
 pub use self::roster::Roster;
 
 /// History epoch of a cluster bootstrapped by commit 57e2480, and of a node without a cluster.
@@ -150,7 +153,7 @@ impl Membership {
             return members;
         }
         assert!(version > ClusterVersion::V1, "cluster version 1 has no roster");
-        let encoded = postcard::to_extend(roster, members.to_vec());
+        let encoded = roster.encode_after(members.to_vec());
         encoded.expect("plain data always encodes").into()
     }
 
@@ -176,7 +179,7 @@ impl Membership {
                 }
                 postcard::take_from_bytes(rest).and_then(|(membership, rest)| {
                     if !rest.is_empty() {
-                        roster = postcard::from_bytes(rest)?;
+                        roster = Roster::decode(rest)?;
                     }
                     Ok(membership)
                 })
@@ -223,6 +226,21 @@ impl Membership {
         let is_new = |member: &&Member| self.replacing.iter().any(|pair| pair.new == member.identity);
         let named = || self.members.iter().filter(|member| member.name == *name);
         named().find(|member| !is_new(member)).or_else(|| named().next())
+    }
+
+    /// Members with this name and address. There are two while a new node there replaces a member.
+    pub(crate) fn at_place<'a>(
+        &'a self,
+        name: &NodeName,
+        address: &Address,
+    ) -> impl Iterator<Item = &'a Member> {
+        let is_there = move |member: &&Member| member.name == *name && member.address == *address;
+        self.members.iter().filter(is_there)
+    }
+
+    /// Returns whether a learner is about to replace this member.
+    pub(crate) fn is_replaced(&self, identity: NodeId) -> bool {
+        self.replacing.iter().any(|pair| pair.old == identity)
     }
 
     /// Was this identity a member and removed?
@@ -274,9 +292,16 @@ impl Membership {
         self.towards(members.map(promote).collect())
     }
 
-    /// Next step to remove a member; `None`: no voter would remain.
+    /// Next step to remove a member, with its successor or predecessor at the same address; `None`: no voter would
+    /// remain.
     pub(crate) fn without(&self, identity: NodeId) -> Option<Membership> {
-        let members = self.members.iter().filter(|member| member.identity != identity);
+        let subject = self.member(raft::NodeId(identity.0));
+        let shares_place = |member: &Member| {
+            subject.is_some_and(|subject| subject.name == member.name && subject.address == member.address)
+                && !mutant("removal_spares_the_successor")
+        };
+        let stays = |member: &&Member| member.identity != identity && !shares_place(member);
+        let members = self.members.iter().filter(stays);
         let members: Vec<Member> = members.cloned().collect();
         members
             .iter()

@@ -64,6 +64,9 @@ pub fn run_etcd(invocation: &Invocation, etcd: &EtcdSettings, config: Config) ->
             tracing::warn!("this restored node does not look for other members: {error}");
         }
     }
+    let listed = etcd.initial_cluster().into_iter().flatten();
+    let others = listed.filter(|(name, _)| *name != start.config.name && !etcd.forces_new_cluster);
+    start.more.contacts = others.map(|(_, address)| Address::from(&address)).collect();
     etcd_member::identify(&mut start.config, &start.more.endpoints.join, invocation)?;
     Ok(run_with(&invocation.flags, &start.config, &start.more)?)
 }

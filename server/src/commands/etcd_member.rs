@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::select_ok;
-use raftkv_protocol::{Address, MemberList, NodeId, NodeName, address_in_url};
+use raftkv_protocol::{Address, MemberId, MemberList, NodeId, NodeName, address_in_url};
 
 use super::etcd_directory::lock;
 use crate::config::{Config, HostPort, Invocation, member_name};
@@ -131,6 +131,15 @@ impl NewNode<'_> {
         if let Some(member) = members().find(|member| Some(member.identity) == self.identity) {
             return Some((member.name.clone(), member.address.0.parse().ok()?));
         }
+        // The node has lost its disk. It may have joined under a longer name.
+        let former = list.members.iter().find_map(|listed| {
+            let (name, address) = (&listed.member.name, listed.member.address.0.parse().ok()?);
+            let is_named = name == self.name || *name == self.longer_name(listed.id);
+            (is_named && self.is_at(&address)).then(|| (name.clone(), address))
+        });
+        if former.is_some() {
+            return former;
+        }
         let reserved = list.reservations.iter().flat_map(|one| {
             let addresses = one
                 .peer_urls
@@ -141,16 +150,23 @@ impl NewNode<'_> {
         let mut reserved: Vec<_> = reserved.collect();
         // The same text comes first, and needs no resolver.
         reserved.sort_by_key(|(_, address)| address != self.address);
-        let (id, address) = reserved
-            .into_iter()
-            .find(|(_, address)| match address.is_unspecified() {
-                true => *self.address == HostPort::loopback(address.port),
-                false => self.address.resolves_like(address).unwrap_or(false),
-            })?;
+        let (id, address) = reserved.into_iter().find(|(_, address)| self.is_at(address))?;
         match members().any(|member| member.name == *self.name) {
-            true => Some((member_name(&format!("{}-{id}", self.name)), address)),
+            true => Some((self.longer_name(id), address)),
             false => Some((self.name.clone(), address)),
         }
+    }
+
+    fn is_at(&self, address: &HostPort) -> bool {
+        match address.is_unspecified() {
+            true => *self.address == HostPort::loopback(address.port),
+            false => self.address.resolves_like(address).unwrap_or(false),
+        }
+    }
+
+    /// The name of this node if another member has its own.
+    fn longer_name(&self, id: MemberId) -> NodeName {
+        member_name(&format!("{}-{id}", self.name))
     }
 
     fn warn_of_loopback(&self, list: &MemberList) {

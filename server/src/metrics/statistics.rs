@@ -21,8 +21,6 @@ pub(crate) struct Statistics {
     pub(crate) member_id: MemberId,
     /// Dangers to the data.
     pub(crate) warnings: Vec<Warning>,
-    /// See [`crate::replica::Node::is_superseded`].
-    pub(crate) is_superseded: bool,
     /// Size of the LSM store and of history.
     pub(crate) store: StoreStatistics,
     /// Counters of answered requests.

@@ -102,7 +102,6 @@ fn leader() -> Statistics {
         info: NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V2),
         warnings: vec![crate::replica::WarningKind::OnlyVoter.warning("alone")],
         member_id: raftkv_protocol::MemberId(1),
-        is_superseded: false,
         store: StoreStatistics {
             base_bytes: 9,
             waiting_tables: 2,

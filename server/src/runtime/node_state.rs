@@ -61,6 +61,8 @@ pub(crate) struct NodeState {
     member_id: AtomicU64,
     /// Begins when the node learns that it was removed from its cluster.
     pub(crate) removal: Stop,
+    /// Begins when the node has to start again; see [`crate::replica::Node::is_superseded`].
+    pub(crate) superseded: Stop,
 }
 
 impl NodeState {

@@ -9,6 +9,7 @@
 //! etcd_data.rs      refuses directories and snapshots of etcd
 //! recovery_mark.rs  prevents the start after an interrupted `server recover` or `server restore`
 //! superseded.rs     empties a restored directory whose peer has started the cluster
+//! rejoin.rs         starts a node beside its damaged files, and moves them aside
 //! node_thread.rs    assembles the node and runs its event loop
 //! signals.rs        signals of the system that stop a server
 //! systemd.rs        reports readiness and liveness to systemd
@@ -20,6 +21,7 @@ pub(crate) mod listeners;
 mod more_listeners;
 mod node_thread;
 pub(crate) mod recovery_mark;
+mod rejoin;
 mod server;
 mod signals;
 pub(crate) mod storage;

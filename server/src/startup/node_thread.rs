@@ -21,7 +21,7 @@ use crate::error::ServerError;
 use crate::log::LogConfig;
 use crate::native::{self, ListenerContext};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent};
-use crate::replica::{Event, HistoryDefaults, Node, NodeConfig, WarningKind};
+use crate::replica::{DataLoss, Event, HistoryDefaults, Node, NodeConfig, WarningKind};
 use crate::runtime::{
     Calls, Clients, Inbox, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, WatchRegistry,
 };
@@ -39,6 +39,8 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct NodeSetup {
     pub(super) node: NodeConfig,
     pub(super) history_defaults: HistoryDefaults,
+    pub(super) may_repair: bool,
+    pub(super) loss: Option<DataLoss>,
     pub(super) identity: Identity,
     pub(super) urls: Urls,
     pub(super) limits: Limits,
@@ -129,6 +131,8 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     }
     let mut node = Node::new(setup.node, storage.restored, seed()?, clock.now())?;
     node.set_history_defaults(setup.history_defaults);
+    node.set_repair(setup.may_repair);
+    setup.loss.into_iter().for_each(|loss| node.set_loss(loss));
     node.advertise(setup.urls);
     if let Some(origin) = storage.origin {
         node.set_origin(clock.now(), origin);

@@ -4,14 +4,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use raftkv_protocol::{Address, Introduction, Urls};
+use raftkv_protocol::{Address, Introduction, NodeId, Urls};
 use tokio::sync::oneshot;
 
 use super::listeners::{self, Listeners};
 use super::more_listeners::AllListeners;
 use super::node_thread::{self, NodeSetup};
+use super::rejoin::Rejoin;
 use super::signals::{self, StopSignals};
-use super::{storage, superseded, systemd};
+use super::storage::Storage;
+use super::superseded::{self, Next};
+use super::{damage, systemd};
 use crate::access::AccessFile;
 use crate::config::endpoints::{Endpoints, tcp_url};
 use crate::config::{Bounds, Config, Flags, HostPort, Invocation, LimitFlags, NodeTrustFlags, Settings};
@@ -20,7 +23,7 @@ use crate::http::{self, HttpPort, HttpServer, HttpSettings, HttpSocket, Served};
 use crate::logging::flush_logging;
 use crate::native;
 use crate::queues::{EventQueue, LoopEvent};
-use crate::replica::{HistoryDefaults, NodeConfig};
+use crate::replica::{DataLoss, HistoryDefaults, NodeConfig};
 use crate::runtime::{MemoryBudget, NodeHandle, Stop, reply_batch};
 use crate::transport::{FileBudget, Identity, PortTls, open_files};
 use crate::workers::LogListener;
@@ -38,8 +41,8 @@ pub struct ServerHandle {
     event_queue: EventQueue,
     threads: Option<Threads>,
     ended: Option<oneshot::Receiver<()>>,
-    /// The node was restored and has never served, so a peer can supersede it.
-    is_unused: bool,
+    identity: NodeId,
+    superseded: Stop,
     /// The removal of the node, if that ends the process.
     removal: Option<Stop>,
 }
@@ -67,12 +70,13 @@ impl Server {
     /// # Errors
     /// When the data directory is locked, damaged or belongs to another node.
     pub fn start_on(config: &Config, listeners: Listeners) -> Result<ServerHandle, ServerError> {
-        Server::start_with(config, &MoreFlags::default(), listeners)
+        Server::start_with(config, &MoreFlags::default(), &Rejoin::default(), listeners)
     }
 
     fn start_with(
         config: &Config,
         more: &MoreFlags,
+        rejoin: &Rejoin,
         listeners: Listeners,
     ) -> Result<ServerHandle, ServerError> {
         config.raft.validate()?;
@@ -88,6 +92,7 @@ impl Server {
         let removal = more
             .ends_when_removed
             .then(|| node_handle.state().removal.clone());
+        let superseded = node_handle.state().superseded.clone();
         let users = &node_handle.state().users;
         users.passwords.rescue_from(&config.data_dir);
         users.passwords.set_cost(more.password_cost);
@@ -101,34 +106,15 @@ impl Server {
         tls.exposure = listeners::exposure(&listeners, &tls);
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
         listeners::announce(config, native, http, probes, (&listeners, &tls));
-        let storage = storage::open(config)?;
-        let is_unused = storage.unused_origin().is_some();
-        let members = storage
-            .membership
-            .iter()
-            .flat_map(|membership| membership.everyone());
-        let kept = members
-            .filter(|member| member.identity == storage.identity)
-            .find(|member| more.keeps(&member.address, config, &tls));
-        let own = || advertised(config.advertise.as_ref(), &config.listen, native);
-        let identity = Identity {
-            name: config.name.clone(),
-            identity: storage.identity,
-            address: kept.map_or_else(own, |member| member.address.clone()),
-            http: advertised_http(config, native, http),
-            cluster: storage.membership.as_ref().map(|membership| membership.cluster),
-        };
-        if storage.log.is_none() {
+        let storage = rejoin.open(config)?;
+        let identity = more.identity(config, (&storage, rejoin), (native, http), &tls);
+        let may_be_lost = storage.log.is_none() && !more.is_repair_off;
+        let loss = may_be_lost.then(|| rejoin.loss(config, &more.contacts)).flatten();
+        if storage.log.is_none() && loss.is_none() {
             config.check_join(&identity.address)?;
         }
-        if let Some(tls) = &tls.nodes {
-            tls.warn_of_names([&identity.address]);
-            tls.known()
-                .add_join_addresses(more.endpoints.join.iter().skip(1).map(Address::from));
-        }
-        if let Some(tls) = &tls.clients {
-            tls.warn_of_names(&identity.http);
-        }
+        more.prepare_tls(&tls, &identity, loss.as_ref());
+        let own_identity = identity.identity;
         let (answers, batches) = reply_batch();
         let files = file_budget(&config.bounds, &listeners);
         let bounds = with_connections(config.bounds, more.limits.capacity.max_connections, &files);
@@ -153,6 +139,8 @@ impl Server {
             node: node_config(config, more, &identity),
             urls: more.urls(&identity, &tls),
             history_defaults: more.history_defaults,
+            may_repair: !more.is_repair_off,
+            loss,
             identity,
             limits,
             limit_flags: more.limits,
@@ -180,7 +168,8 @@ impl Server {
                 http: http_server,
             }),
             ended: Some(ended),
-            is_unused,
+            identity: own_identity,
+            superseded,
             removal,
         })
     }
@@ -290,6 +279,9 @@ pub(crate) struct MoreFlags {
     /// The process ends like etcd when the node is removed from its cluster.
     ends_when_removed: bool,
     pub(crate) log_listener: Option<Arc<dyn LogListener>>,
+    is_repair_off: bool,
+    /// Further addresses at which a damaged node looks for its cluster.
+    pub(crate) contacts: Vec<Address>,
 }
 
 impl MoreFlags {
@@ -305,7 +297,49 @@ impl MoreFlags {
             password_cost: etcd.and_then(|etcd| etcd.password_cost),
             ends_when_removed: etcd.is_some(),
             log_listener: None,
+            is_repair_off: false,
+            contacts: Vec::new(),
         })
+    }
+
+    /// The identity and the addresses that the node announces.
+    fn identity(
+        &self,
+        config: &Config,
+        (storage, rejoin): (&Storage, &Rejoin),
+        (native, http): (SocketAddr, Option<SocketAddr>),
+        tls: &PortTls,
+    ) -> Identity {
+        let members = storage
+            .membership
+            .iter()
+            .flat_map(|membership| membership.everyone());
+        let former = rejoin.members.iter().filter(|member| member.name == config.name);
+        let kept = members
+            .filter(|member| member.identity == storage.identity)
+            .chain(former)
+            .find(|member| self.keeps(&member.address, config, tls));
+        let own = || advertised(config.advertise.as_ref(), &config.listen, native);
+        Identity {
+            name: config.name.clone(),
+            identity: storage.identity,
+            address: kept.map_or_else(own, |member| member.address.clone()),
+            http: advertised_http(config, native, http),
+            cluster: storage.membership.as_ref().map(|membership| membership.cluster),
+        }
+    }
+
+    /// Checks the names in the certificates, and makes further nodes known.
+    fn prepare_tls(&self, tls: &PortTls, identity: &Identity, loss: Option<&DataLoss>) {
+        if let Some(tls) = &tls.nodes {
+            tls.warn_of_names([&identity.address]);
+            let joined = self.endpoints.join.iter().skip(1).map(Address::from);
+            let former = loss.into_iter().flat_map(|loss| loss.members.clone());
+            tls.known().add_join_addresses(joined.chain(former));
+        }
+        if let Some(tls) = &tls.clients {
+            tls.warn_of_names(&identity.http);
+        }
     }
 
     /// Returns whether a member announces its stored address. To etcd, a host name and its address are the same.
@@ -352,14 +386,40 @@ pub(crate) fn run_with(flags: &Flags, config: &Config, more: &MoreFlags) -> Resu
     } else {
         supervise(config, more, std::future::pending())
     };
-    ended.map_err(|error| super::damage::with_file(&config.data_dir, error))
+    ended.map_err(|error| damage::with_file(&config.data_dir, error))
+}
+
+/// Starts the server. If damage prevents that and other members may exist, it starts beside the damaged files.
+fn start(config: &Config, more: &MoreFlags, rejoin: &mut Rejoin) -> Result<ServerHandle, ServerError> {
+    let error = match Server::start_with(config, more, rejoin, Listeners::bind(config)?) {
+        Err(error) if !more.is_repair_off && !rejoin.has_damaged_files() => {
+            damage::with_file(&config.data_dir, error)
+        }
+        outcome => return outcome,
+    };
+    let Some(cause) = error.cause_of_rejoin() else {
+        return Err(error);
+    };
+    if !rejoin.begin(config, cause.clone(), !more.contacts.is_empty()) {
+        return Err(error);
+    }
+    tracing::error!(
+        "{cause}. This node asks its cluster for its place under a new identity, and changes no file before a majority \
+         has agreed. If no other node has the data, stop it and run `server recover --data-dir DIR --new-cluster \
+         --salvage`"
+    );
+    Server::start_with(config, more, rejoin, Listeners::bind(config)?).map_err(|second| {
+        tracing::error!("this node cannot rejoin its cluster: {second}");
+        error
+    })
 }
 
 fn supervise(config: &Config, more: &MoreFlags, stop: impl Future<Output = ()>) -> Result<(), ServerError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(ServerError::Threads)?;
     open_files::raise_limit();
-    let mut server = Server::start_with(config, more, Listeners::bind(config)?)?;
+    let mut rejoin = Rejoin::default();
+    let mut server = start(config, more, &mut rejoin)?;
     // Installed after the start: a signal during a long start ends the process at once, which loses nothing.
     let mut signals = runtime.block_on(async { StopSignals::handle() });
     let mut stop = std::pin::pin!(stop);
@@ -371,13 +431,17 @@ fn supervise(config: &Config, more: &MoreFlags, stop: impl Future<Output = ()>) 
             End::Failed => return server.wait(),
             End::Requested => break,
             End::Superseded => {
-                tracing::info!(
-                    "a peer has started the cluster from the same backup: this node starts again with an empty data \
-                     directory, and joins it"
-                );
+                let identity = server.identity;
                 server.stop()?;
-                superseded::give_up(config)?;
-                server = Server::start_with(config, more, Listeners::bind(config)?)?;
+                if rejoin.has_damaged_files() {
+                    rejoin.give_up(config, identity)?;
+                } else if superseded::give_up(config)? == Next::Rejoin {
+                    let cause =
+                        "the data directory was empty, and this node has created a second cluster in it";
+                    tracing::warn!("{cause}. That cluster has no keys, so the node rejoins its former one");
+                    rejoin.begin(config, cause.to_owned(), true);
+                }
+                server = start(config, more, &mut rejoin)?;
             }
         }
     }
@@ -423,6 +487,7 @@ async fn wait_for_end(
             None => std::future::pending().await,
         }
     };
+    let mut superseded = server.superseded.guard();
     tokio::select! {
         () = ended => End::Failed,
         () = removed => {
@@ -434,7 +499,7 @@ async fn wait_for_end(
             End::Requested
         }
         () = stop => End::Requested,
-        true = superseded::wait(server.event_queue.clone()), if server.is_unused => End::Superseded,
+        () = superseded.begun() => End::Superseded,
     }
 }
 

@@ -3,11 +3,9 @@
 //!
 //! The progress file (`recovery_mark.rs`) exists while files are removed. After a crash the next start continues.
 
-use std::time::Duration;
 use std::{fs, io};
 
 use raftkv_protocol::NodeId;
-use tokio::sync::oneshot;
 
 use super::recovery_mark::{self, RecoveryMark, Stage};
 use super::storage;
@@ -15,39 +13,46 @@ use crate::config::Config;
 use crate::data_directory::{identity, origin};
 use crate::disk::RealDisk;
 use crate::error::ServerError;
-use crate::queues::{EventQueue, LoopEvent};
 use crate::store::StoreNumber;
 use crate::store::snapshot::remove_history_of;
 use crate::workers::base_directory;
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Returns true when the node is superseded, and false when it is ready or has ended.
-pub(super) async fn wait(node: EventQueue) -> bool {
-    loop {
-        let (answer, answered) = oneshot::channel();
-        node.send(LoopEvent::Statistics(answer));
-        match answered.await {
-            Ok(statistics) if statistics.is_superseded => return true,
-            Ok(statistics) if !statistics.node.status.ready => tokio::time::sleep(LOOK_INTERVAL).await,
-            Ok(_) | Err(_) => return false,
-        }
-    }
+/// The next start of a superseded node.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    Usual,
+    /// The node has created a cluster in place of a member, and treats its files as damaged.
+    Rejoin,
 }
 
-/// Marks the directory of a stopped node, so that its next start empties it. A directory that another process has
-/// used meanwhile stays as it is.
-pub(super) fn give_up(config: &Config) -> Result<(), ServerError> {
+/// Prepares the directory of a stopped node for its next start: a restored one is marked, so that it is emptied, and
+/// one without a log gets a new identity. A directory that another process has used meanwhile stays as it is.
+pub(super) fn give_up(config: &Config) -> Result<Next, ServerError> {
     let storage = storage::open(config)?;
-    let Some(origin) = storage.unused_origin() else {
-        return Ok(());
-    };
-    let mark = RecoveryMark {
-        stage: Stage::Superseded,
-        cluster: origin.cluster,
-        identity: NodeId(getrandom::u64().map_err(ServerError::Randomness)?),
-    };
-    Ok(recovery_mark::write(&storage.disk, mark)?)
+    let identity = NodeId(getrandom::u64().map_err(ServerError::Randomness)?);
+    if let Some(origin) = storage.unused_origin() {
+        tracing::info!(
+            "a peer has started the cluster from the same backup: this node starts again with an empty data \
+             directory, and joins it"
+        );
+        let (stage, cluster) = (Stage::Superseded, origin.cluster);
+        recovery_mark::write(
+            &storage.disk,
+            RecoveryMark {
+                stage,
+                cluster,
+                identity,
+            },
+        )?;
+    } else if storage.log.is_none() {
+        tracing::warn!("the log of this member is missing: it starts again with a new identity");
+        let directory = config.data_dir.clone();
+        identity::replace(&storage.disk, &config.name, identity)
+            .map_err(|source| ServerError::Identity { directory, source })?;
+    } else if storage.origin.is_none() && storage.membership.is_some_and(|own| own.members.len() == 1) {
+        return Ok(Next::Rejoin);
+    }
+    Ok(Next::Usual)
 }
 
 /// Removes the files of the restore, and no others. The node gets the identity in the mark.

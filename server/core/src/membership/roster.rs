@@ -1,14 +1,20 @@
-//! The part of the member list that consensus does not use: reservations, public ids and URLs.
+//! The part of the member list that consensus does not use: reservations, public ids, URLs and recent
+//! replacements.
 
 use std::collections::BTreeMap;
 
 use raftkv_protocol::{
-    Address, ListedMember, Member, MemberId, MemberList, NodeId, Promotion, Reservation, Urls, urls_contain,
+    Address, ListedMember, Member, MemberId, MemberList, NodeId, NodeName, Promotion, Reservation, Urls,
+    urls_contain,
 };
 use raftkv_raft as raft;
+use raftkv_raft::simulation::mutant;
 use serde::{Deserialize, Serialize};
 
 use super::Membership;
+
+/// Log time for which a replacement is remembered: 24 hours.
+const REMEMBERED_US: u64 = 24 * 3600 * 1_000_000;
 
 /// Reservations, and the public ids and URLs of members. It is empty at cluster version 1. The fields, in this
 /// order, are its format.
@@ -19,6 +25,30 @@ pub struct Roster {
     pub reservations: Vec<Reservation>,
     /// Only members whose id differs from their identity, or that have URLs.
     profiles: BTreeMap<NodeId, Profile>,
+    /// Replacements by a node at the same address, oldest first.
+    #[serde(skip)]
+    replacements: Vec<Replaced>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Replaced {
+    name: NodeName,
+    successor: NodeId,
+    log_time_us: u64,
+    by: Initiator,
+}
+
+impl Replaced {
+    fn is_recent(&self, now_us: u64) -> bool {
+        now_us.saturating_sub(self.log_time_us) < REMEMBERED_US
+    }
+}
+
+/// The one who has decided on a replacement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Initiator {
+    Leader,
+    Operator,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,12 +82,51 @@ impl Roster {
         profile.map(|profile| profile.urls.clone()).unwrap_or_default()
     }
 
-    /// The member with this public id, including leaving ones.
+    /// Gives a new node the id and the URLs of a member, and records that. After the decision of an operator, earlier
+    /// replacements of the member do not count.
+    pub(crate) fn note_replacement(&mut self, old: &Member, successor: NodeId, now_us: u64, by: Initiator) {
+        if !mutant("rejoin_changes_the_member_id") {
+            self.describe(successor, self.id_of(old.identity), self.urls_of(old.identity));
+        }
+        self.replacements
+            .retain(|one| one.is_recent(now_us) && (by == Initiator::Leader || one.name != old.name));
+        self.replacements.push(Replaced {
+            name: old.name.clone(),
+            successor,
+            log_time_us: now_us,
+            by,
+        });
+    }
+
+    /// Number of recent replacements of a member without an operator.
+    pub(crate) fn automatic_replacements(&self, name: &NodeName, now_us: u64) -> usize {
+        let counts =
+            |one: &&Replaced| one.name == *name && one.is_recent(now_us) && one.by == Initiator::Leader;
+        self.replacements.iter().filter(counts).count()
+    }
+
+    /// The last node that has recently taken the place of a member.
+    pub(crate) fn successor(&self, name: &NodeName, now_us: u64) -> Option<NodeId> {
+        let last = self.replacements.iter().rfind(|one| one.name == *name)?;
+        last.is_recent(now_us).then_some(last.successor)
+    }
+
+    /// The member with this public id, including leaving ones. A member shares its id with the node that replaces it
+    /// at its address; then this is the new node.
     #[must_use]
     pub fn member<'a>(&self, membership: &'a Membership, id: MemberId) -> Option<&'a Member> {
-        membership
-            .everyone()
-            .find(|member| self.id_of(member.identity) == id)
+        let age = |member: &&Member| {
+            let is_leaving = membership.leaving.contains(member);
+            (
+                is_leaving,
+                membership.is_replaced(member.identity),
+                member.voter != is_leaving,
+            )
+        };
+        let everyone = membership.everyone();
+        everyone
+            .filter(|member| self.id_of(member.identity) == id)
+            .min_by_key(age)
     }
 
     /// The reservation with this public id.
@@ -74,7 +143,7 @@ impl Roster {
             .find(|reservation| urls_contain(&reservation.peer_urls, address))
     }
 
-    /// Lists the members and reservations, without a leader.
+    /// Lists the members and reservations, each id once, without a leader.
     #[must_use]
     pub fn list(&self, membership: &Membership) -> MemberList {
         let listed = |member: &Member| {
@@ -91,7 +160,9 @@ impl Roster {
             )
         };
         let mut list = MemberList::default();
-        list.members = membership.everyone().map(listed).collect();
+        let has_its_id =
+            |member: &&Member| self.member(membership, self.id_of(member.identity)) == Some(member);
+        list.members = membership.everyone().filter(has_its_id).map(listed).collect();
         list.reservations.clone_from(&self.reservations);
         list
     }
@@ -103,7 +174,9 @@ impl Roster {
         let mut next = Roster {
             reservations: self.reservations.clone(),
             profiles: BTreeMap::new(),
+            replacements: self.replacements.clone(),
         };
+        next.replacements.retain(|one| after.named(&one.name).is_some());
         for member in after.everyone() {
             let (mut id, mut urls) = (self.id_of(member.identity), self.urls_of(member.identity));
             match before.member(raft::NodeId(member.identity.0)) {
@@ -125,7 +198,23 @@ impl Roster {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.reservations.is_empty() && self.profiles.is_empty()
+        self.reservations.is_empty() && self.profiles.is_empty() && self.replacements.is_empty()
+    }
+
+    pub(super) fn encode_after(&self, members: Vec<u8>) -> postcard::Result<Vec<u8>> {
+        let bytes = postcard::to_extend(self, members)?;
+        match self.replacements.is_empty() {
+            true => Ok(bytes),
+            false => postcard::to_extend(&self.replacements, bytes),
+        }
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> postcard::Result<Roster> {
+        let (mut roster, rest): (Roster, _) = postcard::take_from_bytes(bytes)?;
+        if !rest.is_empty() {
+            roster.replacements = postcard::from_bytes(rest)?;
+        }
+        Ok(roster)
     }
 }
 
@@ -164,5 +253,27 @@ mod tests {
         for length in plain.len() + 1..payload.len() {
             assert!(Membership::decode(&payload[..length]).is_err(), "{length} bytes");
         }
+    }
+
+    #[test]
+    fn replacements_follow_the_roster_of_release_0_3_and_count_for_a_day() {
+        let old = Member {
+            name: "n".into(),
+            identity: NodeId(1),
+            address: "h:1".into(),
+            http: None,
+            voter: true,
+        };
+        let mut roster = Roster::default();
+        roster.note_replacement(&old, NodeId(2), 5, Initiator::Leader);
+        let bytes = roster.encode_after(Vec::new()).unwrap();
+        assert_eq!(bytes, b"\x00\x01\x02\x01\x00\x00\x01\x01n\x02\x05\x00");
+        assert_eq!(Roster::decode(&bytes).as_ref(), Ok(&roster));
+        let released: Roster = postcard::from_bytes(&bytes).unwrap();
+        assert_eq!(released.id_of(NodeId(2)), MemberId(1));
+
+        assert_eq!(roster.automatic_replacements(&old.name, REMEMBERED_US + 4), 1);
+        assert_eq!(roster.automatic_replacements(&old.name, REMEMBERED_US + 5), 0);
+        assert_eq!(roster.successor(&old.name, REMEMBERED_US + 5), None);
     }
 }

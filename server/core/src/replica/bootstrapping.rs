@@ -9,27 +9,29 @@
 //! names the identity of the bootstrapping node: each new disk gets a new identity, so such an answer is
 //! younger than the disk. A node that belonged to a cluster before the disk was lost can not give it, and two
 //! bootstraps can never both find a majority. The cluster may also live on with members that are not listed:
-//! see [`elsewhere`].
+//! see [`elsewhere`]. A node that was a member asks for its place: see [`rejoining`].
 
 mod elsewhere;
+mod rejoining;
 
 use std::time::Duration;
 
 use raftkv_protocol::{
     Address, Admission, Bootstrap, ClusterId, ClusterVersion, FormedIn, Introduction, JoinRequest,
     JoinRequestPath, Member, MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, NodeName,
-    PeerMessage, VersionMessage,
+    PeerMessage, Presence, Repair, VersionMessage,
 };
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, mutant};
 
 use self::elsewhere::Elsewhere;
+use self::rejoining::Rejoining;
 use super::bootstrap::Bootstrapped;
 use super::log_event::Repeated;
 use super::new_nodes::{NewNodes, send_version};
 use super::outbox::Outbox;
 use super::restoring::is_waiting;
-use super::{Effect, LogEvent};
+use super::{DataLoss, Effect, LogEvent};
 
 /// Approximate interval between introductions. Their repetition lets nodes start in any order and messages
 /// get lost.
@@ -95,6 +97,7 @@ pub(super) struct Bootstrapping {
     /// All listed peers except this node.
     peers: Vec<Peer>,
     next_introduction: Time,
+    polled_at: Time,
     patient_until: Time,
     waiting_said: Repeated,
     unlisted_peer_said: Repeated,
@@ -102,7 +105,8 @@ pub(super) struct Bootstrapping {
     joining: Joining,
     elsewhere: Elsewhere,
     elsewhere_said: Repeated,
-    pub(super) versions: NewNodes,
+    versions: NewNodes,
+    pub(super) rejoining: Rejoining,
 }
 
 /// State of a node that is to join a running cluster, and therefore never bootstraps one.
@@ -135,6 +139,7 @@ impl Bootstrapping {
         Bootstrapping {
             peers: peers.map(|(name, address)| Peer::new(name, address)).collect(),
             next_introduction: now,
+            polled_at: now,
             patient_until: now.after(PATIENCE),
             waiting_said: Repeated::default(),
             unlisted_peer_said: Repeated::default(),
@@ -146,8 +151,46 @@ impl Bootstrapping {
             elsewhere: Elsewhere::default(),
             elsewhere_said: Repeated::default(),
             versions: NewNodes::default(),
+            rejoining: Rejoining::default(),
             ours,
         }
+    }
+
+    /// Lets the node join through all known addresses. Its files may be the last ones of a cluster, so it must not
+    /// count as empty for a bootstrap or a restore.
+    pub(super) fn set_loss(&mut self, loss: DataLoss) {
+        if !mutant("damaged_node_bootstraps") {
+            let listed = self.peers.drain(..).map(|peer| peer.address);
+            let known = listed.chain(self.joining.at.take()).chain(loss.members.clone());
+            let known: Vec<String> = known.map(|address| address.to_string()).collect();
+            self.joining.at = Some(Address::from(known.join(",").as_str()));
+            self.ours.peers.retain(|(name, _)| *name == self.ours.name);
+        }
+        self.rejoining.loss = Some(loss);
+    }
+
+    /// Handles the report of a new node, or the answer to a request for the former place.
+    pub(super) fn version_received(&mut self, now: Time, message: &VersionMessage) {
+        match message {
+            VersionMessage::Rejoin(message) => self.rejoining.answered(now, message, self.ours.identity),
+            _ => self.versions.note(now, message),
+        }
+    }
+
+    /// Asks a member that contacts this address for its cluster, if the nodes in the flags do not answer.
+    pub(super) fn called(&self, now: Time, presence: &Presence, out: &mut Outbox) {
+        let is_known = self.rejoining.cause().is_some();
+        let is_silent = |peer: &Peer| matches!(peer.heard, Heard::Nothing);
+        let is_alone = self.joining.heard.is_none() && self.peers.iter().all(is_silent);
+        if !self.rejoining.is_off && (is_known || (is_alone && now >= self.patient_until)) {
+            self.request_to_join(&presence.address, out);
+        }
+    }
+
+    /// The repair of a node that was a member.
+    pub(super) fn repair(&self) -> Option<Repair> {
+        self.rejoining
+            .repair(self.polled_at, || self.advice(self.polled_at))
     }
 
     /// Time at which [`Bootstrapping::poll`] must be called again.
@@ -163,7 +206,11 @@ impl Bootstrapping {
             return;
         }
         match &theirs.formed {
-            Some(cluster) => self.meet_formed(now, theirs, cluster, out),
+            Some(cluster) => {
+                self.rejoining.learn(now, cluster, &self.ours);
+                self.meet_formed(now, theirs, cluster, out);
+            }
+            None if self.rejoining.loss.is_some() && self.peers.is_empty() => {}
             None => self.meet_unformed(now, theirs, out),
         }
     }
@@ -171,7 +218,7 @@ impl Bootstrapping {
     /// Accepts the bootstrap entry of a member whose bootstrap configuration lists this node.
     pub(super) fn accept(&self, bootstrap: &Bootstrap) -> Option<Bootstrapped> {
         match Bootstrapped::accept(bootstrap, &self.ours) {
-            Ok(bootstrapped) => Some(bootstrapped),
+            Ok(bootstrapped) => (!self.rejoining.is_superseded()).then_some(bootstrapped),
             Err(_) => {
                 mark("founding refused");
                 None
@@ -180,9 +227,9 @@ impl Bootstrapping {
     }
 
     /// Accepts the admission to a running cluster.
-    pub(super) fn admit(&self, admission: &Admission) -> Option<Bootstrapped> {
+    pub(super) fn admit(&mut self, admission: &Admission) -> Option<Bootstrapped> {
         match Bootstrapped::admit(admission, &self.ours) {
-            Ok(bootstrapped) => Some(bootstrapped),
+            Ok(bootstrapped) => self.rejoining.admitted().then_some(bootstrapped),
             Err(_) => {
                 mark("admission refused");
                 None
@@ -205,13 +252,20 @@ impl Bootstrapping {
         rng: &mut fastrand::Rng,
         out: &mut Outbox,
     ) -> Option<Bootstrapped> {
+        self.polled_at = now;
         if now >= self.next_introduction {
             let half_us = INTRODUCTION_INTERVAL.as_micros() as u64 / 2;
             let jittered = Duration::from_micros(half_us + half_us / 2 + rng.u64(0..=half_us));
             self.next_introduction = now.after(jittered);
+            if let Some((request, members)) = self.rejoining.request(now, &self.ours) {
+                for member in members {
+                    self.report_version(member, out);
+                    send_version(member, request.clone(), out);
+                }
+            }
             match &self.joining.at {
                 Some(at) => {
-                    for member in at.0.split(',') {
+                    for member in at.0.split(',').filter(|member| !member.is_empty()) {
                         self.request_to_join(&Address::from(member), out);
                     }
                     self.say_that_nobody_answers(now, out);
@@ -272,6 +326,11 @@ impl Bootstrapping {
 
     /// Explains why this node does not serve yet, and what to do about it.
     pub(super) fn explanation(&self, now: Time) -> String {
+        self.rejoining.explanation(now, self.advice(now))
+    }
+
+    /// The explanation while no leader repairs this node.
+    fn advice(&self, now: Time) -> String {
         if let Some(explanation) = self.joining_explanation() {
             return explanation;
         }
@@ -331,6 +390,11 @@ impl Bootstrapping {
             (Some(JoinAnswer::Waits { cluster, command }), Some(_)) => Some(format!(
                 "waiting for admission to cluster {cluster}; run: {command}"
             )),
+            (None, Some(_)) if self.rejoining.loss.is_some() => Some(
+                "no member has answered. Start the other nodes; if they are lost too, stop this node and use `server \
+                 recover` or `server restore`"
+                    .to_owned(),
+            ),
             (None, Some(at)) => Some(format!(
                 "waiting for an answer from {at} (--join); is a server of the cluster running there?"
             )),
@@ -361,8 +425,15 @@ impl Bootstrapping {
                 command: command.clone(),
             });
         }
-        let log_event = LogEvent::WaitingForAdmission { cluster, command };
-        say(now, &mut self.unlisted_peer_said, log_event, out);
+        if !self.expects_repair(now) {
+            let log_event = LogEvent::WaitingForAdmission { cluster, command };
+            say(now, &mut self.unlisted_peer_said, log_event, out);
+        }
+    }
+
+    /// Returns whether it is too early to ask for a command, because a leader may admit this node.
+    fn expects_repair(&self, now: Time) -> bool {
+        self.rejoining.is_heard(now) || (self.rejoining.cause().is_some() && now < self.patient_until)
     }
 
     fn meet_formed(&mut self, now: Time, theirs: &Introduction, cluster: &FormedIn, out: &mut Outbox) {
@@ -418,7 +489,7 @@ impl Bootstrapping {
             .peers
             .iter()
             .any(|peer| peer.said.has_just_said(now, &log_event));
-        if now >= self.patient_until && !is_said {
+        if now >= self.patient_until && !is_said && !self.expects_repair(now) {
             say(now, &mut self.peers[place].said, log_event, out);
         }
     }
@@ -484,6 +555,7 @@ impl Bootstrapping {
     fn say_that_nobody_answers(&mut self, now: Time, out: &mut Outbox) {
         if let (Some(at), None) = (&self.joining.at, &self.joining.heard)
             && now >= self.patient_until
+            && self.rejoining.loss.is_none()
         {
             let log_event = LogEvent::NoAnswerToJoin { at: at.clone() };
             say(now, &mut self.waiting_said, log_event, out);

@@ -403,9 +403,18 @@ impl Formed {
 
     /// Dangers to the data that the parts know of.
     pub(super) fn warnings(&self, now: Time) -> impl Iterator<Item = Warning> {
-        let of_members = [self.peers.warning(now), self.core.only_voter_warning()];
+        let of_members = [
+            self.peers.warning(now),
+            self.core.only_voter_warning(),
+            self.peers.rejoin_warning(&self.core, now),
+        ];
         let of_data = self.integrity.warnings(&self.core);
         of_members.into_iter().flatten().chain(of_data)
+    }
+
+    /// See [`Node::is_superseded`](super::Node::is_superseded).
+    pub(super) fn is_superseded(&self) -> bool {
+        self.core.restoring.is_superseded() || self.peers.is_empty_substitute(&self.core)
     }
 
     /// Answer to a request for the status of the scrub.

@@ -134,6 +134,13 @@ impl Members {
         (known.entry.id.index, &known.membership)
     }
 
+    /// Index of the configuration in effect.
+    pub(super) fn latest_index(&self) -> Index {
+        self.known
+            .last()
+            .map_or(Index::FIRST, |known| known.entry.id.index)
+    }
+
     /// The roster in effect.
     pub(super) fn roster(&self) -> &Roster {
         let known = self

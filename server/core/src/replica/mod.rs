@@ -63,6 +63,9 @@
 //! peers/claims.rs    a second cluster that was created by mistake
 //! restoring.rs       one cluster from nodes that were restored separately
 //! peers/joining.rs   join requests and admission
+//! peers/rejoins.rs   replacement of a member that has lost its log
+//! bootstrapping/rejoining.rs  the request of its node
+//! rejoin.rs          the progress of that node
 //! new_nodes.rs       cluster versions of nodes without a log
 //! peers/raising.rs   requests to raise the cluster version
 //! members.rs         configurations in the log
@@ -155,6 +158,7 @@ mod planted;
 mod ranges;
 mod reads;
 mod receiving;
+mod rejoin;
 mod releasing;
 mod restoring;
 mod sending;
@@ -182,6 +186,7 @@ pub use log_event::{LogEvent, Trouble};
 pub use node::Node;
 #[cfg(any(test, feature = "simulation"))]
 pub use planted::MUTANTS;
+pub use rejoin::{DamagedFiles, DataLoss};
 pub use restoring::Origin;
 pub use statistics::{
     DiskStatistics, FollowerStatistics, FormedStatistics, LogStatistics, MemtablesStatistics, NodeStatistics,

@@ -14,6 +14,7 @@ use super::formed::Formed;
 use super::history_limits::HistoryDefaults;
 use super::outbox::{Outbox, Ticket};
 use super::peers::{ignored_flags, may_grow, not_named};
+use super::rejoin::{DataLoss, Progress};
 use super::warnings::Reported;
 use super::{Effect, Event, LogEvent, NodeConfig, Origin, Quarantine, Restored, ScrubStatus, Warning};
 use crate::membership::FIRST_EPOCH;
@@ -38,6 +39,8 @@ pub struct Node {
     reported: Reported,
     /// See [`Node::set_repair`].
     may_repair: bool,
+    /// The repair of a node that has lost its log and was admitted again.
+    rejoin: Option<Progress>,
     out: Outbox,
 }
 
@@ -134,6 +137,7 @@ impl Node {
             history_defaults: HistoryDefaults::default(),
             reported: Reported::default(),
             may_repair: true,
+            rejoin: None,
             out,
         })
     }
@@ -149,6 +153,9 @@ impl Node {
     /// Tells the node whether it repairs itself, which is the default. It must precede all events and polls.
     pub fn set_repair(&mut self, may_repair: bool) {
         self.may_repair = may_repair;
+        if let Phase::Bootstrapping(bootstrapping) = &mut self.phase {
+            bootstrapping.rejoining.is_off = !may_repair;
+        }
         if let Phase::Formed(formed) = &mut self.phase {
             formed.core.may_repair = may_repair;
         }
@@ -157,7 +164,21 @@ impl Node {
     /// The latest repair of each kind.
     #[must_use]
     pub fn repairs(&self) -> Vec<Repair> {
-        Vec::new()
+        self.rejoin_repair().into_iter().collect()
+    }
+
+    fn rejoin_repair(&self) -> Option<Repair> {
+        match &self.phase {
+            Phase::Bootstrapping(bootstrapping) => bootstrapping.repair(),
+            Phase::Creating { .. } | Phase::Formed(_) => self.rejoin.as_ref().map(Progress::repair),
+        }
+    }
+
+    /// Tells a node without a log that it has had one, which is damaged. It must precede all events and polls.
+    pub fn set_loss(&mut self, loss: DataLoss) {
+        if let Phase::Bootstrapping(bootstrapping) = &mut self.phase {
+            bootstrapping.set_loss(loss);
+        }
     }
 
     /// Tells the node which restore or recovery has created its data directory. It must precede all events and
@@ -168,12 +189,18 @@ impl Node {
         }
     }
 
-    /// Returns whether a peer has started a cluster from the same backup as this node, which has never served. The
-    /// driver then stops the node, and starts it with an empty data directory.
+    /// Returns whether the node cannot continue with its data directory. The driver then stops it, and starts it again:
+    /// - with an empty directory, if it was restored and has never served, and a peer has started the cluster;
+    /// - with its new identity and without its damaged files, if it was admitted; see [`Node::set_loss`];
+    /// - with another identity, if it has no log and its identity has had one;
+    /// - like a damaged node, if it has created an empty cluster in place of a member.
     #[must_use]
     pub fn is_superseded(&self) -> bool {
-        self.formed()
-            .is_some_and(|formed| formed.core.restoring.is_superseded())
+        match &self.phase {
+            Phase::Bootstrapping(bootstrapping) => bootstrapping.rejoining.is_superseded(),
+            Phase::Creating { .. } => false,
+            Phase::Formed(formed) => formed.is_superseded(),
+        }
     }
 
     /// Returns whether a member has reported the removal of this node, which is final. The driver then sends the
@@ -214,6 +241,9 @@ impl Node {
 
     /// Handles an event. The resulting effects are returned by the next [`Node::poll`].
     pub fn handle(&mut self, now: Time, event: Event) {
+        if let Some(rejoin) = &mut self.rejoin {
+            rejoin.count(&event);
+        }
         match event {
             Event::Request {
                 token,
@@ -265,6 +295,9 @@ impl Node {
                     formed.hand_over(now);
                 }
                 let released = formed.poll(now, is_stopping, &mut self.out);
+                if let Some(rejoin) = &mut self.rejoin {
+                    rejoin.follow(formed);
+                }
                 if !released.is_empty() {
                     released.into_iter().for_each(|asked| self.request(now, asked));
                     return self.poll(now, effects);
@@ -538,6 +571,7 @@ impl Node {
             Event::Peer(PeerMessage::Membership(MembershipMessage::Admit(admission))) => {
                 if let Some(bootstrapped) = bootstrapping.admit(&admission) {
                     mark("node let into a running cluster");
+                    self.rejoin = bootstrapping.rejoining.cause().map(Progress::new);
                     self.create_log(bootstrapped, Author::Another);
                 }
             }
@@ -545,13 +579,13 @@ impl Node {
                 bootstrapping.membership_status(&reply)
             }
             Event::Peer(PeerMessage::Membership(MembershipMessage::Version(message))) => {
-                bootstrapping.versions.note(now, &message)
+                bootstrapping.version_received(now, &message)
+            }
+            Event::Peer(PeerMessage::Membership(MembershipMessage::Present(presence))) => {
+                bootstrapping.called(now, &presence, &mut self.out)
             }
             Event::Peer(PeerMessage::Membership(
-                MembershipMessage::JoinRequest(_)
-                | MembershipMessage::Present(_)
-                | MembershipMessage::Room(_)
-                | MembershipMessage::Urls(_),
+                MembershipMessage::JoinRequest(_) | MembershipMessage::Room(_) | MembershipMessage::Urls(_),
             )) => mark("membership message to an unformed node dropped"),
             Event::Peer(PeerMessage::Raft(_)) => mark("consensus message to an unformed node dropped"),
             // Results of an earlier process of this node, or connections of peers: irrelevant before there is

@@ -205,4 +205,40 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "directory_keeps_its_version",
         "an older build can start on data of a higher cluster version",
     ),
+    (
+        "rejoin_evicts_a_live_member",
+        "a node with the name and the address of a running member replaces it",
+    ),
+    (
+        "rejoin_without_proof_of_address",
+        "a node replaces a member although it receives nothing at that address",
+    ),
+    (
+        "rejoin_changes_the_member_id",
+        "a member gets another public id with its new identity",
+    ),
+    (
+        "damaged_files_given_up_before_admission",
+        "a damaged node gives up its files before a majority has admitted it",
+    ),
+    (
+        "damaged_node_bootstraps",
+        "a damaged node counts as empty for a new cluster",
+    ),
+    (
+        "two_rejoins_at_once",
+        "a member is replaced automatically during another replacement",
+    ),
+    (
+        "rejoin_without_limit",
+        "a member is replaced automatically however often it loses its data",
+    ),
+    (
+        "removal_spares_the_successor",
+        "a removed member stays, through the learner that was replacing it",
+    ),
+    (
+        "written_cluster_of_one_given_up",
+        "a cluster of one with written keys is given up without an operator",
+    ),
 ];

@@ -26,6 +26,8 @@ pub enum WarningKind {
     DiskSpace,
     /// The data directory also holds data of etcd.
     EtcdData,
+    /// A limit has stopped the repair of a node.
+    RepairStopped,
 }
 
 impl WarningKind {
@@ -38,6 +40,7 @@ impl WarningKind {
         (WarningKind::HistoryLost, "history_lost"),
         (WarningKind::DiskSpace, "disk_space"),
         (WarningKind::EtcdData, "etcd_data"),
+        (WarningKind::RepairStopped, "repair_stopped"),
     ];
 
     /// Creates a warning of this kind. The text names the problem and its cure.

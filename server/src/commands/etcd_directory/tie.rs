@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::decision::Tie;
 use super::steps;
-use crate::disk::{RealDisk, SmallFile};
+use crate::disk::{RealDisk, SmallFile, SmallFileError};
 
 pub(super) const FILE: SmallFile = SmallFile {
     name: "etcd.tie",
@@ -47,7 +47,11 @@ impl Fields {
 
 /// Reads the record of the directory `own`. `is_apart`: `member` is on another volume.
 pub(super) fn read(disk: &RealDisk, own: &Path, is_apart: bool) -> io::Result<Tie> {
-    Ok(match FILE.read::<Fields>(disk).map_err(io::Error::other)? {
+    let read = FILE.read::<Fields>(disk);
+    if matches!(read, Err(SmallFileError::Damaged { .. })) {
+        return Ok(Tie::Doubtful);
+    }
+    Ok(match read.map_err(io::Error::other)? {
         None => Tie::None,
         Some((fields, _)) if !is_apart && fields == Fields::new(fields.mark, own)? => Tie::Valid(fields.mark),
         Some(_) => Tie::Doubtful,

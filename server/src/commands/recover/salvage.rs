@@ -23,12 +23,11 @@ use crate::data_directory::{identity, quarantine};
 use crate::disk::{RealDisk, SmallFileError};
 use crate::error::ServerError;
 use crate::recovery::{Remains, SalvageTarget};
-use crate::startup::damage::stores_in;
+use crate::startup::damage::{state_in, stores_in};
 use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::store::base::LsmBase;
-use crate::store::history::store_of;
 use crate::store::{StoreError, StoreNumber, current_store, make_current};
-use crate::workers::{base_directory, store_of_base};
+use crate::workers::base_directory;
 
 const POINTER: &str = "store.current";
 
@@ -151,20 +150,6 @@ fn store_in(directory: &Path, disk: &RealDisk) -> Result<StoreNumber, ServerErro
         })),
         (Err(error), _) => Err(error.into()),
     }
-}
-
-/// The files and directories of a node's state. Others, such as those of etcd or of the operator, stay in place.
-fn state_in(directory: &Path) -> io::Result<Vec<fs::DirEntry>> {
-    let is_state = |name: &str| {
-        let is_of_log = [".raftlog", ".spare", ".unfinished"]
-            .iter()
-            .any(|ending| name.ends_with(ending));
-        let is_small = ["identity", "origin", "log.made", POINTER].contains(&name);
-        is_of_log || is_small || store_of(name).or(store_of_base(name)).is_some()
-    };
-    let mut entries: Vec<_> = fs::read_dir(directory)?.collect::<io::Result<_>>()?;
-    entries.retain(|entry| entry.file_name().to_str().is_some_and(is_state));
-    Ok(entries)
 }
 
 fn move_aside(directory: &Path, moving: &Path, aside: &Path) -> io::Result<()> {

@@ -51,7 +51,6 @@ impl NodeLoop {
             info: self.node.info(),
             member_id: self.node.member_id(),
             warnings: self.node.warnings(self.clock.now()),
-            is_superseded: self.node.is_superseded(),
             store: self.store.statistics(),
             requests: self.requests.clone(),
             waiting_bytes: self.inbox.pending().size_bytes(),
@@ -74,6 +73,9 @@ impl NodeLoop {
             .map(Raft::term);
         if self.node.is_removed() && !self.state.removal.has_begun() {
             self.state.removal.begin();
+        }
+        if self.node.is_superseded() && !self.state.superseded.has_begun() {
+            self.state.superseded.begin();
         }
         self.state.publish_member_id(self.node.member_id());
         self.state

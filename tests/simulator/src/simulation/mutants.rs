@@ -50,6 +50,31 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "an older build must join after the cluster version was raised: one in 500 seeds",
     ),
     (
+        "damaged_node_bootstraps",
+        "replica::tests::planted::every_planted_bug_is_caught in the server",
+        "all nodes must lose their data, which the fault budget excludes",
+    ),
+    (
+        "two_rejoins_at_once",
+        "replica::tests::planted::every_planted_bug_is_caught in the server",
+        "two of five nodes must lose their data within one replacement",
+    ),
+    (
+        "rejoin_without_limit",
+        "replica::tests::planted::every_planted_bug_is_caught in the server",
+        "one node must lose its data four times",
+    ),
+    (
+        "removal_spares_the_successor",
+        "replica::tests::planted::every_planted_bug_is_caught in the server",
+        "a removal must fall into the replacement of the same member",
+    ),
+    (
+        "written_cluster_of_one_given_up",
+        "replica::tests::planted::every_planted_bug_is_caught in the server",
+        "no simulated node starts without --peers and --join after the loss of its disk",
+    ),
+    (
         "X09_ack_of_another_session_accepted",
         "replication::r22_acks_of_another_stay_are_dropped",
         "needs an identity that is added twice: the replica never admits one again (R63)",

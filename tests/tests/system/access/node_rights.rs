@@ -4,10 +4,10 @@ mod renewals;
 mod site;
 
 use bytes::BytesMut;
-use raftkv_harness::{Exit, Node, PATIENCE, block_on, eventually, ok, recover};
+use raftkv_harness::{Deadline, Exit, Node, PATIENCE, block_on, eventually, ok, recover};
 use raftkv_protocol::{
-    ClusterId, Force, FormedIn, Introduction, MemberCommand, NodeId, PeerMessage, Promotion, Speaker,
-    encode_peer,
+    ClusterId, ClusterVersion, Force, FormedIn, Introduction, MemberCommand, MembershipMessage, NodeId,
+    PeerMessage, Promotion, RejoinMessage, Speaker, VersionMessage, encode_peer,
 };
 use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
 
@@ -184,6 +184,65 @@ fn rights_follow_the_members_also_at_a_node_that_missed_a_change() {
     eventually("the news of the removal", || {
         nodes[0].output().contains("was removed from the cluster")
     });
+}
+
+#[test]
+fn only_the_certificate_of_a_node_takes_the_place_of_a_lost_member() {
+    let site = Site::new("");
+    site.issue(&site.authority("ca.pem", "ca"), "host1 host2 host3 ops web", BOTH);
+    let mut nodes = site.start_cluster(3, ONE_AUTHORITY);
+    nodes[2].kill9();
+    std::fs::remove_dir_all(site.data_directory(3)).unwrap();
+    site.wait_for_writes(&nodes[0]);
+
+    // The holder of a client's certificate sends the requests of a node that has received the leader's answer.
+    let identity = NodeId(99);
+    let introduction = Box::new(Introduction {
+        name: "n3".into(),
+        identity,
+        address: site.address(3).as_str().into(),
+        http: None,
+        peers: Vec::new(),
+        heard: Vec::new(),
+        formed: None,
+    });
+    let (highest, answered) = (ClusterVersion::HIGHEST, Some(1));
+    let request = VersionMessage::Rejoin(RejoinMessage::Request {
+        introduction,
+        answered,
+    });
+    let mut bytes = BytesMut::new();
+    for message in [VersionMessage::NewNode { identity, highest }, request] {
+        encode_peer(
+            &mut bytes,
+            &PeerMessage::Membership(MembershipMessage::Version(message)),
+        );
+    }
+    let ask_as = |name: &str| {
+        for node in &nodes[..2] {
+            block_on(async {
+                let stream = site
+                    .greet(name, node, Speaker::Peer)
+                    .await
+                    .expect("it may ask to join");
+                stream.write_all(&bytes).await.expect("sent");
+            });
+        }
+    };
+    let has_learner = || nodes[0].output().contains("(learner)");
+    let until = Deadline::seconds(2);
+    while !until.has_passed() {
+        ask_as("web");
+        site.wait_for_writes(&nodes[0]);
+    }
+    assert!(!has_learner() && nodes[0].output().contains("a certificate of no known node"));
+    eventually("the same requests of a node have an effect", || {
+        ask_as("host1");
+        has_learner()
+    });
+
+    nodes[2].start();
+    site.wait_for_writes(&nodes[2]);
 }
 
 #[test]

@@ -115,7 +115,7 @@ fn a_removed_member_ends_and_joins_again_without_its_directory_member() {
     let _second = site.grow("");
     assert!(site.has_key(1));
 
-    // Without a removal, the wiped voter is a stranger to the cluster.
+    // Without a removal, the wiped voter cannot return: the other one is no majority.
     first.kill9();
     site.delete_member(0);
     let wiped = site.spawn(0, 2, "");
@@ -125,6 +125,52 @@ fn a_removed_member_ends_and_joins_again_without_its_directory_member() {
             .is_err_and(|reason| reason.contains("member replace m0"))
     });
     assert!(site.directory.path().join("m0/raftkv.old.1").is_dir());
+}
+
+#[test]
+fn a_member_without_its_data_rejoins_and_the_runbook_still_works() {
+    const EXISTING: &str = "--initial-cluster-state=existing";
+    let site = Site::new();
+    let mut nodes: Vec<_> = (0..3).map(|k| site.spawn(k, 3, "")).collect();
+    eventually("all are ready", || nodes.iter().all(|node| node.ready().is_ok()));
+    site.put();
+    let ids = || Vec::from_iter(site.members().iter().map(|member| member["ID"].clone()));
+    let before = ids();
+    let wait_for_vote = |k: usize| {
+        assert!(site.has_key(k));
+        eventually("three voters", || {
+            site.members().iter().all(|member| member["isLearner"] != true)
+        });
+    };
+    let path = |name: &str| site.directory.path().join(name);
+    let losses: [(usize, &str, &dyn Fn()); 3] = [
+        (0, "", &|| std::fs::remove_dir_all(path("m0")).expect("it exists")),
+        (1, EXISTING, &|| site.delete_member(1)),
+        (2, "", &|| {
+            std::fs::write(path("m2/raftkv/identity"), "damaged").expect("written")
+        }),
+    ];
+    for (k, flags, lose) in losses {
+        nodes[k].kill9();
+        lose();
+        nodes[k] = site.start(k, 3, flags);
+        wait_for_vote(k);
+        assert_eq!(ids(), before);
+        assert_eq!(
+            site.call(k, "maintenance/status", &json!({}))["header"]["member_id"],
+            before[k]
+        );
+    }
+    assert!(path("m2/raftkv/damaged.1/identity").exists());
+
+    // A script still has the id from before the loss.
+    site.call(0, "cluster/member/remove", &json!({"ID": before[2]}));
+    assert_eq!(nodes[2].wait_for_exit(), Exit::Code(0));
+    site.delete_member(2);
+    site.call(0, "cluster/member/add", &json!({"peerURLs": [site.peer_url(2)]}));
+    nodes[2] = site.start(2, 3, EXISTING);
+    wait_for_vote(2);
+    assert_ne!(ids()[2], before[2]);
 }
 
 #[test]

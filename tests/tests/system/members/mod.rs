@@ -3,6 +3,7 @@
 
 mod http;
 mod identity;
+mod rejoin;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -319,41 +320,6 @@ fn all_nodes_move_to_other_addresses_under_load_and_clients_find_them() {
     wait_for_voters(&nodes[0], &["n1", "n2", "n3"]);
     let seen = load.end();
     assert_unharmed(&seen, &nodes.iter().collect::<Vec<_>>());
-}
-
-#[test]
-fn lost_disk_is_refused_with_the_command_that_mends_it() {
-    let ports = PortBlock::take().expect("ports");
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let mut nodes = three_nodes(&ports, directory.path());
-    assert_eq!(nodes[0].http().set("k", "v").expect("an answer").status, 200);
-    nodes[2].kill9();
-    let data = directory.path().join("data").join("n3");
-    std::fs::remove_dir_all(data).expect("the disk is lost");
-    nodes[2].start();
-    wait_for(
-        "the message with the command that repairs it",
-        Deadline::seconds(GENEROUS),
-        || match nodes[2].ready() {
-            Err(reason) if reason.contains("kvctl member replace n3") => Ok(()),
-            other => Err(format!("{other:?}")),
-        },
-    );
-    // The message in the log appears some seconds later, because the node might have been admitted
-    // automatically.
-    wait_for("the command in its log", Deadline::seconds(GENEROUS), || {
-        let output = nodes[2].output();
-        match output.contains("to fix this, run: kvctl member replace n3") {
-            true => Ok(()),
-            false => Err(output),
-        }
-    });
-    assert_eq!(nodes[0].http().set("l", "v").expect("an answer").status, 200);
-    ok(Kvctl::of(&nodes[..2]).run(&["member", "replace", "n3"]));
-    nodes[2].wait_until_ready(Deadline::seconds(GENEROUS));
-    wait_for_voters(&nodes[0], &["n1", "n2", "n3"]);
-    let got = nodes[2].http().get("k").expect("an answer");
-    assert_eq!(got.body["value"], "v");
 }
 
 /// Starts clients of the native library that send all kinds of operations on few keys, and record their

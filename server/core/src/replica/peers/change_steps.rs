@@ -6,6 +6,7 @@ use raftkv_raft::{self as raft, ChangeChecks, Time};
 
 use super::Peers;
 use super::follow_ups::learner;
+use super::rejoins::{occupant, with_successor};
 use crate::membership::{Membership, Replacement};
 use crate::replica::core::Core;
 
@@ -109,13 +110,10 @@ impl Peers {
         let current = core.members.current();
         let member = named(current, name)?;
         let old = member.identity;
-        if let Some(pair) = current.replacing.iter().find(|pair| pair.old == old) {
-            return Err(format!(
-                "{name} is already being replaced by node {}, which takes over once it has caught up",
-                pair.new
-            ));
-        }
         let theirs = self.candidate(core, now, name);
+        if let Some(pair) = current.replacing.iter().find(|pair| pair.old == old) {
+            return self.step_during_replacement(core, now, name, pair.new);
+        }
         let Some(theirs) = theirs else {
             return Ok(None);
         };
@@ -137,6 +135,40 @@ impl Peers {
             subject: theirs.identity,
             checks: ChangeChecks::All,
         }))
+    }
+
+    /// The step for a member that is being replaced by `learner`, which may have lost its disk too.
+    fn step_during_replacement(
+        &self,
+        core: &Core,
+        now: Time,
+        name: &NodeName,
+        learner: NodeId,
+    ) -> Result<Option<Step>, Unfit> {
+        let current = core.members.current();
+        let theirs = self.candidate(core, now, name).filter(|_| core.may_repair);
+        let lost = theirs.and_then(|theirs| occupant(current, theirs));
+        match (theirs, lost.filter(|lost| lost.identity == learner)) {
+            (Some(_), Some(_)) if core.is_alive(now, learner) => Ok(None),
+            (Some(theirs), Some(lost)) => {
+                self.check_version(core, now, theirs)?;
+                Ok(Some(Step {
+                    membership: with_successor(current, lost, theirs),
+                    subject: theirs.identity,
+                    checks: ChangeChecks::All,
+                }))
+            }
+            // The request succeeds when the learner answers.
+            (None, _)
+                if core.may_repair
+                    && core.members.roster().successor(name, core.log_time_now_us(now)) == Some(learner) =>
+            {
+                Ok(None)
+            }
+            _ => Err(format!(
+                "{name} is already being replaced by node {learner}, which takes over once it has caught up"
+            )),
+        }
     }
 
     /// Explains why a member was not replaced.

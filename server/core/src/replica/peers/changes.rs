@@ -6,7 +6,7 @@
 //!
 //! Automatic changes: a learner that has caught up becomes a voter (R60), a joint configuration is left
 //! (R59), changed addresses and URLs are stored, and nodes with a reservation are admitted, as are the listed
-//! peers of a node that bootstrapped alone.
+//! peers of a node that bootstrapped alone. `rejoins.rs` replaces members that have lost their log.
 //!
 //! A refused request has changed nothing. If a request times out after its change was proposed, the outcome
 //! is unknown.
@@ -24,7 +24,8 @@ use raftkv_raft::{
 };
 
 use super::Peers;
-use crate::membership::{Membership, Roster};
+use super::rejoins::roster_with_successor;
+use crate::membership::{Initiator, Membership, Roster};
 use crate::replica::Hop;
 use crate::replica::core::Core;
 use crate::replica::forwarding::Forwarded;
@@ -238,6 +239,7 @@ impl Peers {
             self.grow(core, now);
             self.promote_who_caught_up(core, now);
             self.store_urls(core, now);
+            self.drop_needless_successor(core, now);
         }
         forwarded
     }
@@ -309,12 +311,26 @@ impl Peers {
         change: &mut PendingChange,
         command: &MemberCommand,
     ) -> Look {
+        if let MemberCommand::Replace { name, force } = command
+            && self.is_replaced_already(core, now, change, (name, *force))
+        {
+            return Look::Done;
+        }
         let step = match self.next_step(core, now, command) {
             Ok(Some(step)) => step,
             Ok(None) => return Look::Waits,
             Err(message) => return Look::Refused(message),
         };
-        match self.propose_membership(core, now, &step.membership, step.checks) {
+        let successor = match command {
+            MemberCommand::Replace { name, .. } => self.candidate(core, now, name),
+            _ => None,
+        };
+        let roster = successor.map_or_else(
+            || core.members.roster().clone(),
+            |theirs| roster_with_successor(core, now, theirs, Initiator::Operator),
+        );
+        let version = core.members.version();
+        match propose_with_roster(core, now, (&step.membership, &roster, version), step.checks) {
             Ok(()) => {
                 mark("change of members proposed");
                 change.stage = Stage::Proposed(step.subject);

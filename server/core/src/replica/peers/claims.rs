@@ -20,13 +20,16 @@
 //! available.
 //!
 //! The node serves again when the members report that they no longer list it, or after a restart.
+//!
+//! **A cluster without writes rejoins.** If a majority lists the node and no key was ever written, it is superseded:
+//! it continues like a node with damaged files (`rejoins.rs`). Written data needs the decision of an operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftkv_protocol::{Address, ClusterId, FormedIn, Introduction, NodeId, PeerMessage, Presence};
+use raftkv_protocol::{Address, ClusterId, FormedIn, Introduction, NodeId, PeerMessage, Presence, Revision};
 use raftkv_raft::Time;
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant};
 
 use super::Peers;
 use crate::replica::core::Core;
@@ -49,6 +52,8 @@ const MAX_CALLERS: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Claims {
     callers: BTreeMap<NodeId, Caller>,
+    /// Whether a majority of another cluster has listed this node when the last member list arrived.
+    is_confirmed: bool,
 }
 
 #[derive(Debug)]
@@ -176,6 +181,7 @@ impl Peers {
             at: now,
         });
         self.claims.answered(theirs.identity, claim);
+        self.claims.is_confirmed = self.claims.decisive(now, YOUNG).is_some();
         if core.presences.has_given_way() {
             if self.claims.are_withdrawn() {
                 mark("a cluster of one serves again, nobody lists it any more");
@@ -191,6 +197,14 @@ impl Peers {
             core.presences.give_way(explanation);
             self.set_aside(core);
         }
+    }
+
+    /// Returns whether this cluster of one has no data, and has given way to an available cluster.
+    pub(in crate::replica) fn is_empty_substitute(&self, core: &Core) -> bool {
+        self.claims.is_confirmed
+            && core.may_repair
+            && core.presences.has_given_way()
+            && (core.store.revision() == Revision(1) || mutant("written_cluster_of_one_given_up"))
     }
 
     fn why_given_way(&self, core: &Core, cluster: ClusterId, member: &Address) -> String {

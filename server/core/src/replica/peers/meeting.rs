@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::{Address, Bootstrap, FormedIn, Introduction, NodeName, PeerMessage};
+use raftkv_protocol::{Address, Bootstrap, FormedIn, Introduction, NodeId, NodeName, PeerMessage};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, Time};
 
@@ -176,15 +176,11 @@ impl Peers {
     pub(super) fn answer_unformed(&self, core: &Core, theirs: &Introduction) -> PeerMessage {
         let identity = raft::NodeId(theirs.identity.0);
         let is_member = core.members.current().member(identity).is_some();
-        let has_acknowledged = || {
-            let progress = core.raft.progress(identity);
-            progress.is_some_and(|progress| progress.matched.is_some())
-        };
         let answer = match &self.meeting.bootstrap {
             Some(_) | None if !is_member => None,
             // The member had a log before, and has lost its votes and acknowledgements with it: under the
             // same identity it must not return (R44).
-            Some(_) | None if self.meeting.spoken.contains(&identity) || has_acknowledged() => {
+            Some(_) | None if self.has_had_a_log(core, theirs.identity) => {
                 mark("member came back without its log");
                 None
             }
@@ -203,6 +199,11 @@ impl Peers {
             Some(_) | None => None,
         };
         answer.unwrap_or_else(|| PeerMessage::Introduce(core.introduction()))
+    }
+
+    /// Returns whether a member is known to have had a log.
+    pub(super) fn has_had_a_log(&self, core: &Core, member: NodeId) -> bool {
+        self.meeting.spoken.contains(&raft::NodeId(member.0)) || self.holds_the_log(core, member)
     }
 
     fn is_bootstrapping_node(&self, identity: raft::NodeId) -> bool {

@@ -10,11 +10,12 @@ mod joining;
 mod meeting;
 mod presence;
 mod raising;
+mod rejoins;
 mod relief;
 mod roster_changes;
 mod urls;
 
-use raftkv_protocol::{Address, MembershipMessage};
+use raftkv_protocol::{Address, MembershipMessage, VersionMessage};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Index, Time};
 
@@ -30,6 +31,7 @@ use meeting::Meeting;
 pub(super) use meeting::{ignored_flags, may_grow, not_named};
 pub(super) use presence::{Presences, is_only_voter, lease_drift_ppm};
 use raising::Raising;
+use rejoins::Rejoins;
 use relief::Relief;
 
 /// Contacts with other nodes, and changes of the members.
@@ -39,6 +41,7 @@ pub(super) struct Peers {
     claims: Claims,
     joining: Joining,
     changes: Changes,
+    rejoins: Rejoins,
     relief: Relief,
     raising: Raising,
     new_nodes: NewNodes,
@@ -53,6 +56,7 @@ impl Peers {
             claims: Claims::default(),
             joining: Joining::new(),
             changes: Changes::new(core.members.latest_as_of(commit).0),
+            rejoins: Rejoins::default(),
             relief: Relief::default(),
             raising: Raising::default(),
             new_nodes: NewNodes::default(),
@@ -88,6 +92,9 @@ impl Peers {
                 self.membership_status_received(core, now, reply, out)
             }
             MembershipMessage::Room(report) => self.room_received(core, now, report),
+            MembershipMessage::Version(VersionMessage::Rejoin(message)) => {
+                self.rejoin_requested(core, now, message, out)
+            }
             MembershipMessage::Version(message) => self.version_received(core, now, message, out),
             MembershipMessage::Urls(report) => self.urls_received(core, report),
             MembershipMessage::Admit(_) => mark("admission ignored by a formed node"),

@@ -101,7 +101,7 @@ impl Peers {
             RosterChange::Remove(id) => {
                 let subject = roster.member(current, *id).ok_or(RosterError::NotFound)?.identity;
                 let next = current.without(subject).ok_or(RosterError::OnlyVoter)?;
-                Ok(match subject == core.config.introduction.identity {
+                Ok(match next.was_removed(core.config.introduction.identity) {
                     true => Step::HandOver,
                     false => Step::Members(next.into()),
                 })

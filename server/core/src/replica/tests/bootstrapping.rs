@@ -160,7 +160,7 @@ fn name_that_does_not_match_its_address_forms_nothing() {
 fn wiped_node_that_meets_its_formed_cluster_names_the_command_that_mends_it() {
     let mut cluster = Cluster::ready(5);
     cluster.wipe(2);
-    cluster.start(2);
+    cluster.start_with(2, |node| node.set_repair(false));
     cluster.run_for(Duration::from_secs(3));
     assert!(!cluster.is_formed(2));
     let id = cluster.membership(0).unwrap().cluster;
@@ -188,7 +188,7 @@ fn wiped_bootstrapping_node_does_not_found_a_second_cluster() {
     cluster.wipe(0);
     cluster.start(0);
     cluster.run_for(Duration::from_secs(15));
-    assert!(!cluster.is_formed(0));
+    assert_eq!(cluster.membership(0), cluster.membership(1));
 }
 
 /// Delayed or duplicated messages of the peers, from before the bootstrapping node lost its disk or from
@@ -203,7 +203,7 @@ fn introductions_under_way_since_before_a_disk_was_lost_found_no_second_cluster(
         })
         .into();
     cluster.wipe(0);
-    cluster.start(0);
+    cluster.start_with(0, |node| node.set_repair(false));
     for _ in 0..50 {
         old.iter()
             .for_each(|late| cluster.inject(0, PeerMessage::Introduce(late.clone())));

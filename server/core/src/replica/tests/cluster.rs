@@ -142,6 +142,10 @@ impl Cluster {
     }
 
     pub(super) fn start(&mut self, machine: usize) {
+        self.start_with(machine, |_| {});
+    }
+
+    pub(super) fn start_with(&mut self, machine: usize, prepare: impl FnOnce(&mut Node)) {
         let now = self.now;
         let m = &mut self.machines[machine];
         m.seed += 1_000_000;
@@ -150,6 +154,7 @@ impl Cluster {
         if let Some(origin) = crate::data_directory::origin::load(&m.disk.files).unwrap() {
             node.set_origin(now, origin);
         }
+        prepare(&mut node);
         m.node = Some(node);
         self.settle(machine);
     }
@@ -496,7 +501,7 @@ impl Cluster {
     fn carry_out(&mut self, machine: usize, effect: Effect) {
         match effect {
             Effect::Send { to, message }
-                if message.features() == raftkv_protocol::CLUSTER_VERSIONS
+                if message.features() & raftkv_protocol::CLUSTER_VERSIONS != 0
                     && self
                         .old_builds
                         .iter()

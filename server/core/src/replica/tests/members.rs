@@ -341,7 +341,7 @@ fn lost_disk_is_replaced_under_the_same_name_and_address() {
         let old = cluster.settings(lost).introduction.identity;
         cluster.wipe(lost);
         // The flags are unchanged.
-        cluster.start(lost);
+        cluster.start_with(lost, |node| node.set_repair(false));
         // In some runs before the leader misses the old node.
         cluster.run_for(Duration::from_millis(250 * seed));
         let why = why_not_ready(&cluster, lost);

@@ -18,6 +18,7 @@ mod past_by_age;
 mod planted;
 mod ranges;
 mod reads;
+mod rejoins;
 mod relief;
 mod renewals;
 mod reservations;

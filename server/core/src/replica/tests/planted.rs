@@ -4,7 +4,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use raftkv_raft::simulation::set_mutant;
 
-use super::{backups, bootstrapping, cluster_version, flushes, forced, reads, scrub, starting, ttl, writes};
+use super::{
+    backups, bootstrapping, cluster_version, flushes, forced, reads, rejoins, scrub, starting, ttl, writes,
+};
 use crate::replica::planted::MUTANTS;
 
 /// The scenario that must fail with the planted bug.
@@ -37,6 +39,20 @@ fn catcher(mutant: &str) -> fn() {
         "piece_of_a_backup_taken_for_the_next" => {
             backups::a_piece_that_was_asked_for_twice_is_never_taken_for_the_next
         }
+        "rejoin_evicts_a_live_member" | "rejoin_without_proof_of_address" => {
+            rejoins::a_second_process_takes_no_place
+        }
+        "rejoin_changes_the_member_id" => rejoins::each_node_rejoins_in_turn_and_keeps_its_member_id,
+        "damaged_files_given_up_before_admission" => {
+            rejoins::damaged_files_are_given_up_only_after_a_majority_has_agreed
+        }
+        "damaged_node_bootstraps" => {
+            rejoins::two_empty_nodes_form_no_cluster_beside_an_intact_or_a_damaged_one
+        }
+        "two_rejoins_at_once" => rejoins::one_replacement_runs_at_a_time,
+        "rejoin_without_limit" => rejoins::the_fourth_loss_in_a_day_needs_an_operator,
+        "removal_spares_the_successor" => rejoins::a_removed_member_stays_removed,
+        "written_cluster_of_one_given_up" => rejoins::a_second_cluster_of_one_is_given_up_only_without_keys,
         unknown => panic!("no scenario is named for {unknown}"),
     }
 }

@@ -15,6 +15,7 @@
 //! logs.rs       logs and commitment
 //! members.rs    configurations
 //! roster.rs     public ids, URLs, reservations
+//! rejoins.rs    replacements without an operator
 //! messages.rs   consensus messages
 //! answers.rs    answers to single-key operations
 //! pages.rs      pages of listings
@@ -37,6 +38,7 @@ mod members;
 mod messages;
 mod pages;
 mod recovered;
+mod rejoins;
 mod replay;
 mod roster;
 mod sights;
@@ -136,6 +138,7 @@ pub(crate) struct Observer {
     acknowledged: HashMap<(usize, u64), (u64, u64)>,
     model: Model,
     rosters: roster::Rosters,
+    rejoins: rejoins::Rejoins,
     /// Highest revision up to which a flush discarded history for lack of space. Its node may report this,
     /// whatever the cluster agreed to keep.
     past_given_up: u64,
@@ -190,6 +193,7 @@ impl Observer {
             acknowledged: HashMap::new(),
             model: Model::new(cluster_version_in),
             rosters: roster::Rosters::default(),
+            rejoins: rejoins::Rejoins::default(),
             past_given_up: 0,
             failed_attempts: HashSet::new(),
             shown_revision: 1,

@@ -161,6 +161,10 @@ impl Rosters {
         self.by_name.iter().any(is_it)
     }
 
+    pub(super) fn was_replace_commanded(&self, of: &NodeName) -> bool {
+        self.was_commanded(|command| matches!(command, MemberCommand::Replace { name, .. } if name == of))
+    }
+
     /// Checks the step from one list to the next. `leaving` are voters that the next configuration drops.
     fn check_step(
         &mut self,
@@ -175,7 +179,10 @@ impl Rosters {
             let identity = new.member.identity;
             match before.members.iter().find(|old| old.member.identity == identity) {
                 Some(old) => self.check_member(before, old, new)?,
-                None => self.check_new_member(before, new)?,
+                None => match member(before, new.id) {
+                    Some(old) => check_successor(old, new)?,
+                    None => self.check_new_member(before, new)?,
+                },
             }
         }
         for old in &before.members {
@@ -279,6 +286,14 @@ impl Rosters {
     }
 }
 
+/// Checks that an id passes only to a node in the same place; `rejoins.rs` checks the reason.
+fn check_successor(old: &ListedMember, new: &ListedMember) -> Result<(), String> {
+    match (&old.member.name, &old.member.address) == (&new.member.name, &new.member.address) {
+        true => Ok(()),
+        false => Err(format!("{} has taken the id of another member", new.member.name)),
+    }
+}
+
 fn update(id: MemberId, urls: &[String]) -> RosterChange {
     let peer_urls = urls.to_vec();
     RosterChange::Update { id, peer_urls }
@@ -288,12 +303,19 @@ fn update(id: MemberId, urls: &[String]) -> RosterChange {
 fn listed(entry: &Entry) -> (BTreeSet<MemberId>, MemberList) {
     let (members, roster) = Membership::decode_with_roster(&entry.payload).expect("a node has decoded it");
     let leaving = members.leaving.iter().map(|member| roster.id_of(member.identity));
-    (leaving.collect(), roster.list(&members))
+    let has_no_successor = |id: &MemberId| {
+        members
+            .members
+            .iter()
+            .all(|one| roster.id_of(one.identity) != *id)
+    };
+    (leaving.filter(has_no_successor).collect(), roster.list(&members))
 }
 
 impl Observer {
     /// Checks a committed configuration.
     pub(super) fn roster_decided(&mut self, entry: &Entry) {
+        self.rejoins_decided(entry);
         let Some((_, before)) = self.rosters.lists.last().cloned() else {
             return self.rosters.begin_with(entry);
         };

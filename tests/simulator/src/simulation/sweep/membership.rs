@@ -47,6 +47,13 @@ pub(super) fn sweeps() -> Vec<Sweep> {
             finds: JOINT_BUG,
         },
         Sweep {
+            name: "a node whose disk was lost rejoins without an operator",
+            scenario: rejoining(),
+            disks: &[2],
+            marks: &["member replaced without an operator", "joint configuration left"],
+            finds: JOINT_BUG,
+        },
+        Sweep {
             name: "a node whose disk was lost is replaced",
             scenario: replacing(),
             disks: &[2],
@@ -107,6 +114,19 @@ fn replacing() -> Scenario {
         },
     });
     steps.extend(operations(400_000, 40, 3));
+    scenario(plan, steps)
+}
+
+fn rejoining() -> Scenario {
+    let plan = swept_plan(3, LENGTH_US, (1_000_000, DONE_US), &[0, 1, 2]);
+    let mut steps = operations(400_000, 40, 3);
+    steps.push(Step {
+        at_us: 500_000,
+        action: Action::Wipe {
+            node: 2,
+            down_us: 20_000,
+        },
+    });
     scenario(plan, steps)
 }
 

@@ -44,6 +44,7 @@ impl World {
         }
         effects.clear();
         self.effects_buffer = effects;
+        self.restart_if_superseded(id);
         self.arrange_timer(id);
     }
 
@@ -196,7 +197,7 @@ impl World {
     }
 
     pub(super) fn send(&mut self, from: usize, to: usize, message: PeerMessage) {
-        if !self.upgrades.understands(from, &message) {
+        if !self.upgrades.understands(from, &message) || self.crosses_recovery((from, to), &message) {
             return;
         }
         if let PeerMessage::Raft(raft) = &message {

@@ -7,7 +7,7 @@ use fastrand::Rng;
 use raftkv_core::disk::SimulatedDisk;
 use raftkv_core::log::{Log, LogReader};
 use raftkv_core::membership::Membership;
-use raftkv_core::replica::{Effect, Node, NodeConfig, Token};
+use raftkv_core::replica::{DamagedFiles, Effect, Node, NodeConfig, Token};
 use raftkv_core::store::base::{TwinBase, TwinView};
 use raftkv_core::store::history::History;
 use raftkv_core::store::{PageReader, Store, StoreNumber};
@@ -254,6 +254,8 @@ pub(super) struct Machine {
     pub(super) quarantined_in: Option<Life>,
     /// Number of disk replacements. Each gives the machine a new identity.
     pub(super) wipes: u32,
+    /// The place of the files that the node has refused.
+    pub(super) damaged_files: Option<DamagedFiles>,
     /// Number of address changes, and whether the cluster has yet to store the current address.
     pub(super) moves: u32,
     pub(super) is_moving: bool,
@@ -302,6 +304,7 @@ impl Machine {
             lost_history_before: None,
             quarantined_in: None,
             wipes: 0,
+            damaged_files: None,
             moves: 0,
             is_moving: false,
             known_members: None,
@@ -346,6 +349,7 @@ impl Machine {
         self.base = TwinBase::new();
         self.bases.clear();
         self.wipes += 1;
+        self.damaged_files = None;
         self.is_rotten = false;
         self.quarantined_in = None;
         self.is_left_out = false;

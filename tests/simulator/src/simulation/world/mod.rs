@@ -29,6 +29,7 @@
 //! roster.rs         changes of members by public id
 //! upgrades.rs       mixed builds, and raises of the cluster version
 //! recovery.rs       recovery after the loss of a majority
+//! rejoins.rs        nodes that return without their data
 //! faults.rs         execution of the schedule
 //! quarantine.rs     a node reported as diverged
 //! crash_points.rs   boundaries of a crash-point sweep
@@ -50,6 +51,7 @@ mod pages;
 mod quarantine;
 mod ranges;
 mod recovery;
+mod rejoins;
 mod requests;
 mod roster;
 mod scans;
@@ -216,6 +218,8 @@ enum Happening {
         slot: usize,
         tries: u32,
     },
+    /// A second process asks for the place of a member.
+    Pose,
     /// An event of watches.
     Watch(WatchStep),
     /// An event of visitors.
@@ -267,6 +271,7 @@ impl Happening {
             | Happening::ClockIsTrue { .. }
             | Happening::Rot { .. }
             | Happening::Accuse { .. }
+            | Happening::Pose
             | Happening::LeftOutEnds { .. }
             | Happening::Start { .. }
             | Happening::Reply { .. }
@@ -377,6 +382,7 @@ impl World {
             let (slot, tries) = (node.min(self.machines.len() - 1), 0);
             self.queue.push(at_us, Happening::Accuse { slot, tries });
         }
+        self.arrange_impostor();
         self.begin_watchers();
         self.arrange_visit();
         self.begin_backups();
@@ -445,6 +451,7 @@ impl World {
             Happening::ClockIsTrue { node } => self.clock_is_true(node),
             Happening::Rot { slot, tries } => self.rot_when_proven(slot, tries),
             Happening::Accuse { slot, tries } => self.accuse(slot, tries),
+            Happening::Pose => self.pose_as_member(),
             Happening::LeftOutEnds { slot } => self.left_out_ends(slot),
             Happening::Watch(step) => self.watch_step(step),
             Happening::Visit(step) => self.visit_step(&step),

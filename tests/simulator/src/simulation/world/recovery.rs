@@ -214,6 +214,7 @@ fn outlives_recovery(happening: &Happening) -> bool {
         | Happening::LagEnds { .. }
         | Happening::ClockIsTrue { .. }
         | Happening::Accuse { .. }
+        | Happening::Pose
         | Happening::Visit(_)
         | Happening::Upgrade
         | Happening::SweepBegins

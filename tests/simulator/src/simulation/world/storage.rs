@@ -335,8 +335,7 @@ impl World {
                 .map_or(Remains::Synced, |armed| armed.remains);
             machine.disk_after_crash(remains);
         } else if machine.is_rotten && is_damage {
-            machine.is_given_up = true;
-            return;
+            return self.start_beside_damage(slot);
         } else if is_damage || !machine.may_fail {
             let what = format!("refuses to start on an intact disk: {why}");
             self.observer.violate("I20", Some(slot), what);
@@ -379,6 +378,7 @@ impl World {
         let local = machine.clock.local(self.now);
         match Node::new(config, restored, seed, local) {
             Ok(mut node) => {
+                machine.report_loss(&mut node);
                 // Each machine's wall clock is correct at the start of its process, and then drifts with its
                 // own clock.
                 let origin_us = WORLD_BEGINS_US + self.now - local.0;

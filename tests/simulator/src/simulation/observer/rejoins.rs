@@ -1,0 +1,87 @@
+//! Checks of replacements without an operator (I37).
+
+use std::collections::BTreeMap;
+
+use raftkv_core::membership::Membership;
+use raftkv_protocol::{Member, NodeId, NodeName};
+use raftkv_raft::Entry;
+
+use super::Observer;
+
+/// Maximum number of automatic replacements of one member. No run lasts a day.
+const MAX_REPLACEMENTS: u32 = 3;
+
+/// The last committed members, and the number of their automatic replacements.
+#[derive(Debug, Default)]
+pub(super) struct Rejoins {
+    members: Option<Membership>,
+    counts: BTreeMap<NodeName, u32>,
+}
+
+impl Observer {
+    /// Checks the new members of a committed configuration.
+    pub(super) fn rejoins_decided(&mut self, entry: &Entry) {
+        let after = Membership::decode(&entry.payload).expect("a node has decoded it");
+        let before = self.rejoins.members.replace(after.clone());
+        self.rejoins.counts.retain(|name, _| after.named(name).is_some());
+        let Some(before) = before.filter(|before| before.cluster == after.cluster) else {
+            return;
+        };
+        let is_new = |member: &&Member| before.everyone().all(|old| old.identity != member.identity);
+        for new in after.members.iter().filter(is_new) {
+            let old: Vec<_> = before.members.iter().filter(|old| old.name == new.name).collect();
+            if old.is_empty() || self.rosters.was_replace_commanded(&new.name) {
+                continue;
+            }
+            if let Some(what) = self.wrong_rejoin(&old, new, &after) {
+                self.violate(
+                    "I37",
+                    None,
+                    format!("entry {} replaces {}, {what}", entry.id, new.name),
+                );
+            }
+        }
+    }
+
+    fn wrong_rejoin(&mut self, old: &[&Member], new: &Member, after: &Membership) -> Option<&'static str> {
+        let count = self.rejoins.counts.entry(new.name.clone()).or_default();
+        *count += 1;
+        let is_too_often = *count > MAX_REPLACEMENTS;
+        let has_its_disk = |member: &&Member| {
+            let view = self.by_identity.get(&member.identity.0);
+            view.is_some_and(|view| self.current.contains(view))
+        };
+        let rules = [
+            (old.iter().any(has_its_disk), "which has its data"),
+            (
+                !self.by_identity.contains_key(&new.identity.0),
+                "by a second process",
+            ),
+            (
+                old.iter().all(|old| old.address != new.address),
+                "by a node at another address",
+            ),
+            (new.voter, "by a voter"),
+            (after.replacing.len() > 1, "during another replacement"),
+            (is_too_often, "beyond the limit"),
+        ];
+        rules
+            .into_iter()
+            .find(|(is_broken, _)| *is_broken)
+            .map(|(_, what)| what)
+    }
+
+    /// Checks that a majority has admitted a node that gives up its damaged files.
+    pub(crate) fn gave_up_files(&mut self, slot: usize, identity: NodeId) {
+        let mut decided = self.decided_configurations.iter();
+        if !decided.any(|(_, configuration)| configuration.is_member(raftkv_raft::NodeId(identity.0))) {
+            let what = "gives up its damaged files, but no committed entry has admitted it".to_owned();
+            self.violate("I37", Some(slot), what);
+        }
+    }
+
+    /// Returns the index of the latest committed configuration.
+    pub(crate) fn decided_configuration_index(&self) -> Option<u64> {
+        self.decided_configurations.last().map(|(index, _)| *index)
+    }
+}

@@ -1,0 +1,122 @@
+//! Nodes that return without their data and without an operator, and second processes that pose as a member.
+//!
+//! A machine whose files are refused gets an empty disk at once. It stands for the directory in which a real node runs
+//! beside those files.
+
+use raftkv_core::replica::{DamagedFiles, DataLoss, Event, Node};
+use raftkv_protocol::{
+    ClusterVersion, Introduction, MembershipMessage, NodeId, PeerMessage, RejoinMessage, VersionMessage,
+};
+
+use super::machine::{Machine, node_config};
+use super::operators::REFIT_US;
+use super::{Happening, Micros, ProcessId, World};
+use crate::simulation::schedule::Remains;
+
+/// Interval between the requests of a second process.
+const POSE_INTERVAL_US: Micros = 200_000;
+
+/// Identity of the second process. Those of machines are odd.
+const IMPOSTOR: NodeId = NodeId(2);
+
+impl Machine {
+    /// Tells a starting node of its damaged files.
+    pub(super) fn report_loss(&self, node: &mut Node) {
+        if let Some(files) = self.damaged_files {
+            node.set_loss(DataLoss::new("a bit has flipped", files, Vec::new()));
+        }
+    }
+}
+
+impl World {
+    /// Starts a machine beside its damaged files.
+    pub(super) fn start_beside_damage(&mut self, slot: usize) {
+        let machine = &mut self.machines[slot];
+        if machine.is_left_out || self.settling.is_some() {
+            machine.is_given_up = true;
+            return;
+        }
+        machine.replace_disk(&self.scenario.plan);
+        machine.damaged_files = Some(DamagedFiles::InPlace);
+        let after = machine.life;
+        self.queue
+            .push(self.now + REFIT_US, Happening::Start { slot, after });
+    }
+
+    /// Restarts a node that gives up its damaged files or its identity.
+    pub(super) fn restart_if_superseded(&mut self, id: ProcessId) {
+        let machine = &mut self.machines[id.slot];
+        if !machine
+            .process_of(id.life)
+            .is_some_and(|process| process.node.is_superseded())
+        {
+            return;
+        }
+        self.kill(id.slot, Remains::PageCache, REFIT_US);
+        let machine = &mut self.machines[id.slot];
+        if machine.damaged_files == Some(DamagedFiles::InPlace) {
+            machine.damaged_files = Some(DamagedFiles::Aside);
+            self.observer.gave_up_files(id.slot, machine.identity);
+        } else {
+            let what = "gives up a data directory that is intact".to_owned();
+            self.observer.violate("I37", Some(id.slot), what);
+        }
+    }
+
+    /// Returns whether a message would let the old cluster of a recovery take in a machine. Operators must prevent that.
+    pub(super) fn crosses_recovery(&self, (from, to): (usize, usize), message: &PeerMessage) -> bool {
+        let is_rejoin = matches!(
+            message,
+            PeerMessage::Membership(MembershipMessage::Version(VersionMessage::Rejoin(_)))
+        );
+        is_rejoin && (self.machines[from].is_left_out || self.machines[to].is_left_out)
+    }
+
+    /// Starts a second process in a quarter of the runs.
+    pub(super) fn arrange_impostor(&mut self) {
+        let plan = &self.scenario.plan;
+        if plan.seed % 4 == 2 && self.now + POSE_INTERVAL_US < plan.length_us {
+            self.queue.push(self.now + POSE_INTERVAL_US, Happening::Pose);
+        }
+    }
+
+    /// Asks the leader for the place of a machine, with its name and its address. While the leader hears that machine,
+    /// the request even has the right number, as if both processes shared the address.
+    pub(super) fn pose_as_member(&mut self) {
+        self.arrange_impostor();
+        let plan = &self.scenario.plan;
+        let victim = (plan.seed / 4) as usize % self.machines.len();
+        let Some(leader) = self.leader().map(|slot| &self.machines[slot]) else {
+            return;
+        };
+        let (Some(id), Some(process), true) = (
+            leader.process_id(),
+            &leader.process,
+            leader.paused_until <= self.now,
+        ) else {
+            return;
+        };
+        let member = raftkv_raft::NodeId(self.machines[victim].identity.0);
+        let progress = process.node.raft().and_then(|raft| raft.progress(member));
+        let silent =
+            progress.and_then(|progress| Some(leader.clock.local(self.now).since(progress.last_heard?)));
+        let is_heard = silent.is_some_and(|silent| silent < plan.raft.config().election_timeout / 2);
+        let request = RejoinMessage::Request {
+            introduction: Box::new(Introduction {
+                identity: IMPOSTOR,
+                ..node_config(plan, &self.machines, victim).introduction
+            }),
+            answered: self.observer.decided_configuration_index().filter(|_| is_heard),
+        };
+        let (identity, highest) = (IMPOSTOR, ClusterVersion::HIGHEST);
+        for message in [
+            VersionMessage::NewNode { identity, highest },
+            VersionMessage::Rejoin(request),
+        ] {
+            self.handle(
+                id,
+                Event::Peer(PeerMessage::Membership(MembershipMessage::Version(message))),
+            );
+        }
+    }
+}
