@@ -448,7 +448,7 @@ impl Bootstrapping {
                 .filter(|peer| peer.address == theirs.address);
             return listed.for_each(|peer| peer.heard = Heard::Restored);
         }
-        let command = self.mending_command(theirs, cluster);
+        let command = self.mending_command(cluster);
         let Some(place) = self.peers.iter().position(|peer| peer.address == theirs.address) else {
             let is_ours =
                 |member: &Member| member.name == self.ours.name && member.address == self.ours.address;
@@ -497,12 +497,12 @@ impl Bootstrapping {
     /// Command that lets this node into the cluster. A member that expects this node sends `Bootstrap`. If
     /// it introduces itself instead, it does not know this identity, or knows that the log of this identity was
     /// lost.
-    fn mending_command(&self, theirs: &Introduction, cluster: &FormedIn) -> String {
+    fn mending_command(&self, cluster: &FormedIn) -> String {
         let ours = &self.ours;
         let is_known = |member: &Member| member.name == ours.name || member.identity == ours.identity;
         match cluster.members.iter().find(|member| is_known(member)) {
             Some(member) => format!("kvctl member replace {}", member.name),
-            None => join_command(ours, &theirs.address),
+            None => format!("kvctl member add {}", ours.name),
         }
     }
 
@@ -661,14 +661,6 @@ impl Peer {
             | Heard::Formed { .. } => None,
         }
     }
-}
-
-/// Command that restarts this node with a join request to `at`.
-fn join_command(ours: &Introduction, at: &Address) -> String {
-    format!(
-        "this node with --id {} --listen {} --join {at} and without --peers",
-        ours.name, ours.address
-    )
 }
 
 /// Returns whether an introduction may be answered again.

@@ -7,8 +7,6 @@
 
 use raftkv_protocol::{Address, ClusterId, FormedIn, Introduction, Member};
 
-use super::join_command;
-
 /// The last such cluster that was heard of.
 #[derive(Debug, Default)]
 pub(super) struct Elsewhere {
@@ -66,8 +64,6 @@ impl Elsewhere {
 
 fn mending_command(cluster: &FormedIn, member: &Address, ours: &Introduction) -> String {
     let is_known = cluster.members.iter().any(|member| member.name == ours.name);
-    if is_known {
-        return format!("kvctl --endpoints {member} member replace {}", ours.name);
-    }
-    join_command(ours, member)
+    let verb = if is_known { "replace" } else { "add" };
+    format!("kvctl --endpoints {member} member {verb} {}", ours.name)
 }

@@ -311,8 +311,11 @@ fn node_whose_name_is_unknown_to_the_cluster_is_asked_to_join() {
     });
     cluster.start(3);
     cluster.run_for(Duration::from_secs(3));
-    let is_reported = |log_event: &(usize, LogEvent)| matches!(log_event, (3, LogEvent::NotAMember { command, .. }) if command.contains("--join"));
+    let is_reported = |log_event: &(usize, LogEvent)| matches!(log_event, (3, LogEvent::NotAMember { command, .. }) if command == "kvctl member add node4");
     assert!(cluster.log_events.iter().any(is_reported));
+    let added = cluster.call(0, add(name(4)));
+    assert!(added.outcome.is_ok(), "{added:?}");
+    cluster.run_until("it is let in", |cluster| cluster.is_formed(3));
 }
 
 #[test]
