@@ -61,6 +61,8 @@ pub(crate) struct NodeState {
     member_id: AtomicU64,
     /// Begins when the node learns that it was removed from its cluster.
     pub(crate) removal: Stop,
+    /// Begins when the node learns of its removal before it has known a leader: it was started with a former directory.
+    pub(crate) outdated: Stop,
     /// Begins when the node has to start again; see [`crate::replica::Node::is_superseded`].
     pub(crate) superseded: Stop,
 }

@@ -45,6 +45,8 @@ pub struct ServerHandle {
     superseded: Stop,
     /// The removal of the node, if that ends the process.
     removal: Option<Stop>,
+    /// A start with the directory of a removed member, if the node then asks to be added again.
+    outdated: Option<Stop>,
 }
 
 #[derive(Debug)]
@@ -92,6 +94,8 @@ impl Server {
         let removal = more
             .ends_when_removed
             .then(|| node_handle.state().removal.clone());
+        let outdated =
+            (removal.is_none() && !more.is_repair_off).then(|| node_handle.state().outdated.clone());
         let superseded = node_handle.state().superseded.clone();
         let users = &node_handle.state().users;
         users.passwords.rescue_from(&config.data_dir);
@@ -171,6 +175,7 @@ impl Server {
             identity: own_identity,
             superseded,
             removal,
+            outdated,
         })
     }
 }
@@ -430,6 +435,13 @@ fn supervise(config: &Config, more: &MoreFlags, stop: impl Future<Output = ()>) 
         match end {
             End::Failed => return server.wait(),
             End::Requested => break,
+            End::Outdated => {
+                server.stop()?;
+                let cause = "the data directory belongs to a member that was removed";
+                tracing::warn!("{cause}. Its files stay until the cluster admits this node as a new member");
+                rejoin.begin(config, cause.to_owned(), true);
+                server = start(config, more, &mut rejoin)?;
+            }
             End::Superseded => {
                 let identity = server.identity;
                 server.stop()?;
@@ -466,6 +478,7 @@ fn supervise(config: &Config, more: &MoreFlags, stop: impl Future<Output = ()>) 
 enum End {
     Failed,
     Requested,
+    Outdated,
     Superseded,
 }
 
@@ -481,16 +494,14 @@ async fn wait_for_end(
             None => std::future::pending().await,
         }
     };
-    let removed = async {
-        match &server.removal {
-            Some(removal) => removal.guard().begun().await,
-            None => std::future::pending().await,
-        }
+    let begun = async |stop: &Option<Stop>| match stop {
+        Some(stop) => stop.guard().begun().await,
+        None => std::future::pending().await,
     };
     let mut superseded = server.superseded.guard();
     tokio::select! {
         () = ended => End::Failed,
-        () = removed => {
+        () = begun(&server.removal) => {
             tracing::warn!("the member has been permanently removed from the cluster, so the process ends");
             End::Requested
         }
@@ -499,6 +510,7 @@ async fn wait_for_end(
             End::Requested
         }
         () = stop => End::Requested,
+        () = begun(&server.outdated) => End::Outdated,
         () = superseded.begun() => End::Superseded,
     }
 }

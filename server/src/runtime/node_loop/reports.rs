@@ -27,6 +27,7 @@ const SLOW_APPLY: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     is_ready_reported: bool,
+    has_known_leader: std::cell::Cell<bool>,
     have_users_changed: bool,
     /// The last applied entry after the previous batch.
     applied: Option<Index>,
@@ -71,8 +72,14 @@ impl NodeLoop {
             .raft()
             .filter(|raft| raft.leader().is_some())
             .map(Raft::term);
+        if leader_term.is_some() {
+            self.reports.has_known_leader.set(true);
+        }
         if self.node.is_removed() && !self.state.removal.has_begun() {
             self.state.removal.begin();
+            if !self.reports.has_known_leader.get() {
+                self.state.outdated.begin();
+            }
         }
         if self.node.is_superseded() && !self.state.superseded.has_begun() {
             self.state.superseded.begin();
