@@ -27,6 +27,7 @@ const SLOW_APPLY: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     is_ready_reported: bool,
+    has_known_leader: std::cell::Cell<bool>,
     have_users_changed: bool,
     /// The last applied entry after the previous batch.
     applied: Option<Index>,
@@ -51,7 +52,6 @@ impl NodeLoop {
             info: self.node.info(),
             member_id: self.node.member_id(),
             warnings: self.node.warnings(self.clock.now()),
-            is_superseded: self.node.is_superseded(),
             store: self.store.statistics(),
             requests: self.requests.clone(),
             waiting_bytes: self.inbox.pending().size_bytes(),
@@ -72,8 +72,17 @@ impl NodeLoop {
             .raft()
             .filter(|raft| raft.leader().is_some())
             .map(Raft::term);
+        if leader_term.is_some() {
+            self.reports.has_known_leader.set(true);
+        }
         if self.node.is_removed() && !self.state.removal.has_begun() {
             self.state.removal.begin();
+            if !self.reports.has_known_leader.get() {
+                self.state.outdated.begin();
+            }
+        }
+        if self.node.is_superseded() && !self.state.superseded.has_begun() {
+            self.state.superseded.begin();
         }
         self.state.publish_member_id(self.node.member_id());
         self.state
