@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_protocol::{
-    Address, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FOLDERS, FRAME_HEADER_BYTES, Failure,
-    FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, HistorySubject, LIFETIMES,
-    LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, ProtocolError, ROSTER, RangeRequest, Rejection,
-    RejectionCode, Request, RequestId, Response, Speaker, USERS, decode_handshake_reply, decode_response,
-    encode_hello, encode_request,
+    Address, AuthRequest, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FOLDERS, FRAME_HEADER_BYTES,
+    Failure, FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, HistorySubject,
+    LIFETIMES, LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, ProtocolError, ROSTER, RangeRequest, Rejection,
+    RejectionCode, Request, RequestId, Response, Speaker, TOP, USERS, decode_handshake_reply,
+    decode_response, encode_hello, encode_request,
 };
 use raftkv_tls::token::{Token, is_loopback};
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
@@ -233,6 +233,14 @@ impl Connection {
         self.stream.peer_certificates().is_some() || peer.is_ok_and(|peer| is_loopback(peer.ip()))
     }
 
+    fn too_old_to(&self, what: &str) -> Failure {
+        let message = format!(
+            "the server at {} is too old to {what}; upgrade all nodes",
+            self.address
+        );
+        Failure::new(ErrorCode::BadRequest, message)
+    }
+
     /// Encodes a request, which the next [`Connection::drive`] or [`Connection::send`]
     /// sends. Its answer has the same `id`.
     ///
@@ -247,11 +255,7 @@ impl Connection {
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
         match request {
             Request::Range(range) if range.usage_below.is_some() && self.features & FOLDERS == 0 => {
-                let message = format!(
-                    "the server at {} is too old to report the sizes of folders; upgrade all nodes",
-                    self.address
-                );
-                return Err(Failure::new(ErrorCode::BadRequest, message));
+                return Err(self.too_old_to("report the sizes of folders"));
             }
             Request::Range(range) if range.with_lifetimes && self.features & LIFETIMES == 0 => {
                 let range = RangeRequest {
@@ -261,20 +265,15 @@ impl Connection {
                 encode_request(&mut self.outgoing, id, timeout_ms, &Request::Range(range));
             }
             Request::History(_) if self.features & HISTORY == 0 => {
-                let message = format!(
-                    "the server at {} is too old to list changes; upgrade all nodes",
-                    self.address
-                );
-                return Err(Failure::new(ErrorCode::BadRequest, message));
+                return Err(self.too_old_to("list changes"));
             }
             Request::History(history)
                 if matches!(history.subject, HistorySubject::Changes(_)) && self.features & FOLDERS == 0 =>
             {
-                let message = format!(
-                    "the server at {} is too old to list the changes of a prefix; upgrade all nodes",
-                    self.address
-                );
-                return Err(Failure::new(ErrorCode::BadRequest, message));
+                return Err(self.too_old_to("list the changes of a prefix"));
+            }
+            Request::Auth(auth) if matches!(**auth, AuthRequest::Top(_)) && self.features & TOP == 0 => {
+                return Err(self.too_old_to("count calls"));
             }
             Request::Auth(_) if self.features & USERS == 0 => {
                 let message = format!(

@@ -116,6 +116,7 @@ mod silence;
 mod target;
 mod text_input;
 mod token;
+mod top;
 mod txn;
 mod typed;
 mod url;
@@ -138,12 +139,12 @@ pub use lease::{KeepAlive, Lease};
 pub use mirror::{Mirror, MirrorView};
 pub use raftkv_protocol::{
     Address, At, AuthError, AuthImport, AuthStatus, Branch, Change, CheckedFiles, ClusterId, ClusterVersion,
-    Consistency, DiffPage, Difference, DifferingMember, ErrorCode, EventFilter, Failure, Force, HistoryEpoch,
-    HistoryPage, Identity, ImportedUser, KeySpan, KeyValue, LeaderHint, LeaseId, LeaseState, LoginMethod,
-    MAX_TXN_KEYS, Member, MemberCommand, MemberId, NodeInfo, NodeName, OpResult, Order, Password,
-    PasswordHash, Permission, PermissionKind, Promotion, ReadBasis, Record, Relation, Reservation, Revision,
-    Role, RoleName, RuleSource, ScrubPass, ScrubState, Shape, Status, StoredToken, TokenInfo, TxnResult,
-    UndoAction, Usage, UsageEntry, UserInfo, WatchEvent, WhenSlow,
+    Consistency, Consumer, DiffPage, Difference, DifferingMember, ErrorCode, EventFilter, Failure, Force,
+    Grouping, HistoryEpoch, HistoryPage, Identity, ImportedUser, KeySpan, KeyValue, LeaderHint, LeaseId,
+    LeaseState, Load, LoginMethod, MAX_TXN_KEYS, Member, MemberCommand, MemberId, NodeInfo, NodeName,
+    OpResult, Order, Password, PasswordHash, Permission, PermissionKind, Promotion, ReadBasis, Record,
+    Relation, Reservation, Revision, Role, RoleName, RuleSource, ScrubPass, ScrubState, Shape, Status,
+    StoredToken, TokenInfo, Top, TxnResult, UndoAction, Usage, UsageEntry, UserInfo, WatchEvent, WhenSlow,
 };
 pub use raftkv_tls::token::{Token, TokenError};
 pub use raftkv_tls::{TlsError, TlsFiles};

@@ -38,7 +38,7 @@ impl Kind {
             | Request::RaiseClusterVersion
             | Request::Scrub(ScrubCommand::Start) => Kind::Write,
             Request::Auth(auth) if auth.is_change() => Kind::Write,
-            Request::Auth(auth) if **auth == AuthRequest::WhoAmI => Kind::Local,
+            Request::Auth(auth) if matches!(**auth, AuthRequest::WhoAmI | AuthRequest::Top(_)) => Kind::Local,
             Request::Auth(_) => Kind::Read,
             Request::Roster(roster) if roster.is_change() => Kind::Write,
             Request::Get { consistency, .. } if consistency.is_local() => Kind::Local,

@@ -17,7 +17,7 @@ pub(crate) use guard::is_guarded;
 pub use guard::{Guard, split_guard};
 pub use permission::{Permission, PermissionKind};
 
-use crate::KeySpan;
+use crate::{Grouping, KeySpan, Top};
 
 /// Name of the user that must exist while authentication is enabled, and of the role that may do everything.
 pub const ROOT: &str = "root";
@@ -86,6 +86,9 @@ pub enum AuthRequest {
     },
     /// Executes a change that needs no preparation by the node.
     Change(AuthCommand),
+    /// Returns [`AuthAnswer::Top`] after a sample. It needs the feature [`TOP`](crate::TOP), and no leader. A client gets
+    /// the load of the cluster, a node that of the listener.
+    Top(Grouping),
 }
 
 impl AuthRequest {
@@ -95,6 +98,7 @@ impl AuthRequest {
         match self {
             AuthRequest::Status
             | AuthRequest::WhoAmI
+            | AuthRequest::Top(_)
             | AuthRequest::Login { .. }
             | AuthRequest::Users
             | AuthRequest::User(_)
@@ -133,6 +137,8 @@ pub enum AuthAnswer {
     Roles(Vec<Role>),
     /// All named tokens.
     Tokens(Vec<TokenInfo>),
+    /// The heaviest consumers.
+    Top(Box<Top>),
 }
 
 /// The rules that decide about the clients of a node.

@@ -53,9 +53,12 @@ pub const FOLDERS: u64 = 1024;
 /// of [`KNOWN_FEATURES`].
 pub const EXPIRING_LOGINS: u64 = 1 << 14;
 
+/// Feature bit: the listener understands [`AuthRequest::Top`](crate::AuthRequest::Top).
+pub const TOP: u64 = 1 << 19;
+
 /// All features that this program supports.
 pub const KNOWN_FEATURES: u64 =
-    ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS | USERS | ROSTER | FOLDERS;
+    ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS | USERS | ROSTER | FOLDERS | TOP;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.

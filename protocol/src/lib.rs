@@ -66,6 +66,7 @@ mod roster;
 mod scrub;
 mod spans;
 mod time_text;
+mod top;
 mod txn;
 mod types;
 mod undo;
@@ -96,7 +97,7 @@ pub use frame::{
 pub use handshake::{
     AUTHORS, CLUSTER_VERSIONS, EXPIRING_LOGINS, FOLDERS, HISTORY, HandshakeReply, Hello, KNOWN_FEATURES,
     LIFETIMES, MAGIC, PROTOCOL_VERSIONS, REQUIRED_FEATURES, ROOM_REPORTS, ROSTER, Rejection, RejectionCode,
-    Speaker, USERS, Welcome,
+    Speaker, TOP, USERS, Welcome,
 };
 pub use history::{
     Change, DiffPage, Difference, HistoryCursor, HistoryPage, HistoryRequest, HistorySubject,
@@ -129,6 +130,7 @@ pub use roster::{
 pub use scrub::{CheckedFiles, DifferingMember, ScrubCommand, ScrubPass, ScrubState};
 pub use spans::Spans;
 pub use time_text::{DurationError, format_utc, parse_duration};
+pub use top::{Consumer, Grouping, Load, MAX_TOP_DEPTH, MAX_TOP_ROWS, TOP_SAMPLE, Top};
 pub use txn::{
     Branch, Compare, Dialect, Keys, Lifetime, MAX_TXN_ANSWER_BYTES, MAX_TXN_DEPTH, MAX_TXN_KEYS,
     MAX_TXN_KEYS_PASSED, MAX_TXN_OPS, MAX_TXN_RANGE_BYTES, Op, OpResult, Previous, Relation, Shape, Test,

@@ -16,9 +16,11 @@ import { leasesView } from './views/leases.js';
 import { liveView } from './views/live.js';
 import { locksView } from './views/locks.js';
 import { membersView } from './views/members.js';
+import { topView } from './views/top.js';
 
 const VIEWS = [
   { path: 'cluster', name: 'Cluster', render: clusterView },
+  { path: 'top', name: 'Top', render: topView },
   { path: 'keys', name: 'Keys', render: keysView },
   { path: 'changes', name: 'Changes', render: changesView },
   { path: 'live', name: 'Live', render: liveView },

@@ -18,6 +18,7 @@ mod login_flags;
 mod node_trust;
 mod peers;
 mod settings;
+mod slow_log_flags;
 mod small_volume;
 mod time_unit;
 
@@ -48,6 +49,7 @@ pub use node_trust::{NodeTrustFlags, Switch, TlsVersion};
 pub(crate) use peers::refuse_shared_addresses;
 pub(crate) use settings::{Setting, Source, VARIABLE_PREFIX};
 pub use settings::{Settings, Variables};
+pub use slow_log_flags::SlowLogFlags;
 
 use crate::log::LogConfig;
 use crate::replica::{RetentionConfig, ScrubConfig};

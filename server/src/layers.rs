@@ -23,6 +23,7 @@ const LAYERS: &[&[&str]] = &[
     &["metrics"],
     &["logging"],
     &["access", "config"],
+    &["load"],
     &["sync"],
     // The crate raftkv-core: the node without threads and connections.
     &["recovery"],

@@ -12,6 +12,7 @@ mod etcd;
 mod http;
 #[cfg(test)]
 mod layers;
+mod load;
 mod logging;
 mod metrics;
 mod native;

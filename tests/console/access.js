@@ -46,6 +46,8 @@ export default () => {
     assert.equal(await ui.role('button', 'Delete folder').count(), 0);
     await ui.follow('Leases');
     await ui.sees('needs access to all keys');
+    await ui.follow('Top');
+    await ui.sees('The load of the cluster is for administrators');
     await ui.follow('Members');
     await ui.sees('for administrators');
     await ui.follow('Live');

@@ -9,8 +9,9 @@ import folders from './folders.js';
 import history from './history.js';
 import keys from './keys.js';
 import { stopServers } from './servers.js';
+import top from './top.js';
 
 describe('console', { concurrency: 3 }, () => {
   after(() => Promise.all([browser.close(), stopServers()]));
-  for (const addTests of [cluster, keys, folders, history, access]) addTests();
+  for (const addTests of [cluster, keys, folders, history, access, top]) addTests();
 });

@@ -12,6 +12,7 @@ use super::login_token::LoginToken;
 use super::passwords::Attempt;
 use super::users::Applied;
 use super::{Access, Basis, Credentials, Grants, Login, LoginError, Users, login_expiry};
+use crate::client::Client;
 use crate::store::AuthState;
 
 /// The facts of one connection, with the rules of its node.
@@ -78,6 +79,11 @@ impl Caller {
         Login::new(self.clone(), Some(Proof::Refused))
     }
 
+    /// Counts a call whose token was refused.
+    pub(crate) fn note_refused(&self) {
+        self.users.meter.refused(&Client::new(None, self.address));
+    }
+
     /// Describes a refused token.
     pub(crate) fn explain(&self, error: LoginError) -> String {
         match error {
@@ -114,11 +120,13 @@ impl Caller {
                 Ok(_) | Err(_) => Err(AuthError::LoginFailed),
             });
         }
+        let logging_in = self.users.meter.logging_in(self.address);
         let is_right = self
             .users
             .passwords
             .check(self.attempt(state, name, password))
             .await?;
+        logging_in.end(is_right);
         // The token belongs to the password that was checked, also if that has been replaced meanwhile.
         let issued = self.users.login_expiry.time_of_login(login_expiry::now());
         let token = is_right.then(|| LoginToken::issue(state, name, issued)).flatten();

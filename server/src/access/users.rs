@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use super::login_expiry::LoginExpiry;
 use super::passwords::Passwords;
 use super::{ANONYMOUS, Admitted, Basis, Grants, Listing};
+use crate::load::Meter;
 use crate::replica::Node;
 use crate::rights::{Edition, Need, Rights};
 use crate::store::AuthState;
@@ -37,6 +38,8 @@ pub(crate) struct Users {
     applied: watch::Sender<Arc<Applied>>,
     pub(crate) passwords: Passwords,
     pub(crate) login_expiry: LoginExpiry,
+    /// The load that the clients cause.
+    pub(crate) meter: Meter,
 }
 
 /// A user's name, and the hash of the named token with which the user has logged in.

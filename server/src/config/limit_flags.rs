@@ -4,7 +4,7 @@ use clap::builder::RangedU64ValueParser;
 use clap::{Args, FromArgMatches};
 use raftkv_protocol::MAX_VALUE_BYTES;
 
-use super::{CapacityFlags, LoginFlags, time_unit};
+use super::{CapacityFlags, LoginFlags, SlowLogFlags, time_unit};
 
 /// Limits of requests, with the names and meanings that they have in etcd.
 #[derive(Clone, Copy, Debug, Args)]
@@ -32,6 +32,10 @@ pub struct LimitFlags {
     /// Expiry of the tokens of logins.
     #[command(flatten)]
     pub logins: LoginFlags,
+
+    /// Times above which a call is logged.
+    #[command(flatten)]
+    pub slow_log: SlowLogFlags,
 }
 
 fn up_to(most: usize) -> RangedU64ValueParser<usize> {

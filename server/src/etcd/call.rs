@@ -229,7 +229,9 @@ async fn in_time<T>(session: &Session, read: Pin<&mut impl Future<Output = Resul
             Code::DeadlineExceeded,
             "the request did not arrive completely in time",
         )
-    })?
+    })
+    .flatten()
+    .inspect_err(|_| session.note_refused())
 }
 
 /// Sends responses until they end, or until the call has to end.

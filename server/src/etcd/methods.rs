@@ -227,6 +227,7 @@ impl Method {
             let login = caught_up.and_then(|()| log_in(&credentials, &self.name, request.headers()));
             let login = login.or_else(|status| without_valid_token(&credentials, &self.name, status));
             if login.is_err() {
+                credentials.note_refused();
                 discard_refused(&mut request, &service.settings).await;
             }
             self.call_as(&service, (login, client), encoding, request).await

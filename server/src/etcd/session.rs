@@ -265,8 +265,15 @@ impl Session {
         }
     }
 
+    /// Counts a call that does not reach the node.
+    pub(super) fn note_refused(&self) {
+        let node = &self.service.node;
+        node.state().users.meter.refused(node.client());
+    }
+
     /// The error for a missing permission. The one for anonymous clients makes them log in.
     fn denial(&self) -> raftkv_etcd::Status {
+        self.note_refused();
         match self.login.name() {
             Some(_) => errors::PERMISSION_DENIED,
             None => errors::USER_EMPTY,

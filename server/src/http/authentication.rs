@@ -79,7 +79,9 @@ async fn attempt(caller: &Caller, path: &str, fields: &HeaderMap) -> Result<Logi
             Some(token.map_err(refused)?.0.into_bytes())
         }
     };
-    let login = caller.log_in(token.as_deref());
+    let login = caller
+        .log_in(token.as_deref())
+        .inspect_err(|_| caller.note_refused());
     login.map_err(|error| Refusal::Unauthenticated(caller.explain(error)))
 }
 
@@ -160,6 +162,10 @@ impl Challenge {
 /// Completes an answer: a refused anonymous client is asked to log in, and a stream ends with its login or
 /// with the [`Need`] among its extensions.
 pub(super) fn complete(mut response: Response, login: Login, challenge: Challenge) -> Response {
+    // The node has counted the calls that it has answered.
+    if response.status() >= StatusCode::BAD_REQUEST && !response.headers().contains_key("raftkv-node-id") {
+        login.caller().users.meter.refused(&login.client());
+    }
     if response.status() == StatusCode::FORBIDDEN && login.name().is_none() && login.caller().has_tokens() {
         let reason = match login.rules() {
             RuleSource::Users => "this request needs a login: send a name and password with Basic, or `Authorization: Bearer TOKEN`".to_owned(),

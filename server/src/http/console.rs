@@ -53,6 +53,7 @@ static FILES: &[File] = files![
     "views/live.js",
     "views/locks.js",
     "views/members.js",
+    "views/top.js",
     "views/undo.js",
 ];
 

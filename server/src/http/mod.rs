@@ -17,6 +17,7 @@
 //! | `/v1/leases` and below | leases ([`leases`]) |
 //! | `GET /v1/watch?prefix=P` and more, see [`watch`] | server-sent events |
 //! | `GET /v1/cluster` | status and metrics of all members ([`cluster`]) |
+//! | `GET /v1/top` | the load by user, address or prefix ([`top`]) |
 //! | `GET /ui` | the console for browsers ([`console`]) |
 //! | `GET /openapi.json` | all of this for programs ([`calls`]) |
 //!
@@ -76,6 +77,7 @@ mod sockets;
 mod tag;
 mod threads;
 mod tls;
+mod top;
 mod txn;
 mod txn_body;
 mod watch;

@@ -17,7 +17,7 @@ use super::node_calls::NodeCalls;
 use super::{client, peer};
 use crate::access::Standing;
 use crate::client::Client;
-use crate::queues::LocalEvents;
+use crate::queues::{EventQueue, LocalEvents};
 use crate::runtime::{Clients, Inbox, MemoryBudget, WatchRegistry};
 use crate::transport::handshake::{self, HandshakeError, Port, Speaks};
 use crate::transport::{
@@ -34,6 +34,7 @@ pub(crate) struct ListenerContext {
     pub(crate) context: Rc<NodeContext>,
     pub(crate) clients: Rc<Clients>,
     pub(crate) local_events: Rc<LocalEvents>,
+    pub(crate) event_queue: EventQueue,
     pub(crate) inbox: Rc<Inbox>,
     pub(crate) memory: MemoryBudget,
     pub(crate) peers: Rc<PeerLinks>,

@@ -12,7 +12,7 @@ use raftkv_protocol::{
 };
 use raftkv_tls::Stream;
 
-use super::ListenerContext;
+use super::{ListenerContext, top};
 use crate::access::{Admitted, Caller, Login};
 use crate::metrics::{Asking, RequestKind};
 use crate::replica::Hop;
@@ -179,6 +179,14 @@ impl Reader<'_> {
             // This restarts the idle time. `follow_rules` enforces the expiry.
             let _ = login.borrow().use_token();
         }
+        if let Some(grouping) = top::grouping(&request) {
+            return top::serve(
+                self.shared,
+                self.login,
+                grouping,
+                (self.outbox.clone(), request.id),
+            );
+        }
         let timeout = match request.timeout_ms {
             0 => self.shared.context.bounds.request_timeout,
             timeout_ms => Duration::from_millis(timeout_ms.into()).min(LONGEST_TIMEOUT),
@@ -279,6 +287,9 @@ impl Reader<'_> {
     }
 
     fn refuse(&self, kind: RequestKind, failure: Failure, origin: Origin) {
+        if let Some(login) = self.login {
+            self.shared.context.users.meter.refused(&login.borrow().client());
+        }
         let hop = self.hop;
         self.shared.inbox.refuse(Asking { kind, hop }, failure, origin);
     }

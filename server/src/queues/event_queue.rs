@@ -33,6 +33,8 @@ pub(crate) enum LoopEvent {
     Warning(Warning),
     /// Request for the statistics, for metrics.
     Statistics(oneshot::Sender<Box<Statistics>>),
+    /// Request for a sample of the load.
+    Top(super::TopQuestion),
     /// The log of a new node is durable.
     LogMade(Log<RealDisk>),
     /// The log has failed: the node stops at once, without further answers.

@@ -9,7 +9,9 @@
 mod clock;
 mod event_queue;
 mod local_events;
+mod top_question;
 
 pub(crate) use clock::{Clock, WallClock};
 pub(crate) use event_queue::{Bundle, EventQueue, LoopEvent, Work};
 pub(crate) use local_events::LocalEvents;
+pub(crate) use top_question::TopQuestion;

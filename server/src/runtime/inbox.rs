@@ -13,6 +13,7 @@ use raftkv_raft::Time;
 use super::pending::{Origin, Pending, Waiting};
 use crate::access::{Admitted, LeaseCheck, Users};
 use crate::client::Client;
+use crate::load::Traced;
 use crate::metrics::{Asking, RequestKind};
 use crate::queues::{Clock, LocalEvents};
 use crate::replica::{Event, Hop, Token};
@@ -78,6 +79,10 @@ impl Inbox {
             check,
             guard,
         } = asked.request.guarded(&self.users);
+        let call = self
+            .users
+            .meter
+            .arriving(Traced::new(&asked.client, asked.hop, &request));
         let size_bytes = size_bytes(&request);
         let asking = Asking {
             kind: RequestKind::of(&request),
@@ -90,6 +95,7 @@ impl Inbox {
         let waiting = Waiting {
             origin,
             asking,
+            call: call.accept(),
             since: now,
             need: guard.as_ref().and_then(|_| Need::of(&request)).map(Box::new),
             guard,

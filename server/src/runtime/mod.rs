@@ -20,7 +20,7 @@
 //! node_state.rs      leader and oldest revision, for other threads
 //! inbox.rs           accepts requests, and limits the memory that they use
 //! pending.rs         pending requests, and the receivers of their answers
-//! node_loop.rs       the event loop; watches and reports are in its folder
+//! node_loop.rs       the event loop; watches, reports and samples of the load are in its folder
 //! reply_batch.rs     answers to other threads, one wakeup per batch
 //! client_outbox.rs   answers to a native connection; clients.rs has the open connections
 //! watch_registry.rs  watches of native connections
@@ -28,6 +28,7 @@
 //! memory.rs          budget for requests and responses in flight
 //! futures.rs         cheaper boxes, timers and signals for the path of each request
 //! stop.rs            signal and pending work of a graceful stop
+//! slow_log.rs        log lines about slow calls
 //! log_event.rs       log lines about events of the node
 //! ```
 
@@ -45,6 +46,7 @@ mod pending;
 mod reply_batch;
 mod request_queue;
 mod scratch;
+mod slow_log;
 mod stop;
 mod watch_registry;
 mod watch_set;
@@ -65,6 +67,7 @@ pub(crate) use pending::Origin;
 pub(crate) use reply_batch::{ReplyBatch, ReplyBatches, reply_batch};
 pub(crate) use request_queue::Calls;
 pub(crate) use scratch::Scratch;
+pub(crate) use slow_log::SlowLog;
 pub(crate) use stop::{Stop, StopGuard};
 pub(crate) use watch_registry::WatchRegistry;
 pub(crate) use watch_set::WatchSet;

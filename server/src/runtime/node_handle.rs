@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use raftkv_protocol::{ErrorCode, Failure, Guard, Request, Response, ScrubCommand, WatchRequest};
+use raftkv_protocol::{
+    ErrorCode, Failure, Grouping, Guard, Header, Request, Response, ScrubCommand, Top, WatchRequest,
+};
 use tokio::sync::oneshot;
 
 use super::node_state::NodeState;
@@ -189,6 +191,26 @@ impl NodeHandle {
             Failure::new(ErrorCode::Overloaded, message)
         })?;
         received.map_err(|_| stopping())
+    }
+
+    /// Takes a sample of the load of the cluster, for an administrator with this guard.
+    ///
+    /// # Errors
+    /// As for [`NodeHandle::statistics`].
+    pub(crate) async fn top(
+        &self,
+        by: Grouping,
+        guard: Guard,
+        timeout: Duration,
+    ) -> Result<(Header, Top), Failure> {
+        if !self.is_open() {
+            return Err(stopping());
+        }
+        let top = tokio::time::timeout(timeout, self.event_queue.top(by, Some(guard))).await;
+        top.map_err(|_| {
+            let message = format!("timed out after {timeout:?} while counting calls; use another node");
+            Failure::new(ErrorCode::Overloaded, message)
+        })?
     }
 
     /// Begins a watch that needs credit, in a set of its own. Its first answer is a part of it or an error.

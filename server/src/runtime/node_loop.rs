@@ -5,6 +5,7 @@
 //! wakes the loop. So one batch contains the requests of all readable sockets.
 
 mod reports;
+mod top;
 mod watches;
 
 use std::pin::Pin;
@@ -22,10 +23,12 @@ use super::client_outbox::{ClientOutbox, Listing};
 use super::clients::Clients;
 use super::inbox::Inbox;
 use super::log_event::LogEventWriter;
+use super::memory::MemoryBudget;
 use super::node_handle;
 use super::node_state::NodeState;
 use super::pending::{Origin, Waiting};
 use super::reply_batch::ReplyBatch;
+use super::slow_log::SlowLog;
 use super::watch_registry::WatchRegistry;
 use crate::error::ServerError;
 use crate::metrics::{EventCounts, Requests, WorkStatistics};
@@ -57,6 +60,8 @@ pub(crate) struct NodeLoop {
     snapshots: SnapshotWorkers,
     bulk: Rc<PeerLinks>,
     log_events: LogEventWriter,
+    slow_log: SlowLog,
+    memory: MemoryBudget,
     alarm: Alarm,
     watches: Rc<WatchRegistry>,
     watch_thread: JoinHandle<()>,
@@ -94,6 +99,8 @@ pub(crate) struct Parts {
     pub(crate) snapshots: SnapshotWorkers,
     pub(crate) bulk: Rc<PeerLinks>,
     pub(crate) log_events: LogEventWriter,
+    pub(crate) slow_log: SlowLog,
+    pub(crate) memory: MemoryBudget,
     pub(crate) watches: Rc<WatchRegistry>,
     pub(crate) watch_thread: JoinHandle<()>,
 }
@@ -118,6 +125,8 @@ impl NodeLoop {
             snapshots: parts.snapshots,
             bulk: parts.bulk,
             log_events: parts.log_events,
+            slow_log: parts.slow_log,
+            memory: parts.memory,
             watches: parts.watches,
             watch_thread: parts.watch_thread,
             alarm: Alarm::new(),
@@ -191,6 +200,7 @@ impl NodeLoop {
         self.publish_users(now);
         self.answered_at = self.clock.now();
         self.note_applied(now);
+        self.slow_log.note_batch((now, self.answered_at), &self.node);
         for effect in effects.drain(..) {
             self.carry_out(effect)?;
         }
@@ -233,6 +243,7 @@ impl NodeLoop {
                 LoopEvent::Warning(warning) => self.warn(warning),
                 // The receiver may be gone; then the answer is dropped.
                 LoopEvent::Statistics(answer) => drop(answer.send(Box::new(self.statistics()))),
+                LoopEvent::Top(question) => self.take_top_question(question),
                 LoopEvent::LogMade(log) => {
                     self.log.start(log)?;
                     self.events.push(Event::LogCreated);
@@ -385,6 +396,7 @@ impl NodeLoop {
             Some(Waiting {
                 origin,
                 asking,
+                call,
                 since,
                 guard,
                 need,
@@ -397,6 +409,9 @@ impl NodeLoop {
                 let failure = response.outcome.as_ref().err().map(|failure| failure.code);
                 self.requests
                     .record(asking, failure, self.answered_at.since(since));
+                let times = (since, self.answered_at);
+                self.state.users.meter.answered(&call, times, &response.outcome);
+                self.slow_log.answered(&call, times, &response.outcome);
                 if let Some((origin, response)) = self.inbox.follow_up(token, origin, response) {
                     self.deliver(origin, response);
                 }

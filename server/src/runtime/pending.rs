@@ -7,6 +7,7 @@ use raftkv_raft::Time;
 use tokio::sync::oneshot;
 
 use super::client_outbox::ClientOutbox;
+use crate::load::Traced;
 use crate::metrics::Asking;
 use crate::replica::Token;
 use crate::rights::Need;
@@ -39,6 +40,7 @@ pub(crate) enum Origin {
 pub(crate) struct Waiting {
     pub(crate) origin: Origin,
     pub(crate) asking: Asking,
+    pub(crate) call: Traced,
     /// Time when it was read.
     pub(crate) since: Time,
     /// The rules that must still hold when the answer is ready.
@@ -123,6 +125,10 @@ impl Pending {
         Some(waiting)
     }
 
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Waiting> {
+        self.slots.iter().filter_map(|slot| slot.waiting.as_ref())
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.free.len() == self.slots.len()
     }
@@ -141,6 +147,7 @@ mod tests {
                 kind: RequestKind::Get,
                 hop: Hop::First,
             },
+            call: Traced::default(),
             since: Time(0),
             guard: None,
             need: None,

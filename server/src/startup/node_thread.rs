@@ -23,7 +23,7 @@ use crate::native::{self, ListenerContext};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent};
 use crate::replica::{Event, HistoryDefaults, Node, NodeConfig, WarningKind};
 use crate::runtime::{
-    Calls, Clients, Inbox, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, WatchRegistry,
+    Calls, Clients, Inbox, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, SlowLog, WatchRegistry,
 };
 use crate::transport::{
     Dialer, FileBudget, ForwardLinks, Identity, LOOK_INTERVAL, NodeContext, PeerLinks, PortTls,
@@ -182,8 +182,9 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         context: context.clone(),
         clients: clients.clone(),
         local_events: local_events.clone(),
+        event_queue: setup.event_queue.clone(),
         inbox: inbox.clone(),
-        memory: setup.memory,
+        memory: setup.memory.clone(),
         peers: peers.clone(),
         watches: registry.clone(),
     };
@@ -223,6 +224,8 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         snapshots,
         bulk,
         log_events,
+        slow_log: SlowLog::new(setup.limit_flags.slow_log),
+        memory: setup.memory,
         watches: registry,
         watch_thread,
     });

@@ -159,7 +159,9 @@ async fn log_in(caller: &Caller, hello: &mut Hello, node: &impl NodeAccess) -> R
         caught_up.map_err(|failure| reject(RejectionCode::ShuttingDown, failure.message))?;
     }
     let token = hello.authentication.take_if(|token| is_checked(token));
-    let login = caller.log_in(token.as_deref());
+    let login = caller
+        .log_in(token.as_deref())
+        .inspect_err(|_| caller.note_refused());
     login.map_err(|error| reject(RejectionCode::Authentication, caller.explain(error)))
 }
 

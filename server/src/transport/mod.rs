@@ -21,6 +21,7 @@
 //! port_tls.rs      the certificates of each port
 //! self_signed.rs   those of etcd's --auto-tls
 //! login_survey.rs  whether all members let logins expire
+//! top_survey.rs    the load of the other members
 //! exposure.rs      what other machines can do at the ports
 //! tunnels.rs       native connections that arrive at the HTTP port
 //! ```
@@ -44,6 +45,7 @@ mod self_signed;
 pub(crate) mod socket;
 pub(crate) mod survey;
 mod tls;
+mod top_survey;
 mod tunnels;
 
 pub(crate) use credentials::credentials;
@@ -58,4 +60,5 @@ pub(crate) use peer_link::PeerLinks;
 pub(crate) use plain_http::bad_request;
 pub(crate) use port_tls::PortTls;
 pub(crate) use tls::{LOOK_INTERVAL, Tls, Trust};
+pub(crate) use top_survey::top_of_others;
 pub(crate) use tunnels::{TUNNEL_PROTOCOL, Tunnel, Tunnels, is_tunnel};

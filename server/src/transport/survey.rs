@@ -116,7 +116,7 @@ async fn status_on(stream: &Stream, greeted: (Welcome, Incoming)) -> io::Result<
     }
 }
 
-async fn ask_on(
+pub(super) async fn ask_on(
     stream: &Stream,
     (welcome, mut incoming): (Welcome, Incoming),
     request: &Request,

@@ -10,6 +10,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::store_workers::{StoreFiles, Trimmer};
 use super::watch_parts::SharedPart;
+use crate::load::Watched;
 use crate::store::MemoryView;
 use crate::store::base::LsmView;
 use crate::store::history::EventBlock;
@@ -108,6 +109,7 @@ pub(crate) struct Beginning {
     /// The state for its snapshot: the memtables' part, and a view of the LSM store.
     pub(crate) snapshot: Option<(MemoryView, LsmView)>,
     pub(crate) sink: Sink,
+    pub(crate) watched: Arc<Watched>,
 }
 
 /// Messages to the watch thread.

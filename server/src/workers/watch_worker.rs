@@ -22,6 +22,7 @@ use super::watch_sender::{
 use super::watch_trims::DelayedTrims;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
+use crate::load::Watched;
 use crate::queues::{Bundle, Clock, EventQueue, LoopEvent};
 use crate::store::base::{LsmBase, LsmView};
 use crate::store::{State, StoreError};
@@ -69,6 +70,7 @@ fn reader(files: StoreFiles) -> Reader<RealDisk, LsmBase> {
 struct Client {
     key: WatchKey,
     sink: Sink,
+    watched: Arc<Watched>,
     previous: Previous,
 }
 
@@ -200,6 +202,7 @@ impl Worker {
             header,
             snapshot,
             sink,
+            watched,
         } = beginning;
         self.header = header;
         let state = snapshot.map(|(memory, base)| memory.over(base)).transpose()?;
@@ -230,6 +233,7 @@ impl Worker {
         self.clients[place] = Some(Client {
             key,
             sink,
+            watched,
             previous: begin.request.previous,
         });
         self.by_key.insert(key, id);
@@ -295,10 +299,12 @@ impl Worker {
     fn send(&mut self, to: &[WatchId], part: &WatchPart, charged: u64) {
         let mut encoded = None;
         let mut elsewhere = Vec::new();
+        let part_bytes = part.credit_bytes();
         for id in to {
             let Some(client) = &self.clients[place(*id)] else {
                 continue;
             };
+            client.watched.note_sent(part_bytes);
             match &client.sink {
                 Sink::Outbox => {
                     let encoded = encoded.get_or_insert_with(|| EncodedWatchPart::new(part));

@@ -31,6 +31,7 @@ mod history;
 mod http;
 mod kvbench;
 mod kvctl;
+mod load;
 mod locks;
 mod members;
 mod metrics;

@@ -9,7 +9,9 @@ use crate::commands::access::{
     AuthArguments, CertificateArguments, RoleArguments, TokenArguments, UserArguments, WhoAmI,
 };
 use crate::commands::backups::{ArchiveArguments, Backup, Export, Import};
-use crate::commands::cluster::{ClusterVersionArguments, MemberArguments, ScrubArguments, Status};
+use crate::commands::cluster::{
+    ClusterVersionArguments, MemberArguments, ScrubArguments, Status, TopArguments,
+};
 use crate::commands::help::{Completions, Man};
 use crate::commands::history::{Diff, History, Undo};
 use crate::commands::keys::{Delete, Du, Edit, Get, Increment, Ls, Set, Txn, Watch};
@@ -76,6 +78,7 @@ pub(crate) enum Command {
     ClusterVersion(ClusterVersionArguments),
     Scrub(ScrubArguments),
     Status(Status),
+    Top(TopArguments),
     Certificate(CertificateArguments),
     User(UserArguments),
     Role(RoleArguments),

@@ -57,6 +57,7 @@ fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
         Command::ClusterVersion(version) => Box::pin(version.run(options)),
         Command::Scrub(scrub) => Box::pin(scrub.run(options)),
         Command::Status(status) => Box::pin(status.run(options)),
+        Command::Top(top) => Box::pin(top.run(options)),
         Command::Watch(watch) => Box::pin(watch.run(options)),
         Command::History(history) => Box::pin(history.run(options)),
         Command::Diff(diff) => Box::pin(diff.run(options)),

@@ -19,6 +19,9 @@ use crate::outcome::Trouble;
 use crate::output::escape::{escaped, json_text};
 use crate::output::table::Table;
 
+/// Moves the cursor of a terminal to the top, and clears the screen.
+pub(crate) const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[J";
+
 /// Output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
@@ -29,6 +32,17 @@ pub(crate) enum Format {
     Json,
     /// Columns with a header, for commands that print a list
     Table,
+}
+
+/// Formats a number of bytes with a unit.
+pub(crate) fn size(bytes: u64) -> String {
+    match (bytes.max(1).ilog(1024) as usize).min(4) {
+        0 => format!("{bytes} B"),
+        power => {
+            let unit = ["KiB", "MiB", "GiB", "TiB"][power - 1];
+            format!("{:.1} {unit}", bytes as f64 / (1_u64 << (10 * power)) as f64)
+        }
+    }
 }
 
 /// Returns the bytes of a command-line argument.

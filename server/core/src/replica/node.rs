@@ -355,9 +355,16 @@ impl Node {
     }
 
     /// Returns whether the applied users may decide about local reads.
-    pub(crate) fn knows_users(&self, now: Time) -> bool {
+    #[must_use]
+    pub fn knows_users(&self, now: Time) -> bool {
         self.formed()
             .is_some_and(|formed| formed.starting.knows_users(&formed.core, now))
+    }
+
+    /// Latest time for which it is proven that the store contains everything acknowledged before.
+    #[must_use]
+    pub fn fresh_as_of(&self) -> Option<Time> {
+        self.formed()?.core.fresh_as_of
     }
 
     /// Number of pending requests.

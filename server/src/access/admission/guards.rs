@@ -8,6 +8,8 @@
 //!
 //! A node that has just started holds local reads back itself, until it knows its users.
 
+use std::sync::Arc;
+
 use raftkv_protocol::{
     CheckedCommand, Command, ErrorCode, Failure, Guard, Limits, Owner, Request, ScrubCommand, decode_command,
 };
@@ -54,6 +56,13 @@ pub(super) fn refuse_guard(request: &Request) -> Result<(), Failure> {
 }
 
 impl Admitted {
+    /// Checks that the client is an administrator. Returns the guard to check before it gets its answer.
+    pub(crate) fn administrator(grants: Option<&Arc<Grants>>) -> Result<Guard, Failure> {
+        grants.map_or(Ok(Guard::Local), |grants| {
+            grants.check_administrator().map(|()| grants.guard().clone())
+        })
+    }
+
     /// Prepares a request for the node. Afterwards `guard` is the one to check before the answer is returned.
     pub(crate) fn guarded(mut self, users: &Users) -> Admitted {
         let Some(guard) = self.guard.take() else {

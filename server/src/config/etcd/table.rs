@@ -60,6 +60,8 @@ pub(super) const ROWS: &[(&str, Rule)] = &[
     ("auto-compaction-mode auto-compaction-retention", Translated("Sets `--history-seconds` or `--history-events`")),
     ("quota-backend-bytes", Translated("Sets `--history-mib` to four times the quota. Only `--disk-reserve-mib` limits the data")),
     ("log-level log-format", Translated("Sets the flag of the same name; default `info` and `json`")),
+    ("warning-unary-request-duration experimental-warning-unary-request-duration", Translated("Sets `--slow-call`; default 300ms")),
+    ("warning-apply-duration experimental-warning-apply-duration", Translated("Sets `--slow-apply`; default 100ms")),
     ("cert-file key-file trusted-ca-file client-crl-file", Translated("Sets `--tls-cert`, `--tls-key`, `--tls-ca` and `--tls-crl`")),
     ("client-cert-auth?", Translated("Sets `--tls-certificate-users`. `--trusted-ca-file` alone already requires certificates")),
     ("peer-cert-file peer-key-file peer-trusted-ca-file peer-crl-file", Translated("Sets `--tls-peer-cert`, `--tls-peer-key`, `--tls-peer-ca` and `--tls-peer-crl`")),
@@ -105,8 +107,7 @@ pub(super) const ROWS: &[(&str, Rule)] = &[
     ("peer-skip-client-san-verification? experimental-peer-skip-client-san-verification?", Ignored("the certificate identifies a node, not its source address")),
     ("client-cert-file client-key-file", Ignored("the gateway needs no connection of its own")),
     ("metrics", Ignored("all metrics are always served")),
-    ("logger log-package-levels log-rotation-config-json warning-apply-duration experimental-warning-apply-duration \
-      warning-unary-request-duration experimental-warning-unary-request-duration", Ignored("raftkv has its own log lines")),
+    ("logger log-package-levels log-rotation-config-json", Ignored("raftkv has its own log lines")),
     ("discovery-token discovery-user discovery-password discovery-cert discovery-key discovery-cacert \
       discovery-fallback discovery-proxy discovery-srv-name discovery-dial-timeout discovery-request-timeout \
       discovery-keepalive-time discovery-keepalive-timeout discovery-insecure-transport? discovery-insecure-skip-tls-verify? \

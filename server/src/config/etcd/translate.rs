@@ -108,6 +108,8 @@ pub(super) fn translate(given: Given) -> Result<Translation> {
         translator.set(name, seconds, &from);
     }
     translator.logging()?;
+    translator.slow_log("warning-unary-request-duration", "slow-call");
+    translator.slow_log("warning-apply-duration", "slow-apply");
     Ok(translator.finish(rest))
 }
 
@@ -308,6 +310,20 @@ impl Translator {
             ));
         }
         Ok(revisions)
+    }
+
+    /// Translates a threshold of the slow log. Zero keeps the default.
+    fn slow_log(&mut self, flag: &str, name: &str) {
+        let former = self.take(&format!("experimental-{flag}"));
+        let Some(value) = self.take(flag).or(former) else {
+            return;
+        };
+        match duration(&value, Duration::from_nanos) {
+            Ok(Duration::ZERO) => {}
+            Ok(time) => self.set(name, time.as_millis().clamp(1, 86_400_000), &value),
+            // A released version has started with any value.
+            Err(invalid) => self.warn(format!("{invalid}; the default applies")),
+        }
     }
 
     fn logging(&mut self) -> Result<()> {

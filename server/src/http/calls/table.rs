@@ -5,7 +5,7 @@ use axum::routing::{delete, get, post, put};
 use super::super::documents::{self as doc, Kind};
 use super::super::{
     authentication, backup, cluster, handlers, history, idempotency, kv, leases, list, members, parameter,
-    scrub, txn, watch,
+    scrub, top, txn, watch,
 };
 use super::{Call, Content, Method, RequestHeader};
 
@@ -283,6 +283,16 @@ pub(super) static CALLS: &[Call] = &[
             Method::Post,
             "/v1/members/{name}/replace",
             "Replaces a member that lost its data by the node of the same name that asks to join.",
+        )
+    },
+    Call {
+        parameters: &top::PARAMETERS,
+        answers: Content::Json(doc::top::Top::schema),
+        handler: || get(top::read),
+        ..call(
+            Method::Get,
+            "/v1/top",
+            "The heaviest users, addresses or prefixes of the whole cluster during the next second. For administrators.",
         )
     },
     Call {

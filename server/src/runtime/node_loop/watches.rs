@@ -48,6 +48,7 @@ impl NodeLoop {
         let Some(Waiting {
             origin,
             asking,
+            call,
             since,
             guard,
             need,
@@ -56,6 +57,8 @@ impl NodeLoop {
             tracing::error!(?token, "a watch began twice; this is a defect of the server");
             return Ok(());
         };
+        let users = self.state.users.clone();
+        let call = users.meter.arriving(call);
         let took = self.answered_at.since(since);
         if let Some(Err(failure)) = guard.map(|guard| self.state.users.confirm(&guard, need.as_deref())) {
             self.requests.record(asking, Some(failure.code), took);
@@ -72,6 +75,7 @@ impl NodeLoop {
             return Ok(());
         }
         self.requests.record(asking, None, took);
+        let watched = call.accept_watch();
         let Some((key, sink)) = self.sink_of(origin, &mut request) else {
             return Ok(());
         };
@@ -96,6 +100,7 @@ impl NodeLoop {
             header,
             snapshot,
             sink,
+            watched,
         });
         self.node
             .keep_replaced(self.watches.watch_sender().needs_previous());

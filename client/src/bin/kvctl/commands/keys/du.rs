@@ -81,14 +81,9 @@ impl Du {
     }
 
     fn size(&self, bytes: u64) -> String {
-        let power = (bytes.max(1).ilog(1024) as usize).min(4);
-        match power {
-            _ if self.bytes => bytes.to_string(),
-            0 => format!("{bytes} B"),
-            _ => {
-                let unit = ["KiB", "MiB", "GiB", "TiB"][power - 1];
-                format!("{:.1} {unit}", bytes as f64 / (1_u64 << (10 * power)) as f64)
-            }
+        match self.bytes {
+            true => bytes.to_string(),
+            false => output::size(bytes),
         }
     }
 }

@@ -9,16 +9,13 @@ use tokio::time::{Instant, sleep};
 use super::{NodeStatus, Survey, is_of_another};
 use crate::connection::Options;
 use crate::outcome::{Outcome, Trouble};
-use crate::output::{self, Format, Printed, Reader, progress};
+use crate::output::{self, CLEAR_SCREEN, Format, Printed, Reader, progress};
 
 const WAIT_INTERVAL: Duration = Duration::from_millis(100);
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Minimum time for a node's answer. Without it, the last survey would report healthy nodes as unreachable.
 const LEAST_ANSWER_TIME: Duration = Duration::from_secs(1);
-
-/// Moves the cursor of a terminal to the top, and clears the screen.
-const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[J";
 
 /// Waits until the cluster is ready, and prints the last status.
 pub(super) async fn wait(options: &Options, limit: Duration) -> Result<Outcome, Trouble> {

@@ -1,0 +1,56 @@
+// The load of the cluster by user, address or prefix.
+
+import { account } from '../account.js';
+import { get, poll } from '../api.js';
+import { field } from '../bytes.js';
+import {
+  empty, fill, form, go, h, href, keyText, labelled, problem, select, table, title, update,
+} from '../dom.js';
+import { number, size } from '../format.js';
+
+const GROUPINGS = { user: 'User', address: 'Address', prefix: 'Prefix' };
+const UNKNOWN = { user: 'anonymous', address: 'no address', prefix: 'no key' };
+const DEPTHS = Object.fromEntries([1, 2, 3, 4, 5, 6, 7, 8].map(depth => [depth, String(depth)]));
+const COLUMNS = ['Calls', 'Failed', 'Keys', 'In', 'Out', 'Time', 'Watches', 'Held'];
+
+function consumer(row, by) {
+  const [user, prefix] = [field(row, 'user'), field(row, 'prefix')];
+  if (user !== null) return keyText(user);
+  if (prefix) return h('a', { href: href('keys', { prefix }) }, keyText(prefix));
+  if (prefix === '') return h('em', 'no folder');
+  if (row.address) return [by === 'user' && [h('em', 'anonymous'), ' '], h('span.mono', row.address)];
+  return h('em', UNKNOWN[by]);
+}
+
+const cells = load => [
+  number(load.calls), number(load.failed), number(load.keys), size(load.bytes_in), size(load.bytes_out),
+  (load.time_us / 1e6).toFixed(2), number(load.watches), size(load.held_bytes),
+];
+
+function samples(by, depth, signal) {
+  const [errors, content] = [h('div'), h('div.stack', empty('Counting…'))];
+  async function refresh() {
+    const { rows, total, missing } = await get('v1/top', { by, depth: by === 'prefix' ? depth : null });
+    const lines = rows.map(row => [consumer(row, by), ...cells(row.load)]);
+    update(content,
+      missing.map(({ id, error }) => h('div.notice.warn', `The clients of ${id} are missing: ${error}`)),
+      h('div.card', table('Load', [GROUPINGS[by], ...COLUMNS], [...lines, [h('em', 'total'), ...cells(total)]])),
+      h('p.hint', 'Amounts are per second. Time is the average number of calls in progress. ',
+        'Held is the memory of messages in transit.'));
+  }
+  poll(signal, () => refresh().then(() => fill(errors), error => update(errors, problem(error))));
+  return [errors, content];
+}
+
+export function topView(parameters, signal) {
+  if (!account.admin) return [title('Top'), h('div.card', empty('The load of the cluster is for administrators.'))];
+  const by = Object.hasOwn(GROUPINGS, parameters.by) ? parameters.by : 'user';
+  const depth = Object.hasOwn(DEPTHS, parameters.depth) ? parameters.depth : '2';
+  const [grouping, folders] = [Object.assign(select(GROUPINGS), { value: by }), Object.assign(select(DEPTHS), { value: depth })];
+  return [
+    title('Top'),
+    form(() => go(href('top', { by: grouping.value, depth: grouping.value === 'prefix' ? folders.value : null })),
+      h('div.fields', labelled('By', grouping), by === 'prefix' && labelled('Folders', folders), h('button.primary', 'Show'))),
+    samples(by, depth, signal),
+  ];
+}

@@ -1,0 +1,236 @@
+//! Client, kind and key of a call, and the size of its answer.
+
+use bytes::Bytes;
+use raftkv_protocol::{
+    Answer, Command, Failure, HistorySubject, KeyValue, Keys, Load, Op, OpResult, Record, Request, Txn,
+    decode_command,
+};
+
+use crate::client::Client;
+use crate::replica::Hop;
+
+/// The steps by which the node serves a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// An entry of the log.
+    Log,
+    /// A read after a confirmation by the leader.
+    ConfirmedRead,
+    LocalRead,
+    /// The call waits by design, or for something else.
+    Other,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Kind {
+    /// Another node has counted the call.
+    #[default]
+    Forwarded,
+    Command,
+    Get,
+    List,
+    History,
+    Watch,
+    Lease,
+    Other,
+}
+
+/// A call in progress. Each call has one, so it only refers to the bytes of the request, and decodes them on demand.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Traced {
+    pub(crate) client: Client,
+    kind: Kind,
+    is_local: bool,
+    /// The encoded command, or the first key.
+    subject: Bytes,
+}
+
+impl Traced {
+    pub(crate) fn new(client: &Client, hop: Hop, request: &Request) -> Traced {
+        let (kind, subject, is_local) = match request {
+            _ if hop == Hop::Last => return Traced::default(),
+            Request::Write(command) => (Kind::Command, Some(command.encoded()), false),
+            Request::Get { key, consistency } => (Kind::Get, Some(key), consistency.is_local()),
+            Request::Range(range) => {
+                let is_local = range.consistency.is_local() || range.cursor.is_some();
+                (Kind::List, Some(&range.span.from), is_local)
+            }
+            Request::History(history) => {
+                let key = match &history.subject {
+                    HistorySubject::Key(key) => key,
+                    HistorySubject::Diff { span, .. } | HistorySubject::Changes(span) => &span.from,
+                };
+                (Kind::History, Some(key), history.consistency.is_local())
+            }
+            Request::Watch(watch) => (Kind::Watch, Some(&watch.span.from), false),
+            Request::Lease(_) | Request::LeaseKeys { .. } => (Kind::Lease, None, false),
+            _ => (Kind::Other, None, false),
+        };
+        Traced {
+            client: client.clone(),
+            kind,
+            is_local,
+            subject: subject.cloned().unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn is_forwarded(&self) -> bool {
+        self.kind == Kind::Forwarded
+    }
+
+    pub(crate) fn route(&self) -> Route {
+        match self.kind {
+            Kind::Command => Route::Log,
+            Kind::Get | Kind::List | Kind::History if self.is_local => Route::LocalRead,
+            Kind::Get | Kind::List | Kind::History | Kind::Lease => Route::ConfirmedRead,
+            Kind::Forwarded | Kind::Watch | Kind::Other => Route::Other,
+        }
+    }
+
+    pub(crate) fn request_bytes(&self) -> u64 {
+        self.subject.len() as u64
+    }
+
+    /// The name of the call, and its key if it has one.
+    pub(crate) fn describe(&self) -> (&'static str, Option<&[u8]>) {
+        let key = Some(&self.subject[..]);
+        match self.kind {
+            Kind::Command => describe_command(&self.subject),
+            Kind::Get => ("get", key),
+            Kind::List => ("list", key),
+            Kind::History => ("history", key),
+            Kind::Watch => ("watch", key),
+            Kind::Lease => ("lease_get", None),
+            Kind::Forwarded | Kind::Other => ("other", None),
+        }
+    }
+}
+
+fn describe_command(encoded: &[u8]) -> (&'static str, Option<&[u8]>) {
+    match decode_command(encoded) {
+        Ok(Command::Put { key, .. }) => ("put", Some(key)),
+        Ok(Command::Delete { key, .. }) => ("delete", Some(key)),
+        Ok(Command::Once { command, .. }) => describe_command(command),
+        Ok(Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. }) => {
+            // The etcd API, and options such as a lease, turn a single write into a transaction.
+            let name = match (&txn.compare[..], &txn.then[..], &txn.otherwise[..]) {
+                ([], [Op::Put { .. } | Op::Update { .. }], []) => "put",
+                ([], [Op::Delete { .. }], []) => "delete",
+                _ => "txn",
+            };
+            let key = main_keys(&txn).map(|(Keys::One(key) | Keys::Range { from: key, .. })| key);
+            (name, key)
+        }
+        Ok(Command::GrantLease { .. }) => ("lease_grant", None),
+        Ok(Command::RenewLeases { .. }) => ("lease_renew", None),
+        Ok(Command::RevokeLease { .. }) => ("lease_revoke", None),
+        Ok(
+            Command::OpenSession { .. }
+            | Command::OpenSessionAs { .. }
+            | Command::RenewSession { .. }
+            | Command::CloseSession { .. },
+        ) => ("session", None),
+        Ok(Command::Compact { .. } | Command::KeepHistoryFrom { .. }) => ("compact", None),
+        _ => ("write", None),
+    }
+}
+
+/// The first range of a transaction, because ranges cost the most, or else its first key.
+fn main_keys<'a>(txn: &Txn<'a>) -> Option<Keys<'a>> {
+    let of_ops = txn.then.iter().chain(&txn.otherwise).filter_map(|op| match *op {
+        Op::Put { key, .. } | Op::Update { key, .. } | Op::Increment { key, .. } => Some(Keys::One(key)),
+        Op::Delete { keys, .. } | Op::Get { keys, .. } | Op::Select { keys, .. } => Some(keys),
+        Op::Txn(nested) => main_keys(&Txn::decode(nested).ok()?),
+    });
+    let all = txn.compare.iter().map(|compare| compare.keys).chain(of_ops);
+    all.min_by_key(|keys| matches!(keys, Keys::One(_)))
+}
+
+/// The keys and bytes of an answer, or its failure.
+pub(crate) fn answer_load(outcome: &Result<Answer, Failure>) -> Load {
+    let mut load = Load::default();
+    let value = |record: &Option<Record>| record.as_ref().map_or(0, |record| record.value.len() as u64);
+    (load.keys, load.bytes_out) = match outcome {
+        Ok(Answer::Found(record)) => (1, record.value.len() as u64),
+        Ok(Answer::Read { record, .. }) => (u64::from(record.is_some()), value(record)),
+        Ok(Answer::Put { .. } | Answer::Deleted { existed: true, .. }) => (1, 0),
+        Ok(Answer::Range(page)) => (page.count.max(page.kvs.len() as u64), size(&page.kvs)),
+        Ok(Answer::Txn(txn)) => results_load(&txn.results),
+        Ok(Answer::LeaseRevoked { deleted, .. }) => (*deleted, 0),
+        Ok(Answer::Lease(Some(lease))) => sums(lease.keys.iter().map(|key| (1, key.len() as u64))),
+        Ok(Answer::History(page)) => sums(page.changes.iter().map(|change| (1, value(&change.record)))),
+        Ok(Answer::Diff(page)) => sums(page.differences.iter().map(|one| {
+            let values = value(&one.before) + value(&one.change.record);
+            (1, one.key.len() as u64 + values)
+        })),
+        Ok(Answer::Backup(piece)) => (0, piece.bytes.len() as u64),
+        Ok(_) | Err(_) => (0, 0),
+    };
+    load.failed = u64::from(outcome.is_err());
+    load
+}
+
+fn results_load(results: &[OpResult]) -> (u64, u64) {
+    sums(results.iter().map(|result| match result {
+        OpResult::Put { previous } => (1, size(previous.as_slice())),
+        OpResult::Incremented { .. } => (1, 0),
+        OpResult::Deleted { count, previous: kvs } | OpResult::Got { kvs, count } => (*count, size(kvs)),
+        OpResult::Txn { results, .. } => results_load(results),
+    }))
+}
+
+fn sums(pairs: impl Iterator<Item = (u64, u64)>) -> (u64, u64) {
+    pairs.fold((0, 0), |sums, (keys, bytes)| (sums.0 + keys, sums.1 + bytes))
+}
+
+fn size(kvs: &[KeyValue]) -> u64 {
+    let sizes = kvs.iter().map(|kv| kv.key.len() + kv.record.value.len());
+    sizes.sum::<usize>() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_protocol::{CheckedCommand, Lifetime, Limits, Previous, Shape};
+
+    use super::*;
+
+    fn traced(then: Vec<Op<'_>>, hop: Hop) -> Traced {
+        let (limits, otherwise, compare) = (Limits::default(), Vec::new(), Vec::new());
+        let txn = Command::Txn(Txn {
+            compare,
+            then,
+            otherwise,
+        });
+        let once = CheckedCommand::new(&txn, &limits).unwrap();
+        let once = Command::Once {
+            idempotency_key: b"name",
+            command: once.encoded(),
+        };
+        let request = Request::Write(CheckedCommand::new(&once, &limits).unwrap());
+        Traced::new(&Client::default(), hop, &request)
+    }
+
+    #[test]
+    fn a_transaction_is_named_by_its_first_range_or_else_its_first_key() {
+        let put = |key| Op::Put {
+            key,
+            value: b"secret",
+            lifetime: Lifetime::Unlimited,
+            previous: Previous::Unwanted,
+        };
+        let count = |from| Op::Get {
+            keys: Keys::Range { from, to: None },
+            shape: Shape::CountOnly,
+            limit: None,
+        };
+        for (ops, name, key) in [
+            (vec![put(b"a")], "put", Some(&b"a"[..])),
+            (vec![put(b"a"), put(b"b")], "txn", Some(b"a")),
+            (vec![put(b"a"), count(b"p/"), count(b"q/")], "txn", Some(b"p/")),
+            (vec![], "txn", None),
+        ] {
+            assert_eq!(traced(ops, Hop::First).describe(), (name, key));
+        }
+        assert_eq!(traced(vec![put(b"a")], Hop::Last).route(), Route::Other);
+    }
+}

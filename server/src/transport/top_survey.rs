@@ -1,0 +1,53 @@
+//! Asks the other members for the load of their clients.
+
+use std::io;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use raftkv_protocol::{
+    Answer, AuthAnswer, AuthRequest, Grouping, Member, Request, Speaker, TOP, TOP_SAMPLE, Top,
+};
+
+use super::{NodeContext, handshake, survey};
+
+/// Time that a member has in addition to that of its sample.
+const SPARE_TIME: Duration = Duration::from_secs(2);
+
+/// Returns a sample for each other member. That of a member without an answer only has the reason.
+pub(crate) async fn top_of_others(context: &NodeContext, grouping: Grouping) -> Vec<Top> {
+    let limit = TOP_SAMPLE + SPARE_TIME;
+    let sample = async |member: Member| {
+        let reason = match tokio::time::timeout(limit, ask(context, &member, grouping)).await {
+            Ok(Ok(top)) => return top,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("no answer within {limit:?}"),
+        };
+        let mut top = Top::default();
+        top.missing.push((member.name, reason));
+        top
+    };
+    join_all(context.other_members().into_iter().map(sample)).await
+}
+
+async fn ask(context: &NodeContext, member: &Member, grouping: Grouping) -> io::Result<Top> {
+    let stream = survey::connect(&member.address, context.tls.as_deref()).await?;
+    let greeted = handshake::greet(&stream, context, Speaker::Forwarder).await;
+    let (welcome, incoming) = greeted.map_err(io::Error::other)?;
+    if welcome.node != member.identity {
+        return Err(io::Error::other(
+            "a node with another data directory has its address",
+        ));
+    }
+    if welcome.features & TOP == 0 {
+        return Err(io::Error::other(
+            "its release is too old to count calls; upgrade it",
+        ));
+    }
+    let request = Request::Auth(Box::new(AuthRequest::Top(grouping)));
+    if let Answer::Auth(answer) = survey::ask_on(&stream, (welcome, incoming), &request).await?
+        && let AuthAnswer::Top(top) = *answer
+    {
+        return Ok(*top);
+    }
+    Err(io::Error::other("the answer is not a sample"))
+}
