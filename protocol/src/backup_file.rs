@@ -29,7 +29,7 @@ pub(crate) const TOO_LONG: &str = "it is not a backup of raftkv, or damaged";
 /// The header of a backup file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Title {
-    /// Cluster version of the state. A build that does not know it refuses the file.
+    /// Cluster version that defines the format of the records. A build that does not know it refuses the file.
     pub version: ClusterVersion,
     /// Term of the last log entry in the state.
     pub term: u64,
@@ -38,6 +38,19 @@ pub struct Title {
 }
 
 impl Title {
+    /// The header for a state of this cluster version.
+    ///
+    /// Version 3 has the records of version 2, so `kvctl` 0.3 can verify and archive its backups. A server finds the
+    /// version of the state in the flush metadata, and refuses one that it does not know.
+    #[must_use]
+    pub fn of_state(version: ClusterVersion, term: u64, index: u64) -> Title {
+        let version = match version {
+            ClusterVersion::V3 => ClusterVersion::V2,
+            other => other,
+        };
+        Title { version, term, index }
+    }
+
     /// Encodes the first piece of a file, without its length.
     #[must_use]
     pub fn encode(self) -> Bytes {

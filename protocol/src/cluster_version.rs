@@ -16,8 +16,10 @@ impl ClusterVersion {
     pub const V1: ClusterVersion = ClusterVersion(1);
     /// The version that raftkv 0.3 adds.
     pub const V2: ClusterVersion = ClusterVersion(2);
+    /// The version that adds rate limits.
+    pub const V3: ClusterVersion = ClusterVersion(3);
     /// The highest version that this build can apply.
-    pub const HIGHEST: ClusterVersion = ClusterVersion::V2;
+    pub const HIGHEST: ClusterVersion = ClusterVersion::V3;
 
     /// Returns whether this build can apply the version.
     #[must_use]

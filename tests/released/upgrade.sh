@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Upgrades a cluster of a release to this source tree, one node at a time and under load. Then goes back, upgrades again,
-# and raises the cluster version if the release has a lower one. The checks are in tests/tests/system/upgrade.
+# and raises the cluster version. The checks are in tests/tests/system/upgrade.
 #
 #   upgrade.sh [COMMIT]   1c00d3f for version 0.3 (default), 5f48e0e for 0.2, or 57e2480 for 0.1
 #   RELEASED_BINARIES     directory with the programs of that commit (default: built once by build.sh)

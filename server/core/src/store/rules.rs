@@ -114,6 +114,11 @@ impl Rules {
         ..Rules::V1
     };
 
+    pub(super) const V3: Rules = Rules {
+        version: ClusterVersion::V3,
+        ..Rules::V2
+    };
+
     /// Checks the number and the total length of the keys that the ranges of a transaction delete.
     ///
     /// # Errors
@@ -135,6 +140,7 @@ impl Rules {
         match version {
             ClusterVersion::V1 => &Rules::V1,
             ClusterVersion::V2 => &Rules::V2,
+            ClusterVersion::V3 => &Rules::V3,
             _ => {
                 unreachable!("data of the unknown cluster version {version} is refused before it is applied")
             }

@@ -9,7 +9,7 @@ use std::process::Command;
 use raftkv_client::ClusterVersion;
 use raftkv_harness::{Cluster, Exit, Kvctl, NODE_NAMES, Printed, eventually, ok, restore_with};
 
-use super::{Load, NODES, current, released};
+use super::{Load, NODES, current, released, released_cluster_version};
 use crate::client::run;
 
 fn kvctl(cluster: &Cluster, load: &Load, node: usize, arguments: &[&str]) -> Printed {
@@ -49,7 +49,7 @@ pub(super) fn assert_raise_is_refused(
             "{name}: {refused:?}"
         );
     }
-    assert_eq!(version(load, leader), Some(ClusterVersion::V1));
+    assert_eq!(version(load, leader), Some(released_cluster_version()));
 }
 
 /// Completes the upgrade of a cluster whose members all run the current program.
@@ -158,10 +158,7 @@ fn released_server_does_not_restore(cluster: &Cluster, load: &Load) {
     let refused = restore(released("server"), &directory);
     assert_eq!(refused.code, Some(1), "{refused:?}");
     let message = refused.stderr;
-    assert!(
-        message.contains("a newer version of raftkv wrote it"),
-        "{message}"
-    );
+    assert!(message.contains("a newer version"), "{message}");
     assert_eq!(files(&directory), before);
     let restored = restore(current(), &directory);
     ok(restored);

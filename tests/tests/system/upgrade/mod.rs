@@ -65,8 +65,6 @@ fn deadline() -> Deadline {
 struct Load {
     endpoints: Vec<String>,
     certificates: Option<Certificates>,
-    /// Whether the release has a lower cluster version than this build.
-    needs_raise: bool,
     /// Completed rounds of each writer.
     rounds: [AtomicI64; WRITERS],
 }
@@ -215,7 +213,7 @@ fn replace_all(cluster: &mut Cluster, load: &Load, build: Build) {
             Build::Current => (node, (node + 1..NODES).collect()),
             Build::Released => (node + 1, (0..=node).collect()),
         };
-        if node + 1 < NODES && load.needs_raise {
+        if node + 1 < NODES {
             cluster_version::assert_raise_is_refused(cluster, load, leader, &old, "upgrade it");
         }
     }
@@ -225,7 +223,6 @@ fn upgrade_return_and_raise(mut cluster: Cluster, certificates: Option<Certifica
     let load = &Load {
         endpoints: cluster.endpoints(),
         certificates,
-        needs_raise: released_cluster_version() < ClusterVersion::HIGHEST,
         rounds: Default::default(),
     };
     (0..NODES).for_each(|node| cluster.node_mut(node).start_with(released("server")));
@@ -236,9 +233,7 @@ fn upgrade_return_and_raise(mut cluster: Cluster, certificates: Option<Certifica
                 replace_all(&mut cluster, load, build);
                 verify_all(&cluster, load);
             }
-            if load.needs_raise {
-                cluster_version::complete_upgrade(&mut cluster, load);
-            }
+            cluster_version::complete_upgrade(&mut cluster, load);
         });
         let is_over = || operator.is_finished();
         thread::scope(|scope| {

@@ -20,11 +20,10 @@ pub fn backup_title(last: EntryId) -> Bytes {
     backup_title_at(last, ClusterVersion::V1)
 }
 
-/// Like [`backup_title`], at any cluster version. A build that does not know it refuses the file.
+/// Like [`backup_title`], at any cluster version.
 #[must_use]
 pub fn backup_title_at(last: EntryId, version: ClusterVersion) -> Bytes {
-    let (term, index) = (last.term.0, last.index.get());
-    Title { version, term, index }.encode()
+    Title::of_state(version, last.term.0, last.index.get()).encode()
 }
 
 /// Reason why a backup could not be restored.

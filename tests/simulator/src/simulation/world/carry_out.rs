@@ -195,10 +195,11 @@ impl World {
         }
     }
 
-    pub(super) fn send(&mut self, from: usize, to: usize, message: PeerMessage) {
+    pub(super) fn send(&mut self, from: usize, to: usize, mut message: PeerMessage) {
         if !self.upgrades.understands(from, &message) {
             return;
         }
+        self.upgrades.sign(from, &mut message);
         if let PeerMessage::Raft(raft) = &message {
             self.observer.sends(from, raft);
         }

@@ -1,13 +1,15 @@
 //! Mixed builds: an operator upgrades and downgrades machines, and tries to raise the cluster version (I28).
 //!
-//! An old build is this one without messages about versions, which the connections of a released build never
-//! carry. It could not decode data of cluster version 2, so it is a violation if it has to.
+//! An old build is this one with other messages about versions: a build of version 1 has none, and a later one
+//! reports its own version. It could not decode data of a higher version, so it is a violation if it has to.
 
 use fastrand::Rng;
 use raftkv_core::data_directory::identity::{self, IdentityError};
 use raftkv_core::membership::{Membership, cluster_version_in};
 use raftkv_core::replica::{Effect, Restored};
-use raftkv_protocol::{CLUSTER_VERSIONS, ClusterVersion, PeerMessage, Request};
+use raftkv_protocol::{
+    CLUSTER_VERSIONS, ClusterVersion, MembershipMessage, PeerMessage, Request, VersionMessage,
+};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, EntryKind};
 
@@ -26,7 +28,10 @@ const PATIENCE_US: Micros = 1_000_000;
 /// The builds of all machines.
 pub(super) struct Upgrades {
     rng: Rng,
-    is_old: Vec<bool>,
+    /// The highest cluster version of each machine's build.
+    highest: Vec<ClusterVersion>,
+    /// The highest cluster version of the old build.
+    old: ClusterVersion,
     /// The operator does not go back after the first attempt to raise the version.
     has_tried_to_raise: bool,
 }
@@ -34,19 +39,37 @@ pub(super) struct Upgrades {
 impl Upgrades {
     pub(super) fn new(plan: &Plan) -> Upgrades {
         let mut rng = stream(plan.seed, Stream::Upgrades, 1);
-        let is_old = (0..plan.nodes)
-            .map(|_| plan.upgrade_pause_us > 0 && rng.bool())
-            .collect();
+        let old = ClusterVersion(stream(plan.seed, Stream::Upgrades, 2).u8(1..ClusterVersion::HIGHEST.0));
+        let build = |_| match plan.upgrade_pause_us > 0 && rng.bool() {
+            true => old,
+            false => ClusterVersion::HIGHEST,
+        };
+        let highest = (0..plan.nodes).map(build).collect();
         Upgrades {
             rng,
-            is_old,
+            highest,
+            old,
             has_tried_to_raise: false,
         }
     }
 
     /// Returns whether the build of a machine can send and receive this message.
     pub(super) fn understands(&self, slot: usize, message: &PeerMessage) -> bool {
-        !self.is_old[slot] || message.features() & CLUSTER_VERSIONS == 0
+        self.highest[slot] > ClusterVersion::V1 || message.features() & CLUSTER_VERSIONS == 0
+    }
+
+    /// Makes a message report the version of its sender's build.
+    pub(super) fn sign(&self, slot: usize, message: &mut PeerMessage) {
+        if let PeerMessage::Membership(MembershipMessage::Version(
+            VersionMessage::Reply { highest, .. } | VersionMessage::NewNode { highest, .. },
+        )) = message
+        {
+            *highest = self.highest[slot];
+        }
+    }
+
+    fn is_old(&self, slot: usize) -> bool {
+        self.highest[slot] < ClusterVersion::HIGHEST
     }
 }
 
@@ -63,7 +86,7 @@ impl World {
     pub(super) fn upgrade_step(&mut self) {
         if self.now >= self.scenario.plan.length_us {
             // A cluster that waits for an old build to join could not come to rest.
-            return self.upgrades.is_old.fill(false);
+            return self.upgrades.highest.fill(ClusterVersion::HIGHEST);
         }
         self.arrange_upgrade();
         let slot = self.upgrades.rng.usize(..self.machines.len());
@@ -76,13 +99,17 @@ impl World {
             return;
         };
         let may_go_back = !self.upgrades.has_tried_to_raise
-            && process.node.info().cluster_version == Some(ClusterVersion::V1);
-        if self.upgrades.is_old[slot] {
-            self.upgrades.is_old[slot] = false;
+            && process
+                .node
+                .info()
+                .cluster_version
+                .is_some_and(|version| version <= self.upgrades.old);
+        if self.upgrades.is_old(slot) {
+            self.upgrades.highest[slot] = ClusterVersion::HIGHEST;
             self.kill(slot, Remains::PageCache, REPLACE_US);
         } else if may_go_back && self.upgrades.rng.bool() {
             mark("upgrades: a member went back to the old build");
-            self.upgrades.is_old[slot] = true;
+            self.upgrades.highest[slot] = self.upgrades.old;
             self.kill(slot, Remains::PageCache, REPLACE_US);
         } else {
             self.upgrades.has_tried_to_raise = true;
@@ -96,7 +123,23 @@ impl World {
         match effect {
             // A node that founds a cluster alone asks nobody, so it cannot play an old build.
             Effect::CreateLog { membership, .. } if membership.members.len() == 1 => {
-                self.upgrades.is_old[slot] = false
+                self.upgrades.highest[slot] = ClusterVersion::HIGHEST
+            }
+            // The node that creates the first entry takes its own version from this build, so it cannot play an old
+            // one that knows the versions of the others.
+            Effect::CreateLog {
+                membership,
+                bootstrap,
+                ..
+            } if self.upgrades.highest[slot] > ClusterVersion::V1
+                && self.upgrades.highest[slot] < cluster_version_in(&bootstrap.payload)
+                && membership
+                    .members
+                    .iter()
+                    .all(|member| member.name >= self.machines[slot].name) =>
+            {
+                self.upgrades.highest[slot] = ClusterVersion::HIGHEST;
+                self.check_members(slot, bootstrap);
             }
             Effect::CreateLog { bootstrap, .. } => self.check_members(slot, bootstrap),
             Effect::Write(write) => write
@@ -107,7 +150,7 @@ impl World {
                 to,
                 request: Request::RaiseClusterVersion,
                 ..
-            } if self.slot_of(to).is_some_and(|to| self.upgrades.is_old[to]) => {
+            } if self.slot_of(to).is_some_and(|to| self.upgrades.is_old(to)) => {
                 self.observer.violate(
                     "I28",
                     Some(slot),
@@ -119,15 +162,15 @@ impl World {
     }
 
     fn check_members(&mut self, slot: usize, entry: &Entry) {
-        if entry.kind != EntryKind::Configuration || cluster_version_in(&entry.payload) == ClusterVersion::V1
-        {
+        if entry.kind != EntryKind::Configuration {
             return;
         }
+        let version = cluster_version_in(&entry.payload);
         let membership = Membership::decode(&entry.payload).expect("a node has decoded it");
         for old in self
             .machines
             .iter()
-            .filter(|machine| self.upgrades.is_old[machine.slot])
+            .filter(|machine| self.upgrades.highest[machine.slot] < version)
         {
             if membership
                 .everyone()
@@ -159,9 +202,8 @@ impl World {
                 other => Refusal::damage(other.to_string()),
             },
         )?;
-        if version > Some(ClusterVersion::V1)
-            && identity::load_up_to(&machine.disk, ClusterVersion::V1).is_ok()
-        {
+        let old = self.upgrades.old;
+        if version > Some(old) && identity::load_up_to(&machine.disk, old).is_ok() {
             self.observer.violate(
                 "I28",
                 Some(slot),
