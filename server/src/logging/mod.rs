@@ -3,14 +3,20 @@
 //! ```text
 //! setup.rs      severity and format of log lines
 //! log_lines.rs  queue of log lines with a thread that writes them
+//! bounded.rs    a bound for the lines that clients can cause
+//! escape.rs     keeps text from clients from forging lines
 //! console.rs    other output, and the messages of a process that ends
 //! ```
 
+mod bounded;
 mod console;
+mod escape;
 mod log_lines;
 mod setup;
 
+pub(crate) use bounded::BoundedLines;
 pub use console::{complain, end_process_on_panic, flush_logging};
 pub(crate) use console::{tell, write_error};
+pub(crate) use escape::excerpt;
 pub(crate) use log_lines::dropped_log_lines;
 pub use setup::{init_logging, log_last_words, name_log_lines};

@@ -7,6 +7,7 @@ use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
 use super::console::complain;
+use super::escape::Escaped;
 use super::log_lines;
 use crate::config::{LogFlags, LogFormat, LogLevel};
 
@@ -35,8 +36,13 @@ pub fn init_logging(flags: &LogFlags) {
         .with_writer(writer)
         .with_ansi(io::stderr().is_terminal() && !no_color);
     let started = match flags.log_format {
-        LogFormat::Text => lines.try_init(),
-        LogFormat::Json => lines.json().flatten_event(true).with_ansi(false).try_init(),
+        LogFormat::Text => lines.map_fmt_fields(Escaped).try_init(),
+        LogFormat::Json => lines
+            .json()
+            .flatten_event(true)
+            .with_ansi(false)
+            .map_event_format(Escaped)
+            .try_init(),
     };
     // An embedding program may have its own logging, which is kept.
     drop(started);
