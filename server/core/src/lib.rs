@@ -13,5 +13,6 @@ pub mod membership;
 pub mod recovery;
 pub mod replica;
 pub mod rights;
+pub mod shares;
 pub mod store;
 pub mod watch;
