@@ -122,7 +122,7 @@ struct Reader<'a> {
     hop: Hop,
     login: Option<&'a RefCell<Login>>,
     outbox: Rc<ClientOutbox>,
-    shared: &'a ListenerContext,
+    shared: &'a Rc<ListenerContext>,
 }
 
 impl Reader<'_> {

@@ -32,10 +32,13 @@ impl SlowLog {
     /// Notes the start and end of a batch, before its answers.
     pub(super) fn note_batch(&mut self, times: (Time, Time), node: &Node) {
         let progress = node.raft().map(|raft| Progress {
-            last: raft.last().index.0,
-            persisted: raft.persisted_index().0,
-            committed: raft.commit().0,
-            applied: node.store().and_then(Store::applied).map_or(0, |index| index.0),
+            last: raft.last().index.get(),
+            persisted: raft.persisted_index().get(),
+            committed: raft.commit().get(),
+            applied: node
+                .store()
+                .and_then(Store::applied)
+                .map_or(0, |index| index.get()),
             fresh_as_of: node.fresh_as_of(),
             is_leader: raft.role() == RoleName::Leader,
         });
