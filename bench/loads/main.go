@@ -1,6 +1,6 @@
 // Loads compares raftkv and etcd under the loads of a large Kubernetes cluster, with etcd's own client. It starts
 // the servers on loopback, lets the stores take turns, and prints medians as a Markdown table.
-// bench/large-cluster.sh builds and runs it.
+// bench/large-cluster.sh builds and runs it. With the first argument "floods" it is the program of bench/floods.sh.
 package main
 
 import (
@@ -66,6 +66,10 @@ var loads = []load{
 }
 
 func main() {
+	if len(os.Args) > 1 && os.Args[1] == "floods" {
+		floodsMain(os.Args[2:])
+		return
+	}
 	flag.Usage = usage
 	flag.Parse()
 	chosen := choose(flag.Args())
