@@ -14,5 +14,6 @@ pub mod membership;
 pub mod recovery;
 pub mod replica;
 pub mod rights;
+pub mod shares;
 pub mod store;
 pub mod watch;
