@@ -23,6 +23,7 @@ const LAYERS: &[&[&str]] = &[
     &["metrics"],
     &["logging"],
     &["access", "config"],
+    &["permits"],
     &["sync"],
     // The crate raftkv-core: the node without threads and connections.
     &["recovery"],
@@ -32,7 +33,7 @@ const LAYERS: &[&[&str]] = &[
     &["cold_files", "watch"],
     &["log", "store"],
     &["identity_file"],
-    &["client", "disk", "membership"],
+    &["client", "disk", "membership", "shares"],
 ];
 
 /// Files outside of the layers: the roots of library and program, and these tests.

@@ -17,4 +17,4 @@ pub(crate) use checked::{
     AtomicBool, AtomicU64, AtomicUsize, Condvar, Mutex, MutexGuard, Notify, Semaphore, check,
 };
 #[cfg(not(test))]
-pub(crate) use tokio::sync::{Notify, Semaphore};
+pub(crate) use tokio::sync::Notify;

@@ -12,9 +12,10 @@ use std::time::{Duration, Instant};
 
 use aws_lc_rs::hmac;
 use raftkv_protocol::{ErrorCode, Failure, MAX_PASSWORD_BYTES, PasswordHash, ROOT};
-use tokio::sync::Semaphore;
 
-use super::throttle::{Guess, Throttle};
+use super::throttle::{Guess, Throttle, network};
+use crate::client::{Client, ClientKey};
+use crate::permits::Permits;
 
 /// Cost of new hashes, which is etcd's default: about 60 ms.
 const COST: u32 = 10;
@@ -44,6 +45,11 @@ pub(super) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
+    /// The owner of its share of the workers. The name is not proven, so only the address counts.
+    fn client(&self) -> ClientKey {
+        Client::new(None, self.from.map(network)).key()
+    }
+
     /// The part of the password that bcrypt uses.
     fn significant(&self) -> &[u8] {
         &self.password[..self.password.len().min(MAX_PASSWORD_BYTES)]
@@ -72,7 +78,7 @@ impl Attempt<'_> {
 
 /// The workers, and what they have found.
 pub(crate) struct Passwords {
-    workers: Arc<Semaphore>,
+    workers: Permits,
     known: Mutex<Known>,
     rescue_file: OnceLock<PathBuf>,
     cost: OnceLock<u32>,
@@ -89,7 +95,7 @@ struct Known {
 impl Default for Passwords {
     fn default() -> Passwords {
         Passwords {
-            workers: Semaphore::new(WORKERS).into(),
+            workers: Permits::new(WORKERS),
             known: Mutex::default(),
             rescue_file: OnceLock::new(),
             cost: OnceLock::new(),
@@ -115,9 +121,9 @@ impl Passwords {
     }
 
     /// Hashes a new password.
-    pub(super) async fn hash(&self, password: String) -> Result<PasswordHash, Failure> {
+    pub(super) async fn hash(&self, client: ClientKey, password: String) -> Result<PasswordHash, Failure> {
         let cost = self.cost.get().copied().unwrap_or(COST);
-        let hashed = self.work(move || bcrypt::hash(password, cost)).await?;
+        let hashed = self.work(client, move || bcrypt::hash(password, cost)).await?;
         hashed.map(PasswordHash).map_err(|_| unavailable())
     }
 
@@ -131,7 +137,7 @@ impl Passwords {
             Some(is_right) => is_right,
             None => self.verify(attempt, guess).await?,
         };
-        Ok(is_right || (attempt.name == ROOT && self.rescues(attempt.password).await?))
+        Ok(is_right || (attempt.name == ROOT && self.rescues(attempt).await?))
     }
 
     /// Decides without bcrypt if that is possible, and counts a new wrong guess.
@@ -176,7 +182,7 @@ impl Passwords {
         let mut unproven = Unproven(self, Some(attempt));
         let (password, text) = (attempt.significant().to_vec(), hash.0.clone());
         let verify = move || (bcrypt::verify(password, &text).unwrap_or(false), turn);
-        let (is_right, _turn) = self.work(verify).await?;
+        let (is_right, _turn) = self.work(attempt.client(), verify).await?;
         if is_right {
             unproven.1 = None;
             let right = &mut self.known().right;
@@ -197,7 +203,8 @@ impl Passwords {
     }
 
     /// Returns whether this is the temporary password of `root`.
-    async fn rescues(&self, password: &[u8]) -> Result<bool, Failure> {
+    async fn rescues(&self, attempt: Attempt<'_>) -> Result<bool, Failure> {
+        let password = attempt.password;
         let Some(path) = self
             .rescue_file
             .get()
@@ -208,7 +215,10 @@ impl Passwords {
         };
         let (password, read) = (password.to_vec(), path.clone());
         let file = path.display();
-        match self.work(move || matches_file(&read, &password)).await? {
+        match self
+            .work(attempt.client(), move || matches_file(&read, &password))
+            .await?
+        {
             Ok(false) => {}
             Ok(true) => {
                 tracing::warn!(%file, "root has logged in with the temporary password: set a new one, then delete the file");
@@ -226,8 +236,12 @@ impl Passwords {
         Ok(false)
     }
 
-    async fn work<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
-        let permit = Arc::clone(&self.workers).acquire_owned().await;
+    async fn work<T: Send + 'static>(
+        &self,
+        client: ClientKey,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let permit = self.workers.acquire(client).await;
         // The job keeps its permit even if the caller goes away.
         let done = tokio::task::spawn_blocking(move || (job(), drop(permit)).0);
         done.await.map_err(|_| unavailable())
@@ -304,12 +318,38 @@ mod tests {
         PasswordHash(bcrypt::hash(password, 4).unwrap())
     }
 
+    fn occupy(passwords: &Passwords) -> impl Sized {
+        [(); WORKERS].map(|()| passwords.workers.try_acquire(ClientKey::Unknown).unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_login_passes_the_waiting_attempts_of_another_address() {
+        let (passwords, hash, directory) =
+            (Passwords::default(), hash("right"), tempfile::tempdir().unwrap());
+        passwords.rescue_from(directory.path());
+        // A repeated wrong password is not limited, and a long one is compared with the file each time.
+        let wrong = attempt("a long and wrong password", &hash);
+        assert_eq!(passwords.check(wrong).await, Ok(false));
+        let busy = occupy(&passwords);
+        let mut flood: Vec<_> = (0..50).map(|_| Box::pin(passwords.check(wrong))).collect();
+        assert!(flood.iter_mut().all(|wait| wait.now_or_never().is_none()));
+        let mut login = Box::pin(passwords.check(Attempt {
+            from: Some([192, 0, 2, 1].into()),
+            ..attempt("right", &hash)
+        }));
+        assert_eq!(login.as_mut().now_or_never(), None);
+        drop(busy);
+        // The flood is not polled, so each of its attempts that is served first keeps a worker.
+        let answer = tokio::time::timeout(Duration::from_secs(20), login).await;
+        assert_eq!(answer, Ok(Ok(true)));
+    }
+
     #[tokio::test]
     async fn a_password_is_hashed_once_until_it_changes() {
         let (passwords, old, new) = (Passwords::default(), hash("old"), hash("new"));
         let all = join_all((0..50).map(|_| passwords.check(attempt("old", &old)))).await;
         assert_eq!(all, vec![Ok(true); 50]);
-        let busy = passwords.workers.acquire_many(WORKERS as u32).await;
+        let busy = occupy(&passwords);
         assert_eq!(
             passwords.check(attempt("old", &old)).now_or_never(),
             Some(Ok(true))
@@ -367,7 +407,7 @@ mod tests {
     #[tokio::test]
     async fn an_abandoned_attempt_does_not_make_its_password_wrong() {
         let (passwords, hash) = (Passwords::default(), hash("right"));
-        let busy = passwords.workers.acquire_many(WORKERS as u32).await;
+        let busy = occupy(&passwords);
         assert_eq!(passwords.check(attempt("right", &hash)).now_or_never(), None);
         drop(busy);
         assert_eq!(passwords.check(attempt("right", &hash)).await, Ok(true));

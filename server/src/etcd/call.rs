@@ -19,8 +19,9 @@ use super::requests::{RequestBody, Unread};
 use super::session::Session;
 use super::{Result, Service, errors, gzip};
 use crate::access::{Caller, Login, LoginError};
+use crate::client::Client;
 use crate::metrics::MethodName;
-use crate::runtime::{Transfer, within};
+use crate::runtime::{MemoryBudget, Transfer, within};
 
 const API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
@@ -73,7 +74,7 @@ impl Call {
                 is_whole,
                 count,
                 client,
-                memory: service.settings.memory.clone(),
+                memory: session.service.memory.clone(),
             },
             session,
         })
@@ -178,6 +179,18 @@ pub(super) fn log_in(caller: &Caller, method: &MethodName, fields: &HeaderMap) -
     })
 }
 
+/// The budget of the client, for messages that are counted outside of its call.
+pub(super) fn memory_of(
+    service: &Service,
+    caller: &Caller,
+    method: &MethodName,
+    fields: &HeaderMap,
+) -> MemoryBudget {
+    let login = log_in(caller, method, fields);
+    let client = login.map_or_else(|_| Client::new(None, caller.address), |login| login.client());
+    service.memory.for_client(client.key())
+}
+
 /// Lets a stream of watches begin although its token is invalid. As in etcd, each of its watches is then cancelled.
 /// Only after that does jetcd log in again.
 pub(super) fn without_valid_token(caller: &Caller, method: &MethodName, refusal: Status) -> Result<Login> {
@@ -256,7 +269,7 @@ async fn begin_stream<R: Outgoing>(
             Poll::Pending => response,
         }
     });
-    reply.many(responses, &session.service.settings.endless_answers)
+    reply.many(responses, &session.service)
 }
 
 #[cfg(test)]

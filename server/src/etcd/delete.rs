@@ -59,7 +59,7 @@ async fn delete_in_portions(session: Session, request: DeleteRangeRequest) -> Re
     let mut rest = records::span(&request.key, &request.range_end);
     let mut sum = DeleteRangeResponse::default();
     let (mut failures, mut is_sum_known) = (0, true);
-    let (mut held, mut counted) = (session.service.settings.memory.response(), 0);
+    let (mut held, mut counted) = (session.service.memory.response(), 0);
     loop {
         let added = sum.prev_kvs[counted..].iter();
         let bytes: usize = added

@@ -201,7 +201,7 @@ async fn look_up_with_keys(
     id: LeaseId,
     check: impl Fn(&Bytes) -> Result<()>,
 ) -> Result<(Header, Option<LeaseState>)> {
-    let mut held = session.service.settings.memory.response();
+    let mut held = session.service.memory.response();
     let size = |(_, page): &(Header, Option<LeaseState>)| {
         let keys = page.iter().flat_map(|state| &state.keys);
         keys.map(|key| size_of_val(key) + key.len()).sum()

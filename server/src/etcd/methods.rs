@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use hyper::body::Incoming;
 use raftkv_etcd::{CONTENT_TYPE, Code, Status};
 
-use super::call::{Call, log_in, without_valid_token};
+use super::call::{Call, log_in, memory_of, without_valid_token};
 use super::pages::Page;
 use super::reply::Encoding;
 use super::requests::{RequestBody, discard_refused};
@@ -183,7 +183,7 @@ impl Route {
             Target::Page(page) => return Box::pin(page.answer(service.clone(), request.uri().clone())),
             Target::Method(Encoding::Grpc, method) if gzip::is_used(request.headers()) => {
                 let client = client.clone();
-                let memory = service.settings.memory.clone();
+                let memory = memory_of(service, credentials, &method.name, request.headers());
                 let answer = method.call(service, from, Encoding::Grpc, RequestBody::of(request));
                 return Box::pin(answer.map(|response| gzip::compress(response, memory, client)));
             }
@@ -191,7 +191,7 @@ impl Route {
                 return method.call(service, from, encoding, RequestBody::of(request));
             }
             Target::Socket(method) => {
-                websocket::accept(service, (&method.name, client), request, |request| {
+                websocket::accept(service, (&method.name, credentials, client), request, |request| {
                     method.call(service, from, Encoding::Json, request)
                 })
             }

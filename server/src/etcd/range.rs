@@ -20,7 +20,7 @@ use crate::runtime::{Reservation, page_bytes};
 const MAX_RESPONSE_BYTES: usize = 512 << 20;
 
 pub(super) async fn range(session: &Session, request: RangeRequest) -> Result<RangeResponse> {
-    range_within(session, &request, &mut session.service.settings.memory.response()).await
+    range_within(session, &request, &mut session.service.memory.response()).await
 }
 
 /// Reads a range, and adds its memory to `held`, which has that of the earlier ranges of the same response.
@@ -151,7 +151,11 @@ pub(super) fn stream(
         let selection = Selection::new(&request)?;
         if selection.plain_order().is_none() {
             // The parts are counted only as they are sent, so a permit limits the memory of the rest.
-            let permit = session.service.large_ranges.clone().acquire_owned().await;
+            let permit = session
+                .service
+                .large_ranges
+                .acquire(session.service.owner())
+                .await;
             let parts = stream::iter(split(range(&session, request).await?));
             return Result::Ok(
                 parts
@@ -178,7 +182,7 @@ async fn next_part(
     if pages.is_done() {
         return Ok(None);
     }
-    let mut held = session.service.settings.memory.response();
+    let mut held = session.service.memory.response();
     let (header, page) = pages.next_within(&session.service, &mut held).await?;
     let mut part = RangeResponse {
         kvs: page.kvs.into_iter().map(records::key_value).collect(),
@@ -302,7 +306,8 @@ impl Pages {
 }
 
 async fn read_page(service: &Service, request: native::RangeRequest) -> Result<(Header, RangePage)> {
-    let permit = tokio::time::timeout(service.settings.request_timeout, service.pages.acquire()).await;
+    let permit = service.pages.acquire(service.owner());
+    let permit = tokio::time::timeout(service.settings.request_timeout, permit).await;
     let _permit = permit.map_err(|_| errors::TIMED_OUT)?;
     match service.ask(Request::Range(request)).await? {
         (header, Answer::Range(page)) if records::precedes_restore(page.at, &header) => {

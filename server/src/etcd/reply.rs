@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, HttpBody};
@@ -14,12 +13,12 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use raftkv_etcd::{CONTENT_TYPE, Code, Message, Status, write_frame};
 use serde_json::json;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::outgoing::{Outgoing, Prepared, Style};
 use super::pieces::Pieces;
-use super::{Result, errors};
+use super::{Result, Service, errors};
 use crate::metrics::CountedCall;
+use crate::permits::Permit;
 use crate::runtime::{MemoryBudget, Reservation, Transfer};
 
 /// Size up to which responses of a gRPC stream that are ready together are sent in one piece.
@@ -184,17 +183,16 @@ impl Reply {
     pub(super) fn many<R: Outgoing>(
         self,
         responses: impl Stream<Item = Result<R>> + Send + Unpin + 'static,
-        permits: &Arc<Semaphore>,
+        service: &Service,
     ) -> Response {
         let encoding = self.encoding;
         // A renewal is answered at once, and must not fail because watches have taken all permits.
         let is_endless_json = encoding == Encoding::Json && self.count.method.method != "LeaseKeepAlive";
-        let Ok(permit) = is_endless_json
-            .then(|| permits.clone().try_acquire_owned())
-            .transpose()
-        else {
+        let permits = Some(&service.settings.endless_answers).filter(|_| is_endless_json);
+        let permit = permits.and_then(|permits| permits.try_acquire(service.owner()));
+        if is_endless_json && permit.is_none() {
             return self.refuse(&no_permit());
-        };
+        }
         let memory = self.memory.clone();
         let style = Style {
             encoding,
@@ -230,7 +228,7 @@ struct Streamed<S> {
     /// Bytes that follow the last piece.
     shared: Option<Bytes>,
     end: Option<Frame<Bytes>>,
-    _permit: Option<OwnedSemaphorePermit>,
+    _permit: Option<Permit>,
 }
 
 impl<R: Message, S: Stream<Item = Result<(Prepared<R>, Reservation)>> + Unpin> Streamed<S> {

@@ -84,7 +84,7 @@ impl Unread {
             },
             is_http2: request.version() == Version::HTTP_2,
             calls: session.service.calls.clone(),
-            held: session.service.settings.memory.request(client),
+            held: session.service.memory.request(client),
             body: request.into_body(),
         }
     }

@@ -17,8 +17,10 @@ use super::ending::RIGHTS_CHANGED;
 use super::key_counts::KeyCounts;
 use super::{Result, errors, lease};
 use crate::access::{Admitted, Login};
+use crate::client::ClientKey;
 use crate::config::LimitFlags;
 use crate::metrics::{CallCounts, Statistics};
+use crate::permits::Permits;
 use crate::rights::{Need, Needs};
 use crate::runtime::{Absence, MemoryBudget, NodeHandle, Scratch, Stop};
 
@@ -44,7 +46,7 @@ pub(crate) struct Settings {
     pub(crate) body_timeout: Duration,
     pub(crate) has_tls: bool,
     /// Permits for streams of the gateway, each of which occupies a connection.
-    pub(crate) endless_answers: Arc<Semaphore>,
+    pub(crate) endless_answers: Permits,
     /// The step of the stop in which the node still serves.
     pub(crate) stop: Stop,
     pub(crate) memory: MemoryBudget,
@@ -55,6 +57,7 @@ pub(crate) struct Settings {
 #[derive(Debug)]
 pub(crate) struct Service {
     pub(super) node: NodeHandle,
+    pub(super) memory: MemoryBudget,
     shared: Arc<Shared>,
 }
 
@@ -70,8 +73,8 @@ impl std::ops::Deref for Service {
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(super) settings: Settings,
-    pub(super) pages: Semaphore,
-    pub(super) large_ranges: Arc<Semaphore>,
+    pub(super) pages: Permits,
+    pub(super) large_ranges: Permits,
     pub(super) snapshots: Arc<Semaphore>,
     pub(super) key_counts: KeyCounts,
     pub(super) calls: CallCounts,
@@ -79,21 +82,28 @@ pub(crate) struct Shared {
 
 impl Service {
     pub(crate) fn new(node: NodeHandle, settings: Settings, calls: CallCounts) -> Service {
+        let memory = settings.memory.clone();
         let shared = Arc::new(Shared {
             settings,
-            pages: Semaphore::new(CONCURRENT_PAGES),
-            large_ranges: Semaphore::new(CONCURRENT_LARGE_RANGES).into(),
+            pages: Permits::new(CONCURRENT_PAGES),
+            large_ranges: Permits::new(CONCURRENT_LARGE_RANGES),
             snapshots: Semaphore::new(CONCURRENT_SNAPSHOTS).into(),
             key_counts: KeyCounts::default(),
             calls,
         });
-        Service { node, shared }
+        Service { node, memory, shared }
     }
 
     /// The service for the calls of this client.
     pub(super) fn for_client(&self, login: &Login) -> Arc<Service> {
         let (node, shared) = (self.node.for_client(login.client()), self.shared.clone());
-        Arc::new(Service { node, shared })
+        let memory = self.memory.for_client(node.client().key());
+        Arc::new(Service { node, memory, shared })
+    }
+
+    /// The owner of the shares that calls take.
+    pub(super) fn owner(&self) -> ClientKey {
+        self.node.client().key()
     }
 
     /// Sends a request at once, without a check of permissions.

@@ -26,9 +26,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_websockets::{Config, Limits, Message, ServerBuilder, WebSocketStream};
 
+use super::call::memory_of;
 use super::reply::Encoding;
 use super::requests::{RequestBody, max_json_bytes};
 use super::{Service, errors};
+use crate::access::Caller;
 use crate::metrics::MethodName;
 use crate::runtime::{Reservation, Transfer, UNCOUNTED_BYTES};
 
@@ -79,7 +81,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Answers the opening handshake. `call` begins the call, which runs when the socket is open.
 pub(super) fn accept(
     service: &Service,
-    (method, client): (&MethodName, &Transfer),
+    (method, caller, client): (&MethodName, &Caller, &Transfer),
     mut request: Request<Incoming>,
     call: impl FnOnce(Request<RequestBody>) -> BoxFuture<'static, Response>,
 ) -> Response {
@@ -101,7 +103,7 @@ pub(super) fn accept(
     };
     let upgrade = hyper::upgrade::on(&mut request);
     let after: AfterUpgrade = request.extensions_mut().remove().unwrap_or_default();
-    let held = service.settings.memory.request(client);
+    let held = memory_of(service, caller, method, request.headers()).request(client);
     let (requests, received) = mpsc::channel(1);
     let answer = call(request.map(|_| RequestBody::Socket(received)));
     after.put(Box::pin(async move {

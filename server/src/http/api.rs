@@ -11,7 +11,6 @@ use axum::response::Response;
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use raftkv_protocol::{Answer, CheckedCommand, Command, ErrorCode, Failure, Header, Limits, Request, Status};
-use tokio::sync::Semaphore;
 
 use super::cluster::LatestSurvey;
 use super::content;
@@ -24,6 +23,7 @@ use super::query::Query;
 use crate::access::{AccessFile, Admitted, Grants};
 use crate::config::LimitFlags;
 use crate::metrics;
+use crate::permits::Permits;
 use crate::runtime::{NodeHandle, discard, within};
 use crate::transport::PortTls;
 
@@ -41,7 +41,7 @@ pub(super) struct Api {
     pub(super) tls: PortTls,
     pub(super) access: Option<Arc<AccessFile>>,
     /// Permits for watches, fewer than connections: a watch keeps its connection for ever.
-    pub(super) watches: Arc<Semaphore>,
+    pub(super) watches: Permits,
     /// The rights of the client. `None`: no restrictions.
     pub(super) grants: Option<Arc<Grants>>,
 }

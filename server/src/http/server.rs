@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use hyper_util::rt::TokioExecutor;
 use hyper_util::server::conn::auto;
 use raftkv_protocol::Limits;
-use tokio::sync::Semaphore;
 
 use super::api::Api;
 use super::calls::Served;
@@ -24,6 +23,7 @@ use super::threads;
 use super::tls::Transport;
 use crate::access::AccessFile;
 use crate::config::{EtcdPorts, LimitFlags};
+use crate::permits::Permits;
 use crate::runtime::{MAX_WAITING_STREAMS, MemoryBudget, NodeHandle, ReplyBatches, Stop};
 use crate::transport::{FileBudget, PortTls, Tls, Trust, credentials};
 
@@ -131,7 +131,7 @@ impl HttpServer {
             tls: settings.tls,
             access: settings.access.clone(),
             // A quarter of the connections is reserved for requests that end.
-            watches: Arc::new(Semaphore::new(connections - connections / 4)),
+            watches: Permits::new(connections - connections / 4),
             grants: None,
         });
         let removal = api.node_handle.state().removal.clone();

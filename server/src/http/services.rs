@@ -120,14 +120,15 @@ impl Services {
         };
         let challenge = Challenge::new(login.caller(), request.headers());
         let api = self.api_of(&login);
-        short.answer(api, self.meter(client), request, move |response| {
+        let meter = self.meter(&api, client);
+        short.answer(api, meter, request, move |response| {
             authentication::complete(response, login, challenge)
         })
     }
 
-    fn meter(&self, client: &Transfer) -> Meter {
+    fn meter(&self, api: &Api, client: &Transfer) -> Meter {
         Meter {
-            memory: self.memory.clone(),
+            memory: self.memory.for_client(api.node_handle.client().key()),
             client: client.clone(),
             request_bytes: self.api.limits.request_bytes,
         }
@@ -146,8 +147,10 @@ impl Services {
                 if [authentication::WHOAMI, super::backup::PATH].contains(&request.uri().path()) {
                     request.extensions_mut().insert(login.clone());
                 }
-                request.extensions_mut().insert(self.api_of(&login));
-                Ok((self.meter(client), self.routes.clone(), request, login))
+                let api = self.api_of(&login);
+                let meter = self.meter(&api, client);
+                request.extensions_mut().insert(api);
+                Ok((meter, self.routes.clone(), request, login))
             }
             Err(reason) => Err((reason, self.api.limits.request_bytes, Box::new(request))),
         };

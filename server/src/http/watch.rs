@@ -28,7 +28,6 @@ use raftkv_protocol::{
     ErrorCode, EventFilter, HistoryEpoch, KeySpan, Limits, PartKind, Request, Revision, Shape, WatchEvent,
     WatchPart, WatchRequest, WatchStart, WhenSlow,
 };
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::answer::header_fields;
@@ -42,6 +41,7 @@ use super::query::{Query, refused};
 use super::read::previous;
 use super::tag::Tag;
 use crate::membership::FIRST_EPOCH;
+use crate::permits::Permit;
 use crate::rights::Need;
 use crate::runtime::{WatchSet, stopping};
 use crate::workers::{Form, SharedPart};
@@ -94,7 +94,8 @@ async fn begin(api: &Api, uri: &Uri, headers: &HeaderMap) -> Outcome {
     // `NodeHandle::watch` does not check the rights of the client.
     api.admitted(Request::Watch(request.clone()))?;
     let need = Extension(Need::Read(request.span.clone()));
-    let place = api.watches.clone().try_acquire_owned().map_err(|_| {
+    let place = api.watches.try_acquire(api.node_handle.client().key());
+    let place = place.ok_or_else(|| {
         let message = "limit of watches over HTTP reached: use another node, or the native protocol";
         HttpError::from_code(ErrorCode::Overloaded, message)
     })?;
@@ -233,7 +234,7 @@ struct Events {
     /// The client has shut down its sending side, and comments are sent more often.
     is_client_checked: bool,
     is_over: bool,
-    _place: OwnedSemaphorePermit,
+    _place: Permit,
 }
 
 impl HttpBody for Events {

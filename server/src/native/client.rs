@@ -17,7 +17,7 @@ use crate::access::{Admitted, Caller, Login};
 use crate::metrics::{Asking, RequestKind};
 use crate::replica::Hop;
 use crate::rights::Need;
-use crate::runtime::{Asked, ClientOutbox, Origin, UNCOUNTED_BYTES};
+use crate::runtime::{Asked, ClientOutbox, MemoryBudget, Origin, UNCOUNTED_BYTES};
 use crate::transport::handshake::{self, Incoming};
 use crate::transport::socket::Read;
 use crate::watch::ConnectionId;
@@ -38,11 +38,13 @@ pub(super) async fn serve(
     let stream = Rc::new(stream);
     let registry = &shared.watches;
     let watches = (registry.name_connection(), registry.watch_sender().clone());
+    let owner = login.as_ref().map(|login| login.client().key());
+    let memory = shared.memory.for_client(owner.unwrap_or_default());
     let outbox = Rc::new(ClientOutbox::new(
         stream.clone(),
         shared.context.bounds,
         watches,
-        &shared.memory,
+        &memory,
     ));
     let from = stream.peer_address();
     let watches_end = EndsWatches(shared, outbox.connection());
@@ -55,6 +57,7 @@ pub(super) async fn serve(
         hop,
         login: login.as_ref(),
         outbox: outbox.clone(),
+        memory,
         shared,
     };
     let until_login_ends = async {
@@ -122,13 +125,14 @@ struct Reader<'a> {
     hop: Hop,
     login: Option<&'a RefCell<Login>>,
     outbox: Rc<ClientOutbox>,
+    memory: MemoryBudget,
     shared: &'a ListenerContext,
 }
 
 impl Reader<'_> {
     async fn read_requests(mut self) -> io::Result<()> {
         let transfer = self.outbox.transfer().clone();
-        let mut arriving = self.shared.memory.request(&transfer);
+        let mut arriving = self.memory.request(&transfer);
         let limits = match self.hop {
             Hop::First => self.shared.context.limits,
             // The forwarding node has admitted the request by its own limits.
@@ -140,7 +144,7 @@ impl Reader<'_> {
                 let bytes = frame.len();
                 let request = decode_request(frame, &limits).map_err(handshake::invalid)?;
                 if bytes > UNCOUNTED_BYTES && self.hop == Hop::First {
-                    let mut held = std::mem::replace(&mut arriving, self.shared.memory.request(&transfer));
+                    let mut held = std::mem::replace(&mut arriving, self.memory.request(&transfer));
                     held.depend_on(None);
                     held.resize(bytes).await;
                     // Only writes are this large and certain to get one answer.

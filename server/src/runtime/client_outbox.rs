@@ -11,6 +11,7 @@ use raftkv_tls::{Flushed, Stream, common_name};
 use tokio::sync::Notify;
 
 use super::memory::{MemoryBudget, Reservation, Transfer, UNCOUNTED_BYTES, page_bytes};
+use crate::client::ClientKey;
 use crate::config::Bounds;
 use crate::transport::socket;
 use crate::watch::ConnectionId;
@@ -115,6 +116,11 @@ impl ClientOutbox {
             true => UNCOUNTED_BYTES,
             false => self.bounds.max_connection_unsent_bytes,
         }
+    }
+
+    /// The owner of the shares that the connection takes.
+    pub(super) fn owner(&self) -> ClientKey {
+        self.held.borrow().owner().clone()
     }
 
     /// Id of the connection.

@@ -4,12 +4,14 @@
 //! - **No deadlock:** calls that each hold a part could wait for each other, so one at a time may overdraw.
 //!   Requests and responses have half of the budget each, because a call keeps its request while it waits for
 //!   room for its response.
-//! - **No starvation:** small messages have room of their own, and large ones begin in the order of their arrival.
-//!   While room is lacking, connections that hold some and make no progress are closed.
+//! - **Shares:** the client with the largest share waits first, and a reserve lets the others in ([`crate::shares`]).
+//! - **No starvation:** small messages have room of their own, and a client's large ones begin in the order of their
+//!   arrival. While room is lacking, connections that hold some and make no progress are closed.
 //!
 //! [`ledger`] makes the decisions; this file adds locks and timers.
 
 mod ledger;
+mod slow;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
@@ -18,14 +20,17 @@ use std::time::Instant;
 use bytes::Bytes;
 use raftkv_protocol::RangePage;
 
-use ledger::{CHECK_INTERVAL, Claim, Ledger};
+use ledger::{Claim, Ledger};
+use slow::CHECK_INTERVAL;
 
-use crate::sync::{Mutex, MutexGuard, Notify, Semaphore};
+use crate::client::ClientKey;
+use crate::permits::Permits;
+use crate::sync::{Mutex, MutexGuard, Notify};
 
 /// Size up to which a message is not counted. The state of its call takes about as much.
 pub(crate) const UNCOUNTED_BYTES: usize = 4 << 10;
 
-/// Maximum number of HTTP/2 requests that wait for room. Each has a window of unread data in memory.
+/// Limit of the HTTP/2 requests that wait for room, without its reserve. Each has a window of unread data in memory.
 pub(crate) const MAX_WAITING_STREAMS: u32 = 512;
 
 /// Memory of the records of a page.
@@ -36,48 +41,57 @@ pub(crate) fn page_bytes(page: &RangePage) -> usize {
         .sum()
 }
 
-/// The budget, shared by its clones.
+/// The budget as one client uses it, shared by its clones.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct MemoryBudget {
-    requests: Arc<Half>,
-    responses: Arc<Half>,
+pub(crate) struct MemoryBudget(Arc<Account>);
+
+#[derive(Debug, Default)]
+struct Account {
+    ledgers: Arc<Ledgers>,
+    owner: ClientKey,
 }
 
 #[derive(Debug)]
-struct Half {
-    ledger: Mutex<Ledger>,
-    /// One permit, for the first of the waiting reservations. Unlike a lock, it can be tested without taking it.
-    queue: Semaphore,
-    freed: Notify,
-    waiting_streams: Semaphore,
+struct Ledgers {
+    halves: [Mutex<Ledger>; 2],
+    waiting_streams: Permits,
 }
 
-impl Default for Half {
-    fn default() -> Half {
-        Half {
-            ledger: Mutex::default(),
-            queue: Semaphore::new(1),
-            freed: Notify::new(),
-            waiting_streams: Semaphore::new(MAX_WAITING_STREAMS as usize),
+impl Default for Ledgers {
+    fn default() -> Ledgers {
+        Ledgers {
+            halves: Default::default(),
+            waiting_streams: Permits::new(MAX_WAITING_STREAMS as usize),
         }
     }
 }
 
-impl Half {
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+#[derive(Clone, Copy, Debug)]
+enum Half {
+    Requests,
+    Responses,
 }
 
 impl MemoryBudget {
+    /// The same budget, with reservations that count for the share of `owner`.
+    pub(crate) fn for_client(&self, owner: ClientKey) -> MemoryBudget {
+        let ledgers = self.0.ledgers.clone();
+        MemoryBudget(Arc::new(Account { ledgers, owner }))
+    }
+
     /// Creates an empty reservation for a request that `client` is sending.
     pub(crate) fn request(&self, client: &Transfer) -> Reservation {
-        Reservation::new(&self.requests, Some(client.clone()))
+        Reservation::new(self, Half::Requests, Some(client.clone()))
     }
 
     /// Creates an empty reservation for a response.
     pub(crate) fn response(&self) -> Reservation {
-        Reservation::new(&self.responses, None)
+        Reservation::new(self, Half::Responses, None)
+    }
+
+    fn ledger(&self, half: Half) -> MutexGuard<'_, Ledger> {
+        let ledger = &self.0.ledgers.halves[half as usize];
+        ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -120,19 +134,21 @@ pub(crate) struct Crowded;
 /// A part of the budget, until it is dropped. Its owner must not wait for a second one of the same half.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    half: Arc<Half>,
-    /// Its entry in the ledger; `None`: it has never been counted.
-    id: Option<u64>,
+    budget: MemoryBudget,
+    half: Half,
+    /// Its entry in the ledger; 0: it has never been counted.
+    id: u64,
     bytes: usize,
     /// The connection on which its end depends; `None`: it depends on the node.
     client: Option<Transfer>,
 }
 
 impl Reservation {
-    fn new(half: &Arc<Half>, client: Option<Transfer>) -> Reservation {
+    fn new(budget: &MemoryBudget, half: Half, client: Option<Transfer>) -> Reservation {
         Reservation {
-            half: half.clone(),
-            id: None,
+            budget: budget.clone(),
+            half,
+            id: 0,
             bytes: 0,
             client,
         }
@@ -142,21 +158,33 @@ impl Reservation {
         self.bytes
     }
 
+    /// The client for whose share it counts.
+    pub(crate) fn owner(&self) -> &ClientKey {
+        &self.budget.0.owner
+    }
+
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.budget.ledger(self.half)
+    }
+
     /// Names the connection that has to send or read before this reservation can end.
     pub(crate) fn depend_on(&mut self, client: Option<&Transfer>) {
         self.client = client.cloned();
-        if let Some(id) = self.id {
-            self.half.ledger().depend_on(id, client);
+        if self.id != 0 {
+            self.ledger().depend_on(self.id, client);
         }
     }
 
     fn claim(&mut self, bytes: usize, claim: Claim) -> bool {
         if bytes.max(self.bytes) > UNCOUNTED_BYTES {
-            let mut ledger = self.half.ledger();
-            let id = *self.id.get_or_insert_with(|| ledger.open());
-            let is_granted = ledger.resize(id, if bytes > UNCOUNTED_BYTES { bytes } else { 0 }, claim);
+            let mut ledger = self.budget.ledger(self.half);
+            if self.id == 0 {
+                self.id = ledger.open(self.owner().clone());
+            }
+            let counted = if bytes > UNCOUNTED_BYTES { bytes as u64 } else { 0 };
+            let is_granted = ledger.resize(self.id, counted, claim);
             // A client is not slow while the node makes it wait.
-            ledger.depend_on(id, self.client.as_ref().filter(|_| is_granted));
+            ledger.depend_on(self.id, self.client.as_ref().filter(|_| is_granted));
             if !is_granted || ledger.is_exceeded() {
                 for client in ledger.slow_clients(Instant::now()) {
                     client.0.too_slow.notify_one();
@@ -164,9 +192,6 @@ impl Reservation {
             }
             if !is_granted {
                 return false;
-            }
-            if bytes < self.bytes {
-                self.half.freed.notify_one();
             }
         }
         self.bytes = bytes;
@@ -180,46 +205,59 @@ impl Reservation {
 
     /// Returns whether more memory is in use than the budget allows.
     pub(crate) fn is_exceeded(&self) -> bool {
-        self.half.ledger().is_exceeded()
+        self.ledger().is_exceeded()
     }
 
     fn try_resize(&mut self, bytes: usize) -> bool {
-        let is_first = bytes <= UNCOUNTED_BYTES || self.half.queue.available_permits() > 0;
-        self.claim(bytes, if is_first { Claim::First } else { Claim::Behind })
+        self.claim(bytes, Claim::InTurn)
     }
 
     /// Changes the size when there is room.
     pub(crate) async fn resize(&mut self, bytes: usize) {
         if !self.try_resize(bytes) {
             // Rare, and it would enlarge the future of each call.
-            Box::pin(self.wait(bytes)).await;
+            Box::pin(self.wait(bytes, Claim::InTurn)).await;
         }
     }
 
-    /// Like [`Reservation::resize`] for a response that is complete. It passes the queue, because it frees its
-    /// memory only by being sent.
+    /// Like [`Reservation::resize`] for a response that is complete. It passes the others of its client, because
+    /// it frees its memory only by being sent.
     pub(crate) async fn resize_first(&mut self, bytes: usize) {
         if !self.claim(bytes, Claim::First) {
-            Box::pin(self.wait(bytes)).await;
+            Box::pin(self.wait(bytes, Claim::First)).await;
         }
     }
 
     /// Like [`Reservation::resize`] for the body of an HTTP request.
     pub(crate) async fn resize_body(&mut self, bytes: usize, is_http2: bool) -> Result<(), Crowded> {
-        if !self.try_resize(bytes) {
-            let half = self.half.clone();
-            let place = is_http2.then(|| half.waiting_streams.try_acquire());
-            let _place = place.transpose().map_err(|_| Crowded)?;
-            Box::pin(self.wait(bytes)).await;
+        match self.try_resize(bytes) {
+            true => Ok(()),
+            false => Box::pin(self.wait_for_body(bytes, is_http2)).await,
         }
+    }
+
+    async fn wait_for_body(&mut self, bytes: usize, is_http2: bool) -> Result<(), Crowded> {
+        let streams = &self.budget.0.ledgers.waiting_streams;
+        let place = is_http2.then(|| streams.try_acquire(self.owner().clone()).ok_or(Crowded));
+        let _place = place.transpose()?;
+        self.wait(bytes, Claim::InTurn).await;
         Ok(())
     }
 
-    async fn wait(&mut self, bytes: usize) {
-        let half = self.half.clone();
-        let _first = half.queue.acquire().await;
-        while !self.claim(bytes, Claim::First) {
-            let _ = tokio::time::timeout(CHECK_INTERVAL, half.freed.notified()).await;
+    /// Waits in the queue, after a claim has failed.
+    async fn wait(&mut self, bytes: usize, claim: Claim) {
+        let signal = Arc::new(Notify::new());
+        let queued = Queued(self);
+        loop {
+            queued
+                .0
+                .ledger()
+                .enter_queue(queued.0.id, bytes as u64, claim, &signal);
+            // Each failed claim also looks for slow connections.
+            let _ = tokio::time::timeout(CHECK_INTERVAL, signal.notified()).await;
+            if queued.0.claim(bytes, claim) {
+                return;
+            }
         }
     }
 
@@ -238,7 +276,7 @@ impl Reservation {
                 return Ok(value);
             }
             drop(value);
-            Box::pin(self.wait(bytes)).await;
+            Box::pin(self.wait(bytes, Claim::InTurn)).await;
         }
     }
 
@@ -269,10 +307,18 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        if let Some(id) = self.id {
-            self.half.ledger().close(id);
-            self.half.freed.notify_one();
+        if self.id != 0 {
+            self.ledger().close(self.id);
         }
+    }
+}
+
+/// Takes a reservation out of the queue if its wait is cancelled.
+struct Queued<'a>(&'a mut Reservation);
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        self.0.ledger().leave_queue(self.0.id);
     }
 }
 
@@ -299,8 +345,9 @@ mod tests {
         const BYTES: usize = 40 << 20;
         crate::sync::check(|| {
             let (budget, holders) = (MemoryBudget::default(), Arc::new(AtomicUsize::new(0)));
-            let call = |_| {
-                let (mut reservation, holders) = (budget.response(), holders.clone());
+            let call = |number: usize| {
+                let owner = ClientKey::Address([192, 0, 2, number as u8 % 2].into());
+                let (mut reservation, holders) = (budget.for_client(owner).response(), holders.clone());
                 shuttle::thread::spawn(move || {
                     shuttle::future::block_on(reservation.resize(BYTES));
                     assert!(holders.fetch_add(1, Ordering::Relaxed) < 2);

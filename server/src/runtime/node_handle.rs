@@ -11,7 +11,7 @@ use super::node_state::NodeState;
 use super::request_queue::{Calls, PutError, RequestQueue, request_queue};
 use super::watch_set::WatchSet;
 use crate::access::{Admitted, LeaseCheck, NodeAccess};
-use crate::client::Client;
+use crate::client::{Client, ClientKey};
 use crate::metrics::Statistics;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::watch::ConnectionId;
@@ -71,6 +71,7 @@ impl CallAnswer {
 #[derive(Debug)]
 pub(crate) struct Watcher {
     pub(super) key: WatchKey,
+    pub(super) owner: ClientKey,
     pub(super) sink: Sink,
     /// Returns the [`WatchSender`] through which the receiver gives more credit.
     pub(super) watch_sender: oneshot::Sender<WatchSender>,
@@ -221,6 +222,7 @@ impl NodeHandle {
         let (watch_sender, received) = oneshot::channel();
         let watcher = Watcher {
             key,
+            owner: self.client.key(),
             sink,
             watch_sender,
         };
@@ -316,7 +318,7 @@ mod tests {
                 node_handle.calls.put(call).expect("there is room");
             }
             let failure = node_handle
-                .call(Request::Status, TIMEOUT)
+                .call(Request::RaiseClusterVersion, TIMEOUT)
                 .await
                 .expect_err("no room");
             assert_eq!(failure.code, ErrorCode::Overloaded);

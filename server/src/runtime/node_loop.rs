@@ -5,6 +5,7 @@
 //! wakes the loop. So one batch contains the requests of all readable sockets.
 
 mod reports;
+mod watch_limit;
 mod watches;
 
 use std::pin::Pin;
@@ -60,6 +61,8 @@ pub(crate) struct NodeLoop {
     alarm: Alarm,
     watches: Rc<WatchRegistry>,
     watch_thread: JoinHandle<()>,
+    /// Earliest time of the next warning about the limit of watches.
+    next_watch_warning: Time,
     requests: Requests,
     work: WorkStatistics,
     event_counts: EventCounts,
@@ -120,6 +123,7 @@ impl NodeLoop {
             log_events: parts.log_events,
             watches: parts.watches,
             watch_thread: parts.watch_thread,
+            next_watch_warning: Time(0),
             alarm: Alarm::new(),
             requests: Requests::default(),
             work: WorkStatistics::default(),

@@ -8,6 +8,7 @@
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
 
+use raftkv_protocol::{Command, Request, decode_command};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::inbox::{Asked, Inbox};
@@ -15,10 +16,12 @@ use super::node_handle::{Call, CallAnswer};
 use super::node_state::NodeState;
 use super::pending::Origin;
 use crate::access::Admitted;
+use crate::client::ClientKey;
 use crate::replica::Hop;
+use crate::shares::Shares;
 use crate::sync::{Mutex, MutexGuard, Notify};
 
-/// Maximum number of queued requests. The node thread takes all of them at once, so a full queue means that
+/// Limit of the queued requests, without its reserve. The node thread takes all of them at once, so a full queue means that
 /// the node is overloaded. Tens of thousands of connections can each send one during a single batch.
 pub(super) const MAX_WAITING: usize = 65_536;
 
@@ -47,10 +50,47 @@ struct Queue {
 #[derive(Debug, Default)]
 struct Waiting {
     calls: Vec<Call>,
+    /// The calls of each client, counted only while the queue is full. Those that keep leases and probes alive have a
+    /// share of their own, marked with `true`.
+    shares: Option<Shares<(ClientKey, bool)>>,
     /// Number of all calls so far, and of those that have reached the inbox.
     put: u64,
     taken: u64,
     is_closed: bool,
+}
+
+impl Waiting {
+    /// Decides about a call that finds the queue full.
+    fn admits(&mut self, call: &Call) -> bool {
+        let shares = self.shares.get_or_insert_with(|| {
+            let mut shares = Shares::default();
+            for run in self.calls.chunk_by(|one, other| one.client == other.client) {
+                shares.add(&(run[0].client.key(), false), run.len() as u64);
+            }
+            shares
+        });
+        shares.try_add(
+            &(call.client.key(), is_vital(&call.request)),
+            1,
+            MAX_WAITING as u64,
+        )
+    }
+}
+
+/// Returns whether a request is a probe or a renewal.
+fn is_vital(request: &Request) -> bool {
+    fn renews(command: &[u8]) -> bool {
+        match decode_command(command) {
+            Ok(Command::RenewLeases { .. } | Command::RenewSession { .. }) => true,
+            Ok(Command::Once { command, .. }) => renews(command),
+            _ => false,
+        }
+    }
+    match request {
+        Request::Status | Request::NodeInfo => true,
+        Request::Write(command) => renews(command.encoded()),
+        _ => false,
+    }
 }
 
 impl Queue {
@@ -93,7 +133,7 @@ impl RequestQueue {
         if waiting.is_closed {
             return Err(PutError::Closed);
         }
-        if waiting.calls.len() == MAX_WAITING {
+        if waiting.calls.len() >= MAX_WAITING && !waiting.admits(&call) {
             return Err(PutError::Full);
         }
         waiting.calls.push(call);
@@ -139,7 +179,9 @@ impl Calls {
     pub(crate) async fn take(&mut self, calls: &mut Vec<Call>) {
         while calls.is_empty() {
             self.queue.node.notified().await;
-            std::mem::swap(&mut self.queue.waiting().calls, calls);
+            let mut waiting = self.queue.waiting();
+            std::mem::swap(&mut waiting.calls, calls);
+            waiting.shares = None;
         }
     }
 
@@ -196,14 +238,19 @@ mod tests {
     use std::task::{Context, Waker};
     use std::time::Duration;
 
-    use raftkv_protocol::Request;
+    use raftkv_protocol::{CheckedCommand, LeaseId, Limits};
     use tokio::task::yield_now;
 
     use super::*;
+    use crate::client::Client;
 
     fn call() -> Call {
         let (answer, _) = tokio::sync::oneshot::channel();
-        Call::new(Request::Status, Duration::from_secs(1), CallAnswer::Call(answer))
+        Call::new(
+            Request::RaiseClusterVersion,
+            Duration::from_secs(1),
+            CallAnswer::Call(answer),
+        )
     }
 
     fn put(requests: &RequestQueue, calls: usize) {
@@ -254,6 +301,29 @@ mod tests {
         drop(calls);
         assert!(!requests.is_open());
         assert_eq!(requests.put(call()), Err(PutError::Closed));
+    }
+
+    #[test]
+    fn a_queue_that_one_client_has_filled_takes_other_clients_probes_and_renewals() {
+        let (requests, mut calls) = request_queue();
+        let renewal = Command::RenewLeases {
+            ids: vec![LeaseId(1)],
+        };
+        let renewal = Request::Write(CheckedCommand::new(&renewal, &Limits::default()).unwrap());
+        let of_another = || Call {
+            client: Client::new(Some("other".into()), None),
+            ..call()
+        };
+        for _ in 0..2 {
+            put(&requests, MAX_WAITING);
+            let taken = std::iter::from_fn(|| requests.put(of_another()).ok()).count();
+            assert_eq!(taken, MAX_WAITING / 8);
+            for request in [Request::Status, renewal.clone()] {
+                assert!(requests.put(Call { request, ..call() }).is_ok());
+            }
+            assert_eq!(requests.put(call()), Err(PutError::Full));
+            block_on(calls.take(&mut Vec::new()));
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::store::MemoryView;
 use crate::store::base::LsmView;
 use crate::store::history::EventBlock;
 use crate::sync::{Mutex, MutexGuard};
-use crate::watch::{Begin, ConnectionId};
+use crate::watch::{Begin, ConnectionId, Place, Places};
 
 /// Maximum size of the events queued for the watch thread, in bytes. Beyond it events are not queued, and the
 /// thread reads them from history. So a slow disk does not exhaust the memory.
@@ -108,6 +108,7 @@ pub(crate) struct Beginning {
     /// The state for its snapshot: the memtables' part, and a view of the LSM store.
     pub(crate) snapshot: Option<(MemoryView, LsmView)>,
     pub(crate) sink: Sink,
+    pub(crate) place: Place,
 }
 
 /// Messages to the watch thread.
@@ -123,6 +124,8 @@ pub(super) enum Order {
         key: WatchKey,
         control: WatchControl,
     },
+    /// The watch has lost its place.
+    End(WatchKey, Failure),
     /// The connection is closed.
     Closed(ConnectionId),
     /// The connection has sent parts with this accounted size.
@@ -148,6 +151,8 @@ pub(super) struct Counts {
     /// Number of those that receive previous records.
     pub(super) with_previous: AtomicUsize,
     backlog: Mutex<Backlog>,
+    /// The node thread takes places, and the watch thread gives them back.
+    places: Mutex<Places<WatchKey>>,
 }
 
 /// The events that the watch thread has not received yet. Events are queued under its lock.
@@ -159,6 +164,10 @@ struct Backlog {
 }
 
 impl Counts {
+    pub(super) fn places(&self) -> MutexGuard<'_, Places<WatchKey>> {
+        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn backlog(&self) -> MutexGuard<'_, Backlog> {
         self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -226,6 +235,10 @@ impl WatchSender {
         self.counts.watching.load(Ordering::Acquire)
     }
 
+    pub(crate) fn places(&self) -> MutexGuard<'_, Places<WatchKey>> {
+        self.counts.places()
+    }
+
     /// Does an active watch receive previous records?
     pub(crate) fn needs_previous(&self) -> bool {
         self.counts.with_previous.load(Ordering::Relaxed) > 0
@@ -253,6 +266,10 @@ impl WatchSender {
 
     pub(crate) fn control(&self, key: WatchKey, control: WatchControl) {
         self.order(Order::Control { key, control });
+    }
+
+    pub(crate) fn end(&self, key: WatchKey, failure: Failure) {
+        self.order(Order::End(key, failure));
     }
 
     pub(crate) fn closed(&self, connection: ConnectionId) {

@@ -25,7 +25,7 @@ use crate::error::ServerError;
 use crate::queues::{Bundle, Clock, EventQueue, LoopEvent};
 use crate::store::base::{LsmBase, LsmView};
 use crate::store::{State, StoreError};
-use crate::watch::{ConnectionId, Effect, Hub, HubSettings, Output, Reader, WatchId, shared_charge};
+use crate::watch::{ConnectionId, Effect, Hub, HubSettings, Output, Place, Reader, WatchId, shared_charge};
 
 /// Maximum number of messages to process before history is read again for lagging watches.
 const ORDERS_AT_ONCE: usize = 64;
@@ -70,6 +70,7 @@ struct Client {
     key: WatchKey,
     sink: Sink,
     previous: Previous,
+    place: Place,
 }
 
 struct Worker {
@@ -164,6 +165,11 @@ impl Worker {
                     }
                 }
             }
+            Order::End(key, failure) => {
+                if let Some(id) = self.by_key.get(&key) {
+                    self.hub.fail(*id, failure, &mut self.output);
+                }
+            }
             Order::Stop => unreachable!("it ends the thread"),
             Order::Closed(connection) => self.hub.closed(connection, &mut self.output),
             Order::Written { connection, bytes } => self.hub.written(connection, bytes),
@@ -200,6 +206,7 @@ impl Worker {
             header,
             snapshot,
             sink,
+            place: taken,
         } = beginning;
         self.header = header;
         let state = snapshot.map(|(memory, base)| memory.over(base)).transpose()?;
@@ -210,6 +217,7 @@ impl Worker {
             &mut self.output,
         )?;
         if let Sink::Set(_) = sink {
+            self.hub.set_client(id, taken.client());
             if begin.request.credit_bytes == UNLIMITED_CREDIT {
                 self.hub.limit_by_queue_only(id);
             }
@@ -231,6 +239,7 @@ impl Worker {
             key,
             sink,
             previous: begin.request.previous,
+            place: taken,
         });
         self.by_key.insert(key, id);
         Ok(())
@@ -271,6 +280,7 @@ impl Worker {
                         continue;
                     };
                     self.by_key.remove(&client.key);
+                    self.counts.places().give_back(&client.place);
                     if client.previous == Previous::Wanted {
                         self.counts.with_previous.fetch_sub(1, Ordering::Relaxed);
                     }

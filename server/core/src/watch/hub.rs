@@ -268,6 +268,11 @@ impl Hub {
         self.end(id, None, out);
     }
 
+    /// Ends a watch with an error for its client.
+    pub fn fail(&mut self, id: WatchId, failure: Failure, out: &mut Output) {
+        self.end(id, Some(failure), out);
+    }
+
     /// Ends the watches of a closed connection.
     pub fn closed(&mut self, connection: ConnectionId, out: &mut Output) {
         let Some(gone) = self.connections.get(&connection) else {
@@ -276,7 +281,7 @@ impl Hub {
         for id in gone.watches.clone() {
             self.end(id, None, out);
         }
-        self.connections.remove(&connection);
+        self.remove_connection(connection);
     }
 
     /// Ends all watches, because this node stops serving.
@@ -501,7 +506,7 @@ impl Hub {
             connection.watches.remove(&id);
             connection.starved.remove(&(watch.turn, id));
             if connection.watches.is_empty() {
-                self.connections.remove(&watch.connection);
+                self.remove_connection(watch.connection);
             }
         }
         if matches!(watch.phase, Phase::Snapshot(_)) {

@@ -40,6 +40,7 @@
 //! recent.rs       recent events and previous records in memory
 //! feeding.rs      passes batches and windows to the hub, and reads previous records in steps
 //! queues.rs       limits of the queues of connections, and the order in which their watches continue
+//! places.rs       the limit of watches, shared by clients
 //! resuming.rs     watches that begin before the retained history
 //! ```
 
@@ -51,6 +52,7 @@ mod hub;
 mod index;
 mod parts;
 mod phases;
+mod places;
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
 mod queues;
@@ -64,6 +66,7 @@ mod tests;
 pub use catching_up::compacted;
 pub use catching_up::{Page, PageWanted, Window, WindowRead};
 pub use hub::{Begin, Effect, Hub, HubSettings, Output, Start};
+pub use places::{Place, Places};
 #[cfg(any(test, feature = "simulation"))]
 pub use planted::MUTANTS;
 pub use queues::shared_charge;

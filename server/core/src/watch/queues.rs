@@ -5,14 +5,16 @@
 //! sent byte does not grow with the number of watches.
 //!
 //! Connections that [share parts](Hub::share_parts) have one budget for the node. While it is used up, their
-//! queues and all parts are small. No queue is ever closed completely, so a client that stops reading cannot stop
-//! the others.
+//! queues and all parts are small, except that clients with a small share fill their queues from a reserve
+//! ([`crate::shares`]). No queue is ever closed completely, so a client that stops reading cannot stop the others.
 
 use std::collections::BTreeSet;
 
 use super::hub::Hub;
 use super::phases::Phase;
-use super::{ConnectionId, WatchId};
+use super::{ConnectionId, HubSettings, WatchId};
+use crate::client::ClientKey;
+use crate::shares::{self, Shares};
 
 /// Accounted size of each further receiver of a shared part on one connection, in bytes.
 const RECEIVER_BYTES: u64 = 8;
@@ -34,6 +36,10 @@ pub(super) struct Connection {
     /// Approximate size of the parts that the connection has not sent yet, in bytes.
     queued_bytes: u64,
     shares_parts: bool,
+    client: ClientKey,
+    /// The part of `queued_bytes` that exceeds a small queue, and the part of that which is from the reserve.
+    backlog_bytes: u64,
+    borrowed_bytes: u64,
     /// Number of the last part in the queue.
     last_part: u64,
     /// Watches that wait for space in the queue, by their turn.
@@ -63,11 +69,60 @@ impl Connection {
 }
 
 /// Memory of the parts that connections share.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Held {
     bytes: u64,
     /// Number of the last part that is included.
     last_part: u64,
+    /// The backlog of each client. So a connection that keeps up costs no work here.
+    backlogs: Shares<ClientKey>,
+    borrowed_bytes: u64,
+}
+
+impl Held {
+    /// Current limit for the queue of a connection, in bytes.
+    fn limit_of(&self, connection: &Connection, settings: &HubSettings) -> u64 {
+        let (budget, small) = (settings.max_held_bytes, settings.small_queue_bytes);
+        let backlog = || self.backlogs.of(&connection.client);
+        let is_large = !connection.shares_parts
+            || self.bytes < budget
+            || shares::admits(budget + self.borrowed_bytes, backlog, small, budget);
+        match is_large {
+            true => settings.max_queued_bytes,
+            false => small,
+        }
+    }
+
+    /// Sets the size of a queue.
+    fn resize(&mut self, connection: &mut Connection, bytes: u64, settings: &HubSettings) {
+        connection.queued_bytes = bytes;
+        let (old, new) = (
+            connection.backlog_bytes,
+            bytes.saturating_sub(settings.small_queue_bytes),
+        );
+        if old == new || !connection.shares_parts {
+            return;
+        }
+        self.backlogs.add(&connection.client, new);
+        self.backlogs.remove(&connection.client, old);
+        // The part that fills a small queue needs no reserve.
+        let borrowed = match self.bytes >= settings.max_held_bytes && 0 < old && old < new {
+            true => connection.borrowed_bytes + (new - old),
+            false => connection.borrowed_bytes.min(new),
+        };
+        self.borrowed_bytes = self.borrowed_bytes + borrowed - connection.borrowed_bytes;
+        (connection.backlog_bytes, connection.borrowed_bytes) = (new, borrowed);
+    }
+}
+
+#[cfg(test)]
+impl Hub {
+    /// Checks the sums of the backlogs against the connections.
+    pub(super) fn assert_backlogs(&self) {
+        let sum = |bytes: fn(&Connection) -> u64| self.connections.values().map(bytes).sum::<u64>();
+        assert_eq!(self.held.backlogs.total(), sum(|this| this.backlog_bytes));
+        assert_eq!(self.held.borrowed_bytes, sum(|this| this.borrowed_bytes));
+    }
 }
 
 impl Hub {
@@ -79,6 +134,20 @@ impl Hub {
         }
     }
 
+    /// Names the client for whose share the queue of a watch's connection counts.
+    pub fn set_client(&mut self, id: WatchId, client: &ClientKey) {
+        // A share must be given back by the client that has taken it.
+        if let Some(connection) = self.connection_of(id).filter(|this| this.backlog_bytes == 0) {
+            connection.client.clone_from(client);
+        }
+    }
+
+    pub(super) fn remove_connection(&mut self, connection: ConnectionId) {
+        if let Some(mut gone) = self.connections.remove(&connection) {
+            self.held.resize(&mut gone, 0, &self.settings);
+        }
+    }
+
     /// Sets the memory that shared parts take. The hub adds those that it sends, until the next call.
     pub fn set_held_bytes(&mut self, bytes: u64) {
         self.held.bytes = bytes;
@@ -87,7 +156,8 @@ impl Hub {
     /// Returns the accounted size of parts that the connection has sent.
     pub fn written(&mut self, connection: ConnectionId, bytes: u64) {
         if let Some(this) = self.connections.get_mut(&connection) {
-            this.queued_bytes = this.queued_bytes.saturating_sub(bytes);
+            self.held
+                .resize(this, this.queued_bytes.saturating_sub(bytes), &self.settings);
             if !this.starved.is_empty() {
                 self.waking.insert(connection);
             }
@@ -98,7 +168,7 @@ impl Hub {
         self.connections.get_mut(&self.watches.get(id.0)?.connection)
     }
 
-    /// Current limit for the queues of connections that share parts, in bytes.
+    /// Current limit for the queues of connections that share parts and borrow nothing, in bytes.
     pub(super) fn shared_queue_bytes(&self) -> u64 {
         match self.held.bytes < self.settings.max_held_bytes {
             true => self.settings.max_queued_bytes,
@@ -115,10 +185,7 @@ impl Hub {
     }
 
     fn limit_of(&self, connection: &Connection) -> u64 {
-        match connection.shares_parts {
-            true => self.shared_queue_bytes(),
-            false => self.settings.max_queued_bytes,
-        }
+        self.held.limit_of(connection, &self.settings)
     }
 
     /// Can the queue of a connection take another part?
@@ -129,7 +196,7 @@ impl Hub {
 
     /// Adds the newest part to the queue of a connection, for one of its watches. Returns whether it fits.
     pub(super) fn enqueue(&mut self, connection: ConnectionId, size_bytes: u64) -> bool {
-        let (shared_limit, part) = (self.shared_queue_bytes(), self.parts_made);
+        let part = self.parts_made;
         let Some(this) = self.connections.get_mut(&connection) else {
             return false;
         };
@@ -137,14 +204,11 @@ impl Hub {
             this.queued_bytes += RECEIVER_BYTES;
             return true;
         }
-        let limit = match this.shares_parts {
-            true => shared_limit,
-            false => self.settings.max_queued_bytes,
-        };
-        if this.queued_bytes >= limit {
+        if this.queued_bytes >= self.held.limit_of(this, &self.settings) {
             return false;
         }
-        this.queued_bytes += size_bytes;
+        self.held
+            .resize(this, this.queued_bytes + size_bytes, &self.settings);
         this.last_part = part;
         if this.shares_parts && self.held.last_part != part {
             self.held.bytes += size_bytes;

@@ -97,7 +97,7 @@ async fn overstay(session: &Session) -> Status {
     let mut stop = settings.stop.guard();
     let without_permit = async {
         tokio::time::sleep(settings.body_timeout).await;
-        if let Ok(_permit) = settings.endless_answers.try_acquire() {
+        if let Some(_permit) = settings.endless_answers.try_acquire(session.service.owner()) {
             std::future::pending().await
         }
     };

@@ -31,7 +31,7 @@ pub(super) async fn read(session: &Session, request: &TxnRequest) -> Result<TxnR
             session,
             judge: &judge,
             now: header.revision,
-            held: session.service.settings.memory.response(),
+            held: session.service.memory.response(),
             is_past_read: false,
         };
         match attempt.txn(request).await {

@@ -47,7 +47,7 @@ impl<'r> Responses<'r> {
             revision: Revision(0),
             writes: Vec::new(),
             past: BTreeMap::new(),
-            held: session.service.settings.memory.response(),
+            held: session.service.memory.response(),
             is_caught_up: false,
         }
     }

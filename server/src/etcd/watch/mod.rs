@@ -291,7 +291,7 @@ impl Watches {
     }
 
     /// Translates a response of the node. Returns its header if history lacks the next events of the watch.
-    /// The node's limit refuses only this watch. Other failures end the stream, so that the client continues
+    /// The node's limit refuses or ends only this watch. Other failures end the stream, so that the client continues
     /// at another node.
     fn receive(&mut self, received: Received) -> Result<Option<Header>> {
         let Received {
@@ -305,16 +305,16 @@ impl Watches {
         let part = match outcome {
             Ok(shared) => Some(shared),
             Err(failure) if failure.code == ErrorCode::Compacted => None,
-            Err(failure) if self.beginning.front() == Some(&request) && is_watch_limit(&failure) => {
-                self.beginning.pop_front();
-                self.remove(request);
-                let refusal = WatchResponse {
-                    created: true,
+            Err(failure) if is_watch_limit(&failure) => {
+                let created = self.beginning.pop_front_if(|first| *first == request).is_some();
+                let end = WatchResponse {
+                    created,
                     canceled: true,
                     cancel_reason: format!("raftkv: {}", failure.message),
-                    ..response(&header, NO_WATCH)
+                    ..response(&header, if created { NO_WATCH } else { watch.id })
                 };
-                self.unsent.push_back(refusal.into());
+                self.remove(request);
+                self.unsent.push_back(end.into());
                 return Ok(None);
             }
             Err(failure) => return Err(errors::of_read(*failure)),

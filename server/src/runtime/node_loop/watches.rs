@@ -1,6 +1,6 @@
 //! Passes applied events and new watches to the watch thread.
 
-use raftkv_protocol::{ErrorCode, Failure, Response, Revision, WatchRequest, WatchStart};
+use raftkv_protocol::{Response, Revision, WatchRequest, WatchStart};
 
 use super::super::pending::{Origin, Waiting};
 use super::super::watch_registry::SaidBefore;
@@ -57,22 +57,19 @@ impl NodeLoop {
             return Ok(());
         };
         let took = self.answered_at.since(since);
-        if let Some(Err(failure)) = guard.map(|guard| self.state.users.confirm(&guard, need.as_deref())) {
-            self.requests.record(asking, Some(failure.code), took);
-            let outcome = Err(failure);
-            self.deliver(origin, Response { header, outcome });
-            return Ok(());
-        }
-        let max = self.context.bounds.max_watches;
-        if self.watches.watch_sender().watching() >= max {
-            self.requests.record(asking, Some(ErrorCode::Overloaded), took);
-            let message = format!("this node has reached its limit of {max} watches; use another node");
-            let outcome = Err(Failure::new(ErrorCode::Overloaded, message));
-            self.deliver(origin, Response { header, outcome });
-            return Ok(());
-        }
+        let confirmed = guard.map_or(Ok(()), |guard| self.state.users.confirm(&guard, need.as_deref()));
+        let place = match confirmed.and_then(|()| self.place_of(&origin)) {
+            Ok(place) => place,
+            Err(failure) => {
+                self.requests.record(asking, Some(failure.code), took);
+                let outcome = Err(failure);
+                self.deliver(origin, Response { header, outcome });
+                return Ok(());
+            }
+        };
         self.requests.record(asking, None, took);
         let Some((key, sink)) = self.sink_of(origin, &mut request) else {
+            self.watches.watch_sender().places().give_back(&place);
             return Ok(());
         };
         let start = match request.start {
@@ -96,6 +93,7 @@ impl NodeLoop {
             header,
             snapshot,
             sink,
+            place,
         });
         self.node
             .keep_replaced(self.watches.watch_sender().needs_previous());

@@ -59,7 +59,7 @@ async fn send(port: u16, bytes: &[u8]) -> TcpStream {
 }
 
 /// Reads until `text` arrives.
-async fn expect_text(stream: &mut TcpStream, text: &str) {
+pub(super) async fn expect_text(stream: &mut TcpStream, text: &str) {
     let mut received = Vec::with_capacity(256);
     while !String::from_utf8_lossy(&received).contains(text) {
         let count = stream.read_buf(&mut received).await.expect("an answer");
@@ -67,14 +67,14 @@ async fn expect_text(stream: &mut TcpStream, text: &str) {
     }
 }
 
-fn http(target: &str, body: &str) -> Vec<u8> {
+pub(super) fn http(target: &str, body: &str) -> Vec<u8> {
     let length = body.len();
     format!("{target} HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}")
         .into()
 }
 
 /// The handshake and a write of the native protocol, whose command is not checked.
-fn native_write(command: &native::Command<'_>) -> BytesMut {
+pub(super) fn native_write(command: &native::Command<'_>) -> BytesMut {
     let valid = CheckedCommand::new(
         &native::Command::Delete {
             key: b"k",
@@ -228,20 +228,20 @@ fn requests_beyond_the_queue_are_refused_and_the_others_finish() {
     assert_peak_below(&cluster, 300);
 }
 
-/// Requests the keys of [`filled`], and reads only the header of the response.
-async fn unread_range(cluster: &Cluster) -> impl Sized {
+/// Requests a range, and reads only the header of the response.
+pub(super) async fn unread(cluster: &Cluster, method: &str, range: RangeRequest) -> h2::RecvStream {
     let tcp = send(cluster.node(0).http_port(), b"").await;
     let (mut sender, connection) = h2::client::handshake(tcp).await.expect("HTTP/2");
     tokio::spawn(connection);
-    let request = ureq::http::Request::post("http://node/etcdserverpb.KV/Range")
+    let request = ureq::http::Request::post(format!("http://node/etcdserverpb.KV/{method}"))
         .header("content-type", "application/grpc");
     let (response, mut body) = sender
         .send_request(request.body(()).expect("a request"), false)
         .expect("a stream");
     let mut data = BytesMut::new();
-    raftkv_etcd::write_frame(&mut data, &filled());
+    raftkv_etcd::write_frame(&mut data, &range);
     body.send_data(data.freeze(), true).expect("an open stream");
-    response.await.expect("a header")
+    response.await.expect("a header").into_body()
 }
 
 #[test]
@@ -251,7 +251,10 @@ fn large_responses_wait_for_each_other_and_not_for_a_client_that_does_not_read()
         let etcd = Etcd::of(&cluster, 0).await;
         etcd.fill(400, 100_000).await;
         // These take the room and the overdraft.
-        let _unread = [unread_range(&cluster).await, unread_range(&cluster).await];
+        let _unread = [
+            unread(&cluster, "Range", filled()).await,
+            unread(&cluster, "Range", filled()).await,
+        ];
         etcd.put("small", vec![0; 50_000]).await;
         assert_eq!(etcd.range(message!(RangeRequest { key: "small" })).await.count, 1);
         assert!(!cluster.node(0).output().contains("slow client"));

@@ -2,6 +2,7 @@
 //! `tests/etcd` compares it with etcd, and runs real clients.
 
 mod availability;
+mod budgets;
 mod capacity;
 mod compaction;
 mod connections;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use raftkv_protocol::{KeySpan, Revision, WatchRequest};
 
 use super::world::{World, request};
+use crate::client::ClientKey;
 use crate::watch::{ConnectionId, HubSettings, Start, WatchId};
 
 const EVENTS: u64 = 40;
@@ -120,4 +121,33 @@ fn stalled_connections_share_a_budget_and_stop_no_other() {
         world.read_all();
     }
     assert!(world.clients.values().all(|client| client.events == EVENTS));
+}
+
+#[test]
+fn a_client_keeps_its_large_queue_while_another_one_has_used_up_the_budget() {
+    let mut world = world();
+    for number in 0..30 {
+        begin(&mut world, number, own_span(number));
+    }
+    (0..EVENTS).for_each(|_| write(&mut world));
+    let held: u64 = world.queued.values().sum();
+    assert!(held >= 50_000, "{held} bytes");
+    let [same, other] = [30, 31].map(|number| begin(&mut world, number, own_span(number)));
+    world.hub.set_client(other, &ClientKey::User("other".into()));
+    (0..5).for_each(|_| write(&mut world));
+    assert_eq!([same, other].map(|id| world.clients[&id].events), [2, 5]);
+}
+
+#[test]
+fn any_number_of_stalled_clients_borrows_only_the_reserve() {
+    let mut world = world();
+    for number in 0..100 {
+        let id = begin(&mut world, number, own_span(number));
+        world
+            .hub
+            .set_client(id, &ClientKey::User(format!("{number}").into()));
+    }
+    (0..EVENTS).for_each(|_| write(&mut world));
+    let held: u64 = world.queued.values().sum();
+    assert!(held <= 100 * 2000 + 50_000 / 4, "{held} bytes");
 }

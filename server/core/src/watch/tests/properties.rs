@@ -7,6 +7,7 @@ use fastrand::Rng;
 use raftkv_protocol::{EventFilter, KeySpan, Previous, Revision, WatchRequest, WhenSlow};
 
 use super::world::{World, request};
+use crate::client::ClientKey;
 use crate::watch::{ConnectionId, HubSettings, Start, WatchId};
 
 const CONNECTIONS: u64 = 4;
@@ -76,7 +77,11 @@ fn step(world: &mut World, rng: &mut Rng) {
                 1 => Start::From(Revision(head + 1 + rng.u64(0..4))),
                 _ => Start::From(Revision(rng.u64(world.history.oldest_kept..=head))),
             };
-            world.begin(rng.u64(0..CONNECTIONS), wish(rng), start);
+            let connection = rng.u64(0..CONNECTIONS);
+            let id = world.begin(connection, wish(rng), start);
+            world
+                .hub
+                .set_client(id, &ClientKey::User(format!("{}", connection % 3).into()));
         }
         10..=11 => {
             if let Some(id) = living(world, rng) {
@@ -170,6 +175,7 @@ fn every_watch_learns_exactly_what_happened() {
         world.shares = rng.bool();
         for _ in 0..600 {
             step(&mut world, &mut rng);
+            world.hub.assert_backlogs();
         }
         settle(&mut world);
     }

@@ -1,0 +1,63 @@
+//! The limit of watches on this node, and the warning that names the client with the most.
+
+use std::time::Duration;
+
+use raftkv_protocol::{ErrorCode, Failure};
+use raftkv_raft::Time;
+
+use super::super::pending::Origin;
+use super::NodeLoop;
+use crate::watch::Place;
+use crate::workers::WatchKey;
+
+/// Shortest interval between two warnings.
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
+
+impl NodeLoop {
+    /// Finds a place for a new watch. That can end the newest watch of the client with the most.
+    pub(super) fn place_of(&mut self, origin: &Origin) -> Result<Place, Failure> {
+        let (client, key) = match origin {
+            Origin::NativeWatch { outbox, request } => {
+                let (connection, request) = (outbox.connection(), *request);
+                (outbox.owner(), WatchKey { connection, request })
+            }
+            Origin::Watch(watcher) => (watcher.owner.clone(), watcher.key),
+            Origin::Native { .. } | Origin::Call(_) | Origin::Local(_) => {
+                unreachable!("watches come from receivers that accept many answers")
+            }
+        };
+        let max = self.context.bounds.max_watches;
+        let taken = self.watches.watch_sender().places().take(client, key, max as u64);
+        let failure = || {
+            let message = format!(
+                "this node has reached its limit of {max} watches, and no client has more of them than this one; \
+                 cancel some, or use another node"
+            );
+            Failure::new(ErrorCode::Overloaded, message)
+        };
+        if !matches!(taken, Some((_, None))) {
+            self.warn_of_watches(self.answered_at, max);
+        }
+        let (place, displaced) = taken.ok_or_else(failure)?;
+        if let Some(displaced) = displaced {
+            self.watches.watch_sender().end(displaced, failure());
+        }
+        Ok(place)
+    }
+
+    fn warn_of_watches(&mut self, now: Time, limit: usize) {
+        if now < self.next_watch_warning {
+            return;
+        }
+        self.next_watch_warning = now.after(WARN_INTERVAL);
+        if let Some((client, watches)) = self.watches.watch_sender().places().largest() {
+            tracing::warn!(
+                %client,
+                watches,
+                limit,
+                "the limit of watches is reached: the client with the most gets no further ones, and loses its \
+                 newest to other clients"
+            );
+        }
+    }
+}
