@@ -6,6 +6,7 @@
 
 mod reports;
 mod top;
+mod watch_limit;
 mod watches;
 
 use std::pin::Pin;
@@ -65,6 +66,8 @@ pub(crate) struct NodeLoop {
     alarm: Alarm,
     watches: Rc<WatchRegistry>,
     watch_thread: JoinHandle<()>,
+    /// Earliest time of the next warning about the limit of watches.
+    next_watch_warning: Time,
     requests: Requests,
     work: WorkStatistics,
     event_counts: EventCounts,
@@ -129,6 +132,7 @@ impl NodeLoop {
             memory: parts.memory,
             watches: parts.watches,
             watch_thread: parts.watch_thread,
+            next_watch_warning: Time(0),
             alarm: Alarm::new(),
             requests: Requests::default(),
             work: WorkStatistics::default(),

@@ -26,7 +26,7 @@ use crate::load::Watched;
 use crate::queues::{Bundle, Clock, EventQueue, LoopEvent};
 use crate::store::base::{LsmBase, LsmView};
 use crate::store::{State, StoreError};
-use crate::watch::{ConnectionId, Effect, Hub, HubSettings, Output, Reader, WatchId, shared_charge};
+use crate::watch::{ConnectionId, Effect, Hub, HubSettings, Output, Place, Reader, WatchId, shared_charge};
 
 /// Maximum number of messages to process before history is read again for lagging watches.
 const ORDERS_AT_ONCE: usize = 64;
@@ -72,6 +72,7 @@ struct Client {
     sink: Sink,
     watched: Arc<Watched>,
     previous: Previous,
+    place: Place,
 }
 
 struct Worker {
@@ -166,6 +167,11 @@ impl Worker {
                     }
                 }
             }
+            Order::End(key, failure) => {
+                if let Some(id) = self.by_key.get(&key) {
+                    self.hub.fail(*id, failure, &mut self.output);
+                }
+            }
             Order::Stop => unreachable!("it ends the thread"),
             Order::Closed(connection) => self.hub.closed(connection, &mut self.output),
             Order::Written { connection, bytes } => self.hub.written(connection, bytes),
@@ -203,6 +209,7 @@ impl Worker {
             snapshot,
             sink,
             watched,
+            place: taken,
         } = beginning;
         self.header = header;
         let state = snapshot.map(|(memory, base)| memory.over(base)).transpose()?;
@@ -213,6 +220,7 @@ impl Worker {
             &mut self.output,
         )?;
         if let Sink::Set(_) = sink {
+            self.hub.set_client(id, taken.client());
             if begin.request.credit_bytes == UNLIMITED_CREDIT {
                 self.hub.limit_by_queue_only(id);
             }
@@ -235,6 +243,7 @@ impl Worker {
             sink,
             watched,
             previous: begin.request.previous,
+            place: taken,
         });
         self.by_key.insert(key, id);
         Ok(())
@@ -275,6 +284,7 @@ impl Worker {
                         continue;
                     };
                     self.by_key.remove(&client.key);
+                    self.counts.places().give_back(&client.place);
                     if client.previous == Previous::Wanted {
                         self.counts.with_previous.fetch_sub(1, Ordering::Relaxed);
                     }
