@@ -81,7 +81,7 @@ impl Caller {
 
     /// Counts a call whose token was refused.
     pub(crate) fn note_refused(&self) {
-        self.users.meter.refused(&Client::new(None, self.address));
+        self.users.load.refused(&Client::new(None, self.address));
     }
 
     /// Describes a refused token.
@@ -120,7 +120,7 @@ impl Caller {
                 Ok(_) | Err(_) => Err(AuthError::LoginFailed),
             });
         }
-        let logging_in = self.users.meter.logging_in(self.address);
+        let logging_in = self.users.load.logging_in(self.address);
         let is_right = self
             .users
             .passwords

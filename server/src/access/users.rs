@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::login_expiry::LoginExpiry;
 use super::passwords::Passwords;
 use super::{ANONYMOUS, Admitted, Basis, Grants, Listing};
-use crate::load::Meter;
+use crate::load::LoadMeter;
 use crate::replica::Node;
 use crate::rights::{Edition, Need, Rights};
 use crate::store::AuthState;
@@ -39,7 +39,7 @@ pub(crate) struct Users {
     pub(crate) passwords: Passwords,
     pub(crate) login_expiry: LoginExpiry,
     /// The load that the clients cause.
-    pub(crate) meter: Meter,
+    pub(crate) load: LoadMeter,
 }
 
 /// A user's name, and the hash of the named token with which the user has logged in.

@@ -244,7 +244,7 @@ async fn in_time<T>(session: &Session, read: Pin<&mut impl Future<Output = Resul
         )
     })
     .flatten()
-    .inspect_err(|_| session.note_refused())
+    .inspect_err(|_| session.service.note_refused())
 }
 
 /// Sends responses until they end, or until the call has to end.

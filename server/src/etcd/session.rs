@@ -116,9 +116,14 @@ impl Service {
         self.node
             .call(request, self.settings.request_timeout)
             .map(move |response| {
-                let response = response.map_err(translate)?;
+                let response = response.inspect_err(|_| self.note_refused()).map_err(translate)?;
                 Ok((self.public(response.header), response.outcome.map_err(translate)?))
             })
+    }
+
+    /// Counts a call that does not reach the node.
+    pub(super) fn note_refused(&self) {
+        self.node.state().users.load.refused(self.node.client());
     }
 
     /// Replaces the node's identity in a header by its public id.
@@ -275,15 +280,9 @@ impl Session {
         }
     }
 
-    /// Counts a call that does not reach the node.
-    pub(super) fn note_refused(&self) {
-        let node = &self.service.node;
-        node.state().users.meter.refused(node.client());
-    }
-
     /// The error for a missing permission. The one for anonymous clients makes them log in.
     fn denial(&self) -> raftkv_etcd::Status {
-        self.note_refused();
+        self.service.note_refused();
         match self.login.name() {
             Some(_) => errors::PERMISSION_DENIED,
             None => errors::USER_EMPTY,

@@ -164,7 +164,7 @@ impl Challenge {
 pub(super) fn complete(mut response: Response, login: Login, challenge: Challenge) -> Response {
     // The node has counted the calls that it has answered.
     if response.status() >= StatusCode::BAD_REQUEST && !response.headers().contains_key("raftkv-node-id") {
-        login.caller().users.meter.refused(&login.client());
+        login.caller().users.load.refused(&login.client());
     }
     if response.status() == StatusCode::FORBIDDEN && login.name().is_none() && login.caller().has_tokens() {
         let reason = match login.rules() {

@@ -18,7 +18,7 @@ const MAX_SAMPLES: usize = 16;
 
 /// Counts the calls of this node's clients while a sample runs.
 #[derive(Debug, Default)]
-pub(crate) struct Meter {
+pub(crate) struct LoadMeter {
     /// True while there are samples. It only saves taking the lock.
     is_on: AtomicBool,
     state: Mutex<State>,
@@ -75,7 +75,7 @@ fn one_call(is_failed: bool, bytes_in: u64) -> Load {
     load
 }
 
-impl Meter {
+impl LoadMeter {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -136,9 +136,9 @@ impl Meter {
     }
 }
 
-/// See [`Meter::arriving`].
+/// See [`LoadMeter::arriving`].
 pub(crate) struct Arriving<'a> {
-    meter: &'a Meter,
+    meter: &'a LoadMeter,
     call: Traced,
 }
 
@@ -181,9 +181,9 @@ impl Drop for Arriving<'_> {
     }
 }
 
-/// See [`Meter::logging_in`]. A client that leaves during the check counts too.
+/// See [`LoadMeter::logging_in`]. A client that leaves during the check counts too.
 pub(crate) struct LoggingIn<'a> {
-    meter: &'a Meter,
+    meter: &'a LoadMeter,
     address: Option<IpAddr>,
     since: Instant,
     is_right: bool,
@@ -207,7 +207,7 @@ impl Drop for LoggingIn<'_> {
 
 /// A running sample. Dropping it gives it up.
 pub(crate) struct Sampling<'a> {
-    meter: &'a Meter,
+    meter: &'a LoadMeter,
     id: u64,
 }
 
@@ -268,7 +268,7 @@ mod tests {
         Traced::new(&Client::default(), hop, &request)
     }
 
-    fn begin(meter: &Meter) -> Sampling<'_> {
+    fn begin(meter: &LoadMeter) -> Sampling<'_> {
         meter.begin(Grouping::User, Time(0)).unwrap()
     }
 
@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn a_call_counts_once_and_only_at_the_node_of_its_client() {
-        let meter = Meter::default();
+        let meter = LoadMeter::default();
         drop(meter.arriving(watch(Hop::First)));
         let sampling = begin(&meter);
         let mut pending = Vec::new();
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn a_call_from_before_the_sample_counts_only_with_its_time() {
-        let (meter, call) = (Meter::default(), watch(Hop::First));
+        let (meter, call) = (LoadMeter::default(), watch(Hop::First));
         let sampling = meter.begin(Grouping::User, SECOND).unwrap();
         let load = sampling
             .end(Time(2 * SECOND.0), [(&call, Time(0))].into_iter(), [])
@@ -308,7 +308,7 @@ mod tests {
 
     #[test]
     fn overlapping_samples_have_the_open_watches_and_the_bytes_of_their_own_time() {
-        let meter = Meter::default();
+        let meter = LoadMeter::default();
         let watched = meter.arriving(watch(Hop::First)).accept_watch();
         (0..1000).for_each(|_| drop(meter.arriving(watch(Hop::First)).accept_watch()));
         assert!(meter.state().watches.len() < 10);
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn the_number_of_samples_is_bounded_and_counting_ends_with_the_last() {
-        let meter = Meter::default();
+        let meter = LoadMeter::default();
         let mut running = Vec::from_iter((0..MAX_SAMPLES).map(|_| begin(&meter)));
         let refusal = meter.begin(Grouping::User, Time(0)).err();
         assert_eq!(refusal.map(|failure| failure.code), Some(ErrorCode::Overloaded));

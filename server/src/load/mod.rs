@@ -17,5 +17,5 @@ mod sample;
 mod timeline;
 
 pub(crate) use call::{Route, Traced, answer_load};
-pub(crate) use meter::{Meter, Sampling, Watched};
+pub(crate) use meter::{LoadMeter, Sampling, Watched};
 pub(crate) use timeline::{Progress, Timeline};

@@ -292,7 +292,7 @@ impl Reader<'_> {
 
     fn refuse(&self, kind: RequestKind, failure: Failure, origin: Origin) {
         if let Some(login) = self.login {
-            self.shared.context.users.meter.refused(&login.borrow().client());
+            self.shared.context.users.load.refused(&login.borrow().client());
         }
         let hop = self.hop;
         self.shared.inbox.refuse(Asking { kind, hop }, failure, origin);

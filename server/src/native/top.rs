@@ -33,7 +33,7 @@ pub(super) fn serve(
 ) {
     let guard = login.map(|login| Admitted::administrator(login.borrow().grants()));
     if let (Some(login), Some(Err(_))) = (login, &guard) {
-        shared.context.users.meter.refused(&login.borrow().client());
+        shared.context.users.load.refused(&login.borrow().client());
     }
     let hop = if login.is_some() { Hop::First } else { Hop::Last };
     let shared = shared.clone();

@@ -81,7 +81,7 @@ impl Inbox {
         } = asked.request.guarded(&self.users);
         let call = self
             .users
-            .meter
+            .load
             .arriving(Traced::new(&asked.client, asked.hop, &request));
         let size_bytes = size_bytes(&request);
         let asking = Asking {

@@ -89,6 +89,13 @@ impl MemoryBudget {
         Reservation::new(self, Half::Responses, None)
     }
 
+    /// The size of each reservation of all clients, with its owner.
+    pub(crate) fn holders(&self) -> Vec<(ClientKey, u64)> {
+        [Half::Requests, Half::Responses]
+            .map(|half| self.ledger(half).holders())
+            .concat()
+    }
+
     fn ledger(&self, half: Half) -> MutexGuard<'_, Ledger> {
         let ledger = &self.0.ledgers.halves[half as usize];
         ledger.lock().unwrap_or_else(PoisonError::into_inner)

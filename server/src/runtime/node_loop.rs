@@ -414,7 +414,7 @@ impl NodeLoop {
                 self.requests
                     .record(asking, failure, self.answered_at.since(since));
                 let times = (since, self.answered_at);
-                self.state.users.meter.answered(&call, times, &response.outcome);
+                self.state.users.load.answered(&call, times, &response.outcome);
                 self.slow_log.answered(&call, times, &response.outcome);
                 if let Some((origin, response)) = self.inbox.follow_up(token, origin, response) {
                     self.deliver(origin, response);

@@ -226,6 +226,11 @@ impl Ledger {
         }
     }
 
+    pub(super) fn holders(&self) -> Vec<(ClientKey, u64)> {
+        let held = self.entries.values().filter(|entry| entry.bytes > 0);
+        held.map(|entry| (entry.owner.clone(), entry.bytes)).collect()
+    }
+
     pub(super) fn is_exceeded(&self) -> bool {
         self.shares[0].total() > SMALL_ROOM || self.shares[1].total() > LARGE_ROOM
     }

@@ -54,7 +54,7 @@ impl NodeLoop {
 impl Sources {
     async fn top(&self, grouping: Grouping, is_of_cluster: bool) -> Result<Top, Failure> {
         // This also bounds the connections to other members.
-        let own = self.own(self.context.users.meter.begin(grouping, self.clock.now())?);
+        let own = self.own(self.context.users.load.begin(grouping, self.clock.now())?);
         if !is_of_cluster {
             return Ok(own.await);
         }

@@ -58,7 +58,7 @@ impl NodeLoop {
             return Ok(());
         };
         let users = self.state.users.clone();
-        let call = users.meter.arriving(call);
+        let call = users.load.arriving(call);
         let took = self.answered_at.since(since);
         let confirmed = guard.map_or(Ok(()), |guard| self.state.users.confirm(&guard, need.as_deref()));
         let place = match confirmed.and_then(|()| self.place_of(&origin)) {
