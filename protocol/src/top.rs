@@ -64,6 +64,9 @@ pub struct Load {
     pub bytes_out: u64,
     /// Sum of the times for which calls were in progress, in microseconds.
     pub time_us: u64,
+    /// The part of `time_us` in calls that can cost much more than their size: those on ranges of keys, and failed
+    /// logins. Other calls are only slow while they wait for something else.
+    pub costly_us: u64,
     /// Number of open watches.
     pub watches: u64,
     /// Memory of the messages that are in transit.
@@ -80,6 +83,7 @@ impl Load {
             (&mut self.bytes_in, other.bytes_in),
             (&mut self.bytes_out, other.bytes_out),
             (&mut self.time_us, other.time_us),
+            (&mut self.costly_us, other.costly_us),
             (&mut self.watches, other.watches),
             (&mut self.held_bytes, other.held_bytes),
         ] {
@@ -87,14 +91,15 @@ impl Load {
         }
     }
 
-    /// The number by which loads are ordered. A call weighs as much as a watch, 100 keys, 10,000 bytes or 1 ms.
+    /// The number by which loads are ordered. A call weighs as much as a watch, 100 keys, 10,000 bytes, or 1 ms
+    /// of costly calls.
     #[must_use]
     pub fn weight(&self) -> u64 {
         let weights = [
             (self.calls, 10_000),
             (self.watches, 10_000),
             (self.keys, 100),
-            (self.time_us, 10),
+            (self.costly_us, 10),
             (self.bytes_in, 1),
             (self.bytes_out, 1),
             (self.held_bytes, 1),

@@ -11,7 +11,7 @@ import { number, size } from '../format.js';
 const GROUPINGS = { user: 'User', address: 'Address', prefix: 'Prefix' };
 const UNKNOWN = { user: 'anonymous', address: 'no address', prefix: 'no key' };
 const DEPTHS = Object.fromEntries([1, 2, 3, 4, 5, 6, 7, 8].map(depth => [depth, String(depth)]));
-const COLUMNS = ['Calls', 'Failed', 'Keys', 'In', 'Out', 'Time', 'Watches', 'Held'];
+const COLUMNS = ['Calls', 'Failed', 'Keys', 'In', 'Out', 'Time', 'Costly', 'Watches', 'Held'];
 
 function consumer(row, by) {
   const [user, prefix] = [field(row, 'user'), field(row, 'prefix')];
@@ -24,7 +24,7 @@ function consumer(row, by) {
 
 const cells = load => [
   number(load.calls), number(load.failed), number(load.keys), size(load.bytes_in), size(load.bytes_out),
-  (load.time_us / 1e6).toFixed(2), number(load.watches), size(load.held_bytes),
+  (load.time_us / 1e6).toFixed(2), (load.costly_us / 1e6).toFixed(2), number(load.watches), size(load.held_bytes),
 ];
 
 function samples(by, depth, signal) {
@@ -36,7 +36,7 @@ function samples(by, depth, signal) {
       missing.map(({ id, error }) => h('div.notice.warn', `The clients of ${id} are missing: ${error}`)),
       h('div.card', table('Load', [GROUPINGS[by], ...COLUMNS], [...lines, [h('em', 'total'), ...cells(total)]])),
       h('p.hint', 'Amounts are per second. Time is the average number of calls in progress. ',
-        'Held is the memory of messages in transit.'));
+        'Costly is the part of it in calls on ranges and in failed logins. Held is the memory of messages in transit.'));
   }
   poll(signal, () => refresh().then(() => fill(errors), error => update(errors, problem(error))));
   return [errors, content];

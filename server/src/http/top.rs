@@ -93,6 +93,7 @@ fn document(load: &Load) -> doc::Load {
         bytes_in: load.bytes_in,
         bytes_out: load.bytes_out,
         time_us: load.time_us,
+        costly_us: load.costly_us,
         watches: load.watches,
         held_bytes: load.held_bytes,
     }

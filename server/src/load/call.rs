@@ -53,7 +53,17 @@ impl Traced {
             Request::Get { key, consistency } => (Kind::Get, Some(key), consistency.is_local()),
             Request::Range(range) => {
                 let is_local = range.consistency.is_local() || range.cursor.is_some();
-                (Kind::List, Some(&range.span.from), is_local)
+                let after = range
+                    .span
+                    .to
+                    .as_ref()
+                    .and_then(|to| to.strip_prefix(&range.span.from[..]));
+                let kind = if after == Some(b"\0") {
+                    Kind::Get
+                } else {
+                    Kind::List
+                };
+                (kind, Some(&range.span.from), is_local)
             }
             Request::History(history) => {
                 let key = match &history.subject {
@@ -91,25 +101,47 @@ impl Traced {
         self.subject.len() as u64
     }
 
-    /// The name of the call, and its key if it has one.
-    pub(crate) fn describe(&self) -> (&'static str, Option<&[u8]>) {
+    pub(crate) fn describe(&self) -> Described<'_> {
         let key = Some(&self.subject[..]);
-        match self.kind {
+        let (name, key, is_costly) = match self.kind {
             Kind::Command => describe_command(&self.subject),
-            Kind::Get => ("get", key),
-            Kind::List => ("list", key),
-            Kind::History => ("history", key),
-            Kind::Watch => ("watch", key),
-            Kind::Lease => ("lease_get", None),
-            Kind::Forwarded | Kind::Other => ("other", None),
+            Kind::Get => ("get", key, false),
+            Kind::List => ("list", key, true),
+            Kind::History => ("history", key, true),
+            Kind::Watch => ("watch", key, false),
+            Kind::Lease => ("lease_get", None, false),
+            Kind::Forwarded | Kind::Other => ("other", None, false),
+        };
+        Described {
+            client: &self.client,
+            name,
+            key,
+            is_costly,
         }
     }
 }
 
-fn describe_command(encoded: &[u8]) -> (&'static str, Option<&[u8]>) {
+/// A decoded call.
+#[derive(Debug)]
+pub(crate) struct Described<'a> {
+    pub(super) client: &'a Client,
+    pub(crate) name: &'static str,
+    pub(crate) key: Option<&'a [u8]>,
+    /// See [`Load::costly_us`].
+    pub(super) is_costly: bool,
+}
+
+impl<'a> Described<'a> {
+    pub(super) fn source(&self) -> (&'a Client, Option<&'a [u8]>) {
+        (self.client, self.key)
+    }
+}
+
+/// The name of a command, its key, and whether it is costly.
+fn describe_command(encoded: &[u8]) -> (&'static str, Option<&[u8]>, bool) {
     match decode_command(encoded) {
-        Ok(Command::Put { key, .. }) => ("put", Some(key)),
-        Ok(Command::Delete { key, .. }) => ("delete", Some(key)),
+        Ok(Command::Put { key, .. }) => ("put", Some(key), false),
+        Ok(Command::Delete { key, .. }) => ("delete", Some(key), false),
         Ok(Command::Once { command, .. }) => describe_command(command),
         Ok(Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. }) => {
             // The etcd API, and options such as a lease, turn a single write into a transaction.
@@ -118,20 +150,23 @@ fn describe_command(encoded: &[u8]) -> (&'static str, Option<&[u8]>) {
                 ([], [Op::Delete { .. }], []) => "delete",
                 _ => "txn",
             };
-            let key = main_keys(&txn).map(|(Keys::One(key) | Keys::Range { from: key, .. })| key);
-            (name, key)
+            match main_keys(&txn) {
+                Some(Keys::One(key)) => (name, Some(key), false),
+                Some(Keys::Range { from, .. }) => (name, Some(from), true),
+                None => (name, None, false),
+            }
         }
-        Ok(Command::GrantLease { .. }) => ("lease_grant", None),
-        Ok(Command::RenewLeases { .. }) => ("lease_renew", None),
-        Ok(Command::RevokeLease { .. }) => ("lease_revoke", None),
+        Ok(Command::GrantLease { .. }) => ("lease_grant", None, false),
+        Ok(Command::RenewLeases { .. }) => ("lease_renew", None, false),
+        Ok(Command::RevokeLease { .. }) => ("lease_revoke", None, false),
         Ok(
             Command::OpenSession { .. }
             | Command::OpenSessionAs { .. }
             | Command::RenewSession { .. }
             | Command::CloseSession { .. },
-        ) => ("session", None),
-        Ok(Command::Compact { .. } | Command::KeepHistoryFrom { .. }) => ("compact", None),
-        _ => ("write", None),
+        ) => ("session", None, false),
+        Ok(Command::Compact { .. } | Command::KeepHistoryFrom { .. }) => ("compact", None, false),
+        _ => ("write", None, false),
     }
 }
 
@@ -229,7 +264,12 @@ mod tests {
             (vec![put(b"a"), count(b"p/"), count(b"q/")], "txn", Some(b"p/")),
             (vec![], "txn", None),
         ] {
-            assert_eq!(traced(ops, Hop::First).describe(), (name, key));
+            let traced = traced(ops, Hop::First);
+            let call = traced.describe();
+            assert_eq!(
+                (call.name, call.key, call.is_costly),
+                (name, key, key == Some(b"p/"))
+            );
         }
         assert_eq!(traced(vec![put(b"a")], Hop::Last).route(), Route::Other);
     }

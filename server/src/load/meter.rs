@@ -127,10 +127,10 @@ impl LoadMeter {
     /// Counts a call that was in progress between these times.
     pub(crate) fn answered(&self, call: &Traced, times: (Time, Time), outcome: &Result<Answer, Failure>) {
         if self.is_on() && !call.is_forwarded() {
-            let (source, mut load) = ((&call.client, call.describe().1), answer_load(outcome));
+            let (described, mut load) = (call.describe(), answer_load(outcome));
             load.bytes_in = call.request_bytes();
             for sample in self.state().samples.values_mut() {
-                sample.add_call(source, times, load);
+                sample.add_call(&described, times, load);
             }
         }
     }
@@ -151,7 +151,7 @@ impl Arriving<'_> {
     /// Counts the call as the beginning of a watch.
     pub(crate) fn accept_watch(self) -> Arc<Watched> {
         let (mut state, call) = (self.meter.state(), self.accept());
-        let key = call.describe().1.unwrap_or_default();
+        let key = call.describe().key.unwrap_or_default();
         state.add((&call.client, Some(key)), &one_call(false, call.request_bytes()));
         let watched = Arc::new(Watched {
             key: key[..key.len().min(MAX_PREFIX_BYTES)].into(),
@@ -173,7 +173,7 @@ impl Drop for Arriving<'_> {
     fn drop(&mut self) {
         let call = &self.call;
         if !call.is_forwarded() && self.meter.is_on() {
-            let source = (&call.client, call.describe().1);
+            let source = call.describe().source();
             self.meter
                 .state()
                 .add(source, &one_call(true, call.request_bytes()));
@@ -200,6 +200,7 @@ impl Drop for LoggingIn<'_> {
         if !self.is_right && self.meter.is_on() {
             let (client, mut load) = (Client::new(None, self.address), one_call(true, 0));
             load.time_us = self.since.elapsed().min(TOP_SAMPLE).as_micros() as u64;
+            load.costly_us = load.time_us;
             self.meter.state().add((&client, None), &load);
         }
     }
@@ -228,7 +229,7 @@ impl Sampling<'_> {
         drop(state);
         for (call, since) in pending.filter(|(call, _)| !call.is_forwarded()) {
             let load = one_call(false, call.request_bytes());
-            sample.add_call((&call.client, call.describe().1), (since, now), load);
+            sample.add_call(&call.describe(), (since, now), load);
         }
         for (owner, bytes) in held {
             let client = match owner {

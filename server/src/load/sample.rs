@@ -4,6 +4,7 @@ use bytes::Bytes;
 use raftkv_protocol::{Consumer, Grouping, Load, MAX_AUTH_NAME_BYTES, MAX_TOP_DEPTH, Top};
 use raftkv_raft::Time;
 
+use super::call::Described;
 use super::heaviest::Heaviest;
 use crate::client::Client;
 
@@ -37,11 +38,12 @@ impl Sample {
     }
 
     /// Adds the part of a call that lies within the sample. The call is counted in the sample in which it begins.
-    pub(super) fn add_call(&mut self, source: Source<'_>, (since, until): (Time, Time), mut load: Load) {
+    pub(super) fn add_call(&mut self, call: &Described<'_>, (since, until): (Time, Time), mut load: Load) {
         load.calls = u64::from(since >= self.start);
         load.bytes_in *= load.calls;
         load.time_us = until.0.saturating_sub(since.max(self.start).0);
-        self.add(source, &load);
+        load.costly_us = load.time_us * u64::from(call.is_costly);
+        self.add(call.source(), &load);
     }
 
     /// Returns the amounts for one second. A busy node ends its sample late.
@@ -55,6 +57,7 @@ impl Sample {
                 &mut load.bytes_in,
                 &mut load.bytes_out,
                 &mut load.time_us,
+                &mut load.costly_us,
             ] {
                 let rate = (u128::from(*amount) * 1_000_000).div_ceil(length_us);
                 *amount = u64::try_from(rate).unwrap_or(u64::MAX);
@@ -136,11 +139,18 @@ mod tests {
         let (mut sample, client) = (Sample::new(Grouping::User, Time(10 * SECOND)), Client::default());
         for (since, until) in [(3, 11), (10, 12), (11, 12)] {
             let times = (Time(since * SECOND), Time(until * SECOND));
-            sample.add_call((&client, None), times, load(|load| load.bytes_in = 50));
+            let call = Described {
+                client: &client,
+                name: "",
+                key: None,
+                is_costly: since == 3,
+            };
+            sample.add_call(&call, times, load(|load| load.bytes_in = 50));
         }
         sample.add((&client, None), &load(|load| load.watches = 6));
-        let expected =
+        let mut expected =
             load(|load| (load.calls, load.bytes_in, load.time_us, load.watches) = (1, 50, 2 * SECOND, 6));
+        expected.costly_us = SECOND / 2;
         let top = sample.finish(Time(12 * SECOND));
         assert_eq!(
             (top.rows, top.total),
@@ -152,15 +162,16 @@ mod tests {
     fn each_kind_of_flood_comes_first_among_more_clients_than_the_table_holds() {
         let floods: [fn(&mut Load); 6] = [
             // Transactions that wait for each other, large writes, counts, a stalled reader, watches, logins.
-            |load| load.time_us = SECOND,
+            |load| load.costly_us = SECOND,
             |load| load.bytes_in = 1 << 20,
             |load| load.keys = 50_000,
             |load| load.held_bytes = 1 << 20,
             |load| load.watches = 100,
             |load| (load.calls, load.failed) = (50, 50),
         ];
+        // The others wait for the flood.
         let quiet =
-            load(|load| (load.calls, load.keys, load.time_us, load.watches) = (40, 40, SECOND / 5, 3));
+            load(|load| (load.calls, load.keys, load.time_us, load.watches) = (40, 40, 100 * SECOND, 3));
         let client = |number: u32| Client::new(None, Some(number.to_be_bytes().into()));
         for flood in floods {
             let mut sample = Sample::new(Grouping::Address, Time(0));

@@ -61,13 +61,13 @@ impl SlowLog {
         if !is_slow || !LINES.admits(call.client.key()) {
             return;
         }
-        let (phases, answer, (name, key)) = (phases(), answer_load(outcome), call.describe());
+        let (phases, answer, described) = (phases(), answer_load(outcome), call.describe());
         let ms = |time: Duration| time.as_millis() as u64;
         tracing::warn!(
             user = call.client.user.as_deref().map(excerpt),
             address = call.client.address.map(tracing::field::display),
-            call = name,
-            key = key.map(excerpt),
+            call = described.name,
+            key = described.key.map(excerpt),
             bytes_in = call.request_bytes(),
             bytes_out = answer.bytes_out,
             keys = answer.keys,

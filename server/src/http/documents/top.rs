@@ -29,6 +29,7 @@ documents! {
         bytes_in: u64 = "Bytes per second in requests.",
         bytes_out: u64 = "Bytes per second of keys and values in answers and watches.",
         time_us: u64 = "Microseconds per second for which calls were in progress, summed over the calls.",
+        costly_us: u64 = "The part of time_us in calls on ranges of keys, and in failed logins.",
         watches: u64 = "Number of open watches.",
         held_bytes: u64 = "Memory of the messages that are in transit.",
     }

@@ -27,7 +27,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// and as JSON, one sample is printed. It needs an administrator, but no leader.
 ///
 /// CALLS, FAILED, KEYS, IN and OUT are amounts per second. TIME is the sum of the times of all calls in one second: 3.00
-/// means that three were in progress on average. HELD is the memory of messages in transit.
+/// means that three were in progress on average. COSTLY is the part of it in calls on ranges and in failed logins.
+/// HELD is the memory of messages in transit.
 ///
 /// Example: kvctl top --by prefix --depth 3
 #[derive(Args, Debug)]
@@ -135,7 +136,7 @@ fn table(top: &Top, by: By) -> Vec<u8> {
     };
     // The name comes last, so that a long one does not move the numbers.
     let mut table = Table::new(&[
-        "CALLS", "FAILED", "KEYS", "IN", "OUT", "TIME", "WATCHES", "HELD", heading,
+        "CALLS", "FAILED", "KEYS", "IN", "OUT", "TIME", "COSTLY", "WATCHES", "HELD", heading,
     ]);
     let rows = top.rows.iter().map(|(consumer, load)| {
         let name = match consumer {
@@ -156,6 +157,7 @@ fn table(top: &Top, by: By) -> Vec<u8> {
             output::size(load.bytes_in),
             output::size(load.bytes_out),
             format!("{:.2}", load.time_us as f64 / 1e6),
+            format!("{:.2}", load.costly_us as f64 / 1e6),
             load.watches.to_string(),
             output::size(load.held_bytes),
             name,
@@ -204,10 +206,10 @@ mod tests {
         );
         assert_eq!(
             String::from_utf8(table(&top, By::User)).unwrap(),
-            "CALLS  FAILED  KEYS  IN       OUT  TIME  WATCHES  HELD  USER\n\
-             7      0       0     2.0 KiB  0 B  1.50  0        0 B   a\\n\\x1b[2J\n\
-             7      0       0     2.0 KiB  0 B  1.50  0        0 B   \\xff/\n\
-             7      0       0     2.0 KiB  0 B  1.50  0        0 B   (total)\n"
+            "CALLS  FAILED  KEYS  IN       OUT  TIME  COSTLY  WATCHES  HELD  USER\n\
+             7      0       0     2.0 KiB  0 B  1.50  0.00    0        0 B   a\\n\\x1b[2J\n\
+             7      0       0     2.0 KiB  0 B  1.50  0.00    0        0 B   \\xff/\n\
+             7      0       0     2.0 KiB  0 B  1.50  0.00    0        0 B   (total)\n"
         );
         assert_eq!(document(&top)["rows"][1]["prefix_base64"], "/y8=");
     }
