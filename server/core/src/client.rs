@@ -36,6 +36,16 @@ impl Client {
             (None, None) => ClientKey::Unknown,
         }
     }
+
+    /// Like [`Client::key`], but an administrator has a share for each address. So an operator gets through while
+    /// a program floods under the same name.
+    #[must_use]
+    pub fn share(&self) -> ClientKey {
+        match (&self.user, self.address) {
+            (Some(user), Some(address)) if self.is_administrator => ClientKey::UserAt(user.clone(), address),
+            _ => self.key(),
+        }
+    }
 }
 
 /// The owner of a share: a user, or else an address.
@@ -49,6 +59,8 @@ pub enum ClientKey {
     Address(IpAddr),
     /// All clients of this user.
     User(Arc<str>),
+    /// The clients of this user at this address; see [`Client::share`].
+    UserAt(Arc<str>, IpAddr),
 }
 
 impl fmt::Display for ClientKey {
@@ -57,6 +69,7 @@ impl fmt::Display for ClientKey {
             ClientKey::Unknown => f.write_str("a client without a user or address"),
             ClientKey::Address(address) => write!(f, "address {address}"),
             ClientKey::User(user) => write!(f, "user {user:?}"),
+            ClientKey::UserAt(user, address) => write!(f, "user {user:?} at address {address}"),
         }
     }
 }

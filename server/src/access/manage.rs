@@ -159,7 +159,7 @@ impl Login {
                 .caller()
                 .users
                 .passwords
-                .hash(self.client().key(), password.0)
+                .hash(self.client().share(), password.0)
                 .await
                 .map(Password::Hash),
             None => Ok(Password::Never),

@@ -188,7 +188,7 @@ pub(super) fn memory_of(
 ) -> MemoryBudget {
     let login = log_in(caller, method, fields);
     let client = login.map_or_else(|_| Client::new(None, caller.address), |login| login.client());
-    service.memory.for_client(client.key())
+    service.memory.for_client(client.share())
 }
 
 /// Lets a stream of watches begin although its token is invalid. As in etcd, each of its watches is then cancelled.

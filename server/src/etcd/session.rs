@@ -97,13 +97,13 @@ impl Service {
     /// The service for the calls of this client.
     pub(super) fn for_client(&self, login: &Login) -> Arc<Service> {
         let (node, shared) = (self.node.for_client(login.client()), self.shared.clone());
-        let memory = self.memory.for_client(node.client().key());
+        let memory = self.memory.for_client(node.client().share());
         Arc::new(Service { node, memory, shared })
     }
 
     /// The owner of the shares that calls take.
     pub(super) fn owner(&self) -> ClientKey {
-        self.node.client().key()
+        self.node.client().share()
     }
 
     /// Sends a request at once, without a check of permissions.

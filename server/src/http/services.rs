@@ -128,7 +128,7 @@ impl Services {
 
     fn meter(&self, api: &Api, client: &Transfer) -> Meter {
         Meter {
-            memory: self.memory.for_client(api.node_handle.client().key()),
+            memory: self.memory.for_client(api.node_handle.client().share()),
             client: client.clone(),
             request_bytes: self.api.limits.request_bytes,
         }

@@ -94,7 +94,7 @@ async fn begin(api: &Api, uri: &Uri, headers: &HeaderMap) -> Outcome {
     // `NodeHandle::watch` does not check the rights of the client.
     api.admitted(Request::Watch(request.clone()))?;
     let need = Extension(Need::Read(request.span.clone()));
-    let place = api.watches.try_acquire(api.node_handle.client().key());
+    let place = api.watches.try_acquire(api.node_handle.client().share());
     let place = place.ok_or_else(|| {
         let message = "limit of watches over HTTP reached: use another node, or the native protocol";
         HttpError::from_code(ErrorCode::Overloaded, message)

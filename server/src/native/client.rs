@@ -38,7 +38,7 @@ pub(super) async fn serve(
     let stream = Rc::new(stream);
     let registry = &shared.watches;
     let watches = (registry.name_connection(), registry.watch_sender().clone());
-    let owner = login.as_ref().map(|login| login.client().key());
+    let owner = login.as_ref().map(|login| login.client().share());
     let memory = shared.memory.for_client(owner.unwrap_or_default());
     let outbox = Rc::new(ClientOutbox::new(
         stream.clone(),

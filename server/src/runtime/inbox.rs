@@ -12,7 +12,7 @@ use raftkv_raft::Time;
 
 use super::pending::{Origin, Pending, Waiting};
 use crate::access::{Admitted, LeaseCheck, Users};
-use crate::client::Client;
+use crate::client::{Client, ClientKey};
 use crate::metrics::{Asking, RequestKind};
 use crate::queues::{Clock, LocalEvents};
 use crate::replica::{Event, Hop, Token};
@@ -45,6 +45,8 @@ pub(crate) struct Inbox {
     pending: RefCell<Pending>,
     /// Checks that wait for the answer to a pending request, each with its client and deadline.
     checks: RefCell<BTreeMap<Token, (Box<LeaseCheck>, Client, Time)>>,
+    /// The clients of the requests for pages among `events`.
+    pub(super) readers: RefCell<Vec<(Token, ClientKey)>>,
     max_pending_bytes: usize,
     is_closed: Cell<bool>,
 }
@@ -65,6 +67,7 @@ impl Inbox {
             refusals: RefCell::default(),
             pending: RefCell::default(),
             checks: RefCell::default(),
+            readers: RefCell::default(),
             is_closed: Cell::new(false),
         }
     }
@@ -96,6 +99,12 @@ impl Inbox {
         };
         let token = self.pending.borrow_mut().insert(waiting, size_bytes);
         let deadline = now.after(asked.timeout);
+        if matches!(
+            request,
+            Request::Range(_) | Request::History(_) | Request::Backup(_)
+        ) {
+            self.readers.borrow_mut().push((token, asked.client.share()));
+        }
         if let Some(check) = check {
             self.checks
                 .borrow_mut()

@@ -222,7 +222,7 @@ impl NodeHandle {
         let (watch_sender, received) = oneshot::channel();
         let watcher = Watcher {
             key,
-            owner: self.client.key(),
+            owner: self.client.share(),
             sink,
             watch_sender,
         };

@@ -178,6 +178,9 @@ impl NodeLoop {
 
     fn batch(&mut self, shutdown_timeout: Duration) -> Result<(), ServerError> {
         self.local_events.swap(&mut self.events);
+        for (token, client) in self.inbox.readers.borrow_mut().drain(..) {
+            self.node.name_reader(token, client);
+        }
         self.read_loop_events(shutdown_timeout)?;
         let now = self.clock.now();
         if let Some(origin_us) = self.wall_clock.changed(now) {

@@ -65,12 +65,12 @@ impl Waiting {
         let shares = self.shares.get_or_insert_with(|| {
             let mut shares = Shares::default();
             for run in self.calls.chunk_by(|one, other| one.client == other.client) {
-                shares.add(&(run[0].client.key(), false), run.len() as u64);
+                shares.add(&(run[0].client.share(), false), run.len() as u64);
             }
             shares
         });
         shares.try_add(
-            &(call.client.key(), is_vital(&call.request)),
+            &(call.client.share(), is_vital(&call.request)),
             1,
             MAX_WAITING as u64,
         )

@@ -12,14 +12,15 @@ use raftkv_raft::Time;
 use super::archiving;
 use super::core::Core;
 use super::page_read::{Target, check_epoch, future};
+use crate::client::ClientKey;
 use crate::store::{BeforeFirstRecord, Changed, HistoryFound, HistoryQuery, HistoryWanted, Since, Stored};
 
 /// A requested page of history.
 #[derive(Debug)]
 pub(super) struct HistoryRead {
     request: Asked,
-    /// Counts against the limit of pending range reads while it lives.
-    _place: Arc<()>,
+    /// Its client, for whom it counts against the limit of pending range reads while it lives.
+    pub(super) place: Arc<ClientKey>,
 }
 
 #[derive(Debug)]
@@ -30,17 +31,17 @@ enum Asked {
 }
 
 impl HistoryRead {
-    pub(super) fn for_archive(request: ChangesRequest, place: Arc<()>) -> HistoryRead {
+    pub(super) fn for_archive(request: ChangesRequest, place: Arc<ClientKey>) -> HistoryRead {
         HistoryRead {
             request: Asked::Archive(request),
-            _place: place,
+            place,
         }
     }
 
     pub(super) fn new(
         core: &Core,
         mut request: HistoryRequest,
-        place: Arc<()>,
+        place: Arc<ClientKey>,
     ) -> Result<HistoryRead, Failure> {
         request.check(&core.config.limits)?;
         if let Some(cursor) = request.cursor()? {
@@ -54,7 +55,7 @@ impl HistoryRead {
         }
         Ok(HistoryRead {
             request: Asked::History(request),
-            _place: place,
+            place,
         })
     }
 

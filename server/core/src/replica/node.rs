@@ -249,6 +249,11 @@ impl Node {
         }
     }
 
+    /// Names the client of a request for a page, before the event of that request. Clients share the read threads.
+    pub fn name_reader(&mut self, token: super::Token, client: crate::client::ClientKey) {
+        self.out.readers.insert(token, client);
+    }
+
     /// Appends one batch of effects to `effects`, for everything that was handled since the last poll.
     pub fn poll(&mut self, now: Time, effects: &mut Vec<Effect>) {
         match &mut self.phase {

@@ -1,11 +1,13 @@
 //! Effects of the current batch, and the tickets of pending requests.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_protocol::Response;
 use raftkv_raft::Time;
 
 use super::{Effect, Hop, LogEvent, Token};
+use crate::client::ClientKey;
 
 /// A pending request. The ticket cannot be copied and its answer consumes it, so no request is answered twice.
 #[derive(Debug)]
@@ -37,6 +39,8 @@ pub(super) struct Outbox {
     effects: Vec<Effect>,
     /// Tickets that were issued and not answered yet.
     waiting: usize,
+    /// See [`Node::name_reader`](super::Node::name_reader).
+    pub(super) readers: BTreeMap<Token, ClientKey>,
 }
 
 impl Outbox {
@@ -59,6 +63,11 @@ impl Outbox {
         }
     }
 
+    /// Takes the client that was named for a request.
+    pub(super) fn take_reader(&mut self, ticket: &Ticket) -> ClientKey {
+        self.readers.remove(&ticket.token).unwrap_or_default()
+    }
+
     /// Ends a request with its response.
     pub(super) fn answer(&mut self, ticket: Ticket, response: Response) {
         self.answer_by(ticket, |token| Effect::Answer { token, response });
@@ -68,6 +77,9 @@ impl Outbox {
     #[allow(clippy::needless_pass_by_value, reason = "the answer consumes the ticket")]
     pub(super) fn answer_by(&mut self, ticket: Ticket, effect: impl FnOnce(Token) -> Effect) {
         self.waiting -= 1;
+        if !self.readers.is_empty() {
+            self.take_reader(&ticket);
+        }
         self.effects.push(effect(ticket.token));
     }
 

@@ -10,6 +10,7 @@ use raftkv_protocol::{
 use raftkv_raft::simulation::{mark, mutant};
 
 use super::core::Core;
+use crate::client::ClientKey;
 use crate::store::{PageAt, PageWanted};
 
 /// A requested page.
@@ -28,8 +29,8 @@ pub(super) struct PageRead {
     begun: Option<Box<(KeySpan, Target)>>,
     /// Wall-clock time that was requested, if this node has continued by itself.
     pub(super) as_of_us: Option<u64>,
-    /// Counts against the limit of pending range reads while it lives.
-    _place: Arc<()>,
+    /// Its client, for whom it counts against the limit of pending range reads while it lives.
+    pub(super) place: Arc<ClientKey>,
 }
 
 /// Requested point in time.
@@ -54,7 +55,7 @@ impl Target {
 }
 
 impl PageRead {
-    pub(super) fn new(asked: RangeRequest, cursor: Option<Cursor>, place: Arc<()>) -> PageRead {
+    pub(super) fn new(asked: RangeRequest, cursor: Option<Cursor>, place: Arc<ClientKey>) -> PageRead {
         let (mut range, direction) = (asked.span, asked.order);
         let target = match (&cursor, asked.at) {
             (Some(cursor), _) => Target::Continued(cursor.at),
@@ -76,7 +77,7 @@ impl PageRead {
             usage_below: asked.usage_below,
             begun: None,
             as_of_us: None,
-            _place: place,
+            place,
         }
     }
 

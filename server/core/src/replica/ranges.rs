@@ -11,17 +11,18 @@
 //!
 //! A page that found only deleted keys is not sent: the node continues with the rest of the range, after the
 //! other waiting pages. So a long run of deleted keys delays no other listing. Empty parts of a range are
-//! remembered (`store/reads/empty_ranges.rs`).
+//! remembered (`store/reads/empty_ranges.rs`). Among clients, the one that has used the threads least goes first.
 
 mod requests;
+mod turns;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use raftkv_protocol::{Answer, Cursor, ErrorCode, Failure, RangePage, ReadBasis, Response, UsageEntry};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
 
+use self::turns::Turns;
 use super::Effect;
 use super::consistency::ReadConsistency;
 use super::core::Core;
@@ -30,13 +31,14 @@ use super::kept_states::KeptStates;
 use super::outbox::{Outbox, Ticket};
 use super::page_read::{Target, future};
 use super::reads::{PendingRead, Wanted};
+use crate::client::ClientKey;
 use crate::store::{
     BeforeFirstRecord, Keep, Page, PageAt, PageContent, PageJob, PageNumber, PageOutcome, PageSource,
 };
 pub(super) use requests::AskedPage;
 
-/// Maximum number of pending range reads. Further ones are refused as `Overloaded`. Each may return a page of
-/// 1 MiB.
+/// Limit of the pending range reads, without its reserve. Further ones are refused as `Overloaded`. Each may return
+/// a page of 1 MiB.
 pub(super) const MAX_RANGE_READS: usize = 64;
 
 /// Kind of page.
@@ -59,11 +61,21 @@ fn kind_of(read: &PendingRead) -> Kind {
     }
 }
 
+fn client_of(read: &PendingRead) -> &ClientKey {
+    match &read.wanted {
+        Wanted::Page(page) => &page.place,
+        Wanted::History(history) => &history.place,
+        _ => unreachable!("only pages are gathered here"),
+    }
+}
+
 /// A page that is being read. `read` is `None` once the request has timed out; the page still arrives.
 #[derive(Debug)]
 struct Reading {
     read: Option<PendingRead>,
     kind: Kind,
+    client: ClientKey,
+    since: Time,
     keep: Keep,
     /// Memory that only the snapshot view may come to hold if it is kept, in bytes; `None`: it must not be
     /// kept.
@@ -83,8 +95,7 @@ pub(super) struct Ranges {
     kept: KeptStates,
     /// Not later than the first timeout of a read.
     until: Time,
-    /// Counter of pending range reads: each holds a clone.
-    places: Arc<()>,
+    turns: Turns,
 }
 
 impl Ranges {
@@ -94,7 +105,7 @@ impl Ranges {
             reading: BTreeMap::new(),
             kept: KeptStates::default(),
             until: Time::NEVER,
-            places: Arc::new(()),
+            turns: Turns::default(),
         }
     }
 
@@ -104,16 +115,21 @@ impl Ranges {
         self.gathering.push_back(read);
     }
 
-    /// Removes the first read that may start now. Single keys may overtake listings, because they have a
+    /// Removes the next read that may start now. Single keys may overtake listings, because they have a
     /// limit of their own.
     fn next_for_disk(&mut self, readers: usize) -> Option<PendingRead> {
+        if self.gathering.is_empty() {
+            return None;
+        }
         let kinds = [Kind::Listing, Kind::Key];
         let has_room = kinds.map(|kind| {
             let of_kind = self.reading.values().filter(|reading| reading.kind == kind);
             of_kind.count() < readers
         });
-        let may_go = |read: &PendingRead| has_room[kind_of(read) as usize];
-        let at = self.gathering.iter().position(may_go)?;
+        let waiting = self.gathering.iter().enumerate();
+        let mut may_go = waiting.filter(|(_, read)| has_room[kind_of(read) as usize]);
+        let next = self.turns.next(may_go.clone().map(|(_, read)| client_of(read)))?;
+        let (at, _) = may_go.nth(next)?;
         self.gathering.remove(at)
     }
 
@@ -182,7 +198,7 @@ impl Ranges {
                 Err(failure) => return refuse(core, read.ticket, &failure, out),
             };
             let source = PageSource::Memory(Box::new(core.store.pin()));
-            return self.start_reading(core, (read, None), (source, wanted, Keep::Nothing), out);
+            return self.start_reading(core, now, (read, None), (source, wanted, Keep::Nothing), out);
         }
         let Wanted::Page(page) = &mut read.wanted else {
             unreachable!("only pages are gathered here");
@@ -203,12 +219,13 @@ impl Ranges {
             Target::Latest | Target::Revision(_) | Target::Continued(_) => page.as_of_us,
         };
         let wanted = PageContent::Records(page.wanted(at));
-        self.start_reading(core, (read, as_of_us), (source, wanted, keep), out);
+        self.start_reading(core, now, (read, as_of_us), (source, wanted, keep), out);
     }
 
     fn start_reading(
         &mut self,
         core: &mut Core,
+        now: Time,
         (read, as_of_us): (PendingRead, Option<u64>),
         (source, wanted, keep): (PageSource, PageContent, Keep),
         out: &mut Outbox,
@@ -222,6 +239,8 @@ impl Ranges {
         };
         let reading = Reading {
             kind: kind_of(&read),
+            client: client_of(&read).clone(),
+            since: now,
             read: Some(read),
             keep,
             held_bytes: Some(core.store.memtables_bytes().1),
@@ -294,6 +313,10 @@ impl Ranges {
         out: &mut Outbox,
     ) -> Option<PendingRead> {
         let reading = self.reading.remove(&page)?;
+        match self.gathering.is_empty() {
+            true => self.turns.forget(),
+            false => self.turns.count(&reading.client, reading.since, now),
+        }
         if let PageOutcome::Read(found) = &outcome
             && found.last.is_some()
             && reading.keep == Keep::ForMore

@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::UnixStream;
 
 use crate::access::Caller;
+use crate::client::Client;
 use crate::etcd::AfterUpgrade;
 use crate::http::api::Api;
 use crate::http::error::HttpError;
@@ -29,7 +30,8 @@ pub(super) fn open(api: &Api, caller: &Caller, mut request: Request<Incoming>) -
         io::Result::Ok((ours, theirs.into_std()?))
     };
     // A tunnel can last for ever, like a watch.
-    let (Ok(place), Ok((ours, socket))) = (api.watches.clone().try_acquire_owned(), pair()) else {
+    let place = api.watches.try_acquire(Client::new(None, caller.address).key());
+    let (Some(place), Ok((ours, socket))) = (place, pair()) else {
         let message = "limit of lasting HTTP connections reached: use another node, or the port of --listen";
         return HttpError::from_code(ErrorCode::Overloaded, message).into_response();
     };

@@ -107,8 +107,8 @@ fn writers_do_not_wait_for_the_large_requests_of_another_client() {
 fn a_sorted_stream_does_not_wait_for_the_unread_ones_of_another_client() {
     let cluster = start_nodes(1);
     let sorted = || RangeRequest {
-        sort_order: SortOrder::Descend,
-        sort_target: SortTarget::Mod,
+        sort_order: SortOrder::Descend as i32,
+        sort_target: SortTarget::Mod as i32,
         ..filled()
     };
     block_on(async {

@@ -8,6 +8,7 @@ use raftkv_raft::Time;
 use raftkv_raft::simulation::{buggify, mark};
 
 use super::{MAX_RANGE_READS, Ranges};
+use crate::client::ClientKey;
 use crate::replica::consistency::ReadConsistency;
 use crate::replica::core::Core;
 use crate::replica::history_read::HistoryRead;
@@ -33,7 +34,7 @@ impl Ranges {
         asked: AskedPage,
         out: &mut Outbox,
     ) -> Option<PendingRead> {
-        let (revision, consistency, wanted) = match self.checked(core, asked) {
+        let (revision, consistency, wanted) = match self.checked(core, asked, out.take_reader(&ticket)) {
             Ok(checked) => checked,
             Err(failure) => {
                 out.answer(ticket, core.refusal(failure.code, &failure.message));
@@ -66,9 +67,10 @@ impl Ranges {
 
     /// Checks a request. Returns the revision that it names, its consistency, and the page.
     fn checked(
-        &self,
+        &mut self,
         core: &Core,
         asked: AskedPage,
+        client: ClientKey,
     ) -> Result<(Option<Revision>, Consistency, Wanted), Failure> {
         match asked {
             AskedPage::Range(range) => {
@@ -77,28 +79,28 @@ impl Ranges {
                 if let Some(cursor) = &cursor {
                     check_epoch(core, cursor.epoch)?;
                 }
-                let page = Box::new(PageRead::new(range, cursor, self.place()?));
+                let page = Box::new(PageRead::new(range, cursor, self.place(client)?));
                 Ok((page.target.revision(), consistency, Wanted::Page(page)))
             }
             AskedPage::Archive(changes) => {
-                let page = Box::new(HistoryRead::for_archive(changes, self.place()?));
+                let page = Box::new(HistoryRead::for_archive(changes, self.place(client)?));
                 Ok((page.revision(), page.consistency(), Wanted::History(page)))
             }
             AskedPage::History(history) => {
-                let page = Box::new(HistoryRead::new(core, *history, self.place()?)?);
+                let page = Box::new(HistoryRead::new(core, *history, self.place(client)?)?);
                 Ok((page.revision(), page.consistency(), Wanted::History(page)))
             }
         }
     }
 
     /// Takes one of the places for pending reads.
-    fn place(&self) -> Result<Arc<()>, Failure> {
+    fn place(&mut self, client: ClientKey) -> Result<Arc<ClientKey>, Failure> {
         let most = match buggify("few range reads at once") {
             true => 1,
             false => MAX_RANGE_READS,
         };
-        if Arc::strong_count(&self.places) <= most {
-            return Ok(self.places.clone());
+        if let Some(place) = self.turns.place(client, most) {
+            return Ok(place);
         }
         mark("range read refused: too many wait");
         let message = format!(

@@ -17,6 +17,7 @@ use crate::store::history::HistoryStatistics;
 use crate::store::snapshot::{Position, Source};
 
 mod disk;
+mod pages;
 mod requests;
 mod restores;
 

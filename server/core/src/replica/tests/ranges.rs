@@ -11,6 +11,7 @@ use raftkv_protocol::{
 
 use super::cluster::{Cluster, code, delete, put};
 use super::flushes::{tiny, write_many};
+use crate::client::ClientKey;
 use crate::replica::ranges::MAX_RANGE_READS;
 
 type Listed = BTreeMap<Bytes, Bytes>;
@@ -310,6 +311,29 @@ fn too_many_range_reads_at_once_are_refused() {
     cluster.rejoin(follower);
     cluster.run_until("it is ready again", Cluster::all_ready);
     assert_eq!(read(&mut cluster, follower, all()).count, 10);
+}
+
+#[test]
+fn the_page_of_another_client_is_neither_refused_nor_read_after_a_flood() {
+    let mut cluster = filled(10);
+    let stale = Request::Range(RangeRequest {
+        consistency: Consistency::Stale,
+        ..all()
+    });
+    let [flooder, quiet] = ["flooder", "quiet"].map(|name| ClientKey::User(name.into()));
+    let mut rng = fastrand::Rng::with_seed(1);
+    for _ in 0..10 {
+        let flood = rng.usize(10..2 * MAX_RANGE_READS);
+        let mut clients = vec![flooder.clone(); flood];
+        clients.insert(rng.usize(..=flood).max(MAX_RANGE_READS.min(flood)), quiet.clone());
+        let answers = cluster.read_as(&clients, &stale);
+        assert_eq!(answers.len(), flood + 1);
+        let served = answers.iter().filter(|(_, response)| response.outcome.is_ok());
+        let served: Vec<_> = served.map(|(client, _)| client).collect();
+        assert_eq!(served.len(), flood.min(MAX_RANGE_READS) + 1);
+        // Only the pages that four threads had begun come first.
+        assert_eq!(served.iter().position(|client| **client == quiet), Some(4));
+    }
 }
 
 #[test]

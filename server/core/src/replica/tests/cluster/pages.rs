@@ -1,0 +1,51 @@
+//! Requests for pages from several clients at once.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raftkv_protocol::{Request, Response};
+
+use super::Cluster;
+use crate::client::ClientKey;
+use crate::replica::{Effect, Event, Hop, Token};
+
+impl Cluster {
+    /// Sends a local read for each client in one batch, and reads one page per millisecond. Returns the clients in
+    /// the order of their answers.
+    pub(in crate::replica::tests) fn read_as(
+        &mut self,
+        clients: &[ClientKey],
+        request: &Request,
+    ) -> Vec<(ClientKey, Response)> {
+        let machine = &mut self.machines[0];
+        let node = machine.node.as_mut().expect("the node is up");
+        for (token, client) in (0..).map(Token).zip(clients) {
+            node.name_reader(token, client.clone());
+            let event = Event::Request {
+                token,
+                request: request.clone(),
+                hop: Hop::First,
+                deadline: self.now.after(Duration::from_secs(5)),
+            };
+            node.handle(self.now, event);
+        }
+        let (mut answers, mut jobs, mut effects) = (Vec::new(), VecDeque::new(), Vec::new());
+        loop {
+            node.poll(self.now, &mut effects);
+            for effect in effects.drain(..) {
+                match effect {
+                    Effect::ReadPage { job, .. } => jobs.push_back(*job),
+                    Effect::Answer { token, response } => {
+                        answers.push((clients[token.0 as usize].clone(), response));
+                    }
+                    _ => {}
+                }
+            }
+            let Some(job) = jobs.pop_front() else {
+                return answers;
+            };
+            self.now = self.now.after(Duration::from_millis(1));
+            node.handle(self.now, machine.disk.read_page(job));
+        }
+    }
+}
