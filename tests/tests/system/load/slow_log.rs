@@ -41,7 +41,8 @@ fn calls_without_a_quorum_are_logged_with_client_key_and_phases_at_a_bounded_rat
     let lines = Vec::from_iter(lines.filter(|line| line.to_string().contains("slow call")));
     let (left_out, lines) = lines.split_last().expect("lines");
     let puts = Vec::from_iter(lines.iter().filter(|line| line["call"] == "put"));
-    assert!(puts.len() <= 10, "{log}");
+    // The lines can fall into two periods.
+    assert!(puts.len() <= 20, "{log}");
     assert!(
         puts.len() as u64 + left_out["lines"].as_u64().expect("a number") >= 40,
         "{log}"

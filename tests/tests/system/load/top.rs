@@ -8,7 +8,9 @@ use std::time::Duration;
 use raftkv_client::Client;
 use raftkv_etcd::Channel;
 use raftkv_etcd::messages::{PutRequest, PutResponse};
-use raftkv_harness::{Cluster, Deadline, HttpClient, Node, PATIENCE, ok, wait_for};
+use raftkv_harness::{
+    Certificates, Cluster, Deadline, HttpClient, Links, Node, PATIENCE, TLS_FLAGS, eventually, ok, wait_for,
+};
 use serde_json::{Value, json};
 
 use crate::client::run;
@@ -296,4 +298,16 @@ fn kvctl_prints_one_sample_without_a_leader_and_names_the_missing_members() {
         let reply = cluster.node(0).http().get_path(&format!("/v1/top?{query}"));
         assert_eq!(reply.expect("an answer").status, 400, "{query}");
     }
+}
+
+#[test]
+fn members_are_asked_with_the_certificate_of_the_node() {
+    let flags = [&TLS_FLAGS[..], &["--log-segment-mib", "1"]].concat();
+    let mut cluster = Cluster::prepare_with(2, Links::Direct, &flags);
+    let certificates = Certificates::make(&cluster.directory().join("certificates"));
+    cluster.start_all();
+    eventually("both nodes count", || {
+        let answer = certificates.https(Some("client"), cluster.node(0).http_port(), "GET /v1/top", "");
+        answer.is_ok_and(|(_, body)| body.contains(r#""nodes":2,"missing":[]"#))
+    });
 }
