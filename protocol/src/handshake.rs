@@ -56,9 +56,20 @@ pub const EXPIRING_LOGINS: u64 = 1 << 14;
 /// Feature bit: the listener understands [`RejoinMessage`](crate::RejoinMessage).
 pub const REJOINS: u64 = 1 << 16;
 
+/// Feature bit: the listener understands [`AuthRequest::Top`](crate::AuthRequest::Top).
+pub const TOP: u64 = 1 << 19;
+
 /// All features that this program supports.
-pub const KNOWN_FEATURES: u64 =
-    ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS | USERS | ROSTER | FOLDERS | REJOINS;
+pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
+    | LIFETIMES
+    | HISTORY
+    | AUTHORS
+    | CLUSTER_VERSIONS
+    | USERS
+    | ROSTER
+    | FOLDERS
+    | REJOINS
+    | TOP;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.

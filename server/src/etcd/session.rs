@@ -17,8 +17,10 @@ use super::ending::RIGHTS_CHANGED;
 use super::key_counts::KeyCounts;
 use super::{Result, errors, lease};
 use crate::access::{Admitted, Login};
+use crate::client::ClientKey;
 use crate::config::LimitFlags;
 use crate::metrics::{CallCounts, Statistics};
+use crate::permits::Permits;
 use crate::rights::{Need, Needs};
 use crate::runtime::{Absence, MemoryBudget, NodeHandle, Scratch, Stop};
 
@@ -44,7 +46,7 @@ pub(crate) struct Settings {
     pub(crate) body_timeout: Duration,
     pub(crate) has_tls: bool,
     /// Permits for streams of the gateway, each of which occupies a connection.
-    pub(crate) endless_answers: Arc<Semaphore>,
+    pub(crate) endless_answers: Permits,
     /// The step of the stop in which the node still serves.
     pub(crate) stop: Stop,
     pub(crate) memory: MemoryBudget,
@@ -55,6 +57,7 @@ pub(crate) struct Settings {
 #[derive(Debug)]
 pub(crate) struct Service {
     pub(super) node: NodeHandle,
+    pub(super) memory: MemoryBudget,
     shared: Arc<Shared>,
 }
 
@@ -70,8 +73,8 @@ impl std::ops::Deref for Service {
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(super) settings: Settings,
-    pub(super) pages: Semaphore,
-    pub(super) large_ranges: Arc<Semaphore>,
+    pub(super) pages: Permits,
+    pub(super) large_ranges: Permits,
     pub(super) snapshots: Arc<Semaphore>,
     pub(super) key_counts: KeyCounts,
     pub(super) calls: CallCounts,
@@ -79,21 +82,28 @@ pub(crate) struct Shared {
 
 impl Service {
     pub(crate) fn new(node: NodeHandle, settings: Settings, calls: CallCounts) -> Service {
+        let memory = settings.memory.clone();
         let shared = Arc::new(Shared {
             settings,
-            pages: Semaphore::new(CONCURRENT_PAGES),
-            large_ranges: Semaphore::new(CONCURRENT_LARGE_RANGES).into(),
+            pages: Permits::new(CONCURRENT_PAGES),
+            large_ranges: Permits::new(CONCURRENT_LARGE_RANGES),
             snapshots: Semaphore::new(CONCURRENT_SNAPSHOTS).into(),
             key_counts: KeyCounts::default(),
             calls,
         });
-        Service { node, shared }
+        Service { node, memory, shared }
     }
 
     /// The service for the calls of this client.
     pub(super) fn for_client(&self, login: &Login) -> Arc<Service> {
         let (node, shared) = (self.node.for_client(login.client()), self.shared.clone());
-        Arc::new(Service { node, shared })
+        let memory = self.memory.for_client(node.client().share());
+        Arc::new(Service { node, memory, shared })
+    }
+
+    /// The owner of the shares that calls take.
+    pub(super) fn owner(&self) -> ClientKey {
+        self.node.client().share()
     }
 
     /// Sends a request at once, without a check of permissions.
@@ -106,9 +116,14 @@ impl Service {
         self.node
             .call(request, self.settings.request_timeout)
             .map(move |response| {
-                let response = response.map_err(translate)?;
+                let response = response.inspect_err(|_| self.note_refused()).map_err(translate)?;
                 Ok((self.public(response.header), response.outcome.map_err(translate)?))
             })
+    }
+
+    /// Counts a call that does not reach the node.
+    pub(super) fn note_refused(&self) {
+        self.node.state().users.load.refused(self.node.client());
     }
 
     /// Replaces the node's identity in a header by its public id.
@@ -267,6 +282,7 @@ impl Session {
 
     /// The error for a missing permission. The one for anonymous clients makes them log in.
     fn denial(&self) -> raftkv_etcd::Status {
+        self.service.note_refused();
         match self.login.name() {
             Some(_) => errors::PERMISSION_DENIED,
             None => errors::USER_EMPTY,

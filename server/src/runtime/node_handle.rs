@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use raftkv_protocol::{ErrorCode, Failure, Guard, Request, Response, ScrubCommand, WatchRequest};
+use raftkv_protocol::{
+    ErrorCode, Failure, Grouping, Guard, Header, Request, Response, ScrubCommand, Top, WatchRequest,
+};
 use tokio::sync::oneshot;
 
 use super::node_state::NodeState;
 use super::request_queue::{Calls, PutError, RequestQueue, request_queue};
 use super::watch_set::WatchSet;
 use crate::access::{Admitted, LeaseCheck, NodeAccess};
-use crate::client::Client;
+use crate::client::{Client, ClientKey};
 use crate::metrics::Statistics;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::watch::ConnectionId;
@@ -71,6 +73,7 @@ impl CallAnswer {
 #[derive(Debug)]
 pub(crate) struct Watcher {
     pub(super) key: WatchKey,
+    pub(super) owner: ClientKey,
     pub(super) sink: Sink,
     /// Returns the [`WatchSender`] through which the receiver gives more credit.
     pub(super) watch_sender: oneshot::Sender<WatchSender>,
@@ -191,6 +194,26 @@ impl NodeHandle {
         received.map_err(|_| stopping())
     }
 
+    /// Takes a sample of the load of the cluster, for an administrator with this guard.
+    ///
+    /// # Errors
+    /// As for [`NodeHandle::statistics`].
+    pub(crate) async fn top(
+        &self,
+        by: Grouping,
+        guard: Guard,
+        timeout: Duration,
+    ) -> Result<(Header, Top), Failure> {
+        if !self.is_open() {
+            return Err(stopping());
+        }
+        let top = tokio::time::timeout(timeout, self.event_queue.top(by, Some(guard))).await;
+        top.map_err(|_| {
+            let message = format!("timed out after {timeout:?} while counting calls; use another node");
+            Failure::new(ErrorCode::Overloaded, message)
+        })?
+    }
+
     /// Begins a watch that needs credit, in a set of its own. Its first answer is a part of it or an error.
     /// Dropping the result ends the watch.
     ///
@@ -221,6 +244,7 @@ impl NodeHandle {
         let (watch_sender, received) = oneshot::channel();
         let watcher = Watcher {
             key,
+            owner: self.client.share(),
             sink,
             watch_sender,
         };
@@ -316,7 +340,7 @@ mod tests {
                 node_handle.calls.put(call).expect("there is room");
             }
             let failure = node_handle
-                .call(Request::Status, TIMEOUT)
+                .call(Request::RaiseClusterVersion, TIMEOUT)
                 .await
                 .expect_err("no room");
             assert_eq!(failure.code, ErrorCode::Overloaded);

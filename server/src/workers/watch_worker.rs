@@ -22,10 +22,11 @@ use super::watch_sender::{
 use super::watch_trims::DelayedTrims;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
+use crate::load::Watched;
 use crate::queues::{Bundle, Clock, EventQueue, LoopEvent};
 use crate::store::base::{LsmBase, LsmView};
 use crate::store::{State, StoreError};
-use crate::watch::{ConnectionId, Effect, Hub, HubSettings, Output, Reader, WatchId, shared_charge};
+use crate::watch::{ConnectionId, Effect, Hub, HubSettings, Output, Place, Reader, WatchId, shared_charge};
 
 /// Maximum number of messages to process before history is read again for lagging watches.
 const ORDERS_AT_ONCE: usize = 64;
@@ -69,7 +70,9 @@ fn reader(files: StoreFiles) -> Reader<RealDisk, LsmBase> {
 struct Client {
     key: WatchKey,
     sink: Sink,
+    watched: Arc<Watched>,
     previous: Previous,
+    place: Place,
 }
 
 struct Worker {
@@ -164,6 +167,11 @@ impl Worker {
                     }
                 }
             }
+            Order::End(key, failure) => {
+                if let Some(id) = self.by_key.get(&key) {
+                    self.hub.fail(*id, failure, &mut self.output);
+                }
+            }
             Order::Stop => unreachable!("it ends the thread"),
             Order::Closed(connection) => self.hub.closed(connection, &mut self.output),
             Order::Written { connection, bytes } => self.hub.written(connection, bytes),
@@ -200,6 +208,8 @@ impl Worker {
             header,
             snapshot,
             sink,
+            watched,
+            place: taken,
         } = beginning;
         self.header = header;
         let state = snapshot.map(|(memory, base)| memory.over(base)).transpose()?;
@@ -210,6 +220,7 @@ impl Worker {
             &mut self.output,
         )?;
         if let Sink::Set(_) = sink {
+            self.hub.set_client(id, taken.client());
             if begin.request.credit_bytes == UNLIMITED_CREDIT {
                 self.hub.limit_by_queue_only(id);
             }
@@ -230,7 +241,9 @@ impl Worker {
         self.clients[place] = Some(Client {
             key,
             sink,
+            watched,
             previous: begin.request.previous,
+            place: taken,
         });
         self.by_key.insert(key, id);
         Ok(())
@@ -271,6 +284,7 @@ impl Worker {
                         continue;
                     };
                     self.by_key.remove(&client.key);
+                    self.counts.places().give_back(&client.place);
                     if client.previous == Previous::Wanted {
                         self.counts.with_previous.fetch_sub(1, Ordering::Relaxed);
                     }
@@ -295,10 +309,12 @@ impl Worker {
     fn send(&mut self, to: &[WatchId], part: &WatchPart, charged: u64) {
         let mut encoded = None;
         let mut elsewhere = Vec::new();
+        let part_bytes = part.credit_bytes();
         for id in to {
             let Some(client) = &self.clients[place(*id)] else {
                 continue;
             };
+            client.watched.note_sent(part_bytes);
             match &client.sink {
                 Sink::Outbox => {
                     let encoded = encoded.get_or_insert_with(|| EncodedWatchPart::new(part));

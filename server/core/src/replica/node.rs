@@ -279,6 +279,11 @@ impl Node {
         }
     }
 
+    /// Names the client of a request for a page, before the event of that request. Clients share the read threads.
+    pub fn name_reader(&mut self, token: super::Token, client: crate::client::ClientKey) {
+        self.out.readers.insert(token, client);
+    }
+
     /// Appends one batch of effects to `effects`, for everything that was handled since the last poll.
     pub fn poll(&mut self, now: Time, effects: &mut Vec<Effect>) {
         match &mut self.phase {
@@ -388,9 +393,16 @@ impl Node {
     }
 
     /// Returns whether the applied users may decide about local reads.
-    pub(crate) fn knows_users(&self, now: Time) -> bool {
+    #[must_use]
+    pub fn knows_users(&self, now: Time) -> bool {
         self.formed()
             .is_some_and(|formed| formed.starting.knows_users(&formed.core, now))
+    }
+
+    /// Latest time for which it is proven that the store contains everything acknowledged before.
+    #[must_use]
+    pub fn fresh_as_of(&self) -> Option<Time> {
+        self.formed()?.core.fresh_as_of
     }
 
     /// Number of pending requests.
