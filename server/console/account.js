@@ -1,7 +1,7 @@
 // Sign-in, and the rights of the user. They only decide which actions are offered; the server enforces them.
 
 import { get, logIn, session, setToken, token } from './api.js';
-import { field, fromText, prefixEnd } from './bytes.js';
+import { field, fromText, prefixEnd, showKey } from './bytes.js';
 import { button, dialog, fill, go, h, input, labelled, sentence } from './dom.js';
 
 const NOBODY = { name: null, admin: false, read: [], write: [], read_ranges: [], write_ranges: [] };
@@ -27,7 +27,7 @@ export const firstPrefix = () => (may('read', '') ? '' : fromText(account.read[0
 function show(caller) {
   Object.assign(account, caller);
   const quiet = { kind: 'quiet' };
-  fill(document.getElementById('account'), account.name,
+  fill(document.getElementById('account'), account.name && showKey(fromText(account.name)),
     token() ? button('Sign out', signOut, quiet) : account.tokens && button('Sign in', () => signIn(), quiet));
 }
 

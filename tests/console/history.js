@@ -7,6 +7,21 @@ import { open } from './browser.js';
 import { sharedNode, startNodes } from './servers.js';
 
 export default () => {
+  it('the names of authors and of the user cannot change the direction of text', async test => {
+    const node = await sharedNode();
+    await node.set('signed', 'v');
+    const name = 'eve\u202e\nroot';
+    const ui = await open(test, node, 'cluster');
+    const rewrite = (path, change) => ui.page.route(path, async route =>
+      route.fulfill({ json: change(await (await route.fetch()).json()) }));
+    await rewrite('**/v1/whoami', json => ({ ...json, name }));
+    await rewrite('**/v1/history?*', json => ({ ...json, changes: [{ ...json.changes[0], author: name }] }));
+    await ui.visit('keys?prefix=signed&key=signed');
+    await ui.page.reload();
+    await ui.sees('by eve\\xe2\\x80\\xae\\x0aroot');
+    await ui.sees('eve\\xe2\\x80\\xae\\x0aroot', ui.page.locator('#account'));
+  });
+
   it('the history shows differences, undoes a deletion and restores an old value', async test => {
     const node = await sharedNode();
     const valueAt = at => JSON.stringify({ first: at, same: true, last: -at });

@@ -2,7 +2,7 @@
 
 import { mayKey } from '../account.js';
 import { collect } from '../api.js';
-import { field } from '../bytes.js';
+import { field, fromText, showKey } from '../bytes.js';
 import { badge, button, h, moreButton } from '../dom.js';
 import { duration, time } from '../format.js';
 import { diffView, excerpt } from '../value.js';
@@ -18,7 +18,7 @@ export function changeBadge({ deleted, created }) {
 /** Time, author and lifetime of a change, as far as they are known. */
 export function origin({ time: at, author, lease, remaining_seconds: left }) {
   const ttl = left !== undefined && `time to live: ${left ? `${duration(left)} left` : 'passed'}`;
-  const parts = [at && time(at), author && `by ${author}`, lease && `lease ${lease}`, ttl];
+  const parts = [at && time(at), author && `by ${showKey(fromText(author))}`, lease && `lease ${lease}`, ttl];
   return h('span.hint', parts.filter(Boolean).join(' · '));
 }
 
