@@ -4,7 +4,8 @@ use std::time::SystemTime;
 
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthCommand, AuthError, AuthImport, AuthRequest, AuthStatus, Identity, KeySpan,
-    Permission, PermissionKind, Request, Role, Secret, StoredToken, TokenInfo, UserInfo,
+    LimitScope, Permission, PermissionKind, RateLimit, Request, Role, Secret, StoredToken, TokenInfo,
+    UserInfo,
 };
 use raftkv_tls::token::{Token, TokenError, TokenHash};
 use thiserror::Error;
@@ -27,7 +28,7 @@ pub enum AuthFailure {
     Token(#[from] TokenError),
 }
 
-/// Users, roles and tokens of a cluster, from [`Client::auth`].
+/// Users, roles, tokens and rate limits of a cluster, from [`Client::auth`].
 ///
 /// The calls need cluster version 2, and an administrator unless their description says otherwise. A change holds
 /// for all nodes and returns the auth revision after it. It is not sent again if its answer is lost.
@@ -219,6 +220,35 @@ impl Auth {
     /// Adds users, roles and tokens in one atomic change. The call can be repeated.
     pub async fn import(&self, import: AuthImport) -> Result<u64, AuthFailure> {
         self.command(AuthCommand::Import(import)).await
+    }
+
+    /// Returns all rate limits, with their remaining times.
+    pub async fn limits(&self) -> Result<Vec<RateLimit>, AuthFailure> {
+        match self.ask(AuthRequest::Limits).await? {
+            AuthAnswer::Limits(limits) => Ok(limits),
+            other => Err(wrong("rate limits", other, Applied::No)),
+        }
+    }
+
+    /// Adds a rate limit, or replaces that of the same scope. It needs cluster version 3, and holds also while
+    /// authentication is disabled.
+    ///
+    /// ```no_run
+    /// # use raftkv_client::{AuthFailure, Client, LimitScope, RateLimit};
+    /// # async fn example(client: Client) -> Result<(), AuthFailure> {
+    /// let mut limit = RateLimit::new(LimitScope::User("batch".into()));
+    /// limit.calls_per_second = Some(100);
+    /// client.auth().set_limit(limit).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn set_limit(&self, limit: RateLimit) -> Result<u64, AuthFailure> {
+        self.command(AuthCommand::SetLimit(limit)).await
+    }
+
+    /// Removes the rate limit of a scope.
+    pub async fn remove_limit(&self, scope: LimitScope) -> Result<u64, AuthFailure> {
+        self.command(AuthCommand::RemoveLimit(scope)).await
     }
 
     /// Gives a permission the form in which the role has the same keys. etcd's clients can name one key in two ways.

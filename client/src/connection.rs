@@ -13,7 +13,7 @@ use bytes::BytesMut;
 use raftkv_protocol::{
     Address, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FOLDERS, FRAME_HEADER_BYTES, Failure,
     FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, HistorySubject, LIFETIMES,
-    LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, ProtocolError, ROSTER, RangeRequest, Rejection,
+    LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, ProtocolError, RATE_LIMITS, ROSTER, RangeRequest, Rejection,
     RejectionCode, Request, RequestId, Response, Speaker, USERS, decode_handshake_reply, decode_response,
     encode_hello, encode_request,
 };
@@ -245,13 +245,16 @@ impl Connection {
         let timeout = timeout - (timeout / 10).min(LONGEST_WAY_BACK);
         // 0 would select the server's default.
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
+        let too_old = |task: &str| {
+            let message = format!(
+                "the server at {} is too old to {task}; upgrade all nodes",
+                self.address
+            );
+            Err(Failure::new(ErrorCode::BadRequest, message))
+        };
         match request {
             Request::Range(range) if range.usage_below.is_some() && self.features & FOLDERS == 0 => {
-                let message = format!(
-                    "the server at {} is too old to report the sizes of folders; upgrade all nodes",
-                    self.address
-                );
-                return Err(Failure::new(ErrorCode::BadRequest, message));
+                return too_old("report the sizes of folders");
             }
             Request::Range(range) if range.with_lifetimes && self.features & LIFETIMES == 0 => {
                 let range = RangeRequest {
@@ -260,13 +263,7 @@ impl Connection {
                 };
                 encode_request(&mut self.outgoing, id, timeout_ms, &Request::Range(range));
             }
-            Request::History(_) if self.features & HISTORY == 0 => {
-                let message = format!(
-                    "the server at {} is too old to list changes; upgrade all nodes",
-                    self.address
-                );
-                return Err(Failure::new(ErrorCode::BadRequest, message));
-            }
+            Request::History(_) if self.features & HISTORY == 0 => return too_old("list changes"),
             Request::History(history)
                 if matches!(history.subject, HistorySubject::Changes(_)) && self.features & FOLDERS == 0 =>
             {
@@ -276,20 +273,11 @@ impl Connection {
                 );
                 return Err(Failure::new(ErrorCode::BadRequest, message));
             }
-            Request::Auth(_) if self.features & USERS == 0 => {
-                let message = format!(
-                    "the server at {} is too old to have users; upgrade all nodes",
-                    self.address
-                );
-                return Err(Failure::new(ErrorCode::BadRequest, message));
+            Request::Auth(auth) if auth.is_about_limits() && self.features & RATE_LIMITS == 0 => {
+                return too_old("have rate limits");
             }
-            Request::Roster(_) if self.features & ROSTER == 0 => {
-                let message = format!(
-                    "the server at {} is too old to have reservations; upgrade all nodes",
-                    self.address
-                );
-                return Err(Failure::new(ErrorCode::BadRequest, message));
-            }
+            Request::Auth(_) if self.features & USERS == 0 => return too_old("have users"),
+            Request::Roster(_) if self.features & ROSTER == 0 => return too_old("have reservations"),
             Request::NodeInfo | Request::RaiseClusterVersion | Request::LeaseKeys { .. }
                 if self.features & CLUSTER_VERSIONS == 0 =>
             {

@@ -139,11 +139,11 @@ pub use mirror::{Mirror, MirrorView};
 pub use raftkv_protocol::{
     Address, At, AuthError, AuthImport, AuthStatus, Branch, Change, CheckedFiles, ClusterId, ClusterVersion,
     Consistency, DiffPage, Difference, DifferingMember, ErrorCode, EventFilter, Failure, Force, HistoryEpoch,
-    HistoryPage, Identity, ImportedUser, KeySpan, KeyValue, LeaderHint, LeaseId, LeaseState, LoginMethod,
-    MAX_TXN_KEYS, Member, MemberCommand, MemberId, NodeInfo, NodeName, OpResult, Order, Password,
-    PasswordHash, Permission, PermissionKind, Promotion, ReadBasis, Record, Relation, Reservation, Revision,
-    Role, RoleName, RuleSource, ScrubPass, ScrubState, Shape, Status, StoredToken, TokenInfo, TxnResult,
-    UndoAction, Usage, UsageEntry, UserInfo, WatchEvent, WhenSlow,
+    HistoryPage, Identity, ImportedUser, KeySpan, KeyValue, LeaderHint, LeaseId, LeaseState, LimitScope,
+    LoginMethod, MAX_TXN_KEYS, Member, MemberCommand, MemberId, Network, NetworkError, NodeInfo, NodeName,
+    OpResult, Order, Password, PasswordHash, Permission, PermissionKind, Promotion, RateLimit, ReadBasis,
+    Record, Relation, Reservation, Revision, Role, RoleName, RuleSource, ScrubPass, ScrubState, Shape,
+    Status, StoredToken, TokenInfo, TxnResult, UndoAction, Usage, UsageEntry, UserInfo, WatchEvent, WhenSlow,
 };
 pub use raftkv_tls::token::{Token, TokenError};
 pub use raftkv_tls::{TlsError, TlsFiles};

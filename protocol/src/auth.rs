@@ -6,6 +6,7 @@ mod command;
 mod error;
 mod guard;
 mod permission;
+mod rate_limit;
 
 use std::fmt;
 
@@ -16,6 +17,9 @@ pub use error::AuthError;
 pub(crate) use guard::is_guarded;
 pub use guard::{Guard, split_guard};
 pub use permission::{Permission, PermissionKind};
+pub use rate_limit::{
+    LimitScope, MAX_LIMITED_PREFIX_BYTES, MAX_RATE_LIMITS, Network, NetworkError, RateLimit,
+};
 
 use crate::KeySpan;
 
@@ -86,6 +90,8 @@ pub enum AuthRequest {
     },
     /// Executes a change that needs no preparation by the node.
     Change(AuthCommand),
+    /// Returns [`AuthAnswer::Limits`].
+    Limits,
 }
 
 impl AuthRequest {
@@ -100,11 +106,21 @@ impl AuthRequest {
             | AuthRequest::User(_)
             | AuthRequest::Roles
             | AuthRequest::Role(_)
-            | AuthRequest::Tokens => false,
+            | AuthRequest::Tokens
+            | AuthRequest::Limits => false,
             AuthRequest::Enable
             | AuthRequest::AddUser { .. }
             | AuthRequest::SetPassword { .. }
             | AuthRequest::Change(_) => true,
+        }
+    }
+
+    /// Returns whether the request needs the feature [`RATE_LIMITS`](crate::RATE_LIMITS).
+    #[must_use]
+    pub fn is_about_limits(&self) -> bool {
+        match self {
+            AuthRequest::Change(command) => command.is_about_limits(),
+            other => *other == AuthRequest::Limits,
         }
     }
 }
@@ -133,6 +149,8 @@ pub enum AuthAnswer {
     Roles(Vec<Role>),
     /// All named tokens.
     Tokens(Vec<TokenInfo>),
+    /// All rate limits, with their remaining times.
+    Limits(Vec<RateLimit>),
 }
 
 /// The rules that decide about the clients of a node.

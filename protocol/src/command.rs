@@ -185,6 +185,7 @@ impl Command<'_> {
             | Command::CloseSession { .. }
             | Command::Scrub { .. }
             | Command::OpenSessionAs { .. } => ClusterVersion::V1,
+            Command::Auth(change) if change.is_about_limits() => ClusterVersion::V3,
             Command::Auth(_) | Command::Compact { .. } => ClusterVersion::V2,
             Command::Replay(_) => ClusterVersion::V2,
             Command::Once { command, .. } => {
@@ -205,6 +206,7 @@ pub struct CheckedCommand {
     once: Option<Once>,
     author: Option<Author>,
     only_reads: bool,
+    changes_users: bool,
     cluster_version: ClusterVersion,
 }
 
@@ -249,6 +251,7 @@ impl CheckedCommand {
             cluster_version = cluster_version.max(ClusterVersion::V2);
         }
         Ok(CheckedCommand {
+            changes_users: matches!(command, Command::Auth(_)),
             encoded,
             once: None,
             author: None,
@@ -277,6 +280,7 @@ impl CheckedCommand {
             once: None,
             author: None,
             only_reads: only_reads(command),
+            changes_users: matches!(command, Command::Auth(_)),
         }
     }
 
@@ -335,9 +339,7 @@ impl CheckedCommand {
     /// Returns whether this is a [`Command::Auth`].
     #[must_use]
     pub fn changes_users(&self) -> bool {
-        // The version rules out most commands without decoding them.
-        self.cluster_version > ClusterVersion::V1
-            && matches!(decode_command(&self.encoded), Ok(Command::Auth(_)))
+        self.changes_users
     }
 
     /// Creates the leader's [`Command::Scrub`].

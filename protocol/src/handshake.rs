@@ -53,9 +53,12 @@ pub const FOLDERS: u64 = 1024;
 /// of [`KNOWN_FEATURES`].
 pub const EXPIRING_LOGINS: u64 = 1 << 14;
 
+/// Feature bit: the listener understands the requests about [rate limits](crate::RateLimit).
+pub const RATE_LIMITS: u64 = 1 << 20;
+
 /// All features that this program supports.
 pub const KNOWN_FEATURES: u64 =
-    ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS | USERS | ROSTER | FOLDERS;
+    ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS | USERS | ROSTER | FOLDERS | RATE_LIMITS;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.

@@ -76,8 +76,9 @@ mod wire;
 
 pub use auth::{
     AuthAnswer, AuthCommand, AuthError, AuthImport, AuthRequest, AuthStatus, Guard, Identity, ImportedUser,
-    LOGIN_TOKEN_PREFIX, LoginMethod, MAX_AUTH_NAME_BYTES, MAX_PASSWORD_BYTES, Password, PasswordHash,
-    Permission, PermissionKind, ROOT, Role, RuleSource, Secret, SigningKey, StoredToken, TokenInfo, UserInfo,
+    LOGIN_TOKEN_PREFIX, LimitScope, LoginMethod, MAX_AUTH_NAME_BYTES, MAX_LIMITED_PREFIX_BYTES,
+    MAX_PASSWORD_BYTES, MAX_RATE_LIMITS, Network, NetworkError, Password, PasswordHash, Permission,
+    PermissionKind, ROOT, RateLimit, Role, RuleSource, Secret, SigningKey, StoredToken, TokenInfo, UserInfo,
     split_guard,
 };
 pub use author::Author;
@@ -95,8 +96,8 @@ pub use frame::{
 };
 pub use handshake::{
     AUTHORS, CLUSTER_VERSIONS, EXPIRING_LOGINS, FOLDERS, HISTORY, HandshakeReply, Hello, KNOWN_FEATURES,
-    LIFETIMES, MAGIC, PROTOCOL_VERSIONS, REQUIRED_FEATURES, ROOM_REPORTS, ROSTER, Rejection, RejectionCode,
-    Speaker, USERS, Welcome,
+    LIFETIMES, MAGIC, PROTOCOL_VERSIONS, RATE_LIMITS, REQUIRED_FEATURES, ROOM_REPORTS, ROSTER, Rejection,
+    RejectionCode, Speaker, USERS, Welcome,
 };
 pub use history::{
     Change, DiffPage, Difference, HistoryCursor, HistoryPage, HistoryRequest, HistorySubject,

@@ -21,12 +21,14 @@ const LAYERS: &[&[&str]] = &[
     // Modules that all of the above share.
     &["error"],
     &["metrics"],
+    &["access"],
     &["logging"],
-    &["access", "config"],
+    &["config"],
     &["sync"],
     // The crate raftkv-core: the node without threads and connections.
     &["recovery"],
     &["data_directory"],
+    &["rate_limits"],
     &["rights"],
     &["replica"],
     &["cold_files", "watch"],

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Permission, Role};
+use super::{LimitScope, Permission, RateLimit, Role};
 
 /// Lowest and highest cost of a bcrypt hash. A check at the highest takes seconds.
 const COSTS: std::ops::RangeInclusive<u8> = 4..=16;
@@ -170,9 +170,17 @@ pub enum AuthCommand {
     SetPublic(Vec<Permission>),
     /// Adds many users, roles and tokens. It does not enable authentication, and can be repeated.
     Import(AuthImport),
+    /// Adds a rate limit, or replaces that of the same scope. Needs cluster version 3.
+    SetLimit(RateLimit),
+    /// Removes the rate limit of this scope. Needs cluster version 3.
+    RemoveLimit(LimitScope),
 }
 
 impl AuthCommand {
+    pub(crate) fn is_about_limits(&self) -> bool {
+        matches!(self, AuthCommand::SetLimit(_) | AuthCommand::RemoveLimit(_))
+    }
+
     /// Returns whether the command adds data. The others are accepted also when the disk is nearly full, so
     /// that rights can always be taken away.
     #[must_use]

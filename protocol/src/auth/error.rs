@@ -61,4 +61,7 @@ pub enum AuthError {
     /// An argument is invalid, or a limit is reached. The text names the cause.
     #[error("{0}")]
     Invalid(String),
+    /// No rate limit has this scope.
+    #[error("the rate limit does not exist: `kvctl limit list` shows the limits")]
+    LimitNotFound,
 }

@@ -11,6 +11,7 @@ pub mod disk;
 mod identity_file;
 pub mod log;
 pub mod membership;
+pub mod rate_limits;
 pub mod recovery;
 pub mod replica;
 pub mod rights;

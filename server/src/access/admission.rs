@@ -10,7 +10,7 @@ use raftkv_protocol::{
 
 use super::{Basis, Grants, prefixes};
 use crate::rights::keys_of;
-pub(crate) use leases::{Admitted, LeaseCheck};
+pub(crate) use leases::{Admitted, LeaseCheck, Observer};
 
 /// Maximum number of granted prefixes that a refusal names.
 const NAMED_PREFIXES: usize = 10;

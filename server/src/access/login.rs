@@ -10,6 +10,7 @@ use raftkv_tls::token::Expiry;
 use thiserror::Error;
 
 use super::caller::Proof;
+use super::limiter::{Limiter, Meter};
 use super::{AccessFile, Basis, Caller, Grants};
 use crate::client::Client;
 use crate::rights::Rights;
@@ -68,6 +69,8 @@ pub struct Login {
     expires: Option<Expiry>,
     /// [`Login::name`], shared with the requests of the client.
     user: Option<Arc<str>>,
+    /// The rate limits at the time of the login; `None`: there were none.
+    limiter: Option<Arc<Limiter>>,
 }
 
 impl Credentials {
@@ -102,7 +105,7 @@ impl Credentials {
 
 impl Login {
     pub(super) fn new(caller: Caller, token: Option<Proof>) -> Result<Login, LoginError> {
-        let (applied, generation, had_caught_up) = caller.users.deciding();
+        let (applied, generation, had_caught_up, limiter) = caller.users.deciding();
         let (grants, expires) = caller.look_up(applied.as_deref(), token.as_ref())?;
         let mut login = Login {
             caller,
@@ -112,6 +115,7 @@ impl Login {
             grants,
             expires,
             user: None,
+            limiter,
         };
         login.user = login.name().map(Arc::from);
         Ok(login)
@@ -193,6 +197,12 @@ impl Login {
             .as_ref()
             .is_some_and(|grants| grants.is_administrator());
         client
+    }
+
+    /// The meter for a new call of the client; `None`: the cluster has no rate limits.
+    #[inline]
+    pub(crate) fn meter(&self) -> Option<Arc<Meter>> {
+        self.limiter.as_ref().map(|limiter| limiter.meter(self.client()))
     }
 
     /// Credentials of the client's connection.

@@ -1,4 +1,4 @@
-//! Serves requests about users, roles and tokens, for all protocols.
+//! Serves requests about users, roles, tokens and rate limits, for all protocols.
 
 use std::time::SystemTime;
 
@@ -9,7 +9,7 @@ use raftkv_protocol::{
 };
 
 use super::users::pass_barrier;
-use super::{Admitted, Login, NodeAccess};
+use super::{Admitted, Login, NodeAccess, audit};
 use crate::store::{AuthState, User};
 
 type Served = Result<(Header, AuthAnswer), Failure>;
@@ -26,8 +26,18 @@ impl Login {
             AuthRequest::WhoAmI => AuthAnswer::Identity(self.identity()),
             AuthRequest::Login { name, password } => {
                 users.catch_up(node).await?;
-                let token = self.caller().exchange(&name, password.0.as_bytes()).await?;
-                token.map_or_else(AuthAnswer::Refused, AuthAnswer::LoginToken)
+                let failed = |reason: &str| audit::failed_login(self.caller(), Some(&name), reason);
+                let token = self.caller().exchange(&name, password.0.as_bytes()).await;
+                match token.inspect_err(|failure| failed(&failure.message))? {
+                    Ok(token) => AuthAnswer::LoginToken(token),
+                    Err(error) => {
+                        // Clients with a password try it also while authentication is disabled.
+                        if error != AuthError::NotEnabled {
+                            failed(&error.to_string());
+                        }
+                        AuthAnswer::Refused(error)
+                    }
+                }
             }
             AuthRequest::Status => {
                 users.catch_up(node).await?;
@@ -83,6 +93,7 @@ impl Login {
     fn check_administrator(&self) -> Result<(), Failure> {
         self.grants()
             .map_or(Ok(()), |grants| grants.check_administrator())
+            .inspect_err(|failure| audit::note_denial(&self.client(), failure))
     }
 
     fn query(&self, state: &AuthState, request: AuthRequest) -> Result<AuthAnswer, Failure> {
@@ -106,6 +117,7 @@ impl Login {
                 None => AuthAnswer::Refused(AuthError::RoleNotFound),
             },
             AuthRequest::Tokens => AuthAnswer::Tokens(state.tokens().map(token_info).collect()),
+            AuthRequest::Limits => AuthAnswer::Limits(self.caller().users.limits_in(state)),
             _ => return Err(unknown()),
         })
     }

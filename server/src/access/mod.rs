@@ -15,6 +15,8 @@
 //! throttle.rs        limits failed logins
 //! nodes.rs           decides which certificates identify nodes
 //! admission.rs       checks each request where it enters the cluster
+//! limiter.rs         counts calls against the rate limits
+//! audit.rs           logs changes, failed logins and denied calls
 //! ```
 //! Each node checks the requests of its own clients and trusts other nodes: a forwarded request has been checked
 //! already. The users that a node has applied can be outdated, so each admitted request has a [`Guard`]. The state
@@ -23,8 +25,10 @@
 //! depend on the cluster's state are in [`raftkv_core::rights`].
 
 mod admission;
+pub(crate) mod audit;
 mod caller;
 mod file;
+mod limiter;
 mod login;
 mod login_expiry;
 mod login_token;
@@ -47,12 +51,13 @@ use raftkv_tls::token::TokenHash;
 pub(crate) use admission::{Admitted, LeaseCheck};
 pub(crate) use caller::Caller;
 pub use file::{AccessError, AccessFile};
+pub(crate) use limiter::{Meter, is_rate_limited};
 pub use login::{Certificate, Credentials, Login, LoginError};
 pub(crate) use login_expiry::Periods;
 pub(crate) use nodes::{KnownNodes, Listing, NodeRule, Standing};
 pub(crate) use problems::Problems;
 use shared_leases::SharedLeases;
-pub(crate) use users::{NodeAccess, Users};
+pub(crate) use users::{NodeAccess, Users, barrier};
 
 use crate::rights::{Rights, is_within, keys_of};
 

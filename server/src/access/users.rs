@@ -1,18 +1,21 @@
 //! The users of the cluster as this node has applied them, for all threads that admit requests.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use raftkv_protocol::{Failure, Guard, Header, LeaseId, LeaseQuery, Owner, Request, Response};
-use raftkv_raft::Time;
+use raftkv_protocol::{Failure, Guard, Header, LeaseId, LeaseQuery, Owner, RateLimit, Request, Response};
+use raftkv_raft::{RoleName, Time};
 use tokio::sync::watch;
 
+use super::audit::{self, MemberRequests};
+use super::limiter::Limiter;
 use super::login_expiry::LoginExpiry;
 use super::passwords::Passwords;
 use super::{ANONYMOUS, Admitted, Basis, Grants, Listing};
 use crate::replica::Node;
 use crate::rights::{Edition, Need, Rights};
-use crate::store::AuthState;
+use crate::store::{AuthState, StoredLimit};
 
 /// A way to send requests to this node.
 pub(crate) trait NodeAccess {
@@ -21,7 +24,7 @@ pub(crate) trait NodeAccess {
 }
 
 /// The cheapest request whose answer shows that the node has applied all acknowledged writes.
-pub(super) fn barrier() -> Request {
+pub(crate) fn barrier() -> Request {
     Request::Lease(LeaseQuery::One(LeaseId(0)))
 }
 
@@ -37,6 +40,9 @@ pub(crate) struct Users {
     applied: watch::Sender<Arc<Applied>>,
     pub(crate) passwords: Passwords,
     pub(crate) login_expiry: LoginExpiry,
+    pub(crate) member_requests: MemberRequests,
+    /// Log time of the last batch in which there were rate limits, in microseconds.
+    log_time_us: AtomicU64,
 }
 
 /// A user's name, and the hash of the named token with which the user has logged in.
@@ -46,6 +52,7 @@ type Holder = (String, Option<[u8; 32]>);
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
     edition: Edition,
+    limiter: Option<Arc<Limiter>>,
     /// Permissions of the users that have logged in under this state.
     compiled: Mutex<HashMap<Holder, Arc<Grants>>>,
 }
@@ -53,13 +60,26 @@ pub(crate) struct Applied {
 impl Users {
     /// Publishes the state of the node, and returns whether its users are new. Only that wakes the subscribers.
     pub(crate) fn publish(&self, node: &Node, now: Time) -> bool {
+        if node
+            .store()
+            .is_some_and(|store| !store.auth().limits().is_empty())
+        {
+            self.log_time_us
+                .store(node.log_time_us(now).unwrap_or_default(), Ordering::Release);
+        }
         let Some(edition) = self.applied.borrow().edition.next(node, now) else {
             return false;
         };
+        log_expired_limits(self.applied().state().limits(), node);
         self.applied.send_if_modified(|applied| {
             let is_new = edition.number() != applied.generation();
             let compiled = Mutex::default();
-            *applied = Arc::new(Applied { edition, compiled });
+            let limiter = Limiter::following(applied.limiter.as_ref(), edition.users().limits());
+            *applied = Arc::new(Applied {
+                edition,
+                limiter,
+                compiled,
+            });
             is_new
         })
     }
@@ -68,11 +88,29 @@ impl Users {
         Arc::clone(&self.applied.borrow())
     }
 
-    /// The state, if its users decide about all requests; its generation; and [`Edition::has_caught_up`].
-    pub(super) fn deciding(&self) -> (Option<Arc<Applied>>, u64, bool) {
+    /// The state, if its users decide about all requests; its generation; [`Edition::has_caught_up`]; and its limits.
+    pub(super) fn deciding(&self) -> (Option<Arc<Applied>>, u64, bool, Option<Arc<Limiter>>) {
         let applied = self.applied.borrow();
         let deciding = applied.state().is_enabled().then(|| Arc::clone(&applied));
-        (deciding, applied.generation(), applied.edition.has_caught_up())
+        (
+            deciding,
+            applied.generation(),
+            applied.edition.has_caught_up(),
+            applied.limiter.clone(),
+        )
+    }
+
+    /// The rate limits of a state, with their remaining times.
+    pub(super) fn limits_in(&self, state: &AuthState) -> Vec<RateLimit> {
+        let now_us = self.log_time_us.load(Ordering::Acquire);
+        let remaining = |stored: &StoredLimit| {
+            let mut limit = stored.limit.clone();
+            limit.duration_ms = stored
+                .deadline_us
+                .map(|end_us| end_us.saturating_sub(now_us).div_ceil(1000));
+            limit
+        };
+        state.limits().iter().map(remaining).collect()
     }
 
     /// Number that differs for each state of the users.
@@ -106,6 +144,23 @@ impl Users {
             pass_barrier(node).await?;
         }
         Ok(())
+    }
+}
+
+/// Lets the leader log those of the published limits whose time has passed.
+fn log_expired_limits(published: &[StoredLimit], node: &Node) {
+    let leads = node.raft().is_some_and(|raft| raft.role() == RoleName::Leader);
+    let Some(store) = node.store().filter(|_| leads) else {
+        return;
+    };
+    for stored in published {
+        if stored
+            .deadline_us
+            .is_some_and(|end_us| end_us <= store.log_time_us())
+            && !store.auth().limits().contains(stored)
+        {
+            audit::limit_expired(&stored.limit);
+        }
     }
 }
 

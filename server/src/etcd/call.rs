@@ -55,7 +55,7 @@ impl Call {
         };
         let login = login.inspect_err(|status| count.code = status.code)?;
         let session = Session {
-            service: service.for_client(&login),
+            service: service.for_client(&login, login.meter().filter(|_| is_limited(method))),
             login,
             needs: None,
             requires_leader: fields.get(has_leader).is_some_and(|value| value == "true"),
@@ -155,6 +155,27 @@ impl Call {
         let responses = requests.map(|requests| handler(self.session.clone(), requests));
         begin_stream(self.session, self.reply, self.ending, responses).await
     }
+}
+
+/// Returns whether the rate limits count a call. In a stream of watches they count each watch instead. The other
+/// methods administer the cluster, or keep or release a lease or lock.
+fn is_limited(method: &MethodName) -> bool {
+    matches!(
+        method.method,
+        "Range"
+            | "RangeStream"
+            | "Put"
+            | "Txn"
+            | "DeleteRange"
+            | "LeaseGrant"
+            | "LeaseTimeToLive"
+            | "LeaseLeases"
+            | "Lock"
+            | "Campaign"
+            | "Proclaim"
+            | "Leader"
+            | "Observe"
+    )
 }
 
 fn token(fields: &HeaderMap) -> Option<&[u8]> {

@@ -4,6 +4,8 @@ pub(super) use raftkv_etcd::COMPACTED;
 use raftkv_etcd::{Code, Status};
 use raftkv_protocol::{Answer, ErrorCode, Failure};
 
+use crate::access::is_rate_limited;
+
 macro_rules! errors {
     ($($name:ident: $code:ident $text:literal;)*) => {
         $(pub(super) const $name: Status = Status::fixed(Code::$code, concat!("etcdserver: ", $text));)*
@@ -41,6 +43,10 @@ errors! {
 /// Translates the failure of a request that changes nothing.
 pub(super) fn of_read(failure: Failure) -> Status {
     match failure.code {
+        _ if is_rate_limited(&failure) => Status::new(
+            TOO_MANY_REQUESTS.code,
+            format!("{TOO_MANY_REQUESTS}: {}", failure.message),
+        ),
         // Clients repeat reads only after `Unavailable`.
         ErrorCode::Overloaded | ErrorCode::OutcomeUnknown | ErrorCode::WatchTooSlow => TIMED_OUT,
         ErrorCode::TooLarge => too_large(&failure.message),
@@ -65,9 +71,18 @@ pub(super) fn of_read(failure: Failure) -> Status {
 /// Translates the failure of a write.
 pub(super) fn of_write(failure: Failure) -> Status {
     match failure.code {
-        ErrorCode::Overloaded => TOO_MANY_REQUESTS,
+        ErrorCode::Overloaded if !is_rate_limited(&failure) => TOO_MANY_REQUESTS,
         _ => of_read(failure),
     }
+}
+
+/// The explanation in the refusal of a rate limit. Clients recognize only the exact text of [`TOO_MANY_REQUESTS`],
+/// so a response has it in a field of its own.
+pub(super) fn rate_limit_in(status: &Status) -> Option<&str> {
+    status
+        .message
+        .strip_prefix(&*TOO_MANY_REQUESTS.message)?
+        .strip_prefix(": ")
 }
 
 /// Reports a limit that etcd does not have. Its own limit keeps the exact text of [`TOO_LARGE`].

@@ -258,10 +258,13 @@ pub(super) async fn time_to_live(
 
 pub(super) async fn list(session: &Session, _: Empty) -> Result<LeaseLeasesResponse> {
     // A user may list the leases also with less than all keys, if that includes the keys of the leases.
-    let is_partial = match session.admit(Request::Lease(LeaseQuery::After(LeaseId(0)))) {
-        Err(status) if status == errors::PERMISSION_DENIED && session.has_users() => true,
-        admitted => admitted.map(|_| false)?,
-    };
+    let reads_all = session
+        .login
+        .permits(&crate::rights::Need::Read(raftkv_protocol::KeySpan::all()));
+    let is_partial = !reads_all && session.has_users() && session.login.name().is_some();
+    if !is_partial {
+        session.admit(Request::Lease(LeaseQuery::After(LeaseId(0))))?;
+    }
     let mut leases: Vec<Lease> = Vec::new();
     loop {
         let after = LeaseId(leases.last().map_or(0, |last| last.id.cast_unsigned()));

@@ -16,7 +16,7 @@ use super::{
     Service, auth, cluster, compaction, concurrency, delete, errors, gzip, kv, lease, members, range,
     snapshot, txn, watch, websocket,
 };
-use crate::access::{Caller, Login};
+use crate::access::{Caller, Login, audit};
 use crate::metrics::MethodName;
 use crate::runtime::{Transfer, boxed};
 
@@ -224,7 +224,10 @@ impl Method {
         let (service, credentials) = (service.clone(), credentials.clone());
         Box::pin(async move {
             let caught_up = service.catch_up_with_users().await;
-            let login = caught_up.and_then(|()| log_in(&credentials, &self.name, request.headers()));
+            let login = caught_up.and_then(|()| {
+                let login = log_in(&credentials, &self.name, request.headers());
+                login.inspect_err(|status| audit::failed_login(&credentials, None, &status.message))
+            });
             let login = login.or_else(|status| without_valid_token(&credentials, &self.name, status));
             if login.is_err() {
                 discard_refused(&mut request, &service.settings).await;

@@ -1,5 +1,6 @@
 //! Responses and the final status of a call, for gRPC and for the gateway.
 
+use std::borrow::Cow;
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -54,6 +55,7 @@ impl Encoding {
     /// The answer to a call that fails before its first response.
     pub(super) fn refusal(self, status: &Status) -> Response {
         let mut response = self.response(Body::empty());
+        let status = &explain_limit(status, response.headers_mut());
         match self {
             Encoding::Grpc => status.write(response.headers_mut()),
             Encoding::Json => {
@@ -94,8 +96,20 @@ pub(super) fn no_permit() -> Status {
 
 fn trailers(status: &Status) -> Frame<Bytes> {
     let mut fields = HeaderMap::with_capacity(1);
-    status.write(&mut fields);
+    explain_limit(status, &mut fields).write(&mut fields);
     Frame::trailers(fields)
+}
+
+/// Moves the explanation of a rate limit from a status to the field `raftkv-limit`.
+fn explain_limit<'a>(status: &'a Status, fields: &mut HeaderMap) -> Cow<'a, Status> {
+    let Some(explanation) = errors::rate_limit_in(status) else {
+        return Cow::Borrowed(status);
+    };
+    if let Ok(explanation) = HeaderValue::try_from(explanation) {
+        fields.insert("raftkv-limit", explanation);
+    }
+    fields.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    Cow::Owned(errors::TOO_MANY_REQUESTS)
 }
 
 fn http_status(code: Code) -> StatusCode {

@@ -16,7 +16,7 @@ use super::call::login_refused;
 use super::ending::RIGHTS_CHANGED;
 use super::key_counts::KeyCounts;
 use super::{Result, errors, lease};
-use crate::access::{Admitted, Login};
+use crate::access::{Admitted, Login, Meter, audit};
 use crate::config::LimitFlags;
 use crate::metrics::{CallCounts, Statistics};
 use crate::rights::{Need, Needs};
@@ -90,9 +90,12 @@ impl Service {
         Service { node, shared }
     }
 
-    /// The service for the calls of this client.
-    pub(super) fn for_client(&self, login: &Login) -> Arc<Service> {
-        let (node, shared) = (self.node.for_client(login.client()), self.shared.clone());
+    /// The service for one call of this client.
+    pub(super) fn for_client(&self, login: &Login, meter: Option<Arc<Meter>>) -> Arc<Service> {
+        let (node, shared) = (
+            self.node.for_client(login.client()).metered(meter),
+            self.shared.clone(),
+        );
         Arc::new(Service { node, shared })
     }
 
@@ -258,7 +261,20 @@ impl Session {
             .map_err(|failure| self.refusal(failure))
     }
 
+    /// Counts a request of a stream as a call of its own.
+    pub(super) fn count(&self, request: &Request) -> Result<()> {
+        match self.present()?.meter() {
+            Some(meter) => meter.count(request).map(drop).map_err(errors::of_read),
+            None => Ok(()),
+        }
+    }
+
     fn refusal(&self, failure: Failure) -> raftkv_etcd::Status {
+        audit::note_denial(self.service.node.client(), &failure);
+        self.translated(failure)
+    }
+
+    fn translated(&self, failure: Failure) -> raftkv_etcd::Status {
         match failure.code {
             ErrorCode::PermissionDenied => self.denial(),
             _ => errors::of_read(failure),
@@ -275,7 +291,13 @@ impl Session {
 
     pub(super) fn check_administrator(&self) -> Result<()> {
         match self.login.grants() {
-            Some(grants) if !grants.is_administrator() => Err(self.denial()),
+            Some(grants) if !grants.is_administrator() => {
+                audit::denied_call(
+                    self.service.node.client(),
+                    "the call is reserved for administrators",
+                );
+                Err(self.denial())
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -297,7 +319,10 @@ impl Session {
     /// Checks a call that etcd refuses to anonymous clients, and the access file does not.
     pub(super) fn check_named(&self) -> Result<()> {
         match self.has_users() && self.login.name().is_none() {
-            true => Err(errors::USER_EMPTY),
+            true => {
+                audit::denied_call(self.service.node.client(), "the call needs a login");
+                Err(errors::USER_EMPTY)
+            }
             false => Ok(()),
         }
     }
@@ -312,7 +337,7 @@ impl Session {
         let served = served.map(|(header, answer)| (self.service.public(header), answer));
         served.map_err(|failure| match failure.code {
             ErrorCode::Overloaded => errors::TOO_MANY_REQUESTS,
-            _ => self.refusal(failure),
+            _ => self.translated(failure),
         })
     }
 

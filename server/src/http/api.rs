@@ -21,7 +21,7 @@ use super::history::UndoPlans;
 use super::idempotency::IdempotencyKey;
 use super::json::{self, Node};
 use super::query::Query;
-use crate::access::{AccessFile, Admitted, Grants};
+use crate::access::{AccessFile, Admitted, Grants, audit};
 use crate::config::LimitFlags;
 use crate::metrics;
 use crate::runtime::{NodeHandle, discard, within};
@@ -74,6 +74,7 @@ impl Api {
         timeout: Duration,
     ) -> impl Future<Output = Result<(Header, Answer), HttpError>> {
         let admitted = Admitted::new(self.grants.as_ref(), request, &self.limits);
+        let admitted = admitted.inspect_err(|failure| audit::note_denial(self.node_handle.client(), failure));
         let asked = admitted.map(|request| self.node_handle.call(request, timeout));
         async move {
             let response = asked?.await?;
@@ -87,7 +88,9 @@ impl Api {
     /// Checks the rights of the client, and returns the request.
     pub(super) fn admitted(&self, request: Request) -> Result<Request, Failure> {
         match &self.grants {
-            Some(grants) => grants.admit(request, &self.limits),
+            Some(grants) => grants
+                .admit(request, &self.limits)
+                .inspect_err(|failure| audit::note_denial(self.node_handle.client(), failure)),
             None => Ok(request),
         }
     }

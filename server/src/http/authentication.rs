@@ -19,7 +19,7 @@ use raftkv_tls::token::TOKEN_PREFIX;
 use super::answer::{JSON, json_bytes};
 use super::documents::{Identity, KeyRange, Nullable, Octets};
 use super::error::HttpError;
-use crate::access::{Caller, Grants, Login, NodeAccess};
+use crate::access::{Caller, Grants, Login, NodeAccess, audit};
 use crate::rights::{Need, Needs};
 
 const USAGE: &str =
@@ -55,15 +55,20 @@ pub(super) async fn log_in(
     fields: &HeaderMap,
 ) -> Result<Login, Refusal> {
     let generation = caller.users.generation();
-    let first = attempt(caller, path, fields).await;
-    if !matches!(first, Err(Refusal::Unauthenticated(_))) {
-        return first;
+    let mut login = attempt(caller, path, fields).await;
+    if matches!(login, Err(Refusal::Unauthenticated(_))) {
+        caller.users.catch_up(node).await.map_err(Refusal::Undecided)?;
+        if caller.users.generation() != generation {
+            login = attempt(caller, path, fields).await;
+        }
     }
-    caller.users.catch_up(node).await.map_err(Refusal::Undecided)?;
-    match caller.users.generation() == generation {
-        true => first,
-        false => attempt(caller, path, fields).await,
+    if let Err(Refusal::Unauthenticated(reason) | Refusal::Undecided(Failure { message: reason, .. })) =
+        &login
+    {
+        let name = secret(fields).and_then(|(name, _)| name);
+        audit::failed_login(caller, name.as_deref(), reason);
     }
+    login
 }
 
 async fn attempt(caller: &Caller, path: &str, fields: &HeaderMap) -> Result<Login, Refusal> {

@@ -17,35 +17,17 @@ use raftkv_protocol::{Answer, BackupPiece, BackupRequest, Header, Request};
 
 use super::answer;
 use super::api::{Api, Outcome, Shared, unexpected};
-use super::connection::Client;
 use super::error::HttpError;
 use super::foreign_page;
-use crate::access::Login;
 use crate::rights::Need;
 
 /// Time-out of a piece. The first one waits until the node has flushed its memory to disk.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The path of backups.
-pub(super) const PATH: &str = "/v1/backup";
-
 /// `GET`. Web pages of another origin are refused: a backup changes nothing, but it costs work, and a node
 /// allows only a few at a time.
-pub(super) async fn read(
-    Extension(api): Shared,
-    client: Option<Extension<Client>>,
-    Extension(login): Extension<Login>,
-    headers: HeaderMap,
-) -> Outcome {
+pub(super) async fn read(Extension(api): Shared, headers: HeaderMap) -> Outcome {
     foreign_page::refuse(&headers)?;
-    if let Some(Extension(Client(address))) = client {
-        let address = address.map_or_else(|| "an unknown address".to_owned(), |address| address.to_string());
-        let client = match login.name() {
-            Some(name) => format!("{name} at {address}"),
-            None => address,
-        };
-        tracing::info!(client, "a client has requested a backup over HTTP");
-    }
     let (header, first) = api.piece(BackupRequest::Begin).await?;
     let next = Next::Piece(first);
     let need = Extension(Need::Administrator);

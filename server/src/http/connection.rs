@@ -21,7 +21,6 @@ use hyper_util::server::graceful::GracefulConnection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authority::AuthorityFilter;
-use super::backup;
 use super::coalesced::Coalesced;
 use super::connection_limit::{Activity, ClientEnd};
 use super::content;
@@ -69,7 +68,7 @@ impl Connection {
             self.services,
             credentials,
             self.counts,
-            (self.activity.clone(), self.client, transfer.clone()),
+            (self.activity.clone(), transfer.clone()),
             (self.stop, after_upgrade.clone()),
             self.plain,
         );
@@ -141,7 +140,7 @@ fn noted(
     services: Services,
     credentials: Caller,
     counts: Counts,
-    (activity, client, transfer): (Arc<Activity>, Client, Transfer),
+    (activity, transfer): (Arc<Activity>, Transfer),
     (stop, after_upgrade): (Stop, AfterUpgrade),
     plain: Option<Arc<EtcdPorts>>,
 ) -> impl Service<Request<Incoming>, Response = Response<NotedBody>, Error = io::Error, Future: Send + 'static>
@@ -151,9 +150,6 @@ fn noted(
             add_host(&mut request);
         }
         let open = OpenRequest::new(&activity);
-        if request.uri().path() == backup::PATH {
-            request.extensions_mut().insert(client.clone());
-        }
         let is_upgrade = is_upgrade(&request);
         if is_upgrade {
             request.extensions_mut().insert(after_upgrade.clone());

@@ -3,10 +3,7 @@
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Extension, Path, Request as HttpRequest};
 use axum::http::Uri;
-use bytes::Bytes;
-use raftkv_protocol::{
-    Address, Answer, Consistency, Force, Header, Member, MemberCommand, NodeName, Promotion, Request,
-};
+use raftkv_protocol::{Address, Answer, Force, Header, Member, MemberCommand, NodeName, Promotion, Request};
 
 use super::answer;
 use super::api::{Api, Outcome, Shared, unexpected};
@@ -15,6 +12,7 @@ use super::error::HttpError;
 use super::json::{self, Parse};
 use super::parameter;
 use super::query::{Query, refused};
+use crate::access::barrier;
 
 /// Correct bodies, for error messages.
 const ADD_EXAMPLE: &str = r#"{"name":"node4"}"#;
@@ -78,12 +76,8 @@ impl Api {
     /// Waits until this node has applied everything committed before the request, including changes of the
     /// membership.
     async fn catch_up_with_leader(&self) -> Result<(), HttpError> {
-        let read = Request::Get {
-            key: Bytes::from_static(b"members"),
-            consistency: Consistency::Linearizable,
-        };
-        // This read needs no permission, because nothing of the key is returned.
-        let response = self.node_handle.call(read, self.request_timeout).await?;
+        // This read needs no permission and has no rate limit.
+        let response = self.node_handle.call(barrier(), self.request_timeout).await?;
         match response.outcome {
             Ok(_) => Ok(()),
             Err(failure) => Err(HttpError::from(failure).given_by(response.header)),

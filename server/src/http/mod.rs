@@ -57,6 +57,7 @@ mod json;
 mod json_text;
 mod kv;
 mod leases;
+mod limits;
 mod list;
 mod listing;
 mod members;

@@ -60,6 +60,15 @@ pub(super) static KEY: Parameter = Parameter {
         "The key, percent-encoded; '+' is a space.",
     )
 };
+pub(super) static USER: Parameter = parameter("user", Form::Bytes, "alice", "The limit of this user.");
+pub(super) static ADDRESS: Parameter = parameter(
+    "address",
+    Form::Bytes,
+    "10.1.0.0/16",
+    "The limit of this address or network.",
+);
+pub(super) static LIMITED_PREFIX: Parameter =
+    parameter("prefix", Form::Bytes, "jobs/", "The limit of this prefix.");
 pub(super) static IF_REVISION: Parameter = parameter(
     "if_revision",
     Form::Whole,

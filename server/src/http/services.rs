@@ -143,7 +143,7 @@ impl Services {
         let challenge = Challenge::new(credentials, request.headers());
         let called = match login {
             Ok(login) => {
-                if [authentication::WHOAMI, super::backup::PATH].contains(&request.uri().path()) {
+                if [authentication::WHOAMI, super::limits::PATH].contains(&request.uri().path()) {
                     request.extensions_mut().insert(login.clone());
                 }
                 request.extensions_mut().insert(self.api_of(&login));
@@ -171,6 +171,14 @@ impl Services {
     /// The context with the rights and the identity of a client.
     fn api_of(&self, login: &Login) -> Arc<Api> {
         let client = login.client();
+        // With rate limits, each call has a context of its own.
+        if let meter @ Some(_) = login.meter() {
+            return Arc::new(Api {
+                grants: login.grants().cloned(),
+                node_handle: self.api.node_handle.for_client(client).metered(meter),
+                ..Api::clone(&self.api)
+            });
+        }
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         match &*last {
             Some(api) if api.grants.as_ref() == login.grants() && *api.node_handle.client() == client => {

@@ -7,13 +7,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Answer, AuthRequest, ClientRequest, ErrorCode, Failure, MAX_VALUE_BYTES, Request, RequestId, Response,
-    RuleSource, ScrubCommand, decode_request,
+    Answer, AuthRequest, ClientRequest, ErrorCode, Failure, Limits, MAX_VALUE_BYTES, Request, RequestId,
+    Response, RuleSource, ScrubCommand, decode_request,
 };
 use raftkv_tls::Stream;
 
 use super::ListenerContext;
-use crate::access::{Admitted, Caller, Login};
+use crate::access::{Admitted, Caller, Login, audit};
 use crate::metrics::{Asking, RequestKind};
 use crate::replica::Hop;
 use crate::rights::Need;
@@ -107,6 +107,16 @@ async fn follow_rules(login: Option<&RefCell<Login>>, connection: ConnectionId, 
     }
 }
 
+/// Checks the permissions and the rate limits of a client. Each request is a call of its own.
+fn admit(login: &Login, request: Request, limits: &Limits) -> Result<Admitted, Failure> {
+    let admitted = Admitted::new(login.grants(), request, limits);
+    let admitted = admitted.inspect_err(|failure| audit::note_denial(&login.client(), failure))?;
+    match login.meter() {
+        None => Ok(admitted),
+        Some(meter) => meter.admit(admitted),
+    }
+}
+
 /// Ends the watches of a connection, however the connection ends.
 struct EndsWatches<'a>(&'a ListenerContext, ConnectionId);
 
@@ -197,9 +207,7 @@ impl Reader<'_> {
             (Ok(Request::Auth(auth)), Some(login)) => {
                 return self.manage(login.borrow().clone(), request.id, *auth, timeout);
             }
-            (received, Some(login)) => {
-                received.and_then(|request| Admitted::new(login.borrow().grants(), request, limits))
-            }
+            (received, Some(login)) => received.and_then(|request| admit(&login.borrow(), request, limits)),
             (received, None) => received.and_then(|request| self.forwarded(request)),
         };
         let watched = match admitted.as_ref().map(|admitted| &admitted.request) {

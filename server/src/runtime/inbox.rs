@@ -77,7 +77,10 @@ impl Inbox {
             request,
             check,
             guard,
-        } = asked.request.guarded(&self.users);
+        } = asked
+            .request
+            .audited(&asked.client, asked.hop, &self.users)
+            .guarded(&self.users);
         let size_bytes = size_bytes(&request);
         let asking = Asking {
             kind: RequestKind::of(&request),

@@ -17,6 +17,8 @@ use crate::replica::{LogEvent, SnapshotNumber, Trouble};
 pub(crate) struct LogEventWriter {
     data_dir: PathBuf,
     names: HashMap<u64, NodeName>,
+    /// The members after the last complete change.
+    pub(crate) members: Option<Membership>,
     /// Time of the last line about a missing leader; `None`: there was none since the last leader.
     unled_said: Option<Instant>,
     /// Clients of the backups being read.
@@ -43,6 +45,7 @@ impl LogEventWriter {
             .everyone()
             .map(|member| (member.identity.0, member.name.clone()));
         self.names = names.collect();
+        self.members = Some(membership.clone());
     }
 
     pub(crate) fn know_size(&mut self, state_bytes: u64) {

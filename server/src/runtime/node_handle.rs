@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::node_state::NodeState;
 use super::request_queue::{Calls, PutError, RequestQueue, request_queue};
 use super::watch_set::WatchSet;
-use crate::access::{Admitted, LeaseCheck, NodeAccess};
+use crate::access::{Admitted, LeaseCheck, Meter, NodeAccess};
 use crate::client::Client;
 use crate::metrics::Statistics;
 use crate::queues::{EventQueue, LoopEvent};
@@ -94,6 +94,8 @@ pub(crate) struct NodeHandle {
     state: Arc<NodeState>,
     /// The sender of all requests of this handle.
     client: Client,
+    /// Counts all requests of this handle as one call.
+    meter: Option<Arc<Meter>>,
 }
 
 impl NodeHandle {
@@ -106,6 +108,7 @@ impl NodeHandle {
             watches: Arc::default(),
             state: taken.state.clone(),
             client: Client::default(),
+            meter: None,
         };
         (node_handle, taken)
     }
@@ -116,6 +119,11 @@ impl NodeHandle {
             client,
             ..self.clone()
         }
+    }
+
+    /// Makes this the handle of one call, which the rate limits count.
+    pub(crate) fn metered(self, meter: Option<Arc<Meter>>) -> NodeHandle {
+        NodeHandle { meter, ..self }
     }
 
     pub(crate) fn client(&self) -> &Client {
@@ -153,9 +161,18 @@ impl NodeHandle {
             Request::Member(_) | Request::RaiseClusterVersion | Request::Scrub(ScrubCommand::Start) => true,
             _ => false,
         };
-        let put = self.put(Call::new(request, timeout, CallAnswer::Call(answer)));
+        let put = |request| {
+            self.put(Call::new(request, timeout, CallAnswer::Call(answer)))
+                .map_err(refusal)
+        };
+        let put = match &self.meter {
+            None => put(request),
+            Some(meter) => meter.admit(request).and_then(put),
+        };
+        // A refusal is boxed, because each call contains this future.
+        let put = put.map_err(Box::new);
         async move {
-            let number = put.map_err(refusal)?;
+            let number = put.map_err(|failure| *failure)?;
             answered.await.map_err(|_| {
                 if is_write && self.calls.was_taken(number) {
                     lost()
@@ -225,6 +242,9 @@ impl NodeHandle {
             watch_sender,
         };
         let call = Call::new(Request::Watch(request), timeout, CallAnswer::Watch(watcher));
+        if let Some(meter) = &self.meter {
+            meter.count(&call.request)?;
+        }
         self.put(call).map_err(refusal)?;
         Ok(received)
     }

@@ -160,7 +160,9 @@ async fn log_in(caller: &Caller, hello: &mut Hello, node: &impl NodeAccess) -> R
     }
     let token = hello.authentication.take_if(|token| is_checked(token));
     let login = caller.log_in(token.as_deref());
-    login.map_err(|error| reject(RejectionCode::Authentication, caller.explain(error)))
+    let login = login.map_err(|error| caller.explain(error));
+    let login = login.inspect_err(|reason| crate::access::audit::failed_login(caller, None, reason));
+    login.map_err(|reason| reject(RejectionCode::Authentication, reason))
 }
 
 fn check_client(context: &NodeContext, stream: &Stream, speaker: Speaker) -> Result<(), Rejection> {

@@ -207,6 +207,7 @@ impl Model {
             self.change(&key, None, None);
         }
         self.end_due();
+        self.end_limits();
         let attempt = match (entry.kind, decode_command(&entry.payload)) {
             (EntryKind::Command, Ok(command)) => self.apply_command(entry, &command),
             (EntryKind::Command | EntryKind::Noop | EntryKind::Configuration, _) => None,

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthError, Command, Guard, KeySpan, Password, Permission,
-    PermissionKind, ROOT, split_guard,
+    Answer, AuthAnswer, AuthCommand, AuthError, Command, Guard, KeySpan, LimitScope, Password, Permission,
+    PermissionKind, ROOT, RateLimit, split_guard,
 };
 use raftkv_raft::Entry;
 
@@ -25,6 +25,8 @@ pub struct Listed {
     pub tokens: BTreeMap<String, String>,
     /// Permissions of all clients.
     pub public: Vec<Permission>,
+    /// The rate limits, each with the log time of its end.
+    pub limits: BTreeMap<LimitScope, (RateLimit, Option<u64>)>,
 }
 
 /// The users, with the auth revisions at which guards end.
@@ -39,7 +41,7 @@ pub(super) struct Users {
 
 impl Users {
     /// Executes a command, and returns whether it takes an auth revision.
-    fn execute(&mut self, command: &AuthCommand) -> Result<bool, AuthError> {
+    fn execute(&mut self, command: &AuthCommand, now_us: u64) -> Result<bool, AuthError> {
         let before = self.listed.clone();
         let (listed, next) = (&mut self.listed, before.changes + 2);
         let holders = |role: &String| {
@@ -151,13 +153,20 @@ impl Users {
                 for imported in &import.users {
                     let (name, password) = (imported.name.clone(), imported.password.clone());
                     if !before.users.contains_key(&name) {
-                        self.execute(&AuthCommand::AddUser { name, password })?;
+                        self.execute(&AuthCommand::AddUser { name, password }, now_us)?;
                     }
                     for role in imported.roles.iter().cloned() {
                         let user = imported.name.clone();
-                        self.execute(&AuthCommand::GrantRole { user, role })?;
+                        self.execute(&AuthCommand::GrantRole { user, role }, now_us)?;
                     }
                 }
+            }
+            AuthCommand::SetLimit(limit) => {
+                let end_us = limit.duration_ms.map(|ms| now_us + ms * 1000);
+                listed.limits.insert(limit.scope.clone(), (limit.clone(), end_us));
+            }
+            AuthCommand::RemoveLimit(scope) => {
+                drop(listed.limits.remove(scope).ok_or(AuthError::LimitNotFound)?)
             }
             _ => unreachable!("the tenants do not draw {command:?}"),
         }
@@ -221,7 +230,7 @@ impl Model {
 
     pub(super) fn change_users(&mut self, command: &AuthCommand) -> Outcome {
         let mut users = self.users.now(&()).cloned().unwrap_or_default();
-        let answer = match users.execute(command) {
+        let answer = match users.execute(command, self.log_time_us) {
             Err(error) => AuthAnswer::Refused(error),
             Ok(takes_revision) => {
                 users.listed.changes += u64::from(takes_revision);
@@ -231,6 +240,19 @@ impl Model {
             }
         };
         Ok(Answer::Auth(Box::new(answer)))
+    }
+
+    /// Removes the rate limits whose time has passed.
+    pub(super) fn end_limits(&mut self) {
+        let limits = self
+            .users
+            .now(&())
+            .into_iter()
+            .flat_map(|users| &users.listed.limits);
+        let due = limits.filter(|(_, (_, end_us))| end_us.is_some_and(|end_us| end_us <= self.log_time_us));
+        for scope in due.map(|(scope, _)| scope.clone()).collect::<Vec<_>>() {
+            let _ = self.change_users(&AuthCommand::RemoveLimit(scope));
+        }
     }
 
     /// Returns whether the guard of an entry lets its command run. Otherwise the client learns that it failed.

@@ -6,7 +6,7 @@ pub(crate) mod prefix_switch;
 use clap::{Parser, Subcommand};
 
 use crate::commands::access::{
-    AuthArguments, CertificateArguments, RoleArguments, TokenArguments, UserArguments, WhoAmI,
+    AuthArguments, CertificateArguments, LimitArguments, RoleArguments, TokenArguments, UserArguments, WhoAmI,
 };
 use crate::commands::backups::{ArchiveArguments, Backup, Export, Import};
 use crate::commands::cluster::{ClusterVersionArguments, MemberArguments, ScrubArguments, Status};
@@ -22,7 +22,7 @@ use crate::connection::Options;
 const AFTER_HELP: &str = "\
 Exit codes:
   0  success
-  1  the key, lease, user, role or token does not exist
+  1  the key, lease, user, role, token or limit does not exist
   2  the command line or the request is invalid, or the client lacks permission
   3  the cluster can not be reached, has no leader or is overloaded; nothing
      was changed
@@ -81,6 +81,7 @@ pub(crate) enum Command {
     Role(RoleArguments),
     Token(TokenArguments),
     Auth(AuthArguments),
+    Limit(LimitArguments),
     Whoami(WhoAmI),
     Completions(Completions),
     #[command(hide = true)]

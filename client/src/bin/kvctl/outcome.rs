@@ -259,7 +259,10 @@ fn exit_of(error: &Error) -> Exit {
 
 fn exit_of_refusal(error: &AuthError) -> Exit {
     match error {
-        AuthError::UserNotFound | AuthError::RoleNotFound | AuthError::TokenNotFound => Exit::NotFound,
+        AuthError::UserNotFound
+        | AuthError::RoleNotFound
+        | AuthError::TokenNotFound
+        | AuthError::LimitNotFound => Exit::NotFound,
         AuthError::UserExists
         | AuthError::RoleExists
         | AuthError::TokenExists

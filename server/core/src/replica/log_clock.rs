@@ -368,6 +368,14 @@ impl Core {
     }
 }
 
+impl super::Node {
+    /// Present log time, in microseconds; `None` before the node belongs to a cluster.
+    #[must_use]
+    pub fn log_time_us(&self, now: Time) -> Option<u64> {
+        self.formed().map(|formed| formed.core.log_time_now_us(now))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Stamp, WriteNumber};

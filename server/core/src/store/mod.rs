@@ -121,7 +121,7 @@ pub use records::record::{
 pub use records::wall_clock::{BeforeFirstRecord, WallClock, WallTime};
 pub use rules::EXPIRIES_PER_ENTRY;
 pub use snapshot::pointer::{current_store, make_current};
-pub use tables::auth::{AuthState, User};
+pub use tables::auth::{AuthState, StoredLimit, User};
 pub use tables::outcome::Outcome;
 pub use tables::{Tables, tables_in};
 pub(crate) use values::loaded_before;

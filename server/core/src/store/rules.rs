@@ -2,8 +2,8 @@
 //! settings have no part in them: replicas would diverge. No other file of the store compares cluster versions.
 
 use raftkv_protocol::{
-    ClusterVersion, Command, ErrorCode, Failure, MAX_TXN_ANSWER_BYTES, MAX_TXN_KEYS, MAX_TXN_KEYS_PASSED,
-    MAX_TXN_RANGE_BYTES, MAX_VALUE_BYTES,
+    ClusterVersion, Command, ErrorCode, Failure, MAX_RATE_LIMITS, MAX_TXN_ANSWER_BYTES, MAX_TXN_KEYS,
+    MAX_TXN_KEYS_PASSED, MAX_TXN_RANGE_BYTES, MAX_VALUE_BYTES,
 };
 
 /// Maximum number of keys that expire before one entry's command. Limits the time to apply an entry. The
@@ -23,6 +23,8 @@ pub(super) struct Rules {
     pub(super) max_auth_bytes: usize,
     pub(super) max_role_permissions: usize,
     pub(super) max_user_roles: usize,
+    /// Maximum number of rate limits. A node compares each call with all of them.
+    pub(super) max_rate_limits: usize,
     /// True if large deletes are applied in steps (`apply/sweep.rs`), and keys expire before the ranges of a command
     /// are read.
     pub(super) has_sweeps: bool,
@@ -73,6 +75,7 @@ impl Rules {
         max_auth_bytes: 0,
         max_role_permissions: 0,
         max_user_roles: 0,
+        max_rate_limits: 0,
         has_sweeps: false,
         max_swept_keys: MAX_TXN_KEYS as u64,
         max_swept_bytes: u64::MAX,
@@ -116,6 +119,7 @@ impl Rules {
 
     pub(super) const V3: Rules = Rules {
         version: ClusterVersion::V3,
+        max_rate_limits: MAX_RATE_LIMITS,
         ..Rules::V2
     };
 

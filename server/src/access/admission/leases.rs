@@ -12,6 +12,8 @@ use raftkv_protocol::{
     Answer, Command, ErrorCode, Failure, Guard, Keys, LeaseId, LeaseQuery, Limits, Request, Response,
 };
 
+use super::super::audit::Entry;
+use super::super::limiter::Charge;
 use super::super::users::barrier;
 use super::guards::refuse_guard;
 use super::{Grants, Right, decoded};
@@ -31,7 +33,7 @@ pub(crate) struct Admitted {
 /// The step after the read of a lease.
 #[derive(Debug)]
 pub(crate) struct LeaseCheck {
-    /// `None` for [`Purpose::CatchUp`].
+    /// `None` for [`Purpose::CatchUp`] and [`Purpose::Observe`].
     grants: Option<Arc<Grants>>,
     purpose: Purpose,
 }
@@ -40,6 +42,8 @@ pub(crate) struct LeaseCheck {
 enum Purpose {
     /// The request runs if its guard holds after the read, which is only a barrier.
     CatchUp(Box<Admitted>),
+    /// The request has this check, or none. The observer sees the response for the client.
+    Observe(Option<Box<LeaseCheck>>, Observer),
     /// The client gets the state, without the keys that it may not see.
     Show,
     /// The request runs if the client may delete the keys.
@@ -50,6 +54,13 @@ enum Purpose {
         unnamed: Request,
         limits: Limits,
     },
+}
+
+/// A receiver of a response besides the client.
+#[derive(Debug)]
+pub(crate) enum Observer {
+    Audit(Entry),
+    Charge(Charge),
 }
 
 impl From<Request> for Admitted {
@@ -86,6 +97,23 @@ impl Admitted {
             check: Some(Box::new(LeaseCheck { grants, purpose })),
             guard: Some(guard),
         }
+    }
+
+    /// Shows the response to an observer. Not for a watch, which has no single response.
+    pub(in crate::access) fn observed_by(self, observer: Observer) -> Admitted {
+        let (grants, purpose) = (None, Purpose::Observe(self.check, observer));
+        let check = Some(Box::new(LeaseCheck { grants, purpose }));
+        Admitted { check, ..self }
+    }
+
+    pub(in crate::access) fn is_observed(&self) -> bool {
+        matches!(
+            self.check.as_deref(),
+            Some(LeaseCheck {
+                purpose: Purpose::Observe(..),
+                ..
+            })
+        )
     }
 
     fn with_check(
@@ -133,17 +161,28 @@ impl Admitted {
 
     /// The request whose answer the client gets if all checks pass.
     pub(crate) fn last_request(&self) -> &Request {
-        match self.check.as_ref().map(|check| &check.purpose) {
-            Some(Purpose::Revoke(request) | Purpose::Grant { named: request, .. }) => request,
-            Some(Purpose::CatchUp(admitted)) => admitted.last_request(),
-            Some(Purpose::Show) | None => &self.request,
-        }
+        self.check
+            .as_ref()
+            .and_then(|check| check.last_request())
+            .unwrap_or(&self.request)
     }
 }
 
 impl LeaseCheck {
+    fn last_request(&self) -> Option<&Request> {
+        match &self.purpose {
+            Purpose::Revoke(request) | Purpose::Grant { named: request, .. } => Some(request),
+            Purpose::CatchUp(admitted) => Some(admitted.last_request()),
+            Purpose::Observe(check, _) => check.as_ref()?.last_request(),
+            Purpose::Show => None,
+        }
+    }
+
     /// Takes the state of the lease. Returns the next request, or the response for the client.
     pub(crate) fn next(self, mut response: Response) -> ControlFlow<Response, Admitted> {
+        if let Purpose::Observe(check, observer) = self.purpose {
+            return observer.next(check, response);
+        }
         if let Purpose::CatchUp(admitted) = self.purpose {
             let Err(failure) = &mut response.outcome else {
                 return ControlFlow::Continue(*admitted);
@@ -162,7 +201,7 @@ impl LeaseCheck {
         };
         let may_delete = |key: &[u8]| grants.check(Right::Write, &Keys::One(key)).is_ok();
         let next = match (self.purpose, state) {
-            (Purpose::CatchUp(admitted), _) => Ok(*admitted),
+            (Purpose::CatchUp(_) | Purpose::Observe(..), _) => unreachable!("they need no state of a lease"),
             (Purpose::Show, state) => {
                 if let Some(state) = state {
                     state
@@ -189,6 +228,23 @@ impl LeaseCheck {
                 outcome: Err(failure),
             }),
         }
+    }
+}
+
+impl Observer {
+    fn next(self, check: Option<Box<LeaseCheck>>, response: Response) -> ControlFlow<Response, Admitted> {
+        let response = match check {
+            None => response,
+            Some(check) => match check.next(response) {
+                ControlFlow::Continue(next) => return ControlFlow::Continue(next.observed_by(self)),
+                ControlFlow::Break(response) => response,
+            },
+        };
+        match self {
+            Observer::Audit(entry) => entry.answered(&response),
+            Observer::Charge(charge) => charge.answered(&response),
+        }
+        ControlFlow::Break(response)
     }
 }
 

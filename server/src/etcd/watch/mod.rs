@@ -242,6 +242,9 @@ impl Watches {
             "mvcc: duplicate watch ID provided on the WatchStream".to_owned()
         } else if self.active.len() >= MAX_WATCHES {
             format!("raftkv: this stream has reached its limit of {MAX_WATCHES} watches; open another one")
+        } else if self.session.count(&Request::Watch(watch.clone())).is_err() {
+            // The Go client recognizes this error only without the prefix of `cancel_reason`.
+            errors::TOO_MANY_REQUESTS.to_string()
         } else {
             watch.check(self.session.limits()).err()?.message
         })

@@ -4,8 +4,8 @@ use axum::routing::{delete, get, post, put};
 
 use super::super::documents::{self as doc, Kind};
 use super::super::{
-    authentication, backup, cluster, handlers, history, idempotency, kv, leases, list, members, parameter,
-    scrub, txn, watch,
+    authentication, backup, cluster, handlers, history, idempotency, kv, leases, limits, list, members,
+    parameter, scrub, txn, watch,
 };
 use super::{Call, Content, Method, RequestHeader};
 
@@ -284,6 +284,27 @@ pub(super) static CALLS: &[Call] = &[
             "/v1/members/{name}/replace",
             "Replaces a member that lost its data by the node of the same name that asks to join.",
         )
+    },
+    Call {
+        answers: Content::Json(doc::limits::LimitList::schema),
+        handler: || get(limits::list),
+        ..call(Method::Get, limits::PATH, "Lists the rate limits.")
+    },
+    Call {
+        takes: Content::Json(doc::limits::SetLimit::schema),
+        answers: Content::Json(doc::limits::LimitList::schema),
+        handler: || post(limits::set),
+        ..call(
+            Method::Post,
+            limits::PATH,
+            "Adds or replaces the rate limit of a user, an address or a prefix.",
+        )
+    },
+    Call {
+        parameters: &limits::REMOVE,
+        answers: Content::Json(doc::limits::LimitList::schema),
+        handler: || delete(limits::remove),
+        ..call(Method::Delete, limits::PATH, "Removes a rate limit.")
     },
     Call {
         answers: Content::Json(doc::Scrub::schema),

@@ -7,6 +7,7 @@
 
 pub(super) mod history;
 mod kinds;
+pub(super) mod limits;
 
 use raftkv_protocol::{
     Address, ClusterId, KeySpan, KeyValue, LeaseId, Limits, NodeName, Record as StoredRecord, Relation,

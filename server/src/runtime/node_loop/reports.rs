@@ -101,7 +101,13 @@ impl NodeLoop {
                     self.clients.finish_all();
                 }
             }
-            LogEvent::MembersChanged(membership) => self.context.know_members(membership),
+            LogEvent::MembersChanged(membership) => {
+                self.context.know_members(membership);
+                let leads = self.node.raft().is_some_and(|raft| raft.leader() == Some(itself));
+                if let Some(before) = self.log_events.members.as_ref().filter(|_| leads) {
+                    self.state.users.member_requests.log_others(before, membership);
+                }
+            }
             LogEvent::BackupBegun { backup, token } => {
                 let client = self.inbox.pending().client(*token);
                 return self.log_events.backup_begun(*backup, client);

@@ -1,7 +1,9 @@
 //! Tests of permissions (`--access`) on real nodes, over both protocols.
 
+mod audit;
 mod lockout;
 mod node_rights;
+mod rate_limits;
 mod tls;
 mod tokens;
 mod users_library;

@@ -282,7 +282,10 @@ fn the_log_reports_who_read_a_backup() {
     let backup = agent().get(server.url("/v1/backup")).call().expect("an answer");
     assert!(backup.into_body().read_to_vec().expect("all of it").len() > 100);
     let said = server.log_until("the client has read the complete backup");
-    assert!(said.contains("client=\"127.0.0.1:"), "{said}");
+    assert!(
+        said.contains(r#""begin backup" caller="" address="127.0.0.1""#),
+        "{said}"
+    );
     let metrics = server.metrics();
     assert!(
         metrics.contains("\nraftkv_backups_total{result=\"complete\"} 1\n"),

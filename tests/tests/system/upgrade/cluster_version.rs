@@ -5,9 +5,10 @@ use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Instant;
 
 use raftkv_client::ClusterVersion;
-use raftkv_harness::{Cluster, Exit, Kvctl, NODE_NAMES, Printed, eventually, ok, restore_with};
+use raftkv_harness::{Cluster, Exit, Kvctl, NODE_NAMES, PATIENCE, Printed, eventually, ok, restore_with};
 
 use super::{Load, NODES, current, released, released_cluster_version};
 use crate::client::run;
@@ -49,6 +50,16 @@ pub(super) fn assert_raise_is_refused(
             "{name}: {refused:?}"
         );
     }
+    let limit = kvctl(
+        cluster,
+        load,
+        leader,
+        &["limit", "set", "--prefix=limited/", "--rate=0"],
+    );
+    assert!(
+        limit.stderr.to_lowercase().contains("upgrade all nodes"),
+        "{limit:?}"
+    );
     assert_eq!(version(load, leader), Some(released_cluster_version()));
 }
 
@@ -67,6 +78,13 @@ pub(super) fn complete_upgrade(cluster: &mut Cluster, load: &Load) {
         });
     }
 
+    ok(kvctl(
+        cluster,
+        load,
+        1,
+        &["limit", "set", "--prefix=limited/", "--rate=0"],
+    ));
+    released_kvctl_backs_up_and_archives(cluster, load);
     released_server_does_not_start(cluster, load);
     released_server_does_not_join(cluster, load);
     released_server_does_not_restore(cluster, load);
@@ -95,6 +113,42 @@ fn released_learner_blocks_the_raise(cluster: &mut Cluster, load: &Load) {
     assert_raise_is_refused(cluster, load, 0, &[learner], "upgrade it");
     ok(kvctl(cluster, load, 0, &["member", "remove", name]));
     cluster.node_mut(learner).kill9();
+}
+
+/// The first release with archives knows only cluster version 2. Its files must still have the limits.
+fn released_kvctl_backs_up_and_archives(cluster: &Cluster, load: &Load) {
+    if released_cluster_version() < ClusterVersion::V2 {
+        return;
+    }
+    let directory = cluster.directory().join("released-kvctl");
+    fs::create_dir(&directory).expect("a directory");
+    let command = |line: &str| {
+        let mut command = released("kvctl");
+        let tls = load
+            .certificates
+            .iter()
+            .flat_map(|files| files.flags(Some("client")));
+        command
+            .args(line.split(' '))
+            .args(["--endpoints", &load.endpoints[0]])
+            .args(tls);
+        command.current_dir(&directory);
+        command
+    };
+    let run = |line: &str| Printed::from(command(line).output().expect("kvctl runs"));
+    ok(run("backup backup"));
+    ok(run("archive verify backup"));
+    let mut archiver = command("archive run archive").spawn().expect("kvctl runs");
+    let deadline = Instant::now() + PATIENCE;
+    while run("archive extract archive state").code != Some(0) && Instant::now() < deadline {}
+    archiver.kill().and_then(|()| archiver.wait()).expect("it ends");
+    for file in ["backup", "state"] {
+        let mut restored = crate::start_nodes(1);
+        restored.restore(0, directory.join(file));
+        restored.start_node(0);
+        restored.wait_until_ready();
+        assert_eq!(restored.get(0, "limited/k").status, 429, "{file}");
+    }
 }
 
 fn assert_start_is_refused(cluster: &mut Cluster, node: usize) {

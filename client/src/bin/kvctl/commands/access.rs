@@ -1,9 +1,11 @@
-//! Commands for users, roles, tokens and certificates.
+//! Commands for users, roles, tokens, rate limits and certificates.
 
 mod auth;
 mod certificate;
+mod limit;
 mod token;
 
 pub(crate) use auth::{AuthArguments, RoleArguments, UserArguments, WhoAmI};
 pub(crate) use certificate::CertificateArguments;
+pub(crate) use limit::LimitArguments;
 pub(crate) use token::TokenArguments;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{CheckedCommand, Command, ErrorCode, Request};
+use raftkv_protocol::{AuthCommand, CheckedCommand, Command, ErrorCode, LimitScope, RateLimit, Request};
 
 use super::cluster::{Cluster, code, config, name};
 use super::members::{add, add_held, is_ready, joiner, refusal};
@@ -91,4 +91,26 @@ fn a_command_of_a_higher_version_is_refused_until_the_raise() {
     assert_eq!(code(&cluster.call(0, RAISE)), None);
     assert_eq!(code(&cluster.call(1, write())), None);
     assert_eq!(logged(&cluster), 1);
+}
+
+#[test]
+fn a_rate_limit_needs_version_3_and_ends_everywhere_without_another_write() {
+    let mut cluster = with_old_builds(&[2]);
+    let mut limit = RateLimit::new(LimitScope::User("batch".into()));
+    (limit.calls_per_second, limit.duration_ms) = (Some(1), Some(5000));
+    let set = || Request::Write(CheckedCommand::auth(AuthCommand::SetLimit(limit.clone())));
+    let failure = cluster.call(1, set()).outcome.unwrap_err();
+    assert!(failure.message.contains("needs cluster version 3"), "{failure}");
+    cluster.old_builds.clear();
+    assert_eq!(code(&cluster.call(0, RAISE)), None);
+    assert_eq!(code(&cluster.call(1, set())), None);
+    for (wait_ms, limits) in [(4800, 1), (600, 0)] {
+        cluster.run_for(Duration::from_millis(wait_ms));
+        for machine in 0..3 {
+            assert_eq!(
+                cluster.node(machine).store().unwrap().auth().limits().len(),
+                limits
+            );
+        }
+    }
 }

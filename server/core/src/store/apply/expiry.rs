@@ -1,4 +1,4 @@
-//! Expiry of keys, leases, sessions and idempotency keys. Runs before an entry's command, in a fixed order.
+//! Expiry of keys, leases, sessions, idempotency keys and rate limits. Runs before an entry's command, in a fixed order.
 
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{Entry, EntryKind};
@@ -21,6 +21,7 @@ impl Store {
             let (tables, mut context) = self.tables_in_context();
             tables.sessions.expire_sessions(left, &mut context);
             tables.once.forget_names(left, &mut context);
+            tables.auth.expire_limits(&mut context);
         }
     }
 

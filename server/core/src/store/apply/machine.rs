@@ -406,6 +406,7 @@ impl Store {
             self.tables.deadlines.next_us(),
             of_leases,
             self.tables.sessions.next_us(),
+            self.auth().next_deadline_us(),
         ];
         all.into_iter().flatten().min()
     }

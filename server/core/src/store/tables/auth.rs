@@ -1,16 +1,18 @@
-//! The table of users, roles and named tokens.
+//! The table of users, roles, named tokens and rate limits.
 //!
 //! ```text
 //! 9 0          the settings: switch, auth revision, public keys
 //! 9 1 name     a user
 //! 9 2 name     a role
 //! 9 3 hash     a token
+//! 9 4          all rate limits
 //! ```
 //! A value is a format version and the item in postcard. `auth/changes.rs` executes the commands, and
 //! `auth/guards.rs` refuses requests whose rights have ended.
 
 mod changes;
 mod guards;
+mod limits;
 mod losses;
 #[cfg(test)]
 mod tests;
@@ -31,6 +33,7 @@ use super::{ChangedRows, SHORT_KEY, Table, Tables};
 use crate::store::base::Row;
 use crate::store::effects::kind;
 use crate::store::records::rows::AUTH;
+pub use limits::StoredLimit;
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -39,6 +42,7 @@ const SETTINGS: u8 = 0;
 const USER: u8 = 1;
 const ROLE: u8 = 2;
 const TOKEN: u8 = 3;
+const LIMITS: u8 = 4;
 
 /// LSM key of the settings. Each change of the table writes this row.
 pub(in crate::store) const SETTINGS_ROW: &[u8] = &[AUTH, SETTINGS];
@@ -106,6 +110,9 @@ pub struct AuthState {
     tokens: OrdMap<[u8; 32], Arc<Token>>,
     owners: OrdMap<Owner, String>,
     token_hashes: OrdMap<String, [u8; 32]>,
+    limits: Arc<Vec<StoredLimit>>,
+    /// The first deadline among `limits`.
+    next_deadline_us: Option<u64>,
     /// Size of the rows of users, roles and tokens, in bytes.
     size_bytes: usize,
 }
@@ -193,7 +200,11 @@ impl AuthState {
         let tokens = self.tokens.iter();
         let tokens = tokens.map(|(hash, token)| row(TOKEN, hash, Some(&**token)));
         let rows = std::iter::once(row(SETTINGS, &[], settings));
-        let rows = rows.chain(users).chain(roles).chain(tokens);
+        let rows = rows
+            .chain(users)
+            .chain(roles)
+            .chain(tokens)
+            .chain([self.limits_row()]);
         rows.filter_map(|row| Some((row.key, row.value?))).collect()
     }
 
@@ -293,6 +304,7 @@ impl Table for AuthTable {
                 let hash = name.try_into().map_err(|_| SHORT_KEY)?;
                 self.state.set_token(hash, Some(decode(value)?));
             }
+            LIMITS => self.state.set_limits(decode(value)?),
             _ => return Err("a row of the users has an unknown kind"),
         }
         Ok(())
@@ -324,7 +336,7 @@ impl AuthTable {
         command: &AuthCommand,
         context: &mut Context<'_>,
     ) -> Answer {
-        let answer = match changes::execute(&self.state, command, context.rules) {
+        let answer = match changes::execute(&self.state, command, context) {
             Err(error) => AuthAnswer::Refused(error),
             Ok((state, rows)) => {
                 for (key, value) in rows {

@@ -40,6 +40,16 @@ pub(super) fn listed_users(state: &AuthState) -> Listed {
             .map(|token| (token.name.clone(), token.user.clone()))
             .collect(),
         public: state.public().to_vec(),
+        limits: state
+            .limits()
+            .iter()
+            .map(|stored| {
+                (
+                    stored.limit.scope.clone(),
+                    (stored.limit.clone(), stored.deadline_us),
+                )
+            })
+            .collect(),
     }
 }
 

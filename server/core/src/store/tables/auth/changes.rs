@@ -7,9 +7,9 @@ use raftkv_protocol::{
     ROOT, SigningKey, StoredToken,
 };
 
-use super::{AuthState, Rows, SETTINGS, Settings, Token, User, row};
+use super::{AuthState, Rows, SETTINGS, Settings, StoredLimit, Token, User, row};
 use crate::store::base::Row;
-use crate::store::rules::Rules;
+use crate::store::tables::context::Context;
 
 type Done = Result<(), AuthError>;
 
@@ -17,13 +17,13 @@ type Done = Result<(), AuthError>;
 pub(super) fn execute(
     before: &AuthState,
     command: &AuthCommand,
-    rules: &Rules,
+    context: &Context<'_>,
 ) -> Result<(AuthState, Rows), AuthError> {
     let mut draft = Draft {
         state: before.clone(),
         rows: Rows::new(),
         revision: before.revision() + 1,
-        rules,
+        context,
     };
     draft.execute(command)?;
     if !draft.rows.is_empty() && !matches!(command, AuthCommand::Enable(_)) {
@@ -34,7 +34,7 @@ pub(super) fn execute(
             "a change takes one revision"
         );
     }
-    let Draft { state, rows, .. } = draft;
+    let (Draft { state, rows, .. }, rules) = (draft, context.rules);
     if command.grows() && state.size_bytes > before.size_bytes.max(rules.max_auth_bytes) {
         let limit = rules.max_auth_bytes;
         return Err(AuthError::Invalid(format!(
@@ -60,7 +60,7 @@ struct Draft<'a> {
     rows: Rows,
     /// The auth revision after the command.
     revision: u64,
-    rules: &'a Rules,
+    context: &'a Context<'a>,
 }
 
 impl Draft<'_> {
@@ -106,6 +106,14 @@ impl Draft<'_> {
             }
             AuthCommand::SetPublic(permissions) => self.set_public(permissions),
             AuthCommand::Import(import) => self.import(import),
+            AuthCommand::SetLimit(limit) => {
+                let limits = self.state.limits_with(limit, self.context);
+                limits.map(|limits| self.put_limits(limits))
+            }
+            AuthCommand::RemoveLimit(scope) => self
+                .state
+                .limits_without(scope)
+                .map(|limits| self.put_limits(limits)),
             _ => unreachable!("the state machine knows all commands of its build"),
         }
     }
@@ -169,7 +177,11 @@ impl Draft<'_> {
         }
         if let Err(place) = user.roles.binary_search_by(|own| own.as_str().cmp(role)) {
             user.roles.insert(place, role.to_owned());
-            check_count(user.roles.len(), self.rules.max_user_roles, "roles for one user")?;
+            check_count(
+                user.roles.len(),
+                self.context.rules.max_user_roles,
+                "roles for one user",
+            )?;
             self.put_user(name, Some(user));
         }
         Ok(())
@@ -304,7 +316,7 @@ impl Draft<'_> {
     fn check_permission_count(&self, permissions: &[Permission]) -> Done {
         check_count(
             permissions.len(),
-            self.rules.max_role_permissions,
+            self.context.rules.max_role_permissions,
             "permissions in one role",
         )
     }
@@ -354,6 +366,14 @@ impl Draft<'_> {
             .state
             .set_token(hash, token.map(|token| Token { token, since }));
         self.rows.insert(key, value);
+    }
+
+    fn put_limits(&mut self, limits: Vec<StoredLimit>) {
+        if limits != self.state.limits() {
+            self.state.set_limits(limits);
+            let Row { key, value } = self.state.limits_row();
+            self.rows.insert(key, value);
+        }
     }
 
     fn change_settings(&mut self, change: impl FnOnce(&mut Settings)) {

@@ -36,6 +36,8 @@ impl World {
             Call::Transact { draw } if has_holds && draw % 3 == 0 => {
                 checked(&Command::Replay(Replay::Hold(Hold::Members)))
             }
+            // Before the raise to version 3, a change of limits must have no effect.
+            Call::Transact { draw } if plan.seed % 8 < 2 && draw % 7 == 0 => users::change_limit(draw),
             Call::Transact { draw } if has_users && draw % 3 > 0 => users::change(draw),
             Call::Transact { draw } => material.transact(draw, may_import, plan.upgrade_pause_us == 0),
             Call::Increment { key } => material.increment(key),

@@ -3,8 +3,8 @@
 use fastrand::Rng;
 use raftkv_core::store::AuthState;
 use raftkv_protocol::{
-    AuthCommand, AuthImport, CheckedCommand, Guard, ImportedUser, KeySpan, Password, Permission,
-    PermissionKind, ROOT, Request, SigningKey, StoredToken,
+    AuthCommand, AuthImport, CheckedCommand, Guard, ImportedUser, KeySpan, LimitScope, Password, Permission,
+    PermissionKind, ROOT, RateLimit, Request, SigningKey, StoredToken,
 };
 
 use super::CallName;
@@ -70,6 +70,23 @@ pub(in super::super) fn change(draw: u32) -> CheckedCommand {
         25 => AuthCommand::RevokeToken(token),
         _ => AuthCommand::SetPublic(vec![Permission::new(PermissionKind::Read, &span)]),
     })
+}
+
+/// Draws a change of the rate limits. Half of the limits end within the run.
+pub(super) fn change_limit(draw: u32) -> CheckedCommand {
+    let rng = &mut Rng::with_seed(u64::from(draw));
+    let scope = match rng.u32(..3) {
+        0 => LimitScope::User(user(rng.usize(..USERS))),
+        1 => LimitScope::Address(std::net::IpAddr::from([10, 0, 0, 1]).into()),
+        _ => LimitScope::Prefix("text".into()),
+    };
+    if rng.u32(..4) == 0 {
+        return CheckedCommand::auth(AuthCommand::RemoveLimit(scope));
+    }
+    let mut limit = RateLimit::new(scope);
+    limit.calls_per_second = Some(rng.u64(..2));
+    limit.duration_ms = rng.bool().then(|| rng.u64(1..2000));
+    CheckedCommand::auth(AuthCommand::SetLimit(limit))
 }
 
 /// Puts a guard before a write, as a server does by the users that it has applied. All clients but tenants

@@ -1,0 +1,225 @@
+//! `kvctl limit`
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::{Arg, ArgGroup, Args, Subcommand};
+use raftkv_client::{Auth, AuthError, AuthFailure, LimitScope, Network, RateLimit, RuleSource};
+use raftkv_protocol::parse_duration;
+use serde_json::{Map, Value, json};
+
+use super::auth::{listing, name};
+use crate::connection::Options;
+use crate::input::confirm;
+use crate::outcome::{Outcome, Trouble};
+use crate::output::escape::escaped;
+use crate::output::{self, Format};
+
+const LOGIN_HELP: &str = "User to log in as, like --user before the word limit";
+
+/// List, set or remove rate limits for a user, an address or a prefix
+///
+/// Each node counts the calls of its own clients, in all protocols, and refuses those above a limit as overloaded.
+/// Renewals of leases, probes and administration are never limited.
+///
+/// Example: kvctl limit set --user batch --rate 100 --bytes 10MiB --for 1h
+#[derive(Args, Debug)]
+pub(crate) struct LimitArguments {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand, Debug)]
+enum Action {
+    /// Print all limits
+    List,
+    /// Add a limit, or replace that of the same user, address or prefix
+    Set(Set),
+    /// Remove a limit
+    #[command(alias = "delete")]
+    Remove(Scope),
+}
+
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("rates").required(true).multiple(true))]
+struct Set {
+    #[command(flatten)]
+    scope: Scope,
+    /// Calls per second at each node; 0 refuses all
+    #[arg(long, value_name = "N", group = "rates")]
+    rate: Option<u64>,
+    /// Bytes of requests and answers per second at each node, such as 500000, 64KiB or 10MB
+    #[arg(long, value_name = "SIZE", group = "rates", value_parser = parse_size)]
+    bytes: Option<u64>,
+    /// Remove the limit after this time, such as 30s or 1h
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
+    duration: Option<Duration>,
+    /// Do not ask or warn about an empty prefix
+    #[arg(long)]
+    all: bool,
+}
+
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("scope").required(true))]
+// An argument with the id of the global `--user` takes its place, which frees that name.
+#[command(arg = Arg::new("login_user").long("login").value_name("NAME").help(LOGIN_HELP))]
+struct Scope {
+    /// The calls of this user, or of the certificates and tokens with this name
+    #[arg(long, value_name = "NAME", group = "scope")]
+    user: Option<String>,
+    /// The calls from this IP address, or from a network such as 10.1.0.0/16
+    #[arg(long, value_name = "ADDRESS", group = "scope")]
+    address: Option<Network>,
+    /// The calls that can read or write keys with this prefix
+    #[arg(long, value_name = "PREFIX", group = "scope")]
+    prefix: Option<OsString>,
+}
+
+impl Scope {
+    fn parsed(&self) -> LimitScope {
+        let prefix = self.prefix.as_deref().unwrap_or_default().as_encoded_bytes();
+        match (&self.user, self.address) {
+            (Some(user), _) => LimitScope::User(user.clone()),
+            (None, Some(network)) => LimitScope::Address(network),
+            (None, None) => LimitScope::Prefix(Bytes::copy_from_slice(prefix)),
+        }
+    }
+}
+
+impl LimitArguments {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+        let auth = options.client()?.auth();
+        let (text, revision) = match &self.action {
+            Action::List => return print(options.output, &auth.limits().await?),
+            Action::Set(set) => set.run(&auth).await?,
+            Action::Remove(scope) => {
+                let scope = scope.parsed();
+                (
+                    format!("removed the limit of {scope}"),
+                    auth.remove_limit(scope).await?,
+                )
+            }
+        };
+        output::write_change(&match options.output {
+            Format::Text | Format::Table => (text + "\n").into_bytes(),
+            Format::Json => output::document(&json!({ "auth_revision": revision })),
+        })?;
+        Ok(Outcome::Done)
+    }
+}
+
+impl Set {
+    async fn run(&self, auth: &Auth) -> Result<(String, u64), Trouble> {
+        let mut limit = RateLimit::new(self.scope.parsed());
+        (limit.calls_per_second, limit.bytes_per_second) = (self.rate, self.bytes);
+        limit.duration_ms = self
+            .duration
+            .map(|time| time.as_millis().try_into().unwrap_or(u64::MAX));
+        if !self.all && limit.scope == LimitScope::Prefix(Bytes::new()) {
+            confirm::wide_write("this limits the calls for all keys")?;
+        }
+        let text = format!("{}: {} at each node", limit.scope, limit.rates());
+        let revision = auth.set_limit(limit).await?;
+        if let Some(user) = &self.scope.user
+            && is_unknown(auth, user).await
+        {
+            eprintln!(
+                "kvctl: warning: no user is named {}; the limit holds for certificates with this name",
+                name(user)
+            );
+        }
+        Ok((text, revision))
+    }
+}
+
+/// Returns whether a name is probably mistyped. Only the nodes know the names in an access file.
+async fn is_unknown(auth: &Auth, user: &str) -> bool {
+    matches!(
+        auth.user(user).await,
+        Err(AuthFailure::Refused(AuthError::UserNotFound))
+    ) && auth
+        .status()
+        .await
+        .is_ok_and(|status| status.rules != RuleSource::File)
+}
+
+fn parse_size(text: &str) -> Result<u64, &'static str> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let factor = match unit.to_ascii_lowercase().as_str() {
+        "" | "b" => Some(1),
+        "kb" => Some(1_000),
+        "mb" => Some(1_000_000),
+        "gb" => Some(1_000_000_000),
+        "kib" => Some(1 << 10),
+        "mib" => Some(1 << 20),
+        "gib" => Some(1 << 30),
+        _ => None,
+    };
+    let size = factor.and_then(|factor| number.parse::<u64>().ok()?.checked_mul(factor));
+    size.ok_or("give a whole number of bytes, optionally with kB, MB, GB, KiB, MiB or GiB")
+}
+
+fn print(format: Format, limits: &[RateLimit]) -> Result<Outcome, Trouble> {
+    let (mut rows, mut objects) = (Vec::new(), Vec::new());
+    for limit in limits {
+        let (kind, value) = match &limit.scope {
+            LimitScope::User(name) => ("user", Bytes::from(name.clone())),
+            LimitScope::Prefix(prefix) => ("prefix", prefix.clone()),
+            LimitScope::Address(network) => ("address", network.to_string().into()),
+            other => ("other", other.to_string().into()),
+        };
+        let end = limit
+            .duration_ms
+            .map(|ms| format!("ends in {}s", ms.div_ceil(1000)));
+        rows.push(vec![
+            kind.to_owned(),
+            escaped(&value).to_string(),
+            limit.rates(),
+            end.unwrap_or_else(|| "no end".to_owned()),
+        ]);
+        let mut object = Map::new();
+        output::insert_bytes(&mut object, kind, &value);
+        let seconds = limit
+            .duration_ms
+            .map(|ms| Duration::from_millis(ms).as_secs_f64());
+        let fields = [
+            ("rate", limit.calls_per_second.map(Value::from)),
+            ("bytes", limit.bytes_per_second.map(Value::from)),
+            ("remaining_seconds", seconds.map(Value::from)),
+        ];
+        object.extend(
+            fields
+                .into_iter()
+                .filter_map(|(name, value)| Some((name.to_owned(), value?))),
+        );
+        objects.push(object);
+    }
+    listing(
+        format,
+        &["SCOPE", "NAME", "LIMIT", "END"],
+        rows,
+        &json!({ "limits": objects }),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_has_a_decimal_or_binary_unit() {
+        for (text, size) in [
+            ("0", 0),
+            ("12B", 12),
+            ("2kB", 2000),
+            ("64KiB", 65_536),
+            ("3gib", 3 << 30),
+        ] {
+            assert_eq!(parse_size(text), Ok(size));
+        }
+        for text in ["", "MB", "1.5MB", "-1", "5M", "99999999999GiB"] {
+            assert!(parse_size(text).is_err(), "{text}");
+        }
+    }
+}
