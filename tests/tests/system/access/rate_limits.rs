@@ -1,7 +1,7 @@
 //! Rate limits in all protocols. A rate of 0, or a debt of hours, makes the results independent of time.
 
 use raftkv_client::{AuthError, AuthFailure, Client, LimitScope, RateLimit};
-use raftkv_etcd::messages::{PutRequest, PutResponse};
+use raftkv_etcd::messages::{PutRequest, PutResponse, WatchRequest, WatchResponse};
 use raftkv_etcd::{Channel, Code};
 use raftkv_harness::{Cluster, Kvctl, PATIENCE, Printed, Reply, block_on, delete, eventually, get, ok, post};
 use serde_json::{Value, json};
@@ -44,6 +44,33 @@ fn assert_refused(reply: &Reply, limit: &str) {
     assert!(explanation.is_some_and(|text| text.contains(limit)), "{reply:?}");
 }
 
+fn assert_grpc_is_refused(cluster: &Cluster) {
+    block_on(async {
+        let tcp = tokio::net::TcpStream::connect(("127.0.0.1", cluster.node(0).http_port())).await;
+        let channel = Channel::new(tcp.expect("a socket"), cluster.url(0, ""))
+            .await
+            .expect("HTTP/2");
+        let put = PutRequest {
+            key: "k".into(),
+            ..PutRequest::default()
+        };
+        let refused: Result<PutResponse, _> = channel.call("/etcdserverpb.KV/Put", &put).await;
+        let refused = refused.expect_err("a refusal");
+        assert_eq!(
+            (refused.code, &*refused.message),
+            (Code::ResourceExhausted, TOO_MANY)
+        );
+        let mut watch = WatchRequest::default();
+        watch.create_request.get_or_insert_default().key = "k".into();
+        let mut stream = channel
+            .stream("/etcdserverpb.Watch/Watch", &watch)
+            .await
+            .expect("a stream");
+        let first: WatchResponse = stream.next().await.expect("no error").expect("a response");
+        assert_eq!((first.canceled, &*first.cancel_reason), (true, TOO_MANY));
+    });
+}
+
 /// The limits, which this node has applied afterwards.
 fn limits(cluster: &Cluster, node: usize) -> Value {
     let listed = ok(run(&cluster.node(node).kvctl(), "limit list -o json"));
@@ -80,31 +107,7 @@ fn a_limit_refuses_calls_in_all_protocols_and_never_the_operator() {
     ] {
         assert_refused(&post(&url(path), body), limit);
     }
-    block_on(async {
-        let tcp = tokio::net::TcpStream::connect(("127.0.0.1", cluster.node(0).http_port())).await;
-        let channel = Channel::new(tcp.expect("a socket"), url(""))
-            .await
-            .expect("HTTP/2");
-        let put = PutRequest {
-            key: "k".into(),
-            ..PutRequest::default()
-        };
-        let refused: Result<PutResponse, _> = channel.call("/etcdserverpb.KV/Put", &put).await;
-        let refused = refused.expect_err("a refusal");
-        assert_eq!(
-            (refused.code, &*refused.message),
-            (Code::ResourceExhausted, TOO_MANY)
-        );
-        let mut watch = raftkv_etcd::messages::WatchRequest::default();
-        watch.create_request.get_or_insert_default().key = "k".into();
-        let mut stream = channel
-            .stream("/etcdserverpb.Watch/Watch", &watch)
-            .await
-            .expect("a stream");
-        let first: raftkv_etcd::messages::WatchResponse =
-            stream.next().await.expect("no error").expect("a response");
-        assert_eq!((first.canceled, &*first.cancel_reason), (true, TOO_MANY));
-    });
+    assert_grpc_is_refused(&cluster);
 
     for line in [
         "status",

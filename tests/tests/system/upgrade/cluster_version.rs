@@ -141,7 +141,8 @@ fn released_kvctl_backs_up_and_archives(cluster: &Cluster, load: &Load) {
     let mut archiver = command("archive run archive").spawn().expect("kvctl runs");
     let deadline = Instant::now() + PATIENCE;
     while run("archive extract archive state").code != Some(0) && Instant::now() < deadline {}
-    archiver.kill().and_then(|()| archiver.wait()).expect("it ends");
+    archiver.kill().expect("a signal");
+    archiver.wait().expect("it ends");
     for file in ["backup", "state"] {
         let mut restored = crate::start_nodes(1);
         restored.restore(0, directory.join(file));
