@@ -13,8 +13,8 @@ use bytes::BytesMut;
 use raftkv_protocol::{
     Address, AuthRequest, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FOLDERS, FRAME_HEADER_BYTES,
     Failure, FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, HistorySubject,
-    LIFETIMES, LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, ProtocolError, ROSTER, RangeRequest, Rejection,
-    RejectionCode, Request, RequestId, Response, Speaker, TOP, USERS, decode_handshake_reply,
+    LIFETIMES, LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, ProtocolError, RATE_LIMITS, ROSTER, RangeRequest,
+    Rejection, RejectionCode, Request, RequestId, Response, Speaker, TOP, USERS, decode_handshake_reply,
     decode_response, encode_hello, encode_request,
 };
 use raftkv_tls::token::{Token, is_loopback};
@@ -275,19 +275,12 @@ impl Connection {
             Request::Auth(auth) if matches!(**auth, AuthRequest::Top(_)) && self.features & TOP == 0 => {
                 return Err(self.too_old_to("count calls"));
             }
-            Request::Auth(_) if self.features & USERS == 0 => {
-                let message = format!(
-                    "the server at {} is too old to have users; upgrade all nodes",
-                    self.address
-                );
-                return Err(Failure::new(ErrorCode::BadRequest, message));
+            Request::Auth(auth) if auth.is_about_limits() && self.features & RATE_LIMITS == 0 => {
+                return Err(self.too_old_to("have rate limits"));
             }
+            Request::Auth(_) if self.features & USERS == 0 => return Err(self.too_old_to("have users")),
             Request::Roster(_) if self.features & ROSTER == 0 => {
-                let message = format!(
-                    "the server at {} is too old to have reservations; upgrade all nodes",
-                    self.address
-                );
-                return Err(Failure::new(ErrorCode::BadRequest, message));
+                return Err(self.too_old_to("have reservations"));
             }
             Request::NodeInfo | Request::RaiseClusterVersion | Request::LeaseKeys { .. }
                 if self.features & CLUSTER_VERSIONS == 0 =>

@@ -141,10 +141,11 @@ pub use raftkv_protocol::{
     Address, At, AuthError, AuthImport, AuthStatus, Branch, Change, CheckedFiles, ClusterId, ClusterVersion,
     Consistency, Consumer, DiffPage, Difference, DifferingMember, ErrorCode, EventFilter, Failure, Force,
     Grouping, HistoryEpoch, HistoryPage, Identity, ImportedUser, KeySpan, KeyValue, LeaderHint, LeaseId,
-    LeaseState, Load, LoginMethod, MAX_TXN_KEYS, Member, MemberCommand, MemberId, NodeInfo, NodeName,
-    OpResult, Order, Password, PasswordHash, Permission, PermissionKind, Promotion, ReadBasis, Record,
-    Relation, Reservation, Revision, Role, RoleName, RuleSource, ScrubPass, ScrubState, Shape, Status,
-    StoredToken, TokenInfo, Top, TxnResult, UndoAction, Usage, UsageEntry, UserInfo, WatchEvent, WhenSlow,
+    LeaseState, LimitScope, Load, LoginMethod, MAX_TXN_KEYS, Member, MemberCommand, MemberId, Network,
+    NetworkError, NodeInfo, NodeName, OpResult, Order, Password, PasswordHash, Permission, PermissionKind,
+    Promotion, RateLimit, ReadBasis, Record, Relation, Reservation, Revision, Role, RoleName, RuleSource,
+    ScrubPass, ScrubState, Shape, Status, StoredToken, TokenInfo, Top, TxnResult, UndoAction, Usage,
+    UsageEntry, UserInfo, WatchEvent, WhenSlow,
 };
 pub use raftkv_tls::token::{Token, TokenError};
 pub use raftkv_tls::{TlsError, TlsFiles};

@@ -6,6 +6,7 @@ mod command;
 mod error;
 mod guard;
 mod permission;
+mod rate_limit;
 
 use std::fmt;
 
@@ -16,6 +17,9 @@ pub use error::AuthError;
 pub(crate) use guard::is_guarded;
 pub use guard::{Guard, split_guard};
 pub use permission::{Permission, PermissionKind};
+pub use rate_limit::{
+    LimitScope, MAX_LIMITED_PREFIX_BYTES, MAX_RATE_LIMITS, Network, NetworkError, RateLimit,
+};
 
 use crate::{Grouping, KeySpan, Top};
 
@@ -89,6 +93,8 @@ pub enum AuthRequest {
     /// Returns [`AuthAnswer::Top`] after a sample. It needs the feature [`TOP`](crate::TOP), and no leader. A client gets
     /// the load of the cluster, a node that of the listener.
     Top(Grouping),
+    /// Returns [`AuthAnswer::Limits`].
+    Limits,
 }
 
 impl AuthRequest {
@@ -104,11 +110,21 @@ impl AuthRequest {
             | AuthRequest::User(_)
             | AuthRequest::Roles
             | AuthRequest::Role(_)
-            | AuthRequest::Tokens => false,
+            | AuthRequest::Tokens
+            | AuthRequest::Limits => false,
             AuthRequest::Enable
             | AuthRequest::AddUser { .. }
             | AuthRequest::SetPassword { .. }
             | AuthRequest::Change(_) => true,
+        }
+    }
+
+    /// Returns whether the request needs the feature [`RATE_LIMITS`](crate::RATE_LIMITS).
+    #[must_use]
+    pub fn is_about_limits(&self) -> bool {
+        match self {
+            AuthRequest::Change(command) => command.is_about_limits(),
+            other => *other == AuthRequest::Limits,
         }
     }
 }
@@ -139,6 +155,8 @@ pub enum AuthAnswer {
     Tokens(Vec<TokenInfo>),
     /// The heaviest consumers.
     Top(Box<Top>),
+    /// All rate limits, with their remaining times.
+    Limits(Vec<RateLimit>),
 }
 
 /// The rules that decide about the clients of a node.

@@ -59,6 +59,9 @@ pub const REJOINS: u64 = 1 << 16;
 /// Feature bit: the listener understands [`AuthRequest::Top`](crate::AuthRequest::Top).
 pub const TOP: u64 = 1 << 19;
 
+/// Feature bit: the listener understands the requests about [rate limits](crate::RateLimit).
+pub const RATE_LIMITS: u64 = 1 << 20;
+
 /// All features that this program supports.
 pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | LIFETIMES
@@ -69,7 +72,8 @@ pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | ROSTER
     | FOLDERS
     | REJOINS
-    | TOP;
+    | TOP
+    | RATE_LIMITS;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.

@@ -21,13 +21,15 @@ const LAYERS: &[&[&str]] = &[
     // Modules that all of the above share.
     &["error"],
     &["metrics"],
+    &["access"],
     &["logging"],
-    &["access", "config"],
+    &["config"],
     &["load", "permits"],
     &["sync"],
     // The crate raftkv-core: the node without threads and connections.
     &["recovery"],
     &["data_directory"],
+    &["rate_limits"],
     &["rights"],
     &["replica"],
     &["cold_files", "watch"],

@@ -81,7 +81,10 @@ impl Inbox {
             request,
             check,
             guard,
-        } = asked.request.guarded(&self.users);
+        } = asked
+            .request
+            .audited(&asked.client, asked.hop, &self.users)
+            .guarded(&self.users);
         let call = self
             .users
             .load

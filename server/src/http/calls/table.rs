@@ -4,8 +4,8 @@ use axum::routing::{delete, get, post, put};
 
 use super::super::documents::{self as doc, Kind};
 use super::super::{
-    authentication, backup, cluster, handlers, history, idempotency, kv, leases, list, members, parameter,
-    scrub, top, txn, watch,
+    authentication, backup, cluster, handlers, history, idempotency, kv, leases, limits, list, members,
+    parameter, scrub, top, txn, watch,
 };
 use super::{Call, Content, Method, RequestHeader};
 
@@ -294,6 +294,27 @@ pub(super) static CALLS: &[Call] = &[
             "/v1/top",
             "The heaviest users, addresses or prefixes of the whole cluster during the next second. For administrators.",
         )
+    },
+    Call {
+        answers: Content::Json(doc::limits::LimitList::schema),
+        handler: || get(limits::list),
+        ..call(Method::Get, limits::PATH, "Lists the rate limits.")
+    },
+    Call {
+        takes: Content::Json(doc::limits::SetLimit::schema),
+        answers: Content::Json(doc::limits::LimitList::schema),
+        handler: || post(limits::set),
+        ..call(
+            Method::Post,
+            limits::PATH,
+            "Adds or replaces the rate limit of a user, an address or a prefix.",
+        )
+    },
+    Call {
+        parameters: &limits::REMOVE,
+        answers: Content::Json(doc::limits::LimitList::schema),
+        handler: || delete(limits::remove),
+        ..call(Method::Delete, limits::PATH, "Removes a rate limit.")
     },
     Call {
         answers: Content::Json(doc::Scrub::schema),

@@ -7,6 +7,7 @@
 
 pub(super) mod history;
 mod kinds;
+pub(super) mod limits;
 pub(super) mod top;
 
 use raftkv_protocol::{
