@@ -141,21 +141,18 @@ func timeToName(flooding context.Context, n *node, hasUsers bool) string {
 			log.Printf("  kvctl top: %v: %s", err, output)
 			return "failed"
 		}
-		if firstAddress(string(output)) == floodAddress {
+		if firstClient(string(output)) == floodAddress {
 			return fmt.Sprintf("%.1f s", time.Since(began).Seconds())
 		}
 	}
 	return "not named"
 }
 
-// firstAddress returns the first loopback address that begins a line.
-func firstAddress(output string) string {
-	for _, line := range strings.Split(output, "\n") {
-		if words := strings.Fields(line); len(words) > 0 && strings.HasPrefix(words[0], "127.") {
-			return words[0]
-		}
-	}
-	return ""
+// firstClient returns the last column of the first row.
+func firstClient(table string) string {
+	_, rows, _ := strings.Cut(table, "\n")
+	row, _, _ := strings.Cut(rows, "\n")
+	return row[strings.LastIndex(row, " ")+1:]
 }
 
 func inBackground(group *sync.WaitGroup, body func()) {

@@ -249,7 +249,8 @@ impl Node {
         }
     }
 
-    /// Names the client of a request for a page, before the event of that request. Clients share the read threads.
+    /// Names the client of a request for a page, in the batch of that request and before its event. Clients share
+    /// the read threads.
     pub fn name_reader(&mut self, token: super::Token, client: crate::client::ClientKey) {
         self.out.readers.insert(token, client);
     }

@@ -39,7 +39,7 @@ pub(super) struct Outbox {
     effects: Vec<Effect>,
     /// Tickets that were issued and not answered yet.
     waiting: usize,
-    /// See [`Node::name_reader`](super::Node::name_reader).
+    /// The clients that [`Node::name_reader`](super::Node::name_reader) has named in this batch.
     pub(super) readers: BTreeMap<Token, ClientKey>,
 }
 
@@ -77,9 +77,6 @@ impl Outbox {
     #[allow(clippy::needless_pass_by_value, reason = "the answer consumes the ticket")]
     pub(super) fn answer_by(&mut self, ticket: Ticket, effect: impl FnOnce(Token) -> Effect) {
         self.waiting -= 1;
-        if !self.readers.is_empty() {
-            self.take_reader(&ticket);
-        }
         self.effects.push(effect(ticket.token));
     }
 
@@ -95,6 +92,9 @@ impl Outbox {
     /// Moves the effects to `effects`. If that is empty, as usual, the two vectors are swapped and nothing is
     /// copied.
     pub(super) fn drain_into(&mut self, effects: &mut Vec<Effect>) {
+        if !self.readers.is_empty() {
+            self.readers.clear();
+        }
         if effects.is_empty() {
             std::mem::swap(effects, &mut self.effects);
         } else {
