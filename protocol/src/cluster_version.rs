@@ -59,6 +59,14 @@ pub enum VersionMessage {
         /// The highest version that the node can apply.
         highest: ClusterVersion,
     },
+    /// Report of a follower to its leader while committed entries wait to be applied. Sent only to nodes that
+    /// support [`FAIR_SHARES`](crate::FAIR_SHARES).
+    Backlog {
+        /// Identity of the follower.
+        identity: NodeId,
+        /// Time for which the oldest of them has waited, in milliseconds.
+        delay_ms: u32,
+    },
 }
 
 /// Facts about a node in addition to its [`Status`](crate::Status). Later versions append fields, which this

@@ -9,8 +9,9 @@ use crate::auth::is_guarded;
 use crate::owner::OWNED_KEY_BYTES;
 use crate::wire::append;
 use crate::{
-    AuthCommand, Author, ClusterVersion, ErrorCode, Failure, Guard, LeaseId, Limits, MAX_REPLAYED_REVISION,
-    MAX_TXN_KEYS, Once, Op, Owner, Replay, Revision, SessionId, Txn, split_guard,
+    AuthCommand, Author, ClusterVersion, Effort, ErrorCode, Failure, Guard, LeaseId, Limits,
+    MAX_REPLAYED_REVISION, MAX_TXN_KEYS, Once, Op, Owner, Replay, Revision, Sender, SessionId, Txn,
+    split_guard,
 };
 
 /// Maximum length of an `Idempotency-Key`, in bytes.
@@ -204,6 +205,8 @@ pub struct CheckedCommand {
     encoded: Bytes,
     once: Option<Once>,
     author: Option<Author>,
+    sender: Sender,
+    effort: Effort,
     only_reads: bool,
     cluster_version: ClusterVersion,
 }
@@ -248,10 +251,13 @@ impl CheckedCommand {
         if guard.is_some() {
             cluster_version = cluster_version.max(ClusterVersion::V2);
         }
+        let effort = Effort::of(&command);
         Ok(CheckedCommand {
             encoded,
             once: None,
             author: None,
+            sender: Sender::default(),
+            effort,
             only_reads,
             cluster_version,
         })
@@ -276,6 +282,8 @@ impl CheckedCommand {
             encoded,
             once: None,
             author: None,
+            sender: Sender::default(),
+            effort: Effort::of(command),
             only_reads: only_reads(command),
         }
     }
@@ -387,6 +395,26 @@ impl CheckedCommand {
     #[must_use]
     pub fn author(&self) -> Option<&Author> {
         self.author.as_ref()
+    }
+
+    /// Replaces the sender, which is not part of the encoding.
+    #[inline]
+    pub fn set_sender(&mut self, sender: Sender) {
+        self.sender = sender;
+    }
+
+    /// The client whose share the command counts towards.
+    #[inline]
+    #[must_use]
+    pub fn sender(&self) -> Sender {
+        self.sender
+    }
+
+    /// The work of the command.
+    #[inline]
+    #[must_use]
+    pub fn effort(&self) -> Effort {
+        self.effort
     }
 
     /// The encoding that is written to the log.

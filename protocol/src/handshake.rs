@@ -53,9 +53,13 @@ pub const FOLDERS: u64 = 1024;
 /// of [`KNOWN_FEATURES`].
 pub const EXPIRING_LOGINS: u64 = 1 << 14;
 
+/// Feature bit: the listener understands forwarded writes with a [`Sender`](crate::Sender), and
+/// [`VersionMessage::Backlog`](crate::VersionMessage::Backlog).
+pub const FAIR_SHARES: u64 = 1 << 18;
+
 /// All features that this program supports.
 pub const KNOWN_FEATURES: u64 =
-    ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS | USERS | ROSTER | FOLDERS;
+    ROOM_REPORTS | LIFETIMES | HISTORY | AUTHORS | CLUSTER_VERSIONS | USERS | ROSTER | FOLDERS | FAIR_SHARES;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.

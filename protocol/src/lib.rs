@@ -45,6 +45,7 @@ pub mod block;
 mod cluster_version;
 mod command;
 mod convention;
+mod effort;
 mod error;
 mod error_code;
 mod foreign;
@@ -87,6 +88,7 @@ pub use command::{
     CheckedCommand, Command, CommandError, Condition, MAX_IDEMPOTENCY_KEY_BYTES, MAX_TTL_MS, decode_command,
 };
 pub use convention::{DEFAULT_PORT, complete_address, port_of_name};
+pub use effort::{BACKLOG, Effort, Lane, Sender};
 pub use error::{EntriesError, ProtocolError};
 pub use error_code::{ErrorCode, Retry};
 pub use foreign::Foreign;
@@ -94,9 +96,9 @@ pub use frame::{
     FRAME_HEADER_BYTES, FrameDecoder, FrameError, HANDSHAKE_BYTES, RESERVE_STEP_BYTES, write_frame,
 };
 pub use handshake::{
-    AUTHORS, CLUSTER_VERSIONS, EXPIRING_LOGINS, FOLDERS, HISTORY, HandshakeReply, Hello, KNOWN_FEATURES,
-    LIFETIMES, MAGIC, PROTOCOL_VERSIONS, REQUIRED_FEATURES, ROOM_REPORTS, ROSTER, Rejection, RejectionCode,
-    Speaker, USERS, Welcome,
+    AUTHORS, CLUSTER_VERSIONS, EXPIRING_LOGINS, FAIR_SHARES, FOLDERS, HISTORY, HandshakeReply, Hello,
+    KNOWN_FEATURES, LIFETIMES, MAGIC, PROTOCOL_VERSIONS, REQUIRED_FEATURES, ROOM_REPORTS, ROSTER, Rejection,
+    RejectionCode, Speaker, USERS, Welcome,
 };
 pub use history::{
     Change, DiffPage, Difference, HistoryCursor, HistoryPage, HistoryRequest, HistorySubject,

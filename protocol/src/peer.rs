@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::fixed_length;
 use crate::{
-    Address, CLUSTER_VERSIONS, ClusterId, GroupId, Member, MembershipMessage, NodeId, NodeName, ROOM_REPORTS,
-    ROSTER,
+    Address, CLUSTER_VERSIONS, ClusterId, FAIR_SHARES, GroupId, Member, MembershipMessage, NodeId, NodeName,
+    ROOM_REPORTS, ROSTER, VersionMessage,
 };
 
 /// A message from one node to another.
@@ -32,6 +32,9 @@ impl PeerMessage {
     pub fn features(&self) -> u64 {
         match self {
             PeerMessage::Membership(MembershipMessage::Room(_)) => ROOM_REPORTS,
+            PeerMessage::Membership(MembershipMessage::Version(VersionMessage::Backlog { .. })) => {
+                CLUSTER_VERSIONS | FAIR_SHARES
+            }
             PeerMessage::Membership(MembershipMessage::Version(_)) => CLUSTER_VERSIONS,
             PeerMessage::Membership(MembershipMessage::Urls(_)) => ROSTER,
             PeerMessage::Raft(_)

@@ -3,7 +3,7 @@
 //! ```text
 //! request    RequestHeader, then raw bytes    Get                            the key
 //!                                             Write, WriteOnce               the encoded command
-//!                                             WriteBy                        the author, the encoded command
+//!                                             WriteBy, WriteFrom             the author, the encoded command
 //!                                             Member, Range, Watch, Backup   the encoded arguments
 //!                                             History, Auth, Roster          the encoded arguments
 //! response   ResponseHeader, then raw bytes   Found, Read                    the value
@@ -23,7 +23,7 @@ use crate::{
     ErrorCode, Failure, GroupId, Header, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, LeaseQuery,
     LeaseState, Limits, Member, NodeId, NodeInfo, Once, ProtocolError, RangePage, RangeRequest, ReadBasis,
     Record, Request, RequestId, Response, Revision, RosterAnswer, SESSION_WINDOW, ScrubCommand, ScrubState,
-    SessionId, Status, TxnResult, WatchControl, WatchPart, WatchRequest, Welcome, write_frame,
+    Sender, SessionId, Status, TxnResult, WatchControl, WatchPart, WatchRequest, Welcome, write_frame,
 };
 
 /// Group of every client frame today.
@@ -71,6 +71,8 @@ enum RequestKind {
     },
     /// A range as sums below a prefix of this length.
     Usage(u32),
+    /// A forwarded write with its sender. The name of its client can be empty.
+    WriteFrom(Option<Once>, [u8; 4]),
 }
 
 /// Header of a response. `O` borrows for encoding and owns for decoding.
@@ -215,8 +217,12 @@ pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, reques
             key,
         ),
         Request::Write(command) => {
-            author = command.author();
+            author = command.author().map(Author::name);
             let kind = match author {
+                _ if command.sender() != Sender::default() => {
+                    author.get_or_insert("");
+                    RequestKind::WriteFrom(command.once(), command.sender().0.to_le_bytes())
+                }
                 None => command.once().map_or(RequestKind::Write, RequestKind::WriteOnce),
                 Some(_) => RequestKind::WriteBy(command.once()),
             };
@@ -278,7 +284,7 @@ pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, reques
     write_frame(out, |out| {
         append(out, &header);
         if let Some(author) = author {
-            append(out, &author.name());
+            append(out, &author);
         }
         out.extend_from_slice(raw);
     });
@@ -345,11 +351,14 @@ fn request(kind: RequestKind, raw: Bytes, limits: &Limits) -> Result<Request, Fa
         }
         RequestKind::Member => plain(&raw, "membership change").map(Request::Member),
         RequestKind::WriteOnce(once) => command(Some(once), raw, limits).map(Request::Write),
-        RequestKind::WriteBy(once) => {
+        RequestKind::WriteBy(once) | RequestKind::WriteFrom(once, _) => {
             let (name, rest) = postcard::take_from_bytes(&raw)
                 .map_err(|_| Failure::new(ErrorCode::BadRequest, "the author cannot be decoded"))?;
             let mut command = command(once, raw.slice_ref(rest), limits)?;
             command.set_author(Author::new(name));
+            if let RequestKind::WriteFrom(_, sender) = kind {
+                command.set_sender(Sender(u32::from_le_bytes(sender)));
+            }
             Ok(Request::Write(command))
         }
         RequestKind::Range | RequestKind::RangeWithLifetimes | RequestKind::Usage(_) => {

@@ -4,6 +4,9 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use raftkv_protocol::Sender;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
 /// The sender of a request. The default is the node itself, or another node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -25,6 +28,23 @@ impl Client {
             address: address.map(|address| address.to_canonical()),
             is_administrator: false,
         }
+    }
+
+    /// Like [`Client::key`], as a number that nodes can exchange. An administrator has one for each address, so
+    /// an operator gets through while a program floods under the same name.
+    #[inline]
+    #[must_use]
+    pub fn sender(&self) -> Sender {
+        let address = || match self.address {
+            Some(IpAddr::V4(address)) => u64::from(address.to_bits()),
+            Some(IpAddr::V6(address)) => xxh3_64(&address.octets()),
+            None => 1,
+        };
+        Sender(match &self.user {
+            Some(user) if self.is_administrator => xxh3_64_with_seed(user.as_bytes(), address()),
+            Some(user) => xxh3_64(user.as_bytes()),
+            None => address(),
+        } as u32)
     }
 
     /// The owner of its share of a budget.
