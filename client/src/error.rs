@@ -211,6 +211,7 @@ fn describe_endpoint(endpoint: &str) -> &'static str {
 fn describe_unserved(failure: &Failure) -> &'static str {
     match failure.code {
         ErrorCode::NotServing => "no node served the request",
+        ErrorCode::NoLeader if failure.leader.is_some() => "the request was not served",
         _ => "the cluster has no leader",
     }
 }

@@ -99,6 +99,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} gets more new data than its disk takes in."
 
+      - alert: RaftkvOverloaded
+        expr: increase(raftkv_writes_refused_total[1m]) > 0
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} gets more work than it can apply, and refuses the clients that cause the most. kvctl top names them."
+
+      - alert: RaftkvApplyBacklog
+        expr: raftkv_apply_delay_seconds > 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "Committed entries wait {{ $value | humanizeDuration }} to be applied on {{ $labels.instance }}, and so do its reads. Check its CPU and disk."
+
       - alert: RaftkvCertificateExpires
         expr: raftkv_certificate_expires_timestamp_seconds - time() < 14 * 86400
         labels: {severity: ticket}

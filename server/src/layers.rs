@@ -32,7 +32,7 @@ const LAYERS: &[&[&str]] = &[
     &["cold_files", "watch"],
     &["log", "store"],
     &["identity_file"],
-    &["client", "disk", "membership"],
+    &["client", "disk", "membership", "shares"],
 ];
 
 /// Files outside of the layers: the roots of library and program, and these tests.

@@ -78,7 +78,11 @@ impl Page {
             Page::Live => (StatusCode::SERVICE_UNAVAILABLE, errors::STOPPED.message).into_response(),
             Page::Health => {
                 let (status, health, reason) = match health(&service, &uri).await {
-                    Ok(()) => (StatusCode::OK, "true", String::new()),
+                    Ok(()) => (
+                        StatusCode::OK,
+                        "true",
+                        backlog(&service).await.unwrap_or_default(),
+                    ),
                     Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, "false", reason.to_string()),
                 };
                 service.calls.checked_health(status == StatusCode::OK);
@@ -138,7 +142,12 @@ async fn health(service: &Service, uri: &Uri) -> Health {
     explained(service, read.run(service).await).await
 }
 
-/// Adds the node's own reason to etcd's fixed text for a node that does not serve.
+/// Describes the backlog or overload of the node, if it has one.
+async fn backlog(service: &Service) -> Option<String> {
+    service.statistics().await.ok()?.backlog.explanation()
+}
+
+/// Adds the node's own reason to etcd's fixed texts for a node that does not serve, or not in time.
 async fn explained(service: &Service, health: Health) -> Health {
     match health {
         Err(error) if error.downcast_ref() == Some(&errors::STOPPED) => {
@@ -148,6 +157,10 @@ async fn explained(service: &Service, health: Health) -> Health {
                 None => Err(error),
             }
         }
+        Err(error) if error.downcast_ref() == Some(&errors::TIMED_OUT) => match backlog(service).await {
+            Some(reason) => Err(format!("{error}: {reason}").into()),
+            None => Err(error),
+        },
         other => other,
     }
 }

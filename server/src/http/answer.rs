@@ -142,8 +142,8 @@ fn add_basis(fields: &mut HeaderMap, basis: ReadBasis) {
     }
 }
 
-pub(super) fn ready(header: &Header) -> Response {
-    json(header, &documents::Ready { ready: true })
+pub(super) fn ready(header: &Header, warning: Option<&str>) -> Response {
+    json(header, &documents::Ready { ready: true, warning })
 }
 
 /// An answer with a JSON body and the header fields of the node.

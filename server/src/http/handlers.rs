@@ -92,7 +92,7 @@ pub(super) async fn status(Extension(api): Shared) -> Outcome {
 pub(super) async fn ready(Extension(api): Shared) -> Outcome {
     let (header, status) = api.probe().await?;
     if status.ready {
-        return Ok(answer::ready(&header));
+        return Ok(answer::ready(&header, status.not_ready_because.as_deref()));
     }
     let reason = status
         .not_ready_because

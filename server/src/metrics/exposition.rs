@@ -376,6 +376,22 @@ impl Writer<'_> {
     }
 
     fn waiting(&mut self, statistics: &Statistics) -> fmt::Result {
+        let backlog = statistics.backlog;
+        self.gauge(
+            "raftkv_apply_delay_seconds",
+            "Time for which the oldest committed entry has waited to be applied.",
+            backlog.apply_delay.as_secs_f64(),
+        )?;
+        self.gauge(
+            "raftkv_writes_queued",
+            "Writes that wait at the leader for their turn to enter the log.",
+            backlog.queued_writes,
+        )?;
+        self.counter(
+            "raftkv_writes_refused_total",
+            "Writes refused as overloaded after they have waited for their turn.",
+            backlog.refused_writes,
+        )?;
         self.gauge(
             "raftkv_requests_waiting",
             "Requests received and not answered yet.",

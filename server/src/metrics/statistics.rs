@@ -8,13 +8,15 @@ use super::etcd::CallStatistics;
 use super::peers::PeerCounts;
 use super::{Durations, EventCounts, Requests};
 use crate::access::Problems;
-use crate::replica::{NodeStatistics, Warning};
+use crate::replica::{Backlog, NodeStatistics, Warning};
 
 /// Statistics of a node, collected by its event loop.
 #[derive(Clone, Debug)]
 pub(crate) struct Statistics {
     /// State of consensus, the store and the members.
     pub(crate) node: NodeStatistics,
+    /// The work that waits.
+    pub(crate) backlog: Backlog,
     /// Cluster versions.
     pub(crate) info: NodeInfo,
     /// The id under which etcd's clients know this node.

@@ -33,6 +33,13 @@ fn follower(name: &str, matched: Option<Index>, silence: Option<Duration>) -> Fo
     }
 }
 
+fn backlog() -> crate::replica::Backlog {
+    let mut backlog = crate::replica::Backlog::default();
+    (backlog.apply_delay, backlog.queued_writes, backlog.refused_writes) =
+        (Duration::from_millis(1500), 23, 24);
+    backlog
+}
+
 /// Statistics of a leader, with a value for every metric.
 fn leader() -> Statistics {
     let member = |number: u64, voter| Member {
@@ -94,6 +101,7 @@ fn leader() -> Statistics {
     let mut work = WorkStatistics::default();
     work.log_writes.record(Duration::from_micros(80));
     Statistics {
+        backlog: backlog(),
         node: NodeStatistics {
             status,
             waiting_requests: 8,
@@ -191,6 +199,9 @@ fn a_leader_reports_what_it_is() {
         "raftkv_http_responses_total{status=\"404\"} 18",
         "raftkv_disk_free_bytes 1099511627776",
         "raftkv_writes_slowed 4",
+        "raftkv_apply_delay_seconds 1.5",
+        "raftkv_writes_queued 23",
+        "raftkv_writes_refused_total 24",
         "raftkv_last_scrub_timestamp_seconds 1700000000",
         "raftkv_last_backup_timestamp_seconds 1700000001",
         "raftkv_archive_lag_seconds 2.5",

@@ -7,9 +7,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_protocol::{ErrorCode, Failure, Request, Response};
+use raftkv_protocol::{Failure, Request, Response, Sender};
 use raftkv_raft::Time;
 
+use super::occupancy::Occupancy;
 use super::pending::{Origin, Pending, Waiting};
 use crate::access::{Admitted, LeaseCheck, Users};
 use crate::client::Client;
@@ -45,7 +46,7 @@ pub(crate) struct Inbox {
     pending: RefCell<Pending>,
     /// Checks that wait for the answer to a pending request, each with its client and deadline.
     checks: RefCell<BTreeMap<Token, (Box<LeaseCheck>, Client, Time)>>,
-    max_pending_bytes: usize,
+    occupancy: RefCell<Occupancy>,
     is_closed: Cell<bool>,
 }
 
@@ -54,13 +55,13 @@ impl Inbox {
     pub(crate) fn new(
         events: Rc<LocalEvents>,
         clock: Clock,
-        max_pending_bytes: usize,
+        (max_pending_requests, max_pending_bytes): (usize, usize),
         users: Arc<Users>,
     ) -> Inbox {
         Inbox {
             users,
             clock,
-            max_pending_bytes,
+            occupancy: RefCell::new(Occupancy::new(max_pending_requests, max_pending_bytes)),
             events,
             refusals: RefCell::default(),
             pending: RefCell::default(),
@@ -69,23 +70,34 @@ impl Inbox {
         }
     }
 
-    /// Queues a request, whose answer goes to `origin`. Refuses it at once if the pending requests are too
-    /// large in total: the node limits their number, but a few thousand large ones could still exhaust the
-    /// memory.
+    /// Queues a request, whose answer goes to `origin`. Refuses it at once if the pending requests are too many or
+    /// too large, and its client has a large share of them.
     pub(crate) fn ask(&self, asked: Asked, origin: Origin) {
         let Admitted {
-            request,
+            mut request,
             check,
             guard,
         } = asked.request.guarded(&self.users);
+        if let Request::Write(command) = &mut request {
+            command.set_sender(match (asked.hop, command.sender()) {
+                (Hop::First, _) => asked.client.sender(),
+                // Nodes of 0.3 name at most the user.
+                (Hop::Last, Sender(0)) => {
+                    Client::new(command.author().map(|author| author.name().into()), None).sender()
+                }
+                (Hop::Last, sender) => sender,
+            });
+        }
         let size_bytes = size_bytes(&request);
         let asking = Asking {
             kind: RequestKind::of(&request),
             hop: asked.hop,
         };
-        if self.pending.borrow().size_bytes() + size_bytes > self.max_pending_bytes {
-            return self.refuse(asking, overloaded(), origin);
-        }
+        let mut occupancy = self.occupancy.borrow_mut();
+        let counted = match occupancy.admit(&self.pending.borrow(), &asked.client, &request, size_bytes) {
+            Ok(counted) => counted,
+            Err(failure) => return self.refuse(asking, failure, origin),
+        };
         let now = self.clock.now();
         let waiting = Waiting {
             origin,
@@ -95,6 +107,9 @@ impl Inbox {
             guard,
         };
         let token = self.pending.borrow_mut().insert(waiting, size_bytes);
+        if let Some(owner) = counted {
+            occupancy.add(token, owner, size_bytes);
+        }
         let deadline = now.after(asked.timeout);
         if let Some(check) = check {
             self.checks
@@ -117,6 +132,7 @@ impl Inbox {
         origin: Origin,
         response: Response,
     ) -> Option<(Origin, Response)> {
+        self.occupancy.borrow_mut().remove(token);
         let Some((check, client, deadline)) = self.checks.borrow_mut().remove(&token) else {
             return Some((origin, response));
         };
@@ -189,17 +205,9 @@ fn size_bytes(request: &Request) -> usize {
     }
 }
 
-fn overloaded() -> Failure {
-    Failure::new(
-        ErrorCode::Overloaded,
-        "the requests that wait at this node use all memory allowed for them; the request was not processed, \
-         try again later",
-    )
-}
-
 #[cfg(test)]
 mod tests {
-    use raftkv_protocol::{CheckedCommand, Command, Condition, Limits};
+    use raftkv_protocol::{CheckedCommand, Command, Condition, ErrorCode, Limits};
     use tokio::sync::oneshot;
 
     use super::*;
@@ -223,7 +231,7 @@ mod tests {
     #[test]
     fn requests_that_hold_too_many_bytes_are_refused_until_some_are_answered() {
         let local_events = Rc::new(LocalEvents::beside(&EventQueue::default()));
-        let inbox = Inbox::new(local_events.clone(), Clock::start(), 2500, Arc::default());
+        let inbox = Inbox::new(local_events.clone(), Clock::start(), (100, 2500), Arc::default());
         let ask = || inbox.ask(write(&[0; 1000]), Origin::Call(oneshot::channel().0));
         (0..3).for_each(|_| ask());
         let refusals = inbox.take_refusals();
@@ -237,5 +245,33 @@ mod tests {
         assert!(inbox.pending().remove(token).is_some());
         ask();
         assert!(inbox.take_refusals().is_empty());
+    }
+
+    #[test]
+    fn a_client_that_fills_a_limit_leaves_room_for_its_renewals_and_for_others() {
+        let renewal = Command::RenewLeases { ids: Vec::new() };
+        let renewal = Request::Write(CheckedCommand::new(&renewal, &Limits::default()).expect("valid"));
+        for limits in [
+            (100, 1 << 20),
+            (1000, 100 * size_bytes(&write(b"v").request.request)),
+        ] {
+            let local_events = Rc::new(LocalEvents::beside(&EventQueue::default()));
+            let inbox = Inbox::new(local_events, Clock::start(), limits, Arc::default());
+            let admits = |user: &str, request: Admitted| {
+                let client = Client::new(Some(user.into()), None);
+                let asked = Asked {
+                    request,
+                    client,
+                    ..write(b"")
+                };
+                inbox.ask(asked, Origin::Call(oneshot::channel().0));
+                inbox.take_refusals().is_empty()
+            };
+            let flood = |user| (0..500).filter(|_| admits(user, write(b"v").request)).count();
+            assert_eq!((flood("first"), flood("second")), (100, 13));
+            assert!(admits("quiet", write(b"v").request));
+            assert!(admits("first", renewal.clone().into()));
+            assert!(admits("first", Request::Status.into()));
+        }
     }
 }

@@ -41,6 +41,7 @@ mod memory;
 mod node_handle;
 mod node_loop;
 mod node_state;
+mod occupancy;
 mod pending;
 mod reply_batch;
 mod request_queue;

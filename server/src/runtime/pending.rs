@@ -74,6 +74,11 @@ impl Pending {
         self.size_bytes
     }
 
+    /// Number of pending requests.
+    pub(crate) fn count(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
     /// Adds a request of this size and returns its token.
     ///
     /// # Panics

@@ -96,7 +96,7 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     let inbox = Rc::new(Inbox::new(
         local_events.clone(),
         clock,
-        setup.bounds.max_pending_bytes,
+        (setup.bounds.max_pending_requests, setup.bounds.max_pending_bytes),
         setup.calls.state.users.clone(),
     ));
     let context = Rc::new(NodeContext::new(

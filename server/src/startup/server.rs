@@ -460,7 +460,8 @@ fn node_config(config: &Config, more: &MoreFlags, identity: &Identity) -> NodeCo
             .map(|_| Address::from(members.join(",").as_str())),
         raft: config.raft.clone(),
         limits: config.limits,
-        max_pending_requests: config.bounds.max_pending_requests,
+        // The inbox applies the limit by shares, and needs its reserve.
+        max_pending_requests: crate::shares::ceiling(config.bounds.max_pending_requests as u64) as usize,
         page_readers: crate::workers::page_readers(),
         leader_wait: config.bounds.leader_wait,
         store: config.store,

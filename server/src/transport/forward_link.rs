@@ -9,7 +9,8 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use raftkv_protocol::{
-    AUTHORS, Address, ConnectionContext, Request, RequestId, Response, decode_response, encode_request,
+    AUTHORS, Address, ConnectionContext, FAIR_SHARES, Request, RequestId, Response, Sender, decode_response,
+    encode_request,
 };
 use raftkv_raft::Time;
 use raftkv_tls::{Flushed, Stream};
@@ -24,8 +25,11 @@ use crate::replica::{Event, ForwardOutcome, Token};
 /// Maximum size of unsent requests. Beyond it the leader does not keep up, and clients receive an error.
 const MAX_UNSENT_BYTES: usize = 16 << 20;
 
-/// Maximum number of pending requests to one leader.
-const MAX_UNANSWERED: usize = 65_536;
+/// Size up to which a write can use twice that limit, so that large writes do not crowd out small ones.
+const SMALL_WRITE_BYTES: usize = 4 << 10;
+
+/// Maximum number of pending requests to one leader. It exceeds the limit of the inbox, which knows the clients.
+const MAX_UNANSWERED: usize = 131_072;
 
 /// A request to forward.
 #[derive(Debug)]
@@ -119,7 +123,9 @@ impl ForwardLink {
     /// Returns whether this is the link's first request of the batch.
     fn push(&self, forward: Forward, now: Time) -> bool {
         let state = &mut *self.state.borrow_mut();
-        let is_full = state.unsent.len() > MAX_UNSENT_BYTES
+        let is_large = || matches!(&forward.request, Request::Write(command) if command.encoded().len() > SMALL_WRITE_BYTES);
+        let is_full = (state.unsent.len() > MAX_UNSENT_BYTES && is_large())
+            || state.unsent.len() > 2 * MAX_UNSENT_BYTES
             || state.unanswered.len() + state.waiting.len() >= MAX_UNANSWERED;
         if is_full {
             self.report(forward.token, ForwardOutcome::NotSent);
@@ -251,6 +257,11 @@ impl State {
             && let Request::Write(command) = &mut forward.request
         {
             command.set_author(None);
+        }
+        if self.features & FAIR_SHARES == 0
+            && let Request::Write(command) = &mut forward.request
+        {
+            command.set_sender(Sender::default());
         }
         self.last_id += 1;
         let id = RequestId(self.last_id);

@@ -27,12 +27,17 @@ mod apply;
 mod requests;
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
-use raftkv_protocol::{Address, ErrorCode, GroupId, PeerMessage, RaftMessage, Response, Status};
+use raftkv_protocol::{
+    Address, ErrorCode, GroupId, MembershipMessage, NodeId, PeerMessage, RaftMessage, Response, Status,
+    VersionMessage,
+};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, Entry, RestoreError, Time};
 
 use super::attention::Attention;
+use super::backlog::{Backlog, Delays};
 use super::backups::Backups;
 use super::commit_writes::CommitWrites;
 use super::core::Core;
@@ -77,6 +82,7 @@ pub(super) struct Formed {
     flushes: FlushCycle,
     attention: Attention,
     releasing: Releasing,
+    delays: Delays,
     /// Committed entries that are not applied yet.
     unapplied: VecDeque<Entry>,
 }
@@ -108,6 +114,7 @@ impl Formed {
             flushes: FlushCycle::new(&core, base, now),
             attention: Attention::starting(now),
             releasing: Releasing::default(),
+            delays: Delays::default(),
             unapplied: VecDeque::new(),
             core,
         })
@@ -119,6 +126,10 @@ impl Formed {
             Event::Peer(PeerMessage::Raft(message)) => self.step(now, message, out),
             Event::Peer(PeerMessage::Introduce(theirs)) => self.peers.meet(&mut self.core, now, &theirs, out),
             Event::Peer(PeerMessage::Bootstrap(_)) => mark("founding ignored by a formed node"),
+            Event::Peer(PeerMessage::Membership(MembershipMessage::Version(VersionMessage::Backlog {
+                identity,
+                delay_ms,
+            }))) => self.follower_lags(now, identity, delay_ms),
             Event::Peer(PeerMessage::Membership(message)) => {
                 self.peers.step(&mut self.core, now, &message, out)
             }
@@ -180,6 +191,13 @@ impl Formed {
             }
         }
         self.end_requests(out);
+    }
+
+    fn follower_lags(&mut self, now: Time, follower: NodeId, delay_ms: u32) {
+        if self.core.raft.progress(raft::NodeId(follower.0)).is_some() {
+            self.writes
+                .follower_lags(now, Duration::from_millis(delay_ms.into()));
+        }
     }
 
     /// Handles the result of a fetch; `None`: its entries are gone.
@@ -310,6 +328,10 @@ impl Formed {
         self.attention.look_around(&mut self.core, now);
         self.commit_writes.is_stopping = is_stopping;
         while self.act(now, out) {}
+        match self.unapplied.is_empty() {
+            true => self.delays.clear(),
+            false => self.delays.poll(&self.core, now, self.reads.is_caught_up(), out),
+        }
         let progress = (self.reads.is_caught_up(), is_stopping);
         self.starting.poll(&self.core, now, progress, out)
     }
@@ -392,13 +414,21 @@ impl Formed {
             .min(self.integrity.next_deadline(&self.core))
             .min(self.starting.next_deadline(&self.core))
             .min(self.commit_writes.next_deadline())
+            .min(self.delays.next_deadline())
             .min(self.core.next_tick())
     }
 
     /// Status for clients and operators.
-    pub(super) fn status(&self) -> Status {
-        self.receiving
-            .complete_status(&self.core, self.core.status(&self.reads))
+    pub(super) fn status(&self, now: Time) -> Status {
+        let mut status = self.core.status(&self.reads);
+        self.backlog(now).complete_status(&mut status);
+        self.receiving.complete_status(&self.core, status)
+    }
+
+    pub(super) fn backlog(&self, now: Time) -> Backlog {
+        let mut backlog = self.delays.backlog(&self.core, now);
+        self.writes.describe(now, &mut backlog);
+        backlog
     }
 
     /// Dangers to the data that the parts know of.

@@ -198,7 +198,7 @@ impl Forwards {
                 }
                 return Some(request);
             }
-            ForwardOutcome::Answered(response) if is_write && !is_renewal(&response) => {
+            ForwardOutcome::Answered(response) if is_write && !is_urgent(&response) => {
                 self.unapplied.push(Unapplied {
                     ticket: request.into_ticket(),
                     response: passed_on(core, response),
@@ -268,12 +268,12 @@ fn passed_on(core: &Core, response: Response) -> Response {
     }
 }
 
-/// Returns whether this answers a renewal, which is urgent and changes no key.
-fn is_renewal(response: &Response) -> bool {
-    matches!(
-        response.outcome,
-        Ok(Answer::LeasesRenewed(_) | Answer::SessionDone)
-    )
+/// Returns whether this answers a renewal or reports an overload. Neither depends on a key.
+fn is_urgent(response: &Response) -> bool {
+    match &response.outcome {
+        Ok(answer) => matches!(answer, Answer::LeasesRenewed(_) | Answer::SessionDone),
+        Err(failure) => failure.code == ErrorCode::Overloaded,
+    }
 }
 
 /// Returns whether nothing was proposed and another node may accept the request.

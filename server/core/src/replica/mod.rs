@@ -37,7 +37,7 @@
 //!   `outcome_unknown` (I18). A write that was replaced by an entry of another term at its index is known to
 //!   be lost, and ends as `no_leader`.
 //! - A linearizable read is served by the node that received it, from its own store, once that has applied
-//!   the read index (R68, R69). It changes nothing, so each of its failures may be `no_leader`.
+//!   the read index (R68, R69). It changes nothing, so each of its failures may be `no_leader` or `overloaded`.
 //! - A request waits for a leader for at most [`NodeConfig::leader_wait`], and for anything else until its
 //!   deadline.
 //! - At most [`NodeConfig::max_pending_requests`] requests are pending; further ones are refused at once.
@@ -78,6 +78,9 @@
 //! starting.rs        requests that wait for the replay of the log, or for the present users
 //! writes.rs          pending and proposed writes
 //! forwarding.rs      writes forwarded to the leader
+//! writes/admission.rs  whose write enters the log next, and whose is refused
+//! writes/window.rs   the work in the log, and how much of it is allowed
+//! backlog.rs         committed entries that wait to be applied: reports to the leader, and health
 //! writes/proposals.rs  log entries for a batch of writes
 //! writes/surveys.rs  scans of long ranges before a write
 //! throttle.rs        writes delayed during a flush
@@ -123,6 +126,7 @@
 
 mod archiving;
 mod attention;
+mod backlog;
 mod backups;
 mod bootstrap;
 mod bootstrapping;
@@ -171,6 +175,7 @@ mod warnings;
 mod watches;
 mod writes;
 
+pub use backlog::Backlog;
 pub use backups::place_after_history;
 pub use config::{NodeConfig, Restored, RestoredLog, RestoredState, RetentionConfig};
 pub use event::{

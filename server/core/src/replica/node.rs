@@ -383,7 +383,7 @@ impl Node {
     #[must_use]
     pub fn status(&self, now: Time) -> Status {
         match &self.phase {
-            Phase::Formed(formed) => formed.status(),
+            Phase::Formed(formed) => formed.status(now),
             Phase::Bootstrapping(_) | Phase::Creating { .. } => Status {
                 name: self.config.introduction.name.clone(),
                 role: RoleName::Learner,

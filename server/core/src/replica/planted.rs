@@ -143,6 +143,22 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "quarantine_forgotten_at_restart",
         "a diverged replica serves again after a restart (R47)",
     ),
+    (
+        "ranges_cost_nothing",
+        "the leader admits a write with a range by its size alone (R90)",
+    ),
+    (
+        "largest_share_admitted_first",
+        "the client that has used the most time is admitted first (R91)",
+    ),
+    (
+        "backlog_of_follower_ignored",
+        "the leader admits work faster than a follower applies it (R90)",
+    ),
+    (
+        "excess_writes_never_refused",
+        "the writes of a flood wait until they time out (R91)",
+    ),
     ("flush_loses_a_record", "a flush loses every eighth record"),
     (
         "image_of_the_oldest_kept_change_left_out",

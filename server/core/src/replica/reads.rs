@@ -225,20 +225,19 @@ impl Reads {
         batches.flatten().map(|read| read.ticket).collect()
     }
 
-    /// Removes the reads that have timed out.
-    fn take_expired(&mut self, now: Time) -> Vec<PendingRead> {
-        if now < self.until {
-            return Vec::new();
-        }
+    /// Removes the reads that have timed out. Also returns how many of them, the first ones, were not confirmed.
+    fn take_expired(&mut self, now: Time) -> (Vec<PendingRead>, usize) {
         let mut expiry = Expiry::at(now);
         expiry.scan(&mut self.gathering, |read| read.ticket.leader_deadline);
-        let asked = self.asked.iter_mut().map(|(_, batch)| batch);
-        let confirmed = self.confirmed.iter_mut().map(|(_, _, batch)| batch);
-        for batch in asked.chain(confirmed) {
+        if let Some((_, batch)) = &mut self.asked {
+            expiry.scan(batch, |read| read.ticket.deadline);
+        }
+        let unconfirmed = expiry.expired.len();
+        for (_, _, batch) in &mut self.confirmed {
             expiry.scan(batch, |read| read.ticket.deadline);
         }
         self.until = expiry.until;
-        expiry.expired
+        (expiry.expired, unconfirmed)
     }
 }
 
@@ -285,7 +284,15 @@ impl Reads {
 
     /// Ends the reads that have timed out.
     pub(super) fn poll(&mut self, core: &Core, now: Time, out: &mut Outbox) {
-        for read in self.take_expired(now) {
+        if now < self.until {
+            return;
+        }
+        let (expired, unconfirmed) = self.take_expired(now);
+        for (number, read) in expired.into_iter().enumerate() {
+            if number >= unconfirmed && core.applied() < core.raft.commit() {
+                out.answer(read.ticket, core.behind_backlog());
+                continue;
+            }
             let message =
                 "no leader confirmed in time that this node is up to date; the read changed nothing, retry";
             out.answer(read.ticket, core.refusal(ErrorCode::NoLeader, message));

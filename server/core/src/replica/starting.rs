@@ -183,6 +183,12 @@ impl Starting {
 
     fn explanation(&self, core: &Core) -> String {
         match self.is_replayed(core) {
+            true if core.raft.leader().is_some() && core.applied() < core.raft.commit() => format!(
+                "this node is catching up, and has applied {} of {} committed entries; the request changed \
+                 nothing, retry or use another node",
+                core.applied(),
+                core.raft.commit()
+            ),
             true => {
                 "no leader has confirmed yet that this node knows the present users and permissions; the \
                      request changed nothing, retry or use another node"

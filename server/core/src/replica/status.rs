@@ -72,6 +72,16 @@ impl Core {
         }
     }
 
+    /// Refusal for a request that changes nothing, and has timed out behind committed entries.
+    pub(super) fn behind_backlog(&self) -> Response {
+        let message = format!(
+            "this node has a backlog, and has applied {} of {} committed entries; the request changed nothing, retry",
+            self.applied(),
+            self.raft.commit()
+        );
+        self.refusal(ErrorCode::Overloaded, &message)
+    }
+
     /// Refusal for a command above the cluster version.
     pub(super) fn version_too_low(&self, command: &CheckedCommand) -> Response {
         self.refusal(

@@ -11,7 +11,8 @@ use crate::store::MemtableNumber;
 const FIRST_GUESS: u64 = 64 << 20;
 /// Amount that may be accepted at once, so that batches are not split into tiny ones.
 const BURST: Duration = Duration::from_millis(5);
-const LEAST_BURST_BYTES: u64 = 64 << 10;
+/// An allowance of this size suffices for one write of any size.
+pub(super) const LEAST_BURST_BYTES: u64 = 64 << 10;
 /// Period over which the growth of the memtable is measured.
 const GROWTH_WINDOW: Duration = Duration::from_millis(20);
 /// Minimum assumed growth, in thousandths of the accepted bytes. A load that suddenly turns to new keys can
@@ -104,6 +105,8 @@ impl Growth {
 pub struct Throttle {
     /// Growth that may still be accepted.
     credit_bytes: u64,
+    /// Growth by which large writes have exceeded the credit. Only small writes pass until it is earned.
+    debt_bytes: u64,
     counted_at: Time,
     growth: Growth,
 }
@@ -117,7 +120,7 @@ impl Throttle {
     /// Bytes that may be accepted now; `None`: unlimited.
     pub fn allowance(&mut self, now: Time, rate: FlushRate, filled: u64, limit: u64) -> Option<u64> {
         let Some(per_second) = rate.admits(filled, limit) else {
-            self.credit_bytes = LEAST_BURST_BYTES;
+            (self.credit_bytes, self.debt_bytes) = (LEAST_BURST_BYTES, 0);
             self.counted_at = now;
             return None;
         };
@@ -126,15 +129,23 @@ impl Throttle {
         let earned = u128::from(per_second) * elapsed.as_micros() / 1_000_000;
         let most =
             (u128::from(per_second) * BURST.as_micros() / 1_000_000).max(u128::from(LEAST_BURST_BYTES));
-        let credit = (u128::from(self.credit_bytes) + earned).min(most);
-        self.credit_bytes = u64::try_from(credit).unwrap_or(u64::MAX);
-        Some(self.credit_bytes.saturating_mul(1000) / self.growth.per_mille())
+        let credit = u128::from(self.credit_bytes) + earned;
+        let spare = credit.saturating_sub(u128::from(LEAST_BURST_BYTES / 2));
+        let repaid = self.debt_bytes.min(u64::try_from(spare).unwrap_or(u64::MAX));
+        self.debt_bytes -= repaid;
+        self.credit_bytes = u64::try_from((credit - u128::from(repaid)).min(most)).unwrap_or(u64::MAX);
+        let allowance = self.credit_bytes.saturating_mul(1000) / self.growth.per_mille();
+        Some(match self.debt_bytes {
+            0 => allowance,
+            _ => allowance.min(LEAST_BURST_BYTES - 1),
+        })
     }
 
     /// Counts accepted bytes, as if all of them were new.
     pub fn admitted(&mut self, bytes: u64) {
         self.growth.admitted += bytes;
         let growth = bytes.saturating_mul(self.growth.per_mille()) / 1000;
+        self.debt_bytes += growth.saturating_sub(self.credit_bytes);
         self.credit_bytes = self.credit_bytes.saturating_sub(growth);
     }
 }
@@ -182,6 +193,22 @@ mod tests {
             "{admitted}"
         );
         assert!(most <= 256 << 10, "{most} bytes came at once");
+    }
+
+    #[test]
+    fn large_writes_keep_to_the_rate_and_leave_room_for_small_ones() {
+        let mut throttle = Throttle::default();
+        let mut large_writes = 0;
+        for millis in 1..=1000 {
+            let allowance = throttle.allowance(Time(millis * 1000), RATE, LIMIT / 4 * 3, LIMIT);
+            let allowance = allowance.expect("slowed");
+            assert!(allowance >= 16 << 10, "{allowance}");
+            if allowance >= LEAST_BURST_BYTES {
+                throttle.admitted(1 << 20);
+                large_writes += 1;
+            }
+        }
+        assert!((39..=41).contains(&large_writes), "{large_writes}");
     }
 
     #[test]

@@ -1,10 +1,13 @@
 //! Pending writes: first they wait until they are proposed, and then until their log entry is applied.
 
+mod admission;
 mod proposals;
 mod renewals;
 mod surveys;
+mod window;
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use raftkv_protocol::{
     Address, Answer, Branch, CheckedCommand, ErrorCode, Limits, Response, Revision, TxnResult,
@@ -13,20 +16,19 @@ use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{EntryId, Index, Proposal, ProposeError, RoleName, Term, Time};
 
 use super::Hop;
+use super::backlog::Backlog;
 use super::core::Core;
 use super::expiry::Expiry;
 use super::forwarding::Forwarded;
 use super::outbox::{Outbox, Ticket};
 use super::throttle::{FlushRate, Throttle};
 use crate::store::Outcome;
+use admission::Admission;
 use renewals::Renewals;
 use surveys::Surveys;
 
 /// Time after which an attempt to reach the leader is repeated, unless a leader becomes known before that.
-const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(10);
-
-/// Interval between attempts to propose delayed writes.
-const ADMISSION_INTERVAL: std::time::Duration = std::time::Duration::from_millis(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A write that was not proposed yet.
 #[derive(Debug)]
@@ -51,10 +53,8 @@ struct Proposed {
 pub(super) struct Writes {
     /// Writes that arrived since the last poll.
     fresh: Vec<WaitingWrite>,
-    /// Writes that are delayed because of a flush; oldest first.
-    slowed: VecDeque<WaitingWrite>,
-    /// Time of the next attempt to propose delayed writes.
-    admission_at: Time,
+    /// Writes that wait for their turn at the leader.
+    admission: Admission,
     renewals: Renewals,
     surveys: Surveys,
     throttle: Throttle,
@@ -83,16 +83,10 @@ enum Settled {
 }
 
 impl Writes {
-    /// Approximate memtable overhead of an entry, in bytes.
-    const WRITE_OVERHEAD_BYTES: u64 = 176;
-    /// Allowance that suffices for a write of any size.
-    const LEAST_ALLOWANCE_BYTES: u64 = 64 << 10;
-
     pub(super) fn new() -> Writes {
         Writes {
             fresh: Vec::new(),
-            slowed: VecDeque::new(),
-            admission_at: Time(0),
+            admission: Admission::default(),
             renewals: Renewals::default(),
             surveys: Surveys::default(),
             throttle: Throttle::default(),
@@ -106,7 +100,28 @@ impl Writes {
 
     /// Number of writes that are delayed because of a flush.
     pub(super) fn slowed(&self) -> usize {
-        self.slowed.len()
+        self.admission.slowed()
+    }
+
+    /// Adds the writes that wait for their turn, and those that were refused.
+    pub(super) fn describe(&self, now: Time, backlog: &mut Backlog) {
+        self.admission.describe(now, backlog);
+    }
+
+    /// Notes that the entries up to `last` are applied. `waited` is the one that needed lookups, with their time.
+    pub(super) fn progressed(&mut self, now: Time, last: Index, waited: Option<(Index, Duration)>) {
+        self.admission.progressed(now, last, waited);
+    }
+
+    /// Notes that committed entries have waited this long at a follower.
+    pub(super) fn follower_lags(&mut self, now: Time, delay: Duration) {
+        self.admission.follower_lags(now, delay);
+    }
+
+    /// Forgets the work in the log, and treats the waiting writes like new ones, because this node stopped leading.
+    pub(super) fn stepped_down(&mut self) {
+        let waiting = self.admission.reset();
+        self.fresh.splice(..0, waiting);
     }
 
     pub(super) fn push(&mut self, write: WaitingWrite) {
@@ -136,7 +151,9 @@ impl Writes {
             next = next.min(self.next_retry());
         }
         if core.raft.role() == RoleName::Leader {
-            next = next.min(self.next_admission()).min(self.renewals.next_deadline());
+            next = next
+                .min(self.admission.next_deadline())
+                .min(self.renewals.next_deadline());
         }
         next
     }
@@ -165,52 +182,12 @@ impl Writes {
         }
     }
 
-    /// Time of the next attempt to propose delayed writes.
-    fn next_admission(&self) -> Time {
-        if self.slowed.is_empty() {
-            Time::NEVER
-        } else {
-            self.admission_at
-        }
-    }
-
-    /// Delays the writes of `batch` beyond `allowance` bytes (`None`: unlimited), and returns the size of the
-    /// rest. With a full allowance the first write always passes, however large it is.
-    fn slow_down(&mut self, now: Time, batch: &mut Vec<WaitingWrite>, allowance: Option<u64>) -> u64 {
-        let allowance = allowance.unwrap_or(u64::MAX);
-        let mut admitted = 0;
-        let mut count = 0;
-        for write in batch.iter() {
-            let bytes = write.command.encoded().len() as u64 + Self::WRITE_OVERHEAD_BYTES;
-            if admitted + bytes > allowance && (count > 0 || allowance < Self::LEAST_ALLOWANCE_BYTES) {
-                break;
-            }
-            admitted += bytes;
-            count += 1;
-        }
-        if count < batch.len() {
-            mark("writes slowed");
-            self.slowed = batch.drain(count..).collect();
-            self.admission_at = now.after(ADMISSION_INTERVAL);
-        }
-        admitted
-    }
-
-    /// Treats delayed writes like new ones, because this node does not lead.
-    fn no_longer_slowed(&mut self) {
-        if !self.slowed.is_empty() {
-            let slowed = std::mem::take(&mut self.slowed);
-            self.fresh.splice(..0, slowed);
-        }
-    }
-
     /// Removes all writes that were not proposed.
     fn take_unproposed(&mut self) -> Vec<Ticket> {
         let fresh = std::mem::take(&mut self.fresh).into_iter();
-        let slowed = std::mem::take(&mut self.slowed).into_iter();
         let parked = std::mem::take(&mut self.parked).into_iter();
         fresh
-            .chain(slowed)
+            .chain(self.admission.take_all())
             .chain(parked)
             .chain(self.renewals.take())
             .chain(self.surveys.take_all())
@@ -220,7 +197,6 @@ impl Writes {
 
     /// Removes all writes that can be tried now, oldest first.
     fn take_batch(&mut self, now: Time) -> Vec<WaitingWrite> {
-        self.no_longer_slowed();
         if self.parked.is_empty() || now < self.retry_at {
             return std::mem::take(&mut self.fresh);
         }
@@ -244,16 +220,6 @@ impl Writes {
             _ if place.index == id.index => Settled::Displaced(ticket),
             _ => Settled::Unseen { ticket, only_reads },
         })
-    }
-
-    /// Removes the delayed writes that have timed out.
-    fn take_expired_slowed(&mut self, now: Time) -> Vec<WaitingWrite> {
-        if self.slowed.is_empty() || now < self.admission_at {
-            return Vec::new();
-        }
-        let mut expiry = Expiry::at(now);
-        expiry.scan_queue(&mut self.slowed, |write| write.ticket.deadline);
-        expiry.expired
     }
 
     /// Removes the writes that found no leader in time.
@@ -311,7 +277,9 @@ impl Writes {
             self.admit(core, now, flush, out);
             return forwarded;
         }
-        self.no_longer_slowed();
+        if !self.admission.is_empty() {
+            self.stepped_down();
+        }
         self.fresh.splice(..0, self.renewals.take());
         if self.fresh.is_empty() && (self.parked.is_empty() || core.raft.leader().is_none()) {
             return forwarded;
@@ -341,7 +309,7 @@ impl Writes {
         forwarded
     }
 
-    /// Proposes as many writes as the flush rate allows, and refuses puts for which there is no disk space.
+    /// Proposes as many writes as the work in the log and the flush rate allow.
     fn admit(&mut self, core: &mut Core, now: Time, flush: Option<FlushRate>, out: &mut Outbox) {
         let mut batch = self.take_batch(now);
         self.renewals.gather(core, now, &mut batch);
@@ -350,17 +318,7 @@ impl Writes {
             out.answer(write.ticket, core.version_too_low(&write.command));
         }
         self.survey_ranges(core, &mut batch, out);
-        let encoded = |write: &WaitingWrite| write.command.encoded().len() as u64;
-        if !batch.is_empty() && !core.space.takes(batch.iter().map(encoded).sum()) {
-            let explanation = core.space.explanation();
-            for write in batch.extract_if(.., |write| write.command.grows_the_store()) {
-                mark("put refused for want of space");
-                out.answer(write.ticket, core.refusal(ErrorCode::NoSpace, &explanation));
-            }
-        }
-        if core.space.is_recovering() && batch.iter().any(|write| write.command.grows_the_store()) {
-            core.space.note_put();
-        }
+        refuse_without_space(core, &mut batch, out);
         let (_, active) = core.store.memtables_bytes();
         let filled = if flush.is_some() { active } else { 0 };
         let limit = core.config.store.memtable_bytes();
@@ -368,8 +326,15 @@ impl Writes {
         let allowance = self
             .throttle
             .allowance(now, flush.unwrap_or_default(), filled, limit);
-        let admitted = self.slow_down(now, &mut batch, allowance);
+        let have_waited = !self.admission.is_empty();
+        if batch.is_empty() && !have_waited {
+            return self.give_back(batch);
+        }
+        let admitted = self.admission.select(now, &mut batch, allowance);
         self.throttle.admitted(admitted);
+        if have_waited {
+            refuse_without_space(core, &mut batch, out);
+        }
         self.propose(core, now, batch, out);
     }
 
@@ -411,6 +376,7 @@ impl Writes {
                     core.raft.expedite_commit_notice();
                 }
                 first.index = first.index.plus(before_first);
+                self.admission.proposed(now, (first.index, apart), &batch);
                 self.proposed_batch(core, (first, apart), &mut batch, out);
                 self.give_back(batch);
             }
@@ -553,21 +519,42 @@ impl Writes {
         for write in self.take_expired_parked(now) {
             out.answer(write.ticket, core.no_leader_in_time());
         }
-        for write in self.take_expired_slowed(now) {
-            let message = "writes arrive faster than this node's disk can store them; nothing was proposed, retry later";
+        for (write, message) in self.admission.take_refused(now) {
             out.answer(write.ticket, core.refusal(ErrorCode::Overloaded, message));
         }
         for write in self.take_expired_proposed(now) {
-            out.answer(write.ticket, self.proposed_too_late(core, write.only_reads));
+            let response = self.proposed_too_late(core, &write);
+            out.answer(write.ticket, response);
         }
     }
 
-    fn proposed_too_late(&self, core: &Core, only_reads: bool) -> Response {
+    fn proposed_too_late(&self, core: &Core, write: &Proposed) -> Response {
         mark("deadline passed after proposing");
         if mutant("X30_timeout_reported_as_failure") {
             return core.refusal(ErrorCode::NoLeader, "timed out");
         }
-        core.unanswered(only_reads, "it timed out before a majority of nodes confirmed it")
+        match (write.index <= core.raft.commit(), write.only_reads) {
+            (true, true) => core.behind_backlog(),
+            (true, false) => core.unknown("it timed out behind a backlog of entries that wait to be applied"),
+            (false, only_reads) => {
+                core.unanswered(only_reads, "it timed out before a majority of nodes confirmed it")
+            }
+        }
+    }
+}
+
+/// Refuses the puts of `batch` if there is no disk space for them.
+fn refuse_without_space(core: &mut Core, batch: &mut Vec<WaitingWrite>, out: &mut Outbox) {
+    let encoded = |write: &WaitingWrite| write.command.encoded().len() as u64;
+    if !batch.is_empty() && !core.space.takes(batch.iter().map(encoded).sum()) {
+        let explanation = core.space.explanation();
+        for write in batch.extract_if(.., |write| write.command.grows_the_store()) {
+            mark("put refused for want of space");
+            out.answer(write.ticket, core.refusal(ErrorCode::NoSpace, &explanation));
+        }
+    }
+    if core.space.is_recovering() && batch.iter().any(|write| write.command.grows_the_store()) {
+        core.space.note_put();
     }
 }
 

@@ -318,8 +318,9 @@ documents! {
         metrics: Option<&'a str> = "Its metrics in the Prometheus text format, if its HTTP port has answered.",
         error: Option<&'a str> = "Reason why status or metrics are missing.",
     }
-    answer Ready {
+    answer Ready<'a> {
         ready: bool = "The node knows a leader and has caught up.",
+        warning: Option<&'a str> = "A problem that it reports although it is ready, such as an overload.",
     }
     /// The answer of `GET /v1/whoami`.
     answer Identity<'a> {

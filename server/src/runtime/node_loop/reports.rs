@@ -48,6 +48,7 @@ impl NodeLoop {
     pub(super) fn statistics(&self) -> Statistics {
         Statistics {
             node: self.node.statistics(self.clock.now()),
+            backlog: self.node.backlog(self.clock.now()),
             info: self.node.info(),
             member_id: self.node.member_id(),
             warnings: self.node.warnings(self.clock.now()),

@@ -33,6 +33,7 @@
 //! operators.rs  membership changes and other operations
 //! tenants.rs    plan for transactions, leases, sessions
 //! jobs.rs       plan for readers of history, archivers, replays
+//! floods.rs     plan for a client that floods the cluster
 //! queue.rs      events in the order of virtual time
 //! clock.rs      clock of one node
 //! network.rs    links between nodes
@@ -72,6 +73,7 @@
 
 mod clock;
 mod fault;
+mod floods;
 mod jobs;
 pub mod marks;
 pub mod mutants;
@@ -93,6 +95,7 @@ mod trace;
 mod world;
 
 pub use fault::FaultKind;
+pub use floods::FloodPlan;
 pub use jobs::JobPlan;
 pub use observer::Violation;
 pub use operators::{Operation, OperatorPlan, RosterCall, SparesCome};

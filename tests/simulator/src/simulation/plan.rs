@@ -11,6 +11,7 @@ use raftkv_raft::LeaderLeases;
 use serde::{Deserialize, Serialize};
 
 use super::fault::FaultKind;
+use super::floods::FloodPlan;
 use super::jobs::JobPlan;
 use super::observer::Timekeeping;
 use super::operators::OperatorPlan;
@@ -392,6 +393,9 @@ pub struct Plan {
     /// Mean pause between two requests of visitors, in microseconds; 0: no visitors.
     #[serde(default)]
     pub visit_pause_us: u64,
+    /// A client that floods the cluster, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flood: Option<FloodPlan>,
     /// Whether processes are scheduled late, and disks are slow for a write, though never for an election
     /// timeout or longer. Neither is a reason for an election (I21).
     #[serde(default)]
@@ -516,6 +520,7 @@ impl Plan {
             jobs: JobPlan::default(),
             backup_pause_us: 0,
             visit_pause_us: 0,
+            flood: None,
             busy: false,
             upgrade_pause_us: 0,
             buggify: false,

@@ -4,6 +4,7 @@
 use fastrand::Rng;
 
 use super::fault::FaultKind;
+use super::floods;
 use super::jobs;
 use super::operators;
 use super::plan::{Accusation, CALM_AFTER_US, Ending, Plan, StorePlan};
@@ -41,6 +42,9 @@ enum Style {
 }
 
 fn draw_plan(seed: u64) -> Plan {
+    if let Some(plan) = floods::plan_without_faults(seed) {
+        return plan;
+    }
     let rng = &mut stream(seed, Stream::Plan, 0);
     let mut plan = Plan::healthy(seed);
     plan.nodes = [1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7][rng.usize(..12)];
@@ -83,6 +87,7 @@ fn draw_plan(seed: u64) -> Plan {
     draw_backups(&mut plan);
     draw_upgrades(&mut plan);
     jobs::draw_jobs(&mut plan);
+    floods::draw_flood(&mut plan);
     // These are the seeds in which tenants change users, too.
     if plan.upgrade_pause_us == 0 && plan.seed % 4 == 1 {
         plan.visit_pause_us = log_uniform(&mut stream(plan.seed, Stream::Visitors, 1), 2_000, 20_000);

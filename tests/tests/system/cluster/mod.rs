@@ -1,5 +1,6 @@
 //! Tests of the bootstrap of clusters of real processes.
 
+mod floods;
 mod serving;
 
 use std::time::Instant;

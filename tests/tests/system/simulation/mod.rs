@@ -1,6 +1,7 @@
 //! Tests with the simulator in CI: a moderate number of seeds. `SIM_SEEDS` sets a higher one. Planted bugs,
 //! coverage marks and complete sweeps run through the binary `sim`.
 
+mod floods;
 mod outages;
 
 use std::path::{Path, PathBuf};

@@ -71,6 +71,7 @@ impl Formed {
             // Proposed writes keep waiting: they may still commit under another leader (R31).
             Transition::SteppedDown { .. } => {
                 self.core.clock.stop(now);
+                self.writes.stepped_down();
                 self.sendings.stop(out);
             }
             Transition::Follows { .. } => self.leader_changed(now),
@@ -97,7 +98,7 @@ impl Formed {
     /// Applies committed entries in order and answers the clients that wait for them. Stops at an entry that
     /// needs a record which is not in memory, or room in the memtables.
     pub(super) fn apply_waiting(&mut self, now: Time, out: &mut Outbox) {
-        let mut last = None;
+        let (mut last, mut waiting) = (None, None);
         let mut prefetched: usize = 0;
         while let Some(entry) = self.unapplied.front() {
             if prefetched == 0 {
@@ -117,6 +118,7 @@ impl Formed {
             let Applied::Done(outcome) = self.core.store.apply(entry) else {
                 self.lookups
                     .look_up_for_entries(&mut self.core, &self.unapplied, out);
+                waiting = Some(entry.id.index);
                 break;
             };
             let (id, size_bytes) = (entry.id, entry.size_bytes());
@@ -128,7 +130,9 @@ impl Formed {
             self.writes.applied(&self.core, id, outcome, out);
             last = Some(id.index);
         }
+        let waited = self.delays.follow_first(now, waiting, last);
         let Some(last) = last else { return };
+        self.writes.progressed(now, last, waited);
         self.core.clock.applied(last, self.core.store.log_time_us(), now);
         if let Some(events) = self.core.store.take_events() {
             out.push(Effect::Record(events));

@@ -64,7 +64,7 @@ impl Formed {
             }
             Request::Status => out.answer(
                 ticket,
-                self.core.respond(Ok(Answer::Status(Box::new(self.status())))),
+                self.core.respond(Ok(Answer::Status(Box::new(self.status(now))))),
             ),
             Request::Get { key, consistency } => {
                 let consistency = ReadConsistency::of(&self.core, now, consistency);

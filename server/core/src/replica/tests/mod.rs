@@ -1,6 +1,7 @@
 //! Scenarios of whole nodes on a small deterministic harness. The large simulation is in the `tests` crate.
 
 mod archiving;
+mod backlog;
 mod backups;
 mod bootstrapping;
 mod claims;

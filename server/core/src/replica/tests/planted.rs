@@ -46,7 +46,7 @@ fn every_planted_bug_is_caught() {
     // Planted bugs that only the simulator catches (`sim --mutants`). Those of flushes need crashes and
     // paused scans; those of pages, sessions, leases and transactions need a model of the expected results.
     // Those of the cluster version need mixed builds.
-    const ELSEWHERE: [&str; 37] = [
+    const ELSEWHERE: [&str; 41] = [
         "raised_without_every_member",
         "founded_above_a_founder",
         "new_command_at_version_1",
@@ -84,6 +84,10 @@ fn every_planted_bug_is_caught() {
         "branch_taken_without_its_compares",
         "increment_done_twice",
         "operation_blind_to_those_before",
+        "ranges_cost_nothing",
+        "largest_share_admitted_first",
+        "backlog_of_follower_ignored",
+        "excess_writes_never_refused",
     ];
     for (mutant, _) in MUTANTS.iter().filter(|(mutant, _)| !ELSEWHERE.contains(mutant)) {
         let scenario = catcher(mutant);

@@ -8,6 +8,7 @@ use raftkv_protocol::{
 };
 use raftkv_raft::Transition;
 
+use super::backlog::from;
 use super::cluster::{Cluster, code, delete, found, get, put};
 use super::tenure::write;
 use crate::replica::{Hop, LogEvent};
@@ -276,7 +277,7 @@ fn transaction_that_only_reads_leaves_nothing_in_doubt() {
     cluster.breaks_forwards = false;
     cluster.isolate(leader);
     let passed_on = cluster.ask_within(follower, look(), Duration::from_millis(100));
-    let proposed = cluster.ask_within(leader, look(), Duration::from_millis(100));
+    let proposed = cluster.ask_within(leader, from(2, look()), Duration::from_millis(100));
     for token in [passed_on, proposed] {
         assert_eq!(
             code(&cluster.wait(token)),

@@ -278,6 +278,7 @@ impl World {
                 );
             }
             Some(Waiting::Visitor(number)) => self.visitor_hears(id, number, &response),
+            Some(Waiting::Flood(call)) => self.flood_hears(id.slot, call, &response),
             Some(Waiting::Backup(name)) => {
                 let by = id.slot;
                 self.tell_of_piece(name, Reply::Answered { by, response });

@@ -374,6 +374,7 @@ impl World {
                 | Waiting::Tenant(_)
                 | Waiting::Watcher(_)
                 | Waiting::Visitor(_)
+                | Waiting::Flood(_)
                 | Waiting::Operator(_)
                 | Waiting::Job(_)
                 | Waiting::Backup(_) => {}

@@ -41,6 +41,7 @@ pub(super) enum Waiting {
     Tenant(CallName),
     Watcher(WatchName),
     Visitor(u64),
+    Flood(super::floods::FloodCall),
     Operator(OperationId),
     Backup(PieceName),
     Job(JobRequest),

@@ -20,6 +20,7 @@
 //! tenants/          transactions, leases, sessions
 //! watchers.rs       clients that watch keys
 //! visitors.rs       clients with limited rights, and their admission
+//! floods.rs         a client that floods the cluster, and a quiet one
 //! watch_threads.rs  the watch thread of a process
 //! backups.rs        backups, restored and checked
 //! jobs/             readers of history, archivers, replays
@@ -42,6 +43,7 @@ mod clients;
 mod coroutine;
 mod crash_points;
 mod faults;
+mod floods;
 mod forwarding;
 mod jobs;
 mod machine;
@@ -77,6 +79,7 @@ use raftkv_raft::{Entry, Fetch, HardState};
 use self::backups::{BackupStep, Backups};
 use self::clients::{Clients, Reply};
 use self::crash_points::Crossed;
+use self::floods::Floods;
 use self::forwarding::ForwardedRequest;
 use self::jobs::{Job, JobStep};
 use self::machine::Machine;
@@ -220,6 +223,8 @@ enum Happening {
     Watch(WatchStep),
     /// An event of visitors.
     Visit(VisitStep),
+    /// The clients of a flood send their next requests.
+    Flood,
     /// An event of tenants.
     Tenant(TenantStep),
     /// An event of backups.
@@ -273,6 +278,7 @@ impl Happening {
             | Happening::ClientTimeout { .. }
             | Happening::ClientRetry { .. }
             | Happening::Visit(VisitStep::Next)
+            | Happening::Flood
             | Happening::Upgrade
             | Happening::SweepBegins
             | Happening::SweepEnds
@@ -293,6 +299,7 @@ pub(crate) struct World {
     tenants: Tenants,
     watchers: Watchers,
     visitors: Visitors,
+    floods: Floods,
     backups: Backups,
     jobs: Vec<Job>,
     upgrades: Upgrades,
@@ -330,6 +337,7 @@ impl World {
             tenants: Tenants::new(plan),
             watchers: Watchers::new(plan),
             visitors: Visitors::new(plan),
+            floods: Floods::new(plan),
             backups: Backups::new(plan),
             jobs: jobs::jobs_of(plan),
             upgrades: Upgrades::new(plan),
@@ -379,6 +387,7 @@ impl World {
         }
         self.begin_watchers();
         self.arrange_visit();
+        self.arrange_flood();
         self.begin_backups();
         self.begin_jobs();
         self.arrange_upgrade();
@@ -448,6 +457,7 @@ impl World {
             Happening::LeftOutEnds { slot } => self.left_out_ends(slot),
             Happening::Watch(step) => self.watch_step(step),
             Happening::Visit(step) => self.visit_step(&step),
+            Happening::Flood => self.flood_step(),
             Happening::Tenant(step) => self.tenant_step(step),
             Happening::Backup(step) => self.backup_step(step),
             Happening::Job(step) => self.job_step(step),

@@ -215,6 +215,7 @@ fn outlives_recovery(happening: &Happening) -> bool {
         | Happening::ClockIsTrue { .. }
         | Happening::Accuse { .. }
         | Happening::Visit(_)
+        | Happening::Flood
         | Happening::Upgrade
         | Happening::SweepBegins
         | Happening::SweepEnds

@@ -152,6 +152,9 @@ impl World {
             | StoreStep::FlushMemtable(..)
             | StoreStep::Cut(_)
             | StoreStep::Quarantine(_) => self.now.max(machine.stalled_until) + machine.slower_us + takes,
+            StoreStep::LookUp(_, _, Some(_)) => {
+                self.now.max(machine.stalled_until) + takes + self.scan_us(id.slot)
+            }
             StoreStep::LookUp(..)
             | StoreStep::WriteEvents
             | StoreStep::Trim(_)

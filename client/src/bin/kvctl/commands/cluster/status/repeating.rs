@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use raftkv_client::{Member, RoleName};
+use raftkv_protocol::BACKLOG;
 use tokio::time::{Instant, sleep};
 
 use super::{NodeStatus, Survey, is_of_another};
@@ -39,7 +40,7 @@ pub(super) async fn wait(options: &Options, limit: Duration) -> Result<Outcome, 
     }
 }
 
-/// Checks that there is a leader, and that all members in its list are ready. Other endpoints do not count.
+/// Checks that there is a leader, and that all members in its list are ready, without a backlog. Other endpoints do not count.
 fn readiness(survey: &Survey) -> Result<(), String> {
     let answers = survey.nodes.iter().filter_map(|node| node.outcome.as_ref().ok());
     let answers: Vec<_> = answers
@@ -58,7 +59,7 @@ fn readiness(survey: &Survey) -> Result<(), String> {
     let is_ready = |member: &Member| {
         answers
             .iter()
-            .any(|status| status.name == member.name && status.ready)
+            .any(|status| status.name == member.name && is_serving(status))
     };
     match leader.members.iter().find(|member| !is_ready(member)) {
         Some(member) => {
@@ -70,9 +71,15 @@ fn readiness(survey: &Survey) -> Result<(), String> {
     }
 }
 
+/// A leader stays ready with a backlog, so that a load balancer keeps one node.
+fn is_serving(status: &NodeStatus) -> bool {
+    let remark = status.not_ready_because.as_deref();
+    status.ready && !remark.is_some_and(|remark| remark.starts_with(BACKLOG))
+}
+
 /// Adds the explanation of a node that is not ready.
 fn with_reason(problem: String, status: Option<&NodeStatus>) -> String {
-    let unready = status.filter(|status| !status.ready);
+    let unready = status.filter(|status| !is_serving(status));
     match unready.and_then(|status| Some((&status.name, status.not_ready_because.as_ref()?))) {
         Some((name, reason)) => format!("{problem}; {name} says: {reason}"),
         None => problem,
