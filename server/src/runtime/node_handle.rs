@@ -318,7 +318,7 @@ mod tests {
                 node_handle.calls.put(call).expect("there is room");
             }
             let failure = node_handle
-                .call(Request::RaiseClusterVersion, TIMEOUT)
+                .call(Request::Status, TIMEOUT)
                 .await
                 .expect_err("no room");
             assert_eq!(failure.code, ErrorCode::Overloaded);

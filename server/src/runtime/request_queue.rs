@@ -8,7 +8,7 @@
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
 
-use raftkv_protocol::{Command, Request, decode_command};
+use raftkv_protocol::{Lane, Request, Sender};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::inbox::{Asked, Inbox};
@@ -16,7 +16,6 @@ use super::node_handle::{Call, CallAnswer};
 use super::node_state::NodeState;
 use super::pending::Origin;
 use crate::access::Admitted;
-use crate::client::ClientKey;
 use crate::replica::Hop;
 use crate::shares::Shares;
 use crate::sync::{Mutex, MutexGuard, Notify};
@@ -50,9 +49,8 @@ struct Queue {
 #[derive(Debug, Default)]
 struct Waiting {
     calls: Vec<Call>,
-    /// The calls of each client, counted only while the queue is full. Those that keep leases and probes alive have a
-    /// share of their own, marked with `true`.
-    shares: Option<Shares<(ClientKey, bool)>>,
+    /// The calls of each client in each lane, counted only while the queue is full.
+    shares: Option<Shares<(Sender, Lane)>>,
     /// Number of all calls so far, and of those that have reached the inbox.
     put: u64,
     taken: u64,
@@ -64,33 +62,21 @@ impl Waiting {
     fn admits(&mut self, call: &Call) -> bool {
         let shares = self.shares.get_or_insert_with(|| {
             let mut shares = Shares::default();
-            for run in self.calls.chunk_by(|one, other| one.client == other.client) {
-                shares.add(&(run[0].client.share(), false), run.len() as u64);
-            }
+            self.calls.iter().for_each(|call| shares.add(&owner(call), 1));
             shares
         });
-        shares.try_add(
-            &(call.client.share(), is_vital(&call.request)),
-            1,
-            MAX_WAITING as u64,
-        )
+        shares.try_add(&owner(call), 1, MAX_WAITING as u64)
     }
 }
 
-/// Returns whether a request is a probe or a renewal.
-fn is_vital(request: &Request) -> bool {
-    fn renews(command: &[u8]) -> bool {
-        match decode_command(command) {
-            Ok(Command::RenewLeases { .. } | Command::RenewSession { .. }) => true,
-            Ok(Command::Once { command, .. }) => renews(command),
-            _ => false,
-        }
-    }
-    match request {
-        Request::Status | Request::NodeInfo => true,
-        Request::Write(command) => renews(command.encoded()),
-        _ => false,
-    }
+/// The share that a call counts towards.
+fn owner(call: &Call) -> (Sender, Lane) {
+    let lane = match &call.request {
+        Request::Write(command) => command.effort().lane,
+        Request::Status | Request::NodeInfo | Request::Lease(_) => Lane::Control,
+        _ => Lane::Data,
+    };
+    (call.client.sender(), lane)
 }
 
 impl Queue {
@@ -238,7 +224,7 @@ mod tests {
     use std::task::{Context, Waker};
     use std::time::Duration;
 
-    use raftkv_protocol::{CheckedCommand, LeaseId, Limits};
+    use raftkv_protocol::{CheckedCommand, Command, LeaseId, Limits};
     use tokio::task::yield_now;
 
     use super::*;

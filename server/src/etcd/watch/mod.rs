@@ -4,6 +4,7 @@
 //! New watches begin together, and those from the present share their linearizable read. Any other request waits
 //! until they have begun. Events continue meanwhile.
 
+pub(super) mod beginning;
 mod permissions;
 mod sharing;
 mod translate;
@@ -15,6 +16,7 @@ use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use raftkv_etcd::messages::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
 use raftkv_protocol::{self as native, ErrorCode, Failure, Header, Request, RequestId, Revision};
 
+use self::beginning::Allowance;
 use self::sharing::Unsent;
 use super::call::Requests;
 use super::session::Session;
@@ -26,9 +28,6 @@ use crate::workers::{Delivery, Received, SharedPart};
 
 /// Maximum number of watches on one stream.
 const MAX_WATCHES: usize = 20_000;
-
-/// Maximum number of watches of one stream that begin together.
-const MAX_BEGINNING: usize = 128;
 
 /// Size of keys and values below which events for a single watch are encoded directly into its stream.
 const DIRECT_BYTES: u64 = 16 << 10;
@@ -42,6 +41,7 @@ pub(super) fn stream(
 ) -> impl Stream<Item = Result<Unsent>> {
     let watches = Box::new(Watches {
         set: session.service.node.watch_set(),
+        allowance: Allowance::new(&session.service.beginning_watches, session.service.owner()),
         logins: session.login.clone().changes(),
         session,
         requests,
@@ -118,6 +118,7 @@ struct Watches {
     active: BTreeMap<RequestId, Watch>,
     by_id: BTreeMap<i64, RequestId>,
     next_id: i64,
+    allowance: Allowance,
     /// The watches whose `created` responses are due, in order.
     beginning: VecDeque<RequestId>,
     /// Those of them that begin at the present, and wait for the leader.
@@ -156,7 +157,8 @@ impl Watches {
                 Box::pin(self.execute(*request)).await?;
                 continue;
             }
-            let reads = self.has_requests && self.waiting.is_none() && self.beginning.len() < MAX_BEGINNING;
+            let has_room = self.allowance.has_room(self.beginning.len());
+            let reads = self.has_requests && self.waiting.is_none() && has_room;
             // The rare case is boxed, because this future is created for each response.
             tokio::select! {
                 delivery = self.set.next() => match delivery {
