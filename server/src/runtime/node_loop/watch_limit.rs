@@ -61,3 +61,51 @@ impl NodeLoop {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpStream;
+
+    use crate::Server;
+    use crate::config::Config;
+
+    #[test]
+    fn one_warning_names_the_client_with_the_most_watches() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = directory.path().join("log");
+        // The node has threads of its own, so the subscriber is that of the process.
+        tracing_subscriber::fmt()
+            .with_max_level(tracing::Level::WARN)
+            .with_writer(std::fs::File::create(&log).unwrap())
+            .init();
+        let mut config = Config::local("node1", directory.path().join("data"));
+        config.bounds.max_watches = 2;
+        let server = Server::start(&config).unwrap();
+        let watch = || {
+            let (mut stream, mut line) = (
+                TcpStream::connect(server.http_address().unwrap()).unwrap(),
+                [0; 12],
+            );
+            stream
+                .write_all(b"GET /v1/watch?key=k HTTP/1.1\r\nHost: h\r\n\r\n")
+                .unwrap();
+            stream.read_exact(&mut line).unwrap();
+            (stream, String::from_utf8_lossy(&line[9..]).into_owned())
+        };
+        let served = std::iter::repeat_with(watch).filter(|(_, status)| status != "503");
+        let (streams, statuses): (Vec<_>, Vec<_>) = served.take(5).unzip();
+        assert_eq!(statuses, ["200", "200", "429", "429", "429"]);
+        drop(streams);
+        server.stop().unwrap();
+        let log = std::fs::read_to_string(log).unwrap();
+        let warnings: Vec<_> = log
+            .lines()
+            .filter(|line| line.contains("limit of watches"))
+            .collect();
+        assert!(
+            matches!(warnings[..], [line] if line.contains("address 127.0.0.1")),
+            "{log}"
+        );
+    }
+}
