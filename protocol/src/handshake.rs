@@ -62,6 +62,10 @@ pub const TOP: u64 = 1 << 19;
 /// Feature bit: the listener understands the requests about [rate limits](crate::RateLimit).
 pub const RATE_LIMITS: u64 = 1 << 20;
 
+/// Feature bit: the listener understands forwarded writes with a [`Sender`](crate::Sender), and
+/// [`VersionMessage::Backlog`](crate::VersionMessage::Backlog).
+pub const FAIR_SHARES: u64 = 1 << 18;
+
 /// All features that this program supports.
 pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | LIFETIMES
@@ -73,7 +77,8 @@ pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | FOLDERS
     | REJOINS
     | TOP
-    | RATE_LIMITS;
+    | RATE_LIMITS
+    | FAIR_SHARES;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.

@@ -279,7 +279,8 @@ impl Node {
         }
     }
 
-    /// Names the client of a request for a page, before the event of that request. Clients share the read threads.
+    /// Names the client of a request for a page, in the batch of that request and before its event. Clients share
+    /// the read threads.
     pub fn name_reader(&mut self, token: super::Token, client: crate::client::ClientKey) {
         self.out.readers.insert(token, client);
     }
@@ -428,7 +429,7 @@ impl Node {
     #[must_use]
     pub fn status(&self, now: Time) -> Status {
         match &self.phase {
-            Phase::Formed(formed) => formed.status(),
+            Phase::Formed(formed) => formed.status(now),
             Phase::Bootstrapping(_) | Phase::Creating { .. } => Status {
                 name: self.config.introduction.name.clone(),
                 role: RoleName::Learner,

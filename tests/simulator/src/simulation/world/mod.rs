@@ -20,6 +20,7 @@
 //! tenants/          transactions, leases, sessions
 //! watchers.rs       clients that watch keys
 //! visitors.rs       clients with limited rights, and their admission
+//! floods.rs         a client that floods the cluster, and a quiet one
 //! watch_threads.rs  the watch thread of a process
 //! backups.rs        backups, restored and checked
 //! jobs/             readers of history, archivers, replays
@@ -43,6 +44,7 @@ mod clients;
 mod coroutine;
 mod crash_points;
 mod faults;
+mod floods;
 mod forwarding;
 mod jobs;
 mod machine;
@@ -79,6 +81,7 @@ use raftkv_raft::{Entry, Fetch, HardState};
 use self::backups::{BackupStep, Backups};
 use self::clients::{Clients, Reply};
 use self::crash_points::Crossed;
+use self::floods::Floods;
 use self::forwarding::ForwardedRequest;
 use self::jobs::{Job, JobStep};
 use self::machine::Machine;
@@ -224,6 +227,8 @@ enum Happening {
     Watch(WatchStep),
     /// An event of visitors.
     Visit(VisitStep),
+    /// The clients of a flood send their next requests.
+    Flood,
     /// An event of tenants.
     Tenant(TenantStep),
     /// An event of backups.
@@ -278,6 +283,7 @@ impl Happening {
             | Happening::ClientTimeout { .. }
             | Happening::ClientRetry { .. }
             | Happening::Visit(VisitStep::Next)
+            | Happening::Flood
             | Happening::Upgrade
             | Happening::SweepBegins
             | Happening::SweepEnds
@@ -298,6 +304,7 @@ pub(crate) struct World {
     tenants: Tenants,
     watchers: Watchers,
     visitors: Visitors,
+    floods: Floods,
     backups: Backups,
     jobs: Vec<Job>,
     upgrades: Upgrades,
@@ -335,6 +342,7 @@ impl World {
             tenants: Tenants::new(plan),
             watchers: Watchers::new(plan),
             visitors: Visitors::new(plan),
+            floods: Floods::new(plan),
             backups: Backups::new(plan),
             jobs: jobs::jobs_of(plan),
             upgrades: Upgrades::new(plan),
@@ -385,6 +393,7 @@ impl World {
         self.arrange_impostor();
         self.begin_watchers();
         self.arrange_visit();
+        self.arrange_flood();
         self.begin_backups();
         self.begin_jobs();
         self.arrange_upgrade();
@@ -455,6 +464,7 @@ impl World {
             Happening::LeftOutEnds { slot } => self.left_out_ends(slot),
             Happening::Watch(step) => self.watch_step(step),
             Happening::Visit(step) => self.visit_step(&step),
+            Happening::Flood => self.flood_step(),
             Happening::Tenant(step) => self.tenant_step(step),
             Happening::Backup(step) => self.backup_step(step),
             Happening::Job(step) => self.job_step(step),

@@ -216,6 +216,7 @@ fn outlives_recovery(happening: &Happening) -> bool {
         | Happening::Accuse { .. }
         | Happening::Pose
         | Happening::Visit(_)
+        | Happening::Flood
         | Happening::Upgrade
         | Happening::SweepBegins
         | Happening::SweepEnds
