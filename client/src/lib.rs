@@ -141,9 +141,9 @@ pub use raftkv_protocol::{
     Consistency, DiffPage, Difference, DifferingMember, ErrorCode, EventFilter, Failure, Force, HistoryEpoch,
     HistoryPage, Identity, ImportedUser, KeySpan, KeyValue, LeaderHint, LeaseId, LeaseState, LoginMethod,
     MAX_TXN_KEYS, Member, MemberCommand, MemberId, NodeInfo, NodeName, OpResult, Order, Password,
-    PasswordHash, Permission, PermissionKind, Promotion, ReadBasis, Record, Relation, Reservation, Revision,
-    Role, RoleName, RuleSource, ScrubPass, ScrubState, Shape, Status, StoredToken, TokenInfo, TxnResult,
-    UndoAction, Usage, UsageEntry, UserInfo, WatchEvent, WhenSlow,
+    PasswordHash, Permission, PermissionKind, Promotion, ReadBasis, Record, Relation, Repair, RepairKind,
+    RepairStep, Reservation, Revision, Role, RoleName, RuleSource, ScrubPass, ScrubState, Shape, Status,
+    StoredToken, TokenInfo, TxnResult, UndoAction, Usage, UsageEntry, UserInfo, WatchEvent, WhenSlow,
 };
 pub use raftkv_tls::token::{Token, TokenError};
 pub use raftkv_tls::{TlsError, TlsFiles};

@@ -46,6 +46,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports a danger to its data ({{ $labels.kind }}). kvctl status says what to do."
 
+      - alert: RaftkvRepair
+        expr: raftkv_repair{step!="stopped"} and ignoring (step) (time() - raftkv_repair_timestamp_seconds < 86400) or raftkv_repair{step!~"stopped|done"}
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} repairs itself ({{ $labels.kind }}, {{ $labels.step }}): its disk may be failing. kvctl status names the cause."
+
+      - alert: RaftkvRepairStopped
+        expr: raftkv_repair{step="stopped"}
+        labels: {severity: page}
+        annotations:
+          summary: "The repair of {{ $labels.instance }} has stopped ({{ $labels.kind }}). kvctl status says what to do."
+
       - alert: RaftkvDamagedFiles
         expr: increase(raftkv_damaged_files_total[1d]) > 0
         labels: {severity: ticket}

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, Limits, NodeId};
+use crate::{Address, Limits, NodeId, Repair};
 
 /// Version of the replicated state machine. All members apply the log by the rules of the same version, so a
 /// member needs a build that knows it. It never decreases.
@@ -74,6 +74,9 @@ pub struct NodeInfo {
     pub warnings: Vec<String>,
     /// The sizes that the node admits from its clients; `None`: it does not report them.
     pub sizes: Option<AdmittedSizes>,
+    /// The latest repair of each kind. The list follows the other fields on the wire, unless it is empty.
+    #[serde(skip)]
+    pub repairs: Vec<Repair>,
 }
 
 /// Size limits of one node for its own clients, in bytes.
@@ -109,6 +112,7 @@ impl NodeInfo {
             highest_cluster_version,
             warnings: Vec::new(),
             sizes: None,
+            repairs: Vec::new(),
         }
     }
 }

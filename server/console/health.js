@@ -8,6 +8,7 @@ const MAX_SYNC_SECONDS = 0.1;
 const MIN_CERTIFICATE_SECONDS = 14 * 86400;
 const MAX_SHARE_OF_FILES = 0.8;
 const MAX_ARCHIVE_LAG_SECONDS = 60;
+const RECENT_REPAIR_SECONDS = 86400;
 
 /** `spare` is the number of further voters that can fail. It is negative without a majority. */
 export function quorum(members) {
@@ -24,6 +25,21 @@ export function archiveLag(members) {
 }
 
 const warning = (kind, text, advice, command) => ({ kind, text, advice, command });
+
+/** The repairs of a member that are under way, stopped or recent. Only the node of the page reports `known` causes. */
+function* repairWarnings({ id, metrics }, known, nowSeconds) {
+  for (const series of metrics.series.keys()) {
+    const [, kind, step] = series.match(/^raftkv_repair\{kind="(\w+)",step="(\w+)"\}$/) ?? [];
+    const isOld = nowSeconds - metrics.get(`repair_timestamp_seconds{kind="${kind}"}`) > RECENT_REPAIR_SECONDS;
+    if (!kind || (step === 'done' && isOld)) continue;
+    const copied = metrics.get(`repair_copied_bytes{kind="${kind}"}`);
+    const progress = [kind, step.replace('_', ' '), copied > 0 && `${size(copied)} copied`].filter(Boolean).join(', ');
+    const { cause, obstacle } = known.find(repair => repair.kind === kind) ?? {};
+    const reason = [cause, obstacle].filter(Boolean).join('; ');
+    yield warning({ stopped: 'bad', done: 'info' }[step] ?? 'warn', `Repair of ${id} (${progress})${reason && `: ${reason}`}`,
+      'Its disk may be failing. Check it with', 'kvctl status');
+  }
+}
 
 function* memberWarnings(member, reported, nowSeconds) {
   const { id, status, metrics } = member;
@@ -102,6 +118,7 @@ export function* warnings({ self, members, leader, timeMs }) {
       'When all members are upgraded and no downgrade is planned, run', 'kvctl cluster-version raise');
   }
   for (const member of members) {
+    yield* repairWarnings(member, (member.id === self.id && self.repairs) || [], timeMs / 1000);
     yield* memberWarnings(member, (member.id === self.id && self.warnings) || [], timeMs / 1000);
   }
 }

@@ -17,6 +17,7 @@ mod limit_flags;
 mod login_flags;
 mod node_trust;
 mod peers;
+mod repair_flags;
 mod settings;
 mod small_volume;
 mod time_unit;
@@ -46,6 +47,7 @@ pub use limit_flags::LimitFlags;
 pub use login_flags::LoginFlags;
 pub use node_trust::{NodeTrustFlags, Switch, TlsVersion};
 pub(crate) use peers::refuse_shared_addresses;
+pub use repair_flags::RepairFlags;
 pub(crate) use settings::{Setting, Source, VARIABLE_PREFIX};
 pub use settings::{Settings, Variables};
 

@@ -146,6 +146,30 @@ export default () => {
     assert.doesNotMatch(await ui.role('status', 'Warnings').innerText(), /raise/);
   });
 
+  it('repairs are shown while they run, after they have stopped, and for a day after their end', async test => {
+    const ui = await open(test, await sharedNode(), 'cluster');
+    const shown = await ui.page.evaluate(async () => {
+      const { Metrics } = await import('./metrics.js');
+      const { warnings } = await import('./health.js');
+      const member = (id, step, seconds) => ({
+        id, voter: true, status: { ready: true }, metrics: new Metrics([
+          `raftkv_repair{kind="state",step="${step}"} 1`,
+          `raftkv_repair_copied_bytes{kind="state"} ${step === 'copying' ? 2 ** 21 : 0}`,
+          `raftkv_repair_timestamp_seconds{kind="state"} ${seconds}`,
+        ].join('\n')),
+      });
+      const members = [['a', 'stopped', 0], ['b', 'copying', 0], ['c', 'done', 99_000], ['d', 'done', 0], ['e', 'done', 0]];
+      const self = { id: 'a', repairs: [{ kind: 'state', cause: 'a file is damaged', obstacle: 'replace it' }] };
+      const cluster = { self, leader: {}, timeMs: 100_000_000, members: members.map(row => member(...row)) };
+      return [...warnings(cluster)].map(({ kind, text }) => `${kind} ${text}`);
+    });
+    assert.deepEqual(shown, [
+      'bad Repair of a (state, stopped): a file is damaged; replace it',
+      'warn Repair of b (state, copying, 2 MiB copied)',
+      'info Repair of c (state, done)',
+    ]);
+  });
+
   it('the lag of the archive is the smallest that a member reports', async test => {
     const node = await sharedNode();
     const ui = await open(test, node, 'cluster');

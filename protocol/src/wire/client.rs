@@ -448,6 +448,10 @@ pub fn encode_response(out: &mut BytesMut, id: RequestId, response: &Response) {
             encoded = postcard::to_allocvec(remaining_ms).expect("plain data always encodes");
             &encoded
         }
+        Ok(Answer::NodeInfo(NodeInfo { repairs, .. })) if !repairs.is_empty() => {
+            encoded = postcard::to_allocvec(repairs).expect("plain data always encodes");
+            &encoded
+        }
         Ok(_) | Err(_) => &[],
     };
     let header = ResponseHeader {
@@ -595,8 +599,11 @@ fn answer(
         Outcome::Deleted { existed, revision } => Ok(Answer::Deleted { existed, revision }),
         Outcome::ConditionFailed { current } => Ok(Answer::ConditionFailed { current }),
         Outcome::Status(status) => Ok(Answer::Status(status)),
-        // Fields of later versions may follow.
-        Outcome::NodeInfo(info) => return Ok(Ok(Answer::NodeInfo(info))),
+        // Earlier versions send no repairs. Later ones may send unknown kinds, and further fields.
+        Outcome::NodeInfo(info) => {
+            let repairs = postcard::from_bytes(rest).unwrap_or_default();
+            return Ok(Ok(Answer::NodeInfo(NodeInfo { repairs, ..info })));
+        }
         Outcome::Members => {
             let (members, rest) = take::<Vec<Member>>(EXPECTED_RESPONSE, rest)?;
             expect_end(EXPECTED_RESPONSE, rest)?;

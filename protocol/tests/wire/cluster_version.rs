@@ -23,6 +23,21 @@ fn requests_and_answers_keep_their_bytes_and_later_fields_are_ignored() {
 }
 
 #[test]
+fn repairs_follow_the_fields_that_older_clients_read() {
+    use raftkv_protocol::{Repair, RepairKind, RepairStep};
+    let mut repair = Repair::new(RepairKind::State, "x", RepairStep::CatchingUp);
+    (repair.copied_bytes, repair.obstacle) = (3 << 19, Some("y".to_owned()));
+    assert_eq!(repair.to_string(), "state, catching up, 1.5 MiB copied: x; y");
+    let mut info = NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V2);
+    info.repairs.push(repair);
+    let repairs = [1, 1, 1, b'x', 2, 128, 128, 96, 1, 1, b'y'];
+    assert_answer(
+        Answer::NodeInfo(info),
+        &[&[23, 1, 1, 2, 0, 0], &repairs[..]].concat(),
+    );
+}
+
+#[test]
 fn messages_between_nodes_keep_their_bytes_and_need_their_feature() {
     let (from, identity, highest, number) = ("a".into(), NodeId(7), ClusterVersion::V2, 9);
     for (message, golden) in [

@@ -2,18 +2,17 @@
 //! value files. Damage in them shows late: at a lagging follower, in a historical read, or at the next start. So with each
 //! pass of the scrub every node reads its own files and verifies all checksums (R47).
 //!
-//! **Damage is reported, and the node keeps running.** Every reader of these files verifies the checksums,
-//! too, so damaged data is never returned to a client. The scrub itself compares the current data.
-//! A read of a damaged value stops the node, like that of a damaged table. The operator decides whether to replace a node with a
-//! failing disk.
+//! Every reader of these files verifies the checksums, too, so damaged data is never returned to a client. The scrub
+//! itself compares the current data. Damaged history is given up, and a damaged segment of the log can be cut. Other
+//! damage is reported to the node.
 
 use std::ops::ControlFlow;
 
 use crate::disk::Disk;
-use crate::log::LogReader;
-use crate::store::MemtableNumber;
+use crate::log::{LogDamage, LogReader};
 use crate::store::base::Base;
 use crate::store::history::History;
+use crate::store::{MemtableNumber, StoreError};
 
 /// Result of the verification of all files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,6 +32,17 @@ pub fn check_cold_files<D: Disk>(
     history: &History<D>,
     rest: &mut dyn FnMut(u64) -> ControlFlow<()>,
 ) -> Option<FilesChecked> {
+    check_and_locate(log, base, history, rest).map(|(checked, _)| checked)
+}
+
+/// Like [`check_cold_files`], but also locates the damage of the log, for
+/// [`Node::files_checked`](crate::replica::Node::files_checked). Its description is the first one.
+pub fn check_and_locate<D: Disk>(
+    log: &LogReader<D>,
+    base: &impl Base,
+    history: &History<D>,
+    rest: &mut dyn FnMut(u64) -> ControlFlow<()>,
+) -> Option<(FilesChecked, Option<LogDamage>)> {
     let mut checked = FilesChecked::default();
     let mut is_ended = false;
     let mut count = |bytes| {
@@ -41,15 +51,20 @@ pub fn check_cold_files<D: Disk>(
         is_ended |= flow.is_break();
         flow
     };
-    let mut damage = Vec::new();
-    damage.extend(log.check(&mut count).err().map(|error| error.to_string()));
-    damage.extend(base.check_files(&mut count).err().map(|error| error.to_string()));
+    let of_log = log.check(&mut count).err();
+    let located = of_log.as_ref().and_then(|error| log.damage(error));
+    let mut damage = Vec::from_iter(of_log.map(|error| error.to_string()));
+    let remaining = |checked: Result<(), StoreError>| {
+        let error = checked.err().filter(|error| !history.absorbs(error, base));
+        error.map(|error| error.to_string())
+    };
+    damage.extend(remaining(base.check_files(&mut count)));
     for file in history.view().files(MemtableNumber(u64::MAX)) {
-        damage.extend(file.check(&mut count).err().map(|error| error.to_string()));
+        damage.extend(remaining(file.check(&mut count)));
     }
     if is_ended {
         return None;
     }
     checked.damage = damage;
-    Some(checked)
+    Some((checked, located))
 }

@@ -10,7 +10,7 @@ use clap_complete::Shell;
 
 use super::flags::{Flags, all_flags, double_dashes};
 use super::settings::{self, Settings, Variables};
-use super::{Config, ConfigError, EtcdSettings, LimitFlags, NodeTrustFlags, etcd, small_volume};
+use super::{Config, ConfigError, EtcdSettings, LimitFlags, NodeTrustFlags, RepairFlags, etcd, small_volume};
 
 /// Name of the program in packages and images.
 const INSTALLED_NAME: &str = "raftkv";
@@ -66,6 +66,8 @@ pub struct Invocation {
     pub node_trust: NodeTrustFlags,
     /// Values in force for the limits of requests.
     pub limits: LimitFlags,
+    /// Value in force for repairs.
+    pub repair: RepairFlags,
     /// Source of each value. Empty for subcommands that read only their own flags.
     pub settings: Settings,
     /// Further settings of `server etcd`; `None`: the program runs with its own flags.
@@ -104,6 +106,7 @@ impl Invocation {
                     ..settings.flags()?
                 },
                 limits: settings.flags()?,
+                repair: settings.flags()?,
                 settings,
                 etcd: Some(etcd),
                 salvage: false,
@@ -134,6 +137,7 @@ impl Invocation {
             flags,
             node_trust: settings.flags()?,
             limits: settings.flags()?,
+            repair: settings.flags()?,
             settings,
             etcd: None,
             salvage: typed

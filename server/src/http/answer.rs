@@ -61,8 +61,16 @@ pub(super) fn deleted(header: &Header, key: &[u8], written: &Written, previous: 
 }
 
 pub(super) fn status(header: &Header, status: &Status, info: NodeInfo) -> Response {
+    let repairs = info.repairs.iter().map(|repair| documents::Repair {
+        kind: repair.kind.name(),
+        step: repair.step.name(),
+        cause: &repair.cause,
+        copied_bytes: repair.copied_bytes,
+        obstacle: repair.obstacle.as_deref(),
+    });
     let document = documents::Status {
         warnings: Some(info.warnings),
+        repairs: (repairs.len() > 0).then(|| repairs.collect()),
         cluster_version: info.cluster_version.map(|version| version.0.into()),
         highest_cluster_version: Some(info.highest_cluster_version.0.into()),
         ..status_document(status)
@@ -84,6 +92,7 @@ pub(super) fn status_document(status: &Status) -> documents::Status<'_> {
         ready: status.ready,
         not_ready_because: status.not_ready_because.as_deref().filter(|_| !status.ready),
         warnings: None,
+        repairs: None,
         cluster_version: None,
         highest_cluster_version: None,
         members: member_list(&status.members),

@@ -49,6 +49,7 @@ impl Collector for StatisticsCollector {
         to.node(&statistics.node)?;
         to.cluster_versions(&statistics.info)?;
         to.warnings(&statistics.warnings)?;
+        to.repairs(statistics)?;
         if let Some(formed) = &statistics.node.formed {
             to.consensus(formed)?;
             to.followers(&formed.followers)?;

@@ -14,6 +14,7 @@ mod events;
 mod exposition;
 mod peers;
 mod process;
+mod repairs;
 mod requests;
 mod sharded;
 mod statistics;

@@ -21,6 +21,8 @@ pub(crate) struct Statistics {
     pub(crate) member_id: MemberId,
     /// Dangers to the data.
     pub(crate) warnings: Vec<Warning>,
+    /// Time of the last progress of each repair in `info`.
+    pub(crate) repair_times: Vec<(raftkv_protocol::RepairKind, std::time::SystemTime)>,
     /// See [`crate::replica::Node::is_superseded`].
     pub(crate) is_superseded: bool,
     /// Size of the LSM store and of history.

@@ -93,13 +93,22 @@ fn leader() -> Statistics {
     requests.record(write, Some(ErrorCode::NoLeader), Duration::from_millis(1500));
     let mut work = WorkStatistics::default();
     work.log_writes.record(Duration::from_micros(80));
+    let mut info = NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V2);
+    let kind = raftkv_protocol::RepairKind::State;
+    info.repairs = vec![raftkv_protocol::Repair::new(
+        kind,
+        "",
+        raftkv_protocol::RepairStep::CatchingUp,
+    )];
+    info.repairs[0].copied_bytes = 23;
     Statistics {
+        repair_times: vec![(kind, SystemTime::UNIX_EPOCH + Duration::from_secs(24))],
         node: NodeStatistics {
             status,
             waiting_requests: 8,
             formed: Some(formed),
         },
-        info: NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V2),
+        info,
         warnings: vec![crate::replica::WarningKind::OnlyVoter.warning("alone")],
         member_id: raftkv_protocol::MemberId(1),
         is_superseded: false,
@@ -199,6 +208,9 @@ fn a_leader_reports_what_it_is() {
         "raftkv_base_waiting_tables 2",
         "raftkv_base_tombstones 21",
         "raftkv_base_index_bytes 22",
+        "raftkv_repair{kind=\"state\",step=\"catching_up\"} 1",
+        "raftkv_repair_copied_bytes{kind=\"state\"} 23",
+        "raftkv_repair_timestamp_seconds{kind=\"state\"} 24",
     ] {
         assert!(lines.contains(line), "{line}\nis not in\n{text}");
     }

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_protocol::RequestId;
-use raftkv_raft::WriteNumber;
+use raftkv_raft::{Fetch, WriteNumber};
 use tokio::sync::oneshot;
 
+use crate::cold_files::FilesChecked;
 use crate::disk::{RealDisk, SmallFileError};
-use crate::log::{Log, LogError};
+use crate::log::{Log, LogDamage, LogError};
 use crate::metrics::Statistics;
 use crate::replica::{Event, Warning, WarningKind};
 use crate::store::StoreError;
@@ -35,6 +36,10 @@ pub(crate) enum LoopEvent {
     Statistics(oneshot::Sender<Box<Statistics>>),
     /// The log of a new node is durable.
     LogMade(Log<RealDisk>),
+    /// A fetch has met this damage. The node stops with the error unless it can cut the segment.
+    FetchDamaged(Fetch, LogDamage, LogError),
+    /// The immutable files were verified.
+    FilesChecked(FilesChecked, Option<LogDamage>),
     /// The log has failed: the node stops at once, without further answers.
     LogFailed(LogError),
     /// The store's files can not be used any more: the node stops at once, without further answers.

@@ -4,6 +4,7 @@
 //! Connection tasks run before the loop, because the runtime schedules tasks in order and the first of them
 //! wakes the loop. So one batch contains the requests of all readable sockets.
 
+mod repairs;
 mod reports;
 mod watches;
 
@@ -64,6 +65,7 @@ pub(crate) struct NodeLoop {
     work: WorkStatistics,
     event_counts: EventCounts,
     reports: Reports,
+    repairs: repairs::RepairLog,
     shutdown_until: Option<Time>,
     /// Time of the last request.
     last_request: Time,
@@ -125,6 +127,7 @@ impl NodeLoop {
             work: WorkStatistics::default(),
             event_counts: EventCounts::default(),
             reports: Reports::default(),
+            repairs: repairs::RepairLog::default(),
             shutdown_until: None,
             last_request: Time(0),
             answered_at: Time(0),
@@ -175,6 +178,7 @@ impl NodeLoop {
     fn batch(&mut self, shutdown_timeout: Duration) -> Result<(), ServerError> {
         self.local_events.swap(&mut self.events);
         self.read_loop_events(shutdown_timeout)?;
+        self.follow_history();
         let now = self.clock.now();
         if let Some(origin_us) = self.wall_clock.changed(now) {
             self.node.handle(now, Event::WallClock { origin_us });
@@ -199,6 +203,7 @@ impl NodeLoop {
             let (_, active) = store.memtables_bytes();
             self.store.set_pressure(active, store.config().memtable_bytes());
         }
+        self.report_repairs(now);
         self.look_whether_ready(now);
         self.answer_refusals(now);
         self.peers.flush();
@@ -236,6 +241,14 @@ impl NodeLoop {
                 LoopEvent::LogMade(log) => {
                     self.log.start(log)?;
                     self.events.push(Event::LogCreated);
+                }
+                LoopEvent::FetchDamaged(fetch, damage, error) => {
+                    if !self.node.fetch_damaged(fetch, damage) {
+                        return Err(error.into());
+                    }
+                }
+                LoopEvent::FilesChecked(checked, of_log) => {
+                    self.node.files_checked(self.clock.now(), checked, of_log)
                 }
                 LoopEvent::LogFailed(error) => return Err(error.into()),
                 LoopEvent::StoreFailed(error) => return Err(error.into()),
@@ -372,6 +385,7 @@ impl NodeLoop {
                 // Messages of the previous threads refer to a store that no longer exists.
                 self.watches.watch_sender().replaced(files.clone(), revision);
                 self.store = StoreWorkers::start(files, &self.event_queue)?;
+                self.follow_history();
             }
             other => unreachable!("not about snapshots: {other:?}"),
         }

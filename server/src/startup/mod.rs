@@ -6,6 +6,7 @@
 //! more_listeners.rs binds their further addresses, and unix sockets
 //! storage.rs        opens the data directory
 //! damage.rs         explains errors that come from damaged files
+//! giving_up.rs      gives up damaged history, and cuts damaged log that is flushed
 //! etcd_data.rs      refuses directories and snapshots of etcd
 //! recovery_mark.rs  prevents the start after an interrupted `server recover` or `server restore`
 //! superseded.rs     empties a restored directory whose peer has started the cluster
@@ -16,6 +17,7 @@
 
 pub(crate) mod damage;
 pub(crate) mod etcd_data;
+mod giving_up;
 pub(crate) mod listeners;
 mod more_listeners;
 mod node_thread;

@@ -39,6 +39,8 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct NodeSetup {
     pub(super) node: NodeConfig,
     pub(super) history_defaults: HistoryDefaults,
+    pub(super) may_repair: bool,
+    pub(super) given_up: super::giving_up::GivenUp,
     pub(super) identity: Identity,
     pub(super) urls: Urls,
     pub(super) limits: Limits,
@@ -129,6 +131,8 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     }
     let mut node = Node::new(setup.node, storage.restored, seed()?, clock.now())?;
     node.set_history_defaults(setup.history_defaults);
+    node.set_repair(setup.may_repair);
+    setup.given_up.report_to(&mut node);
     node.advertise(setup.urls);
     if let Some(origin) = storage.origin {
         node.set_origin(clock.now(), origin);

@@ -11,10 +11,12 @@ use super::listeners::{self, Listeners};
 use super::more_listeners::AllListeners;
 use super::node_thread::{self, NodeSetup};
 use super::signals::{self, StopSignals};
-use super::{storage, superseded, systemd};
+use super::{giving_up, superseded, systemd};
 use crate::access::AccessFile;
 use crate::config::endpoints::{Endpoints, tcp_url};
-use crate::config::{Bounds, Config, Flags, HostPort, Invocation, LimitFlags, NodeTrustFlags, Settings};
+use crate::config::{
+    Bounds, Config, Flags, HostPort, Invocation, LimitFlags, NodeTrustFlags, RepairFlags, Settings,
+};
 use crate::error::ServerError;
 use crate::http::{self, HttpPort, HttpServer, HttpSettings, HttpSocket, Served};
 use crate::logging::flush_logging;
@@ -101,7 +103,7 @@ impl Server {
         tls.exposure = listeners::exposure(&listeners, &tls);
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
         listeners::announce(config, native, http, probes, (&listeners, &tls));
-        let storage = storage::open(config)?;
+        let (storage, given_up) = giving_up::open(config, more.repair.is_on())?;
         let is_unused = storage.unused_origin().is_some();
         let members = storage
             .membership
@@ -153,6 +155,8 @@ impl Server {
             node: node_config(config, more, &identity),
             urls: more.urls(&identity, &tls),
             history_defaults: more.history_defaults,
+            may_repair: more.repair.is_on(),
+            given_up,
             identity,
             limits,
             limit_flags: more.limits,
@@ -280,6 +284,7 @@ pub fn run_invocation(invocation: &Invocation, config: &Config) -> Result<(), Se
 pub(crate) struct MoreFlags {
     trust: NodeTrustFlags,
     limits: LimitFlags,
+    pub(crate) repair: RepairFlags,
     history_defaults: HistoryDefaults,
     pub(crate) endpoints: Endpoints,
     /// Peer URLs for the member list; empty: they follow from the announced address.
@@ -298,6 +303,7 @@ impl MoreFlags {
         Ok(MoreFlags {
             trust: invocation.node_trust.clone(),
             limits: invocation.limits,
+            repair: invocation.repair,
             history_defaults: history_defaults(&invocation.settings),
             endpoints: Endpoints::from_flags(&invocation.flags, &config.name)?,
             peer_urls: etcd.map(|etcd| etcd.peer_urls.clone()).unwrap_or_default(),

@@ -16,7 +16,7 @@ use crate::membership::Membership;
 use crate::replica::{Origin, Restored, RestoredLog, RestoredState};
 use crate::store::base::{Base, LsmBase};
 use crate::store::history::History;
-use crate::store::{StoreError, StoreNumber, current_store, flush_metadata_in, tables_in};
+use crate::store::{FlushMetadata, StoreError, StoreNumber, current_store, flush_metadata_in, tables_in};
 use crate::workers::{Place, StoreFiles, base_directory};
 
 /// Names of the directory of the LSM store's tables, and of the file that lists the valid ones.
@@ -146,6 +146,18 @@ fn place(config: &Config, disk: &RealDisk) -> Place {
         base: config.base.clone(),
         reserve_bytes: config.retention.reserve_bytes,
     }
+}
+
+/// The current store with its flush metadata; `None`: nothing was flushed yet.
+pub(super) fn flushed(
+    config: &Config,
+    disk: &RealDisk,
+) -> Result<Option<(StoreNumber, FlushMetadata)>, ServerError> {
+    let (number, place) = (current_store(disk)?, place(config, disk));
+    let found = has_base(&place, number)?
+        .then(|| open_base(&place, number))
+        .transpose()?;
+    Ok(found.and_then(|(_, state)| Some((number, state?.flush_metadata))))
 }
 
 /// Opens only the LSM store and history, of a directory whose LSM store contains everything.

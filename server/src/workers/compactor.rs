@@ -7,8 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use super::store_workers::tell_tombstones;
+use crate::disk::RealDisk;
 use crate::queues::{EventQueue, LoopEvent, Work};
 use crate::store::base::{Base, Collection, CompactionStep, LsmBase, Pace, TombstoneCompaction};
+use crate::store::history::History;
 use crate::store::{MigrationStep, StoreError, ValueMigration};
 
 /// Number of waiting tables at which a compaction of tombstones stops, because it delays other compactions.
@@ -28,6 +30,8 @@ const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
 /// State of the compaction thread.
 pub(super) struct Compactor {
     base: LsmBase,
+    /// The history that needs the replaced values.
+    history: Option<History<RealDisk>>,
     pace: Arc<Pace>,
     has_room: bool,
     migration: ValueMigration,
@@ -41,10 +45,17 @@ impl Compactor {
         Compactor {
             pace: half_the_time(base.clone(), Arc::downgrade(owner)),
             base,
+            history: None,
             has_room: true,
             migration: ValueMigration::default(),
             not_before: None,
         }
+    }
+
+    /// Lets a collection give up the history whose values are damaged.
+    pub(super) fn with_history(self, history: History<RealDisk>) -> Compactor {
+        let history = Some(history);
+        Compactor { history, ..self }
     }
 
     /// Compacts after each flush (`rings`), until nothing is left to do.
@@ -98,7 +109,10 @@ impl Compactor {
     fn tend_values(&mut self, event_queue: &EventQueue) -> Result<ControlFlow<()>, StoreError> {
         loop {
             let began = Instant::now();
-            let collected = self.base.collect_values(&*self.pace)?;
+            let collected = match (self.base.collect_values(&*self.pace), &self.history) {
+                (Err(error), Some(history)) if history.absorbs(&error, &self.base) => Collection::Postponed,
+                (collected, _) => collected?,
+            };
             if collected == Collection::Done {
                 event_queue.send(LoopEvent::Took(Work::Compaction, began.elapsed()));
             }

@@ -190,10 +190,10 @@ fn spawn_reader(
                 Ok(entries) => event_queue.send(LoopEvent::Event(Event::Fetched { fetch, entries })),
                 // The entries were compacted meanwhile, which is a regular answer.
                 Err(LogError::NotInLog { .. }) => event_queue.send(LoopEvent::Event(Event::FetchGone(fetch))),
-                Err(error) => {
-                    event_queue.send(LoopEvent::LogFailed(error));
-                    return;
-                }
+                Err(error) => match reader.damage(&error) {
+                    Some(damage) => event_queue.send(LoopEvent::FetchDamaged(fetch, damage, error)),
+                    None => return event_queue.send(LoopEvent::LogFailed(error)),
+                },
             }
         }
     };

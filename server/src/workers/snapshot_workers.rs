@@ -228,19 +228,19 @@ impl Place {
 }
 
 fn send(jobs: &Queue<SendJob>, event_queue: &EventQueue) -> Result<(), StoreError> {
-    let mut sources: BTreeMap<SnapshotNumber, (Source<LsmView, RealFile>, LsmBase)> = BTreeMap::new();
+    let mut sources: BTreeMap<SnapshotNumber, (Source<LsmView, RealFile>, StoreFiles)> = BTreeMap::new();
     for job in jobs {
         let event = match job {
             SendJob::Open(snapshot, files) => {
                 let source = Source::open(&files.base, &files.history)?;
                 let last = source.as_ref().map(Source::last);
-                sources.extend(source.map(|source| (snapshot, (source, files.base))));
+                sources.extend(source.map(|source| (snapshot, (source, files))));
                 Event::SnapshotOpened { snapshot, last }
             }
             SendJob::Read(snapshot, position) => {
                 let part = match (sources.get_mut(&snapshot), Position::decode(&position)) {
-                    (Some((source, _)), Some(position)) => {
-                        let part = source.part(&position)?;
+                    (Some((source, files)), Some(position)) => {
+                        let part = source.part_repairing(&position, &files.history)?;
                         if let Some(damage) = source.take_damage() {
                             tracing::error!(
                                 "a history file is damaged, so a snapshot or backup omits it and all older \
@@ -258,10 +258,10 @@ fn send(jobs: &Queue<SendJob>, event_queue: &EventQueue) -> Result<(), StoreErro
                 Event::PartRead { snapshot, part }
             }
             SendJob::Close(snapshot) => {
-                if let Some((source, base)) = sources.remove(&snapshot) {
+                if let Some((source, files)) = sources.remove(&snapshot) {
                     drop(source);
                     // Frees the disk space at once instead of with the next flush.
-                    base.let_go()?;
+                    files.base.let_go()?;
                 }
                 continue;
             }

@@ -23,7 +23,7 @@ use super::compactor::Compactor;
 use super::lookup_workers::LookupWorkers;
 use super::panic_guard::PanicGuard;
 use super::range_workers::RangeWorkers;
-use crate::cold_files::check_cold_files;
+use crate::cold_files::check_and_locate;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::log::LogReader;
@@ -62,9 +62,11 @@ impl Trimmer {
     }
 }
 
-struct FlushJob {
-    immutable: Arc<ImmutableMemtable>,
-    most_image_bytes: Option<u64>,
+enum FlushJob {
+    /// Flushes a memtable, with this limit for its before-images.
+    Memtable(Arc<ImmutableMemtable>, Option<u64>),
+    /// Deletes the history that was given up.
+    Repair,
 }
 
 /// Files of one store.
@@ -116,7 +118,7 @@ impl StoreWorkers {
             Ok(())
         })?;
         let owner = Arc::new(());
-        let compactor = Compactor::new(files.base.clone(), &owner);
+        let compactor = Compactor::new(files.base.clone(), &owner).with_history(files.history.clone());
         let compactor = worker("compact", event_queue, move |event_queue| {
             compactor.run(&compact_rings, event_queue)
         })?;
@@ -182,10 +184,13 @@ impl StoreWorkers {
     }
 
     pub(crate) fn flush_memtable(&self, immutable: Arc<ImmutableMemtable>, most_image_bytes: Option<u64>) {
-        let _ = self.flush_jobs.send(FlushJob {
-            immutable,
-            most_image_bytes,
-        });
+        let _ = self
+            .flush_jobs
+            .send(FlushJob::Memtable(immutable, most_image_bytes));
+    }
+
+    pub(crate) fn finish_repair(&self) {
+        let _ = self.flush_jobs.send(FlushJob::Repair);
     }
 
     pub(crate) fn discard(&self, released: Vec<Arc<ImmutableMemtable>>) {
@@ -293,7 +298,12 @@ struct Flusher {
 impl Flusher {
     fn run(&self, jobs: &Receiver<FlushJob>, event_queue: &EventQueue) -> Result<(), StoreError> {
         for job in jobs {
-            self.flush_memtable(&job.immutable, job.most_image_bytes, event_queue)?;
+            match job {
+                FlushJob::Memtable(immutable, most_bytes) => {
+                    self.flush_memtable(&immutable, most_bytes, event_queue)?
+                }
+                FlushJob::Repair => self.files.history.finish_repair(&self.files.base)?,
+            }
         }
         Ok(())
     }
@@ -316,6 +326,7 @@ impl Flusher {
         };
         let report = flush_memtable(immutable, &self.files.base, images, &mut rest)?;
         event_queue.send(LoopEvent::Took(Work::FlushEnd, since.elapsed()));
+        self.files.history.finish_repair(&self.files.base)?;
         tracing::debug!(
             memtable = immutable.number().0,
             rows = report.rows,
@@ -366,8 +377,8 @@ fn check_files(files: &StoreFiles, jobs: &Receiver<LogReader<RealDisk>>, event_q
                 Err(RecvTimeoutError::Timeout) | Ok(_) => ControlFlow::Continue(()),
             }
         };
-        if let Some(checked) = check_cold_files(&log, &files.base, &files.history, &mut rest) {
-            event_queue.send(LoopEvent::Event(Event::FilesChecked(checked)));
+        if let Some((checked, of_log)) = check_and_locate(&log, &files.base, &files.history, &mut rest) {
+            event_queue.send(LoopEvent::FilesChecked(checked, of_log));
         }
     }
 }

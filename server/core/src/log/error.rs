@@ -71,6 +71,9 @@ impl LogError {
     /// Describes the failure alone, where the node does not have to stop after it.
     pub(crate) fn reason(&self) -> String {
         match self {
+            LogError::Damaged { file, offset, what } => {
+                format!("log file {file} is damaged at byte {offset}: {what}")
+            }
             LogError::Io { action, file, source } => format!("{action} {file} failed: {source}"),
             other => other.to_string(),
         }

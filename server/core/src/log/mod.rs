@@ -8,14 +8,15 @@
 //!
 //! Everything except [`LogThread`] is deterministic and runs on the simulated disk as on the real one.
 //!
-//! Limits: the log knows the commit index only from the hard state. It does not repair damage; a damaged node
-//! is replaced and copies the log of its peers. It contains the entries of a single group, although records
+//! Limits: the log knows the commit index only from the hard state. It repairs no entry: damaged segments can only
+//! be cut, if the state covers them (`damage.rs`). It contains the entries of a single group, although records
 //! have a field for the group.
 
 mod append;
 mod batch;
 mod compaction;
 mod config;
+mod damage;
 mod discard;
 mod error;
 mod format;
@@ -40,6 +41,7 @@ mod writer;
 
 pub use append::{Log, Marked};
 pub use config::{LogConfig, LogOwner};
+pub use damage::LogDamage;
 pub use discard::discard;
 pub use error::LogError;
 pub use names::is_segment;

@@ -16,7 +16,7 @@ use crate::disk::{Disk, DiskFile};
 #[derive(Clone, Debug)]
 pub struct LogReader<D: Disk> {
     disk: D,
-    index: SharedIndex,
+    pub(super) index: SharedIndex,
 }
 
 impl<D: Disk> LogReader<D> {

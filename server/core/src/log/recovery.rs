@@ -156,9 +156,9 @@ impl<D: Disk> Log<D> {
 }
 
 /// A segment on disk with a valid header.
-struct FoundSegment {
+pub(super) struct FoundSegment {
     name: String,
-    header: SegmentHeader,
+    pub(super) header: SegmentHeader,
 }
 
 impl FoundSegment {
@@ -175,6 +175,13 @@ impl FoundSegment {
 /// All valid segments, oldest first, with owner and order checked; and the numbers of void ones before a
 /// restart of the log.
 fn read_headers<D: Disk>(disk: &D, node: NodeId) -> Result<(Vec<FoundSegment>, Vec<u64>), LogError> {
+    let (mut numbers, mut segments) = (segment_numbers(disk)?, VecDeque::new());
+    take_headers(disk, node, &mut numbers, &mut segments)?;
+    Ok((segments.into(), numbers))
+}
+
+/// Numbers of all segment files, ascending.
+pub(super) fn segment_numbers<D: Disk>(disk: &D) -> Result<Vec<u64>, LogError> {
     let files = disk.list().map_err(io_error("listing", "the data directory"))?;
     let mut numbers: Vec<u64> = files
         .iter()
@@ -184,7 +191,16 @@ fn read_headers<D: Disk>(disk: &D, node: NodeId) -> Result<(Vec<FoundSegment>, V
         })
         .collect();
     numbers.sort_unstable();
-    let mut segments: VecDeque<FoundSegment> = VecDeque::with_capacity(numbers.len());
+    Ok(numbers)
+}
+
+/// Moves segments from the end of `numbers` to `segments`, up to the start of the log or the first error.
+pub(super) fn take_headers<D: Disk>(
+    disk: &D,
+    node: NodeId,
+    numbers: &mut Vec<u64>,
+    segments: &mut VecDeque<FoundSegment>,
+) -> Result<(), LogError> {
     while let Some(number) = numbers.pop() {
         let segment = read_header(disk, number)?;
         check_owner(&segment, segments.back(), node)?;
@@ -197,7 +213,7 @@ fn read_headers<D: Disk>(disk: &D, node: NodeId) -> Result<(Vec<FoundSegment>, V
             break;
         }
     }
-    Ok((segments.into(), numbers))
+    Ok(())
 }
 
 fn read_header<D: Disk>(disk: &D, number: u64) -> Result<FoundSegment, LogError> {
@@ -320,7 +336,7 @@ fn replay_batch<F: DiskFile>(
 
 /// Replays a segment that another one follows. All batches before the first one of that segment must be
 /// valid.
-fn replay_sealed<D: Disk>(
+pub(super) fn replay_sealed<D: Disk>(
     disk: &D,
     replay: &mut Replay,
     segment: &FoundSegment,
@@ -355,7 +371,7 @@ fn replay_sealed<D: Disk>(
 }
 
 /// End of the newest segment.
-struct Tail {
+pub(super) struct Tail {
     /// End of the valid batches that are not copied.
     end: u64,
     torn: Option<TornTail>,
@@ -363,7 +379,7 @@ struct Tail {
 
 /// Replays the newest segment and evaluates the first invalid batch in it. Valid batches without a proof of
 /// their sync are copied to the lead of the next segment.
-fn replay_newest<D: Disk>(
+pub(super) fn replay_newest<D: Disk>(
     disk: &D,
     replay: &mut Replay,
     segment: &FoundSegment,

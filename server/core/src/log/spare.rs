@@ -180,7 +180,12 @@ impl<D: Disk> SparePool<D> {
     /// Turns an unneeded segment into a spare, or removes it if there are enough spares or its size differs.
     /// Durable on return.
     pub(super) fn recycle(&self, segment: &str) -> Result<(), LogError> {
-        let size_bytes = measured(&self.disk, segment)?;
+        let size_bytes = match measured(&self.disk, segment) {
+            Err(LogError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
+                return Ok(());
+            }
+            measured => measured?,
+        };
         if size_bytes == self.config.segment_size_bytes && self.spares().ready.len() < self.most_kept()? {
             let name = names::spare(self.take_number());
             self.disk

@@ -75,6 +75,8 @@ pub(super) struct FlushCycle {
     /// Time of the last freeze (or of the process start), and the last applied entry at that time.
     frozen_at: Time,
     frozen_through: Index,
+    /// Last entry that the LSM store holds.
+    in_base: Index,
     /// Oldest revision of history at that time.
     frozen_oldest: Revision,
     /// Size of the values that the frozen memtable deletes.
@@ -108,6 +110,7 @@ impl FlushCycle {
             phase: Phase::Idle,
             frozen_at: now,
             frozen_through: applied,
+            in_base: applied,
             frozen_oldest: core.store.oldest_kept(),
             frozen_deleted_bytes: 0,
             last_trim: LastTrim::new(&core.store),
@@ -133,6 +136,11 @@ impl FlushCycle {
     /// Last entry that was cut from the log.
     pub(super) fn log_base(&self) -> Index {
         self.log_base
+    }
+
+    /// Last entry that the LSM store holds, also during a flush.
+    pub(super) fn in_base(&self) -> Index {
+        self.in_base
     }
 
     fn is_idle(&self) -> bool {
@@ -224,7 +232,7 @@ impl FlushCycle {
         may_take.is_some_and(|most| core.store.deleted_bytes() > most)
     }
 
-    /// Freezes the active memtable if one of the triggers applies, or a backup needs the entries up to `wanted`.
+    /// Freezes the active memtable if one of the triggers applies, or another part needs the entries up to `wanted`.
     pub(super) fn freeze_if_due(
         &mut self,
         core: &mut Core,
@@ -363,6 +371,7 @@ impl FlushCycle {
         self.rate.observe(immutable.size_bytes(), now.since(*since));
         let applied = immutable.flush_metadata().applied.index;
         self.phase = Phase::Idle;
+        self.in_base = applied;
         core.store.flushed_up_to(memtable);
         mark("memtable flushed");
         Some(applied)

@@ -38,6 +38,7 @@ use super::commit_writes::CommitWrites;
 use super::core::Core;
 use super::flushes::FlushCycle;
 use super::forwarding::Forwards;
+use super::giving_up::GivingUp;
 use super::integrity::Integrity;
 use super::lookups::Lookups;
 use super::node::Asked;
@@ -75,6 +76,7 @@ pub(super) struct Formed {
     watches: Watches,
     integrity: Integrity,
     flushes: FlushCycle,
+    pub(super) giving_up: GivingUp,
     attention: Attention,
     releasing: Releasing,
     /// Committed entries that are not applied yet.
@@ -106,6 +108,7 @@ impl Formed {
             watches: Watches::default(),
             integrity: Integrity::new(now, &core.config.scrub),
             flushes: FlushCycle::new(&core, base, now),
+            giving_up: GivingUp::default(),
             attention: Attention::starting(now),
             releasing: Releasing::default(),
             unapplied: VecDeque::new(),
@@ -193,6 +196,16 @@ impl Formed {
         }
     }
 
+    fn freeze_if_due(&mut self, now: Time, out: &mut Outbox) {
+        let wanted = self.backups.wanted_flush().max(self.giving_up.wanted_flush());
+        self.flushes.freeze_if_due(&mut self.core, now, wanted, out);
+    }
+
+    /// Ends the backups with an error that their clients retry.
+    pub(super) fn end_backups(&mut self, why: &str, out: &mut Outbox) {
+        self.backups.end(&self.core, (ErrorCode::NotServing, why), out);
+    }
+
     /// Frees flushed memtables while memory is over its limit.
     fn release_flushed(&mut self, out: &mut Outbox) {
         let released = self.core.store.release();
@@ -234,12 +247,13 @@ impl Formed {
         self.starting.state_replaced();
         self.reads.leader_changed();
         let why = "this node's state was replaced by a snapshot: start the backup again";
-        self.backups.end(&self.core, (ErrorCode::NotServing, why), out);
+        self.end_backups(why, out);
         self.lookups.ask_again();
         self.ranges.read_again();
         self.writes.survey_again();
         self.ranges.release_kept_states(out);
         self.integrity.state_replaced();
+        self.giving_up.state_replaced();
         self.flushes = FlushCycle::new(&self.core, last.index, now);
         self.writes.end_replaced(&self.core, last.index, out);
         self.core
@@ -336,10 +350,12 @@ impl Formed {
         self.receiving.poll(&self.core, out);
         self.backups.poll(&self.core, now, out);
         self.watches.poll(&self.core, now, out);
+        for fetch in self.giving_up.take_cut(&self.flushes) {
+            self.fetched(now, fetch, None, out);
+        }
         self.integrity.poll(&mut self.core, now, out);
         self.end_requests(out);
-        self.flushes
-            .freeze_if_due(&mut self.core, now, self.backups.wanted_flush(), out);
+        self.freeze_if_due(now, out);
         self.apply_waiting(now, out);
         loop {
             self.core.propose_wall_time(now);
@@ -362,9 +378,9 @@ impl Formed {
         }
         self.serve_reads(now, out);
         self.release_flushed(out);
-        self.flushes
-            .freeze_if_due(&mut self.core, now, self.backups.wanted_flush(), out);
+        self.freeze_if_due(now, out);
         self.flushes.flush_sealed(&self.core, now, out);
+        self.giving_up.submit(&self.flushes, now, out);
         self.lookups.submit(&self.core, out);
         self.ranges.submit(&mut self.core, now, out);
         self.integrity.submit(&self.core, out);
@@ -386,6 +402,7 @@ impl Formed {
             .min(self.lookups.next_deadline())
             .min(self.ranges.next_deadline())
             .min(self.flushes.next_deadline(&self.core))
+            .min(self.giving_up.next_deadline())
             .min(self.sendings.next_deadline())
             .min(self.backups.next_deadline())
             .min(self.watches.next_deadline())

@@ -101,6 +101,7 @@
 //! history_age.rs     history trimmed because of its age
 //! history_limits.rs  how much history the leader keeps
 //! last_trim.rs       the flush after a trim up to the current revision
+//! giving_up.rs       damaged history and damaged log that the state does not need
 //! space.rs           puts refused before the disk is full
 //! sending.rs         snapshots sent to lagging followers
 //! receiving.rs       a snapshot that is being received
@@ -135,6 +136,7 @@ mod expiry;
 mod flushes;
 mod formed;
 mod forwarding;
+mod giving_up;
 mod history_age;
 mod history_limits;
 mod history_read;

@@ -154,10 +154,16 @@ impl Node {
         }
     }
 
+    /// See [`Node::set_repair`].
+    #[must_use]
+    pub fn may_repair(&self) -> bool {
+        self.may_repair
+    }
+
     /// The latest repair of each kind.
     #[must_use]
     pub fn repairs(&self) -> Vec<Repair> {
-        Vec::new()
+        Vec::from_iter(self.formed().and_then(|formed| formed.giving_up.repair()))
     }
 
     /// Tells the node which restore or recovery has created its data directory. It must precede all events and
@@ -401,18 +407,28 @@ impl Node {
         }
     }
 
-    /// The cluster version, and the highest one of this build.
+    /// The cluster version, the highest one of this build, and the repairs.
     #[must_use]
     pub fn info(&self) -> NodeInfo {
-        self.formed()
+        let mut info = self
+            .formed()
             .map_or(NodeInfo::new(None, ClusterVersion::HIGHEST), |formed| {
                 formed.core.info()
-            })
+            });
+        info.repairs = self.repairs();
+        info
     }
 
     pub(super) fn formed(&self) -> Option<&Formed> {
         match &self.phase {
             Phase::Formed(formed) => Some(formed),
+            Phase::Bootstrapping(_) | Phase::Creating { .. } => None,
+        }
+    }
+
+    pub(super) fn formed_with_outbox(&mut self) -> Option<(&mut Formed, &mut Outbox)> {
+        match &mut self.phase {
+            Phase::Formed(formed) => Some((formed, &mut self.out)),
             Phase::Bootstrapping(_) | Phase::Creating { .. } => None,
         }
     }

@@ -43,6 +43,20 @@ pub enum StoreError {
     Stopped,
 }
 
+impl StoreError {
+    /// Describes the damage without a cure, for a node that repairs it.
+    #[must_use]
+    pub fn damage(&self) -> String {
+        match self {
+            StoreError::Damaged { file, offset, what } => {
+                format!("{file} is damaged at byte {offset}: {what}")
+            }
+            StoreError::Io { action, file, source } => format!("{action} {file} failed: {source}"),
+            other => other.to_string(),
+        }
+    }
+}
+
 /// Creates an error that names the file and the failed action.
 pub(crate) fn io_error(action: &'static str, file: &str) -> impl FnOnce(io::Error) -> StoreError {
     move |source| StoreError::Io {

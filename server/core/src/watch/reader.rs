@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 use raftkv_protocol::{KeySpan, KeyValue, Record, Revision, key_after};
+use raftkv_raft::simulation::mutant;
 
 use super::catching_up::{Page, PageWanted, Window, WindowRead};
 use super::recent::{Change, Recent, WINDOW_BYTES, change, content_bytes};
@@ -115,8 +116,10 @@ impl<D: Disk, B: Base> Reader<D, B> {
     ) -> Result<Revision, StoreError> {
         // In this order, the LSM store has everything that history has dropped.
         let (history, base) = (self.history.view(), self.base.view()?);
-        self.trimmed()
-            .next_change((&base, &history), span, (from, oldest_kept))
+        let next = self
+            .trimmed()
+            .next_change((&base, &history), span, (from, oldest_kept));
+        next.or_else(|error| self.history.give_up(&error, &base).map(|_| from).ok_or(error))
     }
 
     /// Opens a view of the current records.
@@ -131,14 +134,27 @@ impl<D: Disk, B: Base> Reader<D, B> {
     /// Reads the events of a window up to the size limit, and at least one whole revision.
     ///
     /// # Errors
-    /// When reading fails or the data is damaged.
+    /// When reading fails. Damaged history is given up instead.
     pub fn read(&self, window: Window) -> Result<WindowRead, StoreError> {
         if window.from >= self.oldest_event()
             && let Some(read) = self.recent().window(window)
         {
             return Ok(read);
         }
-        let read = self.read_history(window)?;
+        let read = match self.read_history(window) {
+            Err(error) if self.history.absorbs(&error, &self.base) => {
+                match mutant("damaged_events_skipped") {
+                    true => WindowRead::Events {
+                        events: Vec::new(),
+                        through: window.to,
+                    },
+                    false => WindowRead::Compacted {
+                        oldest_kept: Revision(self.history.oldest_kept().0 + 1),
+                    },
+                }
+            }
+            read => read?,
+        };
         if let WindowRead::Events { events, through } = &read {
             self.recent().keep_events((window.from, *through), events);
         }
@@ -276,6 +292,24 @@ impl<D: Disk, B: Base> Now<'_, D, B> {
         Now { loaded, ..self }
     }
 
+    /// Runs a read. If it meets damaged history, it is repeated with the history that remains.
+    fn repairing<T>(&self, read: impl Fn(&Self) -> Result<T, HistoryError>) -> Result<T, HistoryError> {
+        let given_up = |now: &Self, read: &Result<T, HistoryError>| match read {
+            Err(HistoryError::Store(error)) => self.reader.history.give_up(error, &now.views.get()?.base),
+            Ok(_) | Err(_) => None,
+        };
+        let first = read(self);
+        if given_up(self, &first).is_none() {
+            return first;
+        }
+        let now = self.reader.now();
+        let second = read(&now);
+        given_up(&now, &second).map_or(second, |last| {
+            let oldest_kept = Revision(last.0 + 1);
+            Err(HistoryError::Compacted { oldest_kept })
+        })
+    }
+
     /// Completes a record that the event of this revision needs.
     fn completed(&self, key: &[u8], stored: &Stored, revision: Revision) -> Result<Record, HistoryError> {
         if let Some(record) = self.reader.recent().resolved(key, stored) {
@@ -332,7 +366,7 @@ impl<D: Disk, B: Base> Records for Now<'_, D, B> {
     }
 
     fn resolved(&self, key: &[u8], stored: &Stored) -> Result<Record, HistoryError> {
-        self.completed(key, stored, stored.mod_revision)
+        self.repairing(|now| now.completed(key, stored, stored.mod_revision))
     }
 
     fn before(&self, key: &[u8], revision: Revision) -> Result<Option<Record>, HistoryError> {
@@ -343,9 +377,11 @@ impl<D: Disk, B: Base> Records for Now<'_, D, B> {
         if let Some(previous) = self.reader.recent().previous(&change) {
             return Ok(previous);
         }
-        self.read_before(key, revision)?
-            .map(|stored| self.completed(key, &stored, revision))
-            .transpose()
+        self.repairing(|now| {
+            now.read_before(key, revision)?
+                .map(|stored| now.completed(key, &stored, revision))
+                .transpose()
+        })
     }
 
     fn has_previous(&self, event: &Event) -> bool {

@@ -299,10 +299,18 @@ documents! {
         ready: bool = "Does this node serve requests?",
         not_ready_because: Option<&'a str> = "Why it does not.",
         warnings: Option<Vec<String>> = "Only in /status: dangers to the data, and problems of this node's access file.",
+        repairs: Option<Vec<Repair<'a>>> = "Only in /status, after a repair: the latest one of each kind since the start.",
         cluster_version: Option<u64> = "Only in /status of a member: the version of the cluster.",
         highest_cluster_version: Option<u64> = "Only in /status: the highest one that this node can apply.",
         members: Vec<Member<'a>> =
             "The members as this node knows them. If it is not ready, they may have changed since.",
+    }
+    answer Repair<'a> {
+        kind: &'a str = "The part that is repaired: history, state or rejoin.",
+        step: &'a str = "The present step: waiting, copying, catching_up, done or stopped.",
+        cause: &'a str = "The damage, with the name of its file.",
+        copied_bytes: u64 = "Bytes that were received so far.",
+        obstacle: Option<&'a str> = "The obstacle and its cure, while the repair waits or has stopped.",
     }
     answer Cluster<'a> {
         time_ms: u64 = "Time at which the members were asked, in milliseconds since 1970.",

@@ -51,6 +51,7 @@ impl NodeLoop {
             info: self.node.info(),
             member_id: self.node.member_id(),
             warnings: self.node.warnings(self.clock.now()),
+            repair_times: self.repairs.times(),
             is_superseded: self.node.is_superseded(),
             store: self.store.statistics(),
             requests: self.requests.clone(),

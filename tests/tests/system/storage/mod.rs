@@ -3,7 +3,9 @@
 //!
 //! `KILL_ROUNDS` sets the number of rounds per test (default 3; the long test uses 30).
 
+mod damaged_history;
 mod disk;
+mod flips;
 mod interrupted_flush;
 mod salvage;
 mod scrub;

@@ -91,6 +91,50 @@ fn r47_a_look_at_all_entries_finds_what_rotted_since_the_start() {
     );
 }
 
+#[test]
+fn r48_a_damaged_or_missing_segment_is_cut_only_if_the_state_has_all_its_entries() {
+    let (disk, mut model) = proven_log(3);
+    let mut log = open(&disk).log;
+    log.append(&[model.commands(1, 9)]).unwrap();
+    log.mark().unwrap();
+    let image = disk.durable_image();
+    let names = segments(&image);
+    let mut bases = Vec::new();
+    // The header, a batch, and the whole file.
+    for (name, offset) in names
+        .iter()
+        .flat_map(|name| [Some(20), Some(520), None].map(|at| (name, at)))
+    {
+        let disk = SimulatedDisk::with_image(1, image.clone());
+        match offset {
+            Some(offset) => disk.flip_bit(name, offset, 0).unwrap(),
+            None if *name == names[0] => continue,
+            None => disk.remove(name).and_then(|()| disk.sync_directory()).unwrap(),
+        }
+        let damaged = disk.durable_image();
+        let cut = (1..=model.last().index.get()).find_map(|flushed| {
+            assert!(
+                disk.durable_image().files == damaged.files,
+                "a refusal changes nothing"
+            );
+            Some((flushed, Log::cut_damaged(&disk, NODE, index(flushed)).ok()??))
+        });
+        assert_eq!(cut.is_none(), Some(name) == names.last(), "{name} at {offset:?}");
+        let Some((flushed, damage)) = cut else { continue };
+        assert!(damage.cause.contains(name.as_str()), "{damage:?}");
+        disk.power_lost();
+        let recovered = open(&disk);
+        assert_eq!(
+            (recovered.base.index, damage.through),
+            (index(flushed), index(flushed))
+        );
+        assert_eq!(recovered.hard_state, model.hard_state);
+        assert!(is_suffix(&entries(&recovered.log), recovered.base, &model));
+        bases.push(flushed);
+    }
+    assert!(bases.len() > 5 && bases[0] < bases[bases.len() - 1], "{bases:?}");
+}
+
 /// A flipped bit in a proven batch of the newest segment is damage, never a torn tail.
 pub(super) fn rot_is_refused(seed: u64) {
     let (disk, _) = proven_log(seed);

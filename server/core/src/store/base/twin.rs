@@ -147,6 +147,12 @@ impl Version for Tree {
 }
 
 impl TwinBase {
+    /// The disk of the value files.
+    #[cfg(test)]
+    pub(in crate::store) fn value_disk(&self) -> SimulatedDisk {
+        self.state.lock().unwrap().files.disk.clone()
+    }
+
     /// Creates an empty store.
     #[must_use]
     pub fn new() -> TwinBase {

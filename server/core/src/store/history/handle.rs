@@ -11,6 +11,7 @@ use super::format::Span;
 use super::images::ImageWriter;
 use super::memtable::MemtableHistory;
 use super::names::Content;
+use super::repair::remove;
 use super::shared::{Kept, Shared};
 use super::view::HistoryView;
 use crate::disk::Disk;
@@ -186,11 +187,8 @@ impl<D: Disk> History<D> {
             return Ok(());
         }
         let removed = dropped.iter().try_for_each(|memtable| {
-            [Content::Events, Content::Images].iter().try_for_each(|content| {
-                let name = memtable.file_id(*content).name();
-                let removed = self.shared.disk.remove(&name);
-                removed.map_err(io_error("removing", &name))
-            })
+            let mut contents = [Content::Events, Content::Images].into_iter();
+            contents.try_for_each(|content| remove(&self.shared.disk, &memtable.file_id(content).name()))
         });
         self.shared.stop_on_error(removed)?;
         let synced = self.shared.disk.sync_directory();
@@ -202,7 +200,7 @@ impl<D: Disk> History<D> {
     /// The oldest readable revision.
     #[must_use]
     pub fn oldest_kept(&self) -> Revision {
-        self.shared.read(|kept| kept.oldest_kept)
+        self.shared.read(Kept::oldest_readable)
     }
 
     /// Size of the newest memtable's events, including pending ones, in bytes. A memtable must be frozen
@@ -232,7 +230,7 @@ impl<D: Disk> ImageWriter<D> {
 }
 
 /// Adds memtables up to `number`; the ones in between have no events.
-fn begin_through<F: crate::disk::DiskFile>(
+pub(super) fn begin_through<F: crate::disk::DiskFile>(
     kept: &mut Kept<F>,
     store: crate::store::StoreNumber,
     number: MemtableNumber,
@@ -275,6 +273,7 @@ fn forget<F: crate::disk::DiskFile>(
         true => with_images.next_back().map(|memtable| memtable.number),
         false => kept.ingested,
     };
+    let needed_from = needed_from.min(kept.losses.being_replaced().or(needed_from));
     let may_go = |memtable: &&Arc<MemtableHistory<F>>| {
         Some(memtable.number) < needed_from && memtable.span().last < kept.oldest_kept
     };

@@ -21,7 +21,7 @@ pub struct HistoryLimits {
 /// Statistics of the retained history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryStatistics {
-    /// The oldest readable revision.
+    /// The oldest readable revision, without the losses by damage: other nodes must not follow those.
     pub oldest_kept: Revision,
     /// Size of all files, including pending events, in bytes.
     pub bytes: u64,

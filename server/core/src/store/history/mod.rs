@@ -41,13 +41,15 @@
 //!
 //! # Out of scope
 //! Threads, clocks, and the decision how much to retain: the oldest readable revision is agreed through the
-//! log. A node retains less only if its disk has no space for the before-images of a flush ([`ImageWriter`]).
+//! log. A node retains less only if its disk has no space for the before-images of a flush ([`ImageWriter`]),
+//! or if a file is damaged ([`History::give_up`]).
 //!
 //! # Files
 //! ```text
 //! handle.rs      History: the handle shared by all threads
 //! open.rs        checks and cleanup at startup
-//! repair.rs      replacement of a history that is missing at startup
+//! repair.rs      replacement of files that are missing or damaged
+//! damage.rs      history that is given up because a reader has met damage
 //! buffer.rs      EventBuffer: events of the batch that is being applied
 //! memtable.rs    history of one memtable
 //! compressing.rs compression of large values in events
@@ -72,6 +74,7 @@
 mod buffer;
 mod changes;
 mod compressing;
+mod damage;
 mod error;
 mod events;
 mod file;
@@ -98,6 +101,7 @@ mod view;
 pub use buffer::{EventBlock, EventBuffer, MAX_REPLACED_BYTES, Replaced};
 pub use changes::Origin;
 pub(super) use changes::SortedKeys;
+pub use damage::HistoryRepair;
 pub use error::HistoryError;
 pub use events::{Event, Events};
 pub use handle::History;

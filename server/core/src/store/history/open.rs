@@ -7,6 +7,7 @@ use std::sync::Arc;
 use raftkv_protocol::Revision;
 use raftkv_raft::simulation::mark;
 
+use super::damage::Losses;
 use super::file::{Sealed, bad_file};
 use super::format::{Bad, Span};
 use super::handle::{History, begin_after};
@@ -60,6 +61,11 @@ impl<D: Disk> History<D> {
         check_spans(&memtables)?;
         remove_all(&disk, &goes)?;
         let begins = memtables.first().map(|first| first.span().before);
+        // Empty files can stand for damaged ones.
+        let floor = memtables
+            .first()
+            .and_then(|first| first.ends_without_events().and(begins));
+        let begins = begins.filter(|_| floor.is_none());
         let last_given_up = memtables.iter().rev().find(|g| g.is_given_up());
         let ends = last_given_up.map(|memtable| (memtable.number, memtable.span().last));
         let mut kept = Kept {
@@ -73,6 +79,7 @@ impl<D: Disk> History<D> {
                 ..Span::default()
             },
             next: through.map_or(MemtableNumber(1), MemtableNumber::next),
+            losses: Losses::before(floor.unwrap_or_default()),
         };
         if let Some(ends) = ends {
             begin_after(&mut kept, store, ends);
@@ -121,7 +128,7 @@ fn oldest_complete(
     Ok(Some(MemtableNumber(below + 1)))
 }
 
-fn open_flushed<D: Disk>(
+pub(super) fn open_flushed<D: Disk>(
     disk: &D,
     store: StoreNumber,
     memtable: MemtableNumber,

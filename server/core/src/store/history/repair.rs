@@ -1,16 +1,23 @@
-//! Replaces a history that is missing completely at startup. Releases up to 0.3 can leave such a directory, if
-//! they end during a flush that follows a trim. The state is complete without it.
+//! Replaces history files that are missing or damaged. The state is complete without them.
+//!
+//! The newest such memtable gets empty files that end at its last revision, and older files are deleted. A crash
+//! in between leaves a history that is complete, or that the next start finds damaged again.
+//!
+//! Releases up to 0.3 can leave a directory without any history, if they end during a flush that follows a trim.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
 use raftkv_protocol::Revision;
+use raftkv_raft::simulation::mark;
 
 use super::format::{Footer, HEADER_BYTES, Span, put_header};
 use super::handle::History;
 use super::names::{Content, FileId};
+use super::open::open_flushed;
 use crate::disk::{Disk, DiskFile};
 use crate::store::error::io_error;
-use crate::store::{FlushMetadata, StoreError, StoreNumber};
+use crate::store::{FlushMetadata, MemtableNumber, StoreError, StoreNumber};
 
 /// Name of a file until it is complete.
 const UNFINISHED: &str = "history.unfinished";
@@ -31,11 +38,7 @@ impl<D: Disk> History<D> {
         let Some(flushed) = flushed else {
             return Ok((History::open(disk, store, None, Revision(1))?, None));
         };
-        let [images, events] = [Content::Images, Content::Events].map(|content| FileId {
-            store,
-            memtable: flushed.memtable,
-            content,
-        });
+        let [images, _] = files_of(store, flushed.memtable);
         let names = disk
             .list()
             .map_err(io_error("listing", "the directory of history"))?;
@@ -45,14 +48,90 @@ impl<D: Disk> History<D> {
             .filter_map(|name| FileId::parse(name))
             .all(|id| id.store != store || id.memtable > flushed.memtable || id == images);
         if is_missing {
-            for id in [images, events] {
-                let content = empty_file(id, flushed.revision, flushed.log_time_us);
-                let name = id.name();
-                replace(&disk, &name, &content).map_err(io_error("replacing", &name))?;
-            }
+            empty(
+                &disk,
+                (store, flushed.memtable),
+                flushed.revision,
+                flushed.log_time_us,
+            )?;
         }
         let history = History::open(disk, store, Some(flushed.memtable), flushed.oldest_kept)?;
         Ok((history, is_missing.then_some(flushed.revision)))
+    }
+
+    /// Durably gives up the history through the newest memtable whose files are missing or cannot be opened. For a
+    /// history that [`History::open_or_repair`] has refused as damaged. Returns the oldest revision that remains;
+    /// `None`: all files are intact.
+    ///
+    /// # Errors
+    /// If the disk fails, or a file has a newer format.
+    pub fn give_up_damaged(
+        disk: &D,
+        store: StoreNumber,
+        flushed: &FlushMetadata,
+    ) -> Result<Option<Revision>, StoreError> {
+        let (mut last, mut log_time_us) = (flushed.revision, flushed.log_time_us);
+        for number in (1..=flushed.memtable.0).rev().map(MemtableNumber) {
+            match open_flushed(disk, store, number).map(|memtable| memtable.span()) {
+                Ok(span) if span.last == last || number == flushed.memtable => {
+                    (last, log_time_us) = (span.before, span.first_log_time_us);
+                    continue;
+                }
+                Ok(_) | Err(StoreError::Damaged { .. }) => {}
+                Err(StoreError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+            remove_before(disk, store, number)?;
+            empty(disk, (store, number), last, log_time_us)?;
+            mark("history: damage given up at a start");
+            return Ok(Some(last));
+        }
+        Ok(None)
+    }
+}
+
+fn files_of(store: StoreNumber, memtable: MemtableNumber) -> [FileId; 2] {
+    [Content::Images, Content::Events].map(|content| FileId {
+        store,
+        memtable,
+        content,
+    })
+}
+
+/// Durably replaces the files of a memtable that ends at revision `last` by empty ones.
+pub(super) fn empty(
+    disk: &impl Disk,
+    (store, memtable): (StoreNumber, MemtableNumber),
+    last: Revision,
+    log_time_us: u64,
+) -> Result<(), StoreError> {
+    files_of(store, memtable).into_iter().try_for_each(|id| {
+        let name = id.name();
+        replace(disk, &name, &empty_file(id, last, log_time_us)).map_err(io_error("replacing", &name))
+    })
+}
+
+/// Durably deletes the files of the memtables before `first`, in the order of a trim.
+pub(super) fn remove_before(
+    disk: &impl Disk,
+    store: StoreNumber,
+    first: MemtableNumber,
+) -> Result<(), StoreError> {
+    const DIRECTORY: &str = "the directory of history";
+    let names = disk.list().map_err(io_error("listing", DIRECTORY))?;
+    let files = names.iter().filter_map(|name| FileId::parse(name));
+    let files: BTreeSet<_> = files
+        .filter(|id| id.store == store && id.memtable < first)
+        .collect();
+    files.into_iter().try_for_each(|id| remove(disk, &id.name()))?;
+    disk.sync_directory().map_err(io_error("syncing", DIRECTORY))
+}
+
+/// Deletes a file, unless it is missing.
+pub(super) fn remove(disk: &impl Disk, name: &str) -> Result<(), StoreError> {
+    match disk.remove(name) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(io_error("removing", name)),
     }
 }
 

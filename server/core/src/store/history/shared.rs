@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use raftkv_protocol::Revision;
 
+use super::damage::Losses;
 use super::format::Span;
 use super::memtable::MemtableHistory;
 use crate::disk::Disk;
@@ -17,7 +18,7 @@ pub(super) struct Kept<F> {
     pub(super) memtables: MemtableHistories<F>,
     pub(super) oldest_kept: Revision,
     /// The first memtable whose history is readable. Older ones are not, because a flush dropped
-    /// before-images.
+    /// before-images, or because of damage.
     pub(super) readable_from: MemtableNumber,
     /// The last memtable that the LSM store holds durably. A start needs its files, so no trim deletes them.
     pub(super) ingested: Option<MemtableNumber>,
@@ -25,6 +26,14 @@ pub(super) struct Kept<F> {
     pub(super) begin: Span,
     /// The memtable after the last one in `memtables`.
     pub(super) next: MemtableNumber,
+    pub(super) losses: Losses,
+}
+
+impl<F> Kept<F> {
+    /// The oldest readable revision.
+    pub(super) fn oldest_readable(&self) -> Revision {
+        self.oldest_kept.max(self.losses.floor)
+    }
 }
 
 pub(super) struct Shared<D: Disk> {

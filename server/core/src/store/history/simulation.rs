@@ -18,4 +18,20 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "images_given_up_without_a_word",
         "after a restart, dropped before-images are not recognised as missing",
     ),
+    (
+        "damaged_history_dropped_but_not_refused",
+        "past reads leave out a damaged memtable, but still accept its revisions",
+    ),
+    (
+        "damaged_history_given_up_only_in_memory",
+        "the replaced values of a damaged memtable are deleted, while its files stay",
+    ),
+    (
+        "damaged_history_trims_the_cluster",
+        "a leader proposes the loss of its damaged history to all members",
+    ),
+    (
+        "damaged_events_skipped",
+        "a watch continues after the events that it could not read",
+    ),
 ];

@@ -44,7 +44,7 @@ impl<F: DiskFile> HistoryView<F> {
         HistoryView {
             memtables: kept.memtables.clone(),
             readable_from: kept.readable_from,
-            oldest_kept: kept.oldest_kept,
+            oldest_kept: kept.oldest_readable(),
         }
     }
 
@@ -108,10 +108,10 @@ impl<F: DiskFile> HistoryView<F> {
         newest_of(&memtables[begin..], key, at)
     }
 
-    /// Returns whether a trim has dropped events that an LSM store with the memtables up to `flushed` lacks.
+    /// Returns whether a trim or a repair can have dropped events that an LSM store with the memtables up to `flushed` lacks.
     pub(crate) fn has_gap_after(&self, flushed: Option<MemtableNumber>) -> bool {
         let next = flushed.map_or(MemtableNumber(1), MemtableNumber::next);
-        self.memtables.first().is_some_and(|first| first.number > next)
+        self.readable_from > next || self.memtables.first().is_some_and(|first| first.number > next)
     }
 
     /// The before-image of `key` from the first memtable that changed the key only after revision `at`.
@@ -245,7 +245,8 @@ impl<F: DiskFile> HistoryView<F> {
                 let found = found.or_else(|| memtable.ends_without_events());
                 found.unwrap_or_else(|| memtable.span().before)
             }
-            (None, Some(first)) => first.span().before,
+            (None, Some(first)) if self.begins_by(first, log_time_us) => first.span().before,
+            (None, Some(_)) => Revision(0),
             (None, None) => current,
         };
         if found < self.oldest_kept {
@@ -254,6 +255,15 @@ impl<F: DiskFile> HistoryView<F> {
             });
         }
         Ok(found.min(current))
+    }
+
+    /// Returns whether the state before `first`, the first readable memtable, is known to exist at a log time
+    /// before that memtable.
+    fn begins_by(&self, first: &MemtableHistory<F>, log_time_us: u64) -> bool {
+        let previous = self.memtables.iter().find(|g| g.number.next() == first.number);
+        first.span().before <= Revision(1)
+            || (first.number == MemtableNumber(1) && first.events() > 0)
+            || previous.is_some_and(|previous| previous.span().last_log_time_us <= log_time_us)
     }
 
     /// All events of a key range from revision `from` to `to`, both inclusive, in order. Uses memory for a

@@ -10,12 +10,14 @@
 //! page.rs          one page of a range, from a snapshot view or from history
 //! history_page.rs  one page of the changes of a key, or of a diff
 //! archive_page.rs  one page of the changes of all keys, for an archive
+//! damage.rs        damage that costs only history
 //! trimmed.rs       changes that a watch may have missed before history begins
 //! summary.rs       bounded summary of all changes
 //! scrub.rs         hash of stored records, for comparison with other replicas
 //! ```
 
 pub(super) mod archive_page;
+mod damage;
 pub(super) mod empty_ranges;
 pub(super) mod history_page;
 mod keys;

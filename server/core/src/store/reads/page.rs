@@ -209,7 +209,7 @@ impl<V: BaseView> PageReader<V> {
     /// Reads a page, and keeps the snapshot view if this is requested and more pages follow.
     ///
     /// # Errors
-    /// If the LSM store or history fails.
+    /// If the LSM store or the disk fails. Damaged history is given up instead.
     pub fn read<D: Disk>(
         &self,
         history: &History<D>,
@@ -217,13 +217,27 @@ impl<V: BaseView> PageReader<V> {
         (page, keep): (PageNumber, Keep),
         wanted: &PageContent,
     ) -> Result<PageOutcome, StoreError> {
-        let read = match wanted {
+        let attempt = || match wanted {
             PageContent::Records(wanted) => read_page(&state, history, wanted).map(PageOutcome::Read),
             PageContent::History(wanted) => wanted
                 .read(&state, history)
                 .map(Box::new)
                 .map(PageOutcome::History),
         };
+        let is_past = !matches!(wanted, PageContent::Records(PageWanted { at: PageAt::Held, .. }));
+        let given_up = |read: &Result<_, _>| match read {
+            Err(HistoryError::Store(error)) if is_past => history.give_up(error, state.view()),
+            Ok(_) | Err(_) => None,
+        };
+        let mut read = attempt();
+        // The search for a later state also passes older files, so the remaining history may suffice.
+        if given_up(&read).is_some() {
+            read = attempt();
+            if let Some(last) = given_up(&read) {
+                let oldest_kept = Revision(last.0 + 1);
+                return Ok(PageOutcome::Compacted { oldest_kept });
+            }
+        }
         let read = match read {
             Ok(read) => read,
             Err(HistoryError::Compacted { oldest_kept }) => {

@@ -119,6 +119,11 @@ impl<V: BaseView> State<V> {
         self.revision
     }
 
+    /// The version of the LSM store below the memtables.
+    pub fn view(&self) -> &V {
+        &self.view
+    }
+
     /// Last revision in the LSM store.
     pub(super) fn flushed(&self) -> Revision {
         self.flushed

@@ -125,6 +125,22 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
         }
     }
 
+    /// Like [`Source::part`], but gives up the damaged parts of `history`, the history of this snapshot. A damaged
+    /// value among them ends the snapshot; the next one lacks it.
+    ///
+    /// # Errors
+    /// If the LSM store fails.
+    pub fn part_repairing<D: Disk>(
+        &mut self,
+        position: &Position,
+        history: &History<D>,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let part = self.part(position);
+        let is_given_up = |error: &StoreError| history.give_up(error, &self.view).is_some();
+        self.damage.take_if(|error| is_given_up(error));
+        part.or_else(|error| if is_given_up(&error) { Ok(None) } else { Err(error) })
+    }
+
     fn rows(&self, after: &[u8]) -> Result<Bytes, StoreError> {
         let from = match after.is_empty() {
             true => Bytes::new(),
@@ -173,7 +189,8 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
             next,
             content,
         };
-        if is_left_out && memtable > 0 {
+        // Empty files in place of damaged ones keep the loss local, if the receiver becomes the leader.
+        if is_left_out && memtable > self.damaged.unwrap_or(0) {
             return Ok(Some(encode(&head(Position::End, Content::Nothing), &[])));
         }
         let file = &self.files[number as usize];

@@ -2,6 +2,7 @@
 
 mod authors;
 mod commands;
+mod damage;
 mod empty;
 mod given_up;
 mod history_pages;

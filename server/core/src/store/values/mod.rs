@@ -26,10 +26,12 @@
 //! ```text
 //! mod.rs         rows, and the reading of values
 //! separation.rs  the part of a flush that writes and deletes values
+//! replaced.rs    finds and deletes replaced values that are damaged
 //! migration.rs   moves the large values that were flushed at cluster version 1
 //! ```
 
 mod migration;
+mod replaced;
 mod separation;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -37,6 +39,7 @@ use raftkv_protocol::Revision;
 use serde::{Deserialize, Serialize};
 
 pub use migration::{MigrationStep, ValueMigration};
+pub(super) use replaced::{delete_replaced, replaced_at};
 pub(super) use separation::Separation;
 
 use super::base::{BaseView, Row, VALUES};

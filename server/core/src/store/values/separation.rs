@@ -144,12 +144,12 @@ fn is_worth_freeing(view: &impl BaseView, values: &[(Revision, u64)]) -> bool {
     })
 }
 
-fn list_key((revision, number): (Revision, u64)) -> Bytes {
+pub(super) fn list_key((revision, number): (Revision, u64)) -> Bytes {
     let parts = [&REPLACED[..], &revision.0.to_be_bytes(), &number.to_be_bytes()];
     parts.concat().into()
 }
 
-fn encode_list(list: &[(Revision, u64)]) -> Bytes {
+pub(super) fn encode_list(list: &[(Revision, u64)]) -> Bytes {
     let mut row = Vec::with_capacity(16 * list.len());
     for (revision, number) in list {
         row.put_u64_le(revision.0);

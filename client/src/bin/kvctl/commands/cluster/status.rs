@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use clap::Args;
 use raftkv_client::command_line::{endpoint_of, parse_duration};
-use raftkv_client::{ClusterId, Error, ErrorCode, Member, NodeInfo, RoleName, Status as NodeStatus};
+use raftkv_client::{
+    ClusterId, Error, ErrorCode, Member, NodeInfo, Repair, RepairStep, RoleName, Status as NodeStatus,
+};
 use serde_json::{Value, json};
 
 use crate::commands::cluster::cluster_version;
@@ -45,6 +47,10 @@ struct Found {
 impl Found {
     fn warnings(&self) -> &[String] {
         self.info.as_ref().map_or(&[], |info| &info.warnings)
+    }
+
+    fn repairs(&self) -> &[Repair] {
+        self.info.as_ref().map_or(&[], |info| &info.repairs)
     }
 }
 
@@ -114,7 +120,7 @@ impl Survey {
         })
     }
 
-    /// Prints warnings and the cluster version to standard error, so that the output has one line per node.
+    /// Prints warnings, repairs and the cluster version to standard error, so that the output has one line per node.
     fn print_remarks(&self, format: Format) {
         if format == Format::Json {
             return;
@@ -124,6 +130,9 @@ impl Survey {
             let Ok(status) = &node.outcome else { continue };
             for warning in node.warnings() {
                 eprintln!("warning: {}: {warning}", status.name);
+            }
+            for repair in node.repairs() {
+                eprintln!("repair: {}: {repair}", status.name);
             }
             if !is_of_another(status, self.cluster) {
                 infos.insert(status.name.to_string(), node.info.as_ref());
@@ -360,6 +369,17 @@ fn readiness(node: &Found, status: &NodeStatus, cluster: Option<ClusterId>) -> S
         1 => format!("{ready}, 1 warning"),
         count => format!("{ready}, {count} warnings"),
     };
+    let has = |step| node.repairs().iter().any(|repair| repair.step == step);
+    let ready = match node
+        .repairs()
+        .iter()
+        .all(|repair| repair.step == RepairStep::Done)
+    {
+        true if has(RepairStep::Done) => format!("{ready}, repaired"),
+        true => ready,
+        false if has(RepairStep::Stopped) => format!("{ready}, repair stopped"),
+        false => format!("{ready}, repairing"),
+    };
     match status.cluster.filter(|_| is_of_another(status, cluster)) {
         Some(other) => format!("belongs to another cluster ({other}), {ready}"),
         None => ready,
@@ -400,10 +420,21 @@ fn status_json(node: &Found, status: &NodeStatus, cluster: Option<ClusterId>) ->
         "cluster_version": node.info.as_ref().and_then(|info| info.cluster_version),
         "highest_cluster_version": node.info.as_ref().map(|info| info.highest_cluster_version),
         "warnings": node.warnings(),
+        "repairs": node.repairs().iter().map(repair_json).collect::<Vec<_>>(),
         "ready": status.ready,
         "not_ready_because": status.not_ready_because.as_ref().filter(|_| !status.ready),
         "hindrance": status.not_ready_because.as_ref().filter(|_| status.ready),
         "members": status.members.iter().map(member_json).collect::<Vec<_>>(),
+    })
+}
+
+fn repair_json(repair: &Repair) -> Value {
+    json!({
+        "kind": repair.kind.name(),
+        "step": repair.step.name(),
+        "cause": repair.cause,
+        "copied_bytes": repair.copied_bytes,
+        "obstacle": repair.obstacle,
     })
 }
 

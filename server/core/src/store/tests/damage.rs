@@ -1,0 +1,251 @@
+//! Damaged history is given up: each read is right or refused, also after a crash in the repair.
+
+use bytes::Bytes;
+use raftkv_protocol::{Condition, Revision, Shape};
+
+use super::rig::{Applier, put};
+use crate::disk::{Disk, SimulatedDisk};
+use crate::store::base::Base;
+use crate::store::history::{Direction, History, HistoryError, KeyRange};
+use crate::store::snapshot::Position;
+use crate::store::{
+    Keep, PageAt, PageContent, PageNumber, PageOutcome, PageReader, PageWanted, StoreError, StoreNumber,
+    flush_metadata_in,
+};
+use crate::watch::{Reader, Records, Window, WindowRead};
+
+/// The last revision. Revisions 2 to 13 are in three flushed memtables, and the others in a fourth one.
+const LAST: u64 = 17;
+
+fn key(revision: u64) -> [u8; 1] {
+    [(revision % 3) as u8]
+}
+
+fn value(revision: u64) -> Bytes {
+    format!("value {revision:02}").into()
+}
+
+/// Each revision writes one of three keys, at its number of milliseconds.
+fn written() -> Applier {
+    let mut applier = Applier::new();
+    applier.raise_version();
+    for revision in 2..=LAST {
+        applier.apply(
+            revision,
+            &put(&key(revision), &value(revision), Condition::Always, None),
+        );
+        if [5, 9, 13].contains(&revision) {
+            applier.freeze();
+            applier.flush_memtable();
+        }
+    }
+    applier.history().write_pending().unwrap();
+    applier
+}
+
+fn page(applier: &Applier, at: PageAt) -> Result<PageOutcome, StoreError> {
+    let wanted = PageContent::Records(PageWanted {
+        range: KeyRange::all(),
+        direction: Direction::Ascending,
+        shape: Shape::Records,
+        max_keys: 9,
+        max_bytes: 9999,
+        at,
+    });
+    let (state, page) = (applier.hold(), (PageNumber(1), Keep::Nothing));
+    PageReader::default().read(applier.history(), state, page, &wanted)
+}
+
+/// Checks the state, the event and the previous record of each revision. Returns the last one with a refusal.
+#[track_caller]
+fn last_refused(applier: &Applier) -> u64 {
+    let reader = Reader::new(applier.history().clone(), applier.base().clone());
+    let mut refused = 0;
+    for at in (2..=LAST).rev() {
+        let mut expected: Vec<u64> = (at.max(4) - 2..=at).collect();
+        expected.sort_by_key(|revision| key(*revision));
+        for read in [PageAt::Revision(Revision(at)), PageAt::LogTime(at * 1000)] {
+            match page(applier, read).unwrap() {
+                PageOutcome::Read(page) => {
+                    let values = page.kvs.into_iter().map(|kv| kv.record.value);
+                    assert!(values.eq(expected.iter().copied().map(value)), "{read:?}");
+                }
+                PageOutcome::Compacted { .. } => refused = refused.max(at),
+                other => panic!("{other:?}"),
+            }
+        }
+        let (from, to) = (Revision(at), Revision(at));
+        match reader.read(Window { from, to }).unwrap() {
+            WindowRead::Events { events, .. } => assert_eq!(events[0].slot.live().unwrap().value, value(at)),
+            WindowRead::Compacted { oldest_kept } => {
+                assert!(oldest_kept > from, "a watch would repeat its read forever");
+                refused = refused.max(at);
+            }
+        }
+        match reader.now().before(&key(at), from) {
+            Ok(before) => assert_eq!(before.map(|record| record.value), (at > 4).then(|| value(at - 3))),
+            Err(HistoryError::Compacted { .. }) => refused = refused.max(at),
+            Err(error) => panic!("{error}"),
+        }
+    }
+    refused
+}
+
+fn file(memtable: u64, ending: &str) -> String {
+    format!("0001-{memtable:016}.{ending}")
+}
+
+/// Flips a bit in the first place of `text`.
+fn flip(disk: &SimulatedDisk, text: &[u8]) {
+    let files = disk.durable_image().files;
+    let found = files
+        .iter()
+        .find_map(|(name, bytes)| Some((name, bytes.windows(text.len()).position(|part| part == text)?)));
+    let (name, offset) = found.expect("a file has the text");
+    disk.flip_bit(name, offset as u64, 0).unwrap();
+}
+
+#[test]
+fn a_reader_gives_up_history_through_the_damaged_memtable_and_no_more() {
+    for (memtable, last) in [(1, 5), (2, 9), (3, 13), (4, LAST)] {
+        for ending in ["events", "images"]
+            .into_iter()
+            .take(if memtable < 4 { 2 } else { 1 })
+        {
+            // The header of the first block, and its first entry.
+            for offset in [70, 116, 130] {
+                let mut applier = written();
+                applier
+                    .disk()
+                    .flip_bit(&file(memtable, ending), offset, 1)
+                    .unwrap();
+                assert!(last_refused(&applier) <= last);
+                let repair = applier
+                    .history()
+                    .take_repair()
+                    .expect("a read has met the damage");
+                assert!(repair.cause.starts_with(&file(memtable, ending)), "{repair:?}");
+                assert_eq!((repair.oldest_kept.0, repair.needs_flush), (last, memtable == 4));
+                applier.history().finish_repair(applier.base()).unwrap();
+                if repair.needs_flush {
+                    assert_eq!(applier.history().take_repair(), None);
+                    applier.freeze();
+                    applier.flush_memtable();
+                    applier.history().finish_repair(applier.base()).unwrap();
+                }
+                assert!(applier.history().take_repair().unwrap().is_done);
+                for _ in 0..2 {
+                    assert_eq!(last_refused(&applier), last);
+                    assert_eq!(applier.history().take_repair(), None);
+                    applier.disk().power_lost();
+                    applier.restart();
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_start_gives_up_damaged_and_missing_files_also_after_a_crash_in_that() {
+    type Fault = fn(&SimulatedDisk, &str);
+    let faults: [Fault; 3] = [
+        |disk, name| disk.flip_bit(name, 3, 0).unwrap(),
+        |disk, name| {
+            disk.flip_bit(name, disk.durable_image().files[name].len() as u64 - 60, 0)
+                .unwrap()
+        },
+        |disk, name| disk.remove(name).and_then(|()| disk.sync_directory()).unwrap(),
+    ];
+    for (name, last) in [(file(2, "events"), 9), (file(3, "images"), 13)] {
+        for (fault, calls) in faults
+            .into_iter()
+            .flat_map(|fault| (1..24).map(move |calls| (fault, calls)))
+        {
+            let mut applier = written();
+            let flushed = flush_metadata_in(&applier.base().view().unwrap())
+                .unwrap()
+                .unwrap();
+            let disk = applier.disk().clone();
+            let open = || History::open_or_repair(disk.clone(), StoreNumber::FIRST, Some(&flushed));
+            let give_up = || History::give_up_damaged(&disk, StoreNumber::FIRST, &flushed);
+            fault(&disk, &name);
+            assert!(matches!(open(), Err(StoreError::Damaged { .. })));
+            disk.crash_after(calls + 8);
+            drop(give_up());
+            disk.power_lost();
+            disk.heal();
+            if open().is_err() {
+                assert_eq!(give_up().unwrap(), Some(Revision(last)));
+            }
+            applier.restart();
+            assert_eq!(last_refused(&applier), last, "{name}, {calls} calls");
+        }
+    }
+}
+
+#[test]
+fn a_damaged_replaced_value_costs_the_history_that_needs_it_and_leaves_the_snapshots() {
+    let mut applier = written();
+    // Revision 7 has replaced it.
+    flip(&applier.base().value_disk(), &value(4));
+    let first_part = |applier: &Applier| {
+        let part = applier
+            .source()
+            .part_repairing(&Position::START, applier.history());
+        part.unwrap()
+    };
+    assert_eq!(first_part(&applier), None);
+    assert!(applier.history().take_repair().unwrap().has_value);
+    applier.history().finish_repair(applier.base()).unwrap();
+    assert!(first_part(&applier).is_some());
+    applier.restart();
+    assert_eq!(last_refused(&applier), 9);
+
+    let applier = written();
+    flip(&applier.base().value_disk(), &value(4));
+    assert!(last_refused(&applier) <= 9);
+    assert_eq!(last_refused(&applier), 9);
+}
+
+#[test]
+fn a_value_of_the_state_and_a_forbidden_repair_stay_errors() {
+    let applier = written();
+    flip(&applier.base().value_disk(), &value(13));
+    assert!(
+        applier
+            .source()
+            .part_repairing(&Position::START, applier.history())
+            .is_err()
+    );
+    applier.history().forbid_repair();
+    applier.disk().flip_bit(&file(2, "images"), 130, 0).unwrap();
+    assert!(page(&applier, PageAt::Revision(Revision(5))).is_err());
+    assert_eq!(applier.history().take_repair(), None);
+    assert_eq!(applier.history().oldest_kept(), Revision(1));
+}
+
+/// The leader proposes the oldest revision of its statistics to all members.
+#[test]
+fn the_loss_stays_local() {
+    let mut applier = written();
+    flip(applier.disk(), &value(7));
+    last_refused(&applier);
+    for _ in 0..2 {
+        let history = applier.history();
+        assert_eq!(
+            (history.oldest_kept().0, history.statistics().oldest_kept.0),
+            (9, 1)
+        );
+        history.finish_repair(applier.base()).unwrap();
+        applier.restart();
+    }
+}
+
+#[cfg(all(feature = "simulation", debug_assertions))]
+#[test]
+fn a_loss_that_spreads_is_seen() {
+    raftkv_raft::simulation::set_mutant(Some("damaged_history_trims_the_cluster"));
+    let outcome = std::panic::catch_unwind(the_loss_stays_local);
+    raftkv_raft::simulation::set_mutant(None);
+    assert!(outcome.is_err());
+}
