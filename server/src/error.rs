@@ -132,3 +132,29 @@ pub enum ServerError {
     #[error("{name} stopped with an error; see its log lines above")]
     DevNode { name: String },
 }
+
+impl ServerError {
+    /// Describes damage that a copy of another member's state cures; `None` for all other errors.
+    pub(crate) fn state_damage(&self) -> Option<String> {
+        Some(match self {
+            ServerError::Store(error) if error.is_damage() => match error {
+                StoreError::Damaged { file, offset, what } => {
+                    format!("{file} is damaged at byte {offset}: {what}")
+                }
+                StoreError::Engine { action, what } => format!("the LSM store failed while {action}: {what}"),
+                StoreError::Io { file, source, .. } => format!("{file} cannot be read: {source}"),
+                other => other.to_string(),
+            },
+            ServerError::TablesWithoutList { directory } => {
+                format!("{}/current, the list of tables, is missing", directory.display())
+            }
+            ServerError::StateBeforeLog { directory, .. } => {
+                format!(
+                    "the state in {} is missing or older than the log",
+                    directory.display()
+                )
+            }
+            _ => return None,
+        })
+    }
+}

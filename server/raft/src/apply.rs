@@ -17,6 +17,8 @@ pub(crate) struct Apply {
     /// Last index and size of each batch that was handed out and is not applied yet.
     unapplied: VecDeque<(Index, usize)>,
     unapplied_bytes: usize,
+    /// Set while the state machine has no usable state.
+    pub(crate) is_paused: bool,
 }
 
 impl Apply {
@@ -27,6 +29,7 @@ impl Apply {
             fetched: Vec::new(),
             unapplied: VecDeque::new(),
             unapplied_bytes: 0,
+            is_paused: false,
         }
     }
 

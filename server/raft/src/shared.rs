@@ -277,7 +277,19 @@ impl Shared {
 
     /// Frees entries in memory above the limit.
     pub(crate) fn evict(&mut self) {
-        self.log.evict(self.config.tail_bytes, self.apply.applied());
+        let unneeded = match self.apply.is_paused {
+            true => self.commit,
+            false => self.apply.applied(),
+        };
+        self.log.evict(self.config.tail_bytes, unneeded);
+    }
+
+    /// Hands out no more entries, and drops those that are being read back for that.
+    pub(crate) fn pause_applying(&mut self) {
+        self.apply.is_paused = true;
+        self.open_fetches.remove(&FetchPurpose::Apply);
+        self.new_fetches
+            .retain(|fetch| fetch.purpose != FetchPurpose::Apply);
     }
 
     /// Promises not to vote for another node for an election time-out, because a leader was heard, or may
@@ -412,7 +424,9 @@ impl Shared {
     /// Last entry that may be applied: the last committed one, even if it is not durable here (R29). After a
     /// snapshot, none until that is installed durably.
     fn applicable(&self) -> Index {
-        if self.log.persisted() < self.log.base().index {
+        if self.apply.is_paused {
+            Index::FIRST
+        } else if self.log.persisted() < self.log.base().index {
             self.log.persisted()
         } else {
             self.commit

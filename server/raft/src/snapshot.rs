@@ -3,6 +3,7 @@
 
 use std::cmp::Ordering;
 
+use crate::apply::Apply;
 use crate::raft::Raft;
 use crate::role::Role;
 use crate::simulation::{mark, mutant};
@@ -72,6 +73,30 @@ impl Raft {
         if let Role::Leader(leader) = &mut self.role {
             leader.find_who_needs_a_snapshot(&self.shared);
         }
+    }
+
+    /// Stops handing out committed entries, because the state machine has lost its state. Votes and appends continue,
+    /// and committed entries leave memory. [`Raft::apply_after`] or an installed snapshot ends the pause.
+    pub fn pause_applying(&mut self) {
+        self.shared.pause_applying();
+    }
+
+    /// Returns whether the log holds `last` as a committed entry, or starts right after it.
+    #[must_use]
+    pub fn can_apply_after(&self, last: EntryId) -> bool {
+        last.index <= self.shared.commit() && self.shared.log.id_at(last.index) == Some(last)
+    }
+
+    /// Ends a pause: the state machine has a state up to `last`. Unlike [`Raft::install`], this keeps the log.
+    ///
+    /// # Panics
+    /// Without a pause, and unless [`Raft::can_apply_after`] holds.
+    pub fn apply_after(&mut self, last: EntryId) {
+        assert!(
+            self.shared.apply.is_paused && self.can_apply_after(last),
+            "a paused log continues the state up to {last}"
+        );
+        self.shared.apply = Apply::new(last.index);
     }
 
     /// Continues replication after the snapshot up to `last`, which the peer has installed durably.

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Answer, AuthRequest, ClientRequest, ErrorCode, Failure, MAX_VALUE_BYTES, Request, RequestId, Response,
-    RuleSource, ScrubCommand, decode_request,
+    Answer, AuthRequest, BackupRequest, ClientRequest, ErrorCode, Failure, MAX_VALUE_BYTES, Request,
+    RequestId, Response, RuleSource, ScrubCommand, decode_request,
 };
 use raftkv_tls::Stream;
 
@@ -234,7 +234,7 @@ impl Reader<'_> {
     }
 
     /// Accepts the request of a node. While authentication is enabled, it must be one that nodes forward, or
-    /// ask for the status.
+    /// ask for the status, or for a backup that repairs the node.
     fn forwarded(&self, request: Request) -> Result<Admitted, Failure> {
         let is_forwardable = matches!(
             request,
@@ -243,6 +243,7 @@ impl Reader<'_> {
                 | Request::Write(_)
                 | Request::Member(_)
                 | Request::RaiseClusterVersion
+                | Request::Backup(BackupRequest::Begin | BackupRequest::Continue(_))
                 | Request::Scrub(ScrubCommand::Start)
         );
         let context = &self.shared.context;

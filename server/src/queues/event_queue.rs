@@ -13,7 +13,7 @@ use crate::disk::{RealDisk, SmallFileError};
 use crate::log::{Log, LogError};
 use crate::metrics::Statistics;
 use crate::replica::{Event, Warning, WarningKind};
-use crate::store::StoreError;
+use crate::store::{StoreError, StoreNumber};
 use crate::sync::{Mutex, Notify};
 use crate::watch::ConnectionId;
 
@@ -37,9 +37,16 @@ pub(crate) enum LoopEvent {
     LogMade(Log<RealDisk>),
     /// The log has failed: the node stops at once, without further answers.
     LogFailed(LogError),
-    /// The store's files can not be used any more: the node stops at once, without further answers.
-    StoreFailed(StoreError),
-    /// The quarantine of this node could not be stored: the node stops at once, without further answers.
+    /// A job on the files of this store has failed. Unless a repair begins, the node stops at once, without further
+    /// answers.
+    StoreFailed(Option<StoreNumber>, StoreError),
+    /// A check has found damage that no reader has met yet. The node repairs this store if it can.
+    StoreDamaged(StoreNumber, StoreError),
+    /// The description of the damage, with the file that the engine's error does not name.
+    DamageLocated(String),
+    /// The fetched store has become the current one.
+    Switched(StoreNumber),
+    /// A quarantine or a record of damage could not be stored: the node stops at once, without further answers.
     QuarantineFailed(SmallFileError),
     /// Parts of watches for a connection.
     Watch {
@@ -81,9 +88,24 @@ pub(crate) enum Work {
 pub(crate) struct EventQueue {
     loop_events: Arc<Mutex<Vec<LoopEvent>>>,
     wakeup: Arc<Notify>,
+    /// The store that the sender works on.
+    store: Option<StoreNumber>,
 }
 
 impl EventQueue {
+    /// The queue for a thread that works on this store.
+    pub(crate) fn of_store(&self, store: StoreNumber) -> EventQueue {
+        EventQueue {
+            store: Some(store),
+            ..self.clone()
+        }
+    }
+
+    /// Reports a failed job.
+    pub(crate) fn store_failed(&self, error: StoreError) {
+        self.send(LoopEvent::StoreFailed(self.store, error));
+    }
+
     /// Shows a danger to the data in the status and the metrics, for an hour.
     pub(crate) fn warn(&self, kind: WarningKind, text: String) {
         self.send(LoopEvent::Warning(kind.warning(text)));

@@ -4,6 +4,7 @@
 //! Connection tasks run before the loop, because the runtime schedules tasks in order and the first of them
 //! wakes the loop. So one batch contains the requests of all readable sockets.
 
+mod repairing;
 mod reports;
 mod watches;
 
@@ -187,6 +188,7 @@ impl NodeLoop {
         }
         let mut effects = std::mem::take(&mut self.effects);
         self.node.poll(now, &mut effects);
+        self.drive_repair();
         self.publish_state();
         self.publish_users(now);
         self.answered_at = self.clock.now();
@@ -238,7 +240,11 @@ impl NodeLoop {
                     self.events.push(Event::LogCreated);
                 }
                 LoopEvent::LogFailed(error) => return Err(error.into()),
-                LoopEvent::StoreFailed(error) => return Err(error.into()),
+                LoopEvent::StoreFailed(store, error) => self.store_failed(store, error)?,
+                // Without a repair the node continues, with the warning of the check.
+                LoopEvent::StoreDamaged(store, error) => drop(self.store_failed(Some(store), error)),
+                LoopEvent::DamageLocated(cause) => self.node.describe_damage(cause),
+                LoopEvent::Switched(store) => self.switched(store)?,
                 LoopEvent::QuarantineFailed(error) => return Err(error.into()),
                 LoopEvent::Watch { connection, bundle } => {
                     let outbox = self.watches.deliver(connection, bundle);
@@ -356,22 +362,16 @@ impl NodeLoop {
                 part,
             } => {
                 self.note_received_part(part.len() as u64);
-                self.snapshots
-                    .take((from, snapshot), last, part, self.store.files());
+                let intact = (!self.node.is_state_damaged()).then(|| self.store.files().clone());
+                self.snapshots.take((from, snapshot), last, part, intact);
             }
             Effect::AbandonSnapshot => {
                 self.end_received_parts();
                 self.snapshots.abandon();
             }
             Effect::Install { install, store } => {
-                self.end_received_parts();
-                let received = self.snapshots.take_received(store);
-                let (files, revision) = received.ok_or(ServerError::SnapshotLost)?;
-                let former = self.store.retire();
+                let former = self.use_received(store)?;
                 self.log.install(install, self.snapshots.switch_to(store, former));
-                // Messages of the previous threads refer to a store that no longer exists.
-                self.watches.watch_sender().replaced(files.clone(), revision);
-                self.store = StoreWorkers::start(files, &self.event_queue)?;
             }
             other => unreachable!("not about snapshots: {other:?}"),
         }

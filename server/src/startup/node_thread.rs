@@ -206,7 +206,8 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     ));
     tokio::task::spawn_local(crate::transport::survey_login_expiry(context.clone()));
     tokio::task::spawn_local(setup.calls.pass_to(inbox.clone()));
-    let node_loop = NodeLoop::new(Parts {
+    node.set_damage_record(storage.damage_record);
+    let mut node_loop = NodeLoop::new(Parts {
         node,
         clock,
         event_queue: setup.event_queue,
@@ -226,6 +227,9 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         watches: registry,
         watch_thread,
     });
+    if let Some(damage) = storage.damage {
+        node_loop.repair_or_fail(damage)?;
+    }
     let outcome = node_loop.run(setup.bounds.shutdown_timeout).await;
     if outcome.is_ok() {
         disk.note_graceful_stop();

@@ -1,9 +1,11 @@
 //! Opens the data directory at startup: locks it, reads or creates its identity, and recovers its log.
 
+mod damaged_state;
+
 use std::path::{Path, PathBuf};
 
 use raftkv_protocol::NodeId;
-use raftkv_raft::Index;
+use raftkv_raft::{Entry, Index};
 
 use super::recovery_mark::{self, Stage};
 use super::{etcd_data, superseded};
@@ -13,7 +15,7 @@ use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::log::{Log, Recovered};
 use crate::membership::Membership;
-use crate::replica::{Origin, Restored, RestoredLog, RestoredState};
+use crate::replica::{DamageRecord, Origin, Restored, RestoredLog, RestoredState};
 use crate::store::base::{Base, LsmBase};
 use crate::store::history::History;
 use crate::store::{StoreError, StoreNumber, current_store, flush_metadata_in, tables_in};
@@ -38,6 +40,9 @@ pub(crate) struct Storage {
     pub(crate) origin: Option<Origin>,
     /// Warning about history that this start has not found.
     pub(crate) history_lost: Option<String>,
+    pub(crate) damage_record: DamageRecord,
+    /// The reason why the state cannot be opened. `store` is then an empty one, and the node must repair itself.
+    pub(crate) damage: Option<ServerError>,
 }
 
 impl Storage {
@@ -66,6 +71,11 @@ impl Storage {
 
 /// Opens the data directory, and creates it if it is missing.
 pub(crate) fn open(config: &Config) -> Result<Storage, ServerError> {
+    open_with(config, true)
+}
+
+/// Like [`open`]. Without `may_repair`, a damaged state is an error.
+pub(crate) fn open_with(config: &Config, may_repair: bool) -> Result<Storage, ServerError> {
     etcd_data::check_subdirectory(&config.data_dir)?;
     etcd_data::check_directory(&config.data_dir)?;
     let disk = RealDisk::open(&config.data_dir)?;
@@ -75,7 +85,7 @@ pub(crate) fn open(config: &Config) -> Result<Storage, ServerError> {
         None => {}
     }
     let identity = read_or_make_identity(config, &disk)?;
-    open_on(config, disk, identity)
+    damaged_state::open(config, disk, identity, may_repair)
 }
 
 /// Opens the content of a locked disk with its existing identity.
@@ -106,6 +116,8 @@ pub(crate) fn open_on(config: &Config, disk: RealDisk, identity: NodeId) -> Resu
             membership: None,
             origin: None,
             history_lost,
+            damage_record: DamageRecord::default(),
+            damage: None,
         });
     };
     if let Some(tail) = &recovered.torn_tail {
@@ -119,7 +131,7 @@ pub(crate) fn open_on(config: &Config, disk: RealDisk, identity: NodeId) -> Resu
         Some(state) => recovered.after(state.flush_metadata.applied)?,
         None => recovered,
     };
-    let membership = membership(&recovered, state.as_ref())?;
+    let membership = membership(&recovered.configurations, state.as_ref())?;
     let (restored_log, log) = RestoredLog::of(recovered);
     Ok(Storage {
         disk,
@@ -136,6 +148,8 @@ pub(crate) fn open_on(config: &Config, disk: RealDisk, identity: NodeId) -> Resu
         membership,
         origin,
         history_lost,
+        damage_record: DamageRecord::default(),
+        damage: None,
     })
 }
 
@@ -232,17 +246,15 @@ fn with_history(
             number,
             base,
             history,
+            disk: place.disk.clone(),
         },
         warning,
     ))
 }
 
 /// The latest known membership, from the log or the LSM store.
-fn membership(
-    recovered: &Recovered<RealDisk>,
-    state: Option<&RestoredState>,
-) -> Result<Option<Membership>, ServerError> {
-    let in_log = recovered.configurations.last().map(|entry| &entry.payload);
+fn membership(in_log: &[Entry], state: Option<&RestoredState>) -> Result<Option<Membership>, ServerError> {
+    let in_log = in_log.last().map(|entry| &entry.payload);
     let in_base = state.and_then(|state| state.flush_metadata.configurations.last());
     let payload = in_log.or(in_base.map(|stored| &stored.payload));
     Ok(payload.map(|payload| Membership::decode(payload)).transpose()?)

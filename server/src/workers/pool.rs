@@ -8,7 +8,7 @@ use std::thread::{JoinHandle, Scope};
 use super::panic_guard::PanicGuard;
 use super::store_workers::worker;
 use crate::error::ServerError;
-use crate::queues::{EventQueue, LoopEvent};
+use crate::queues::EventQueue;
 use crate::store::StoreError;
 use crate::sync::{Condvar, Mutex, MutexGuard};
 
@@ -70,7 +70,7 @@ pub(super) struct Pool<J>(Arc<Queue<J>>);
 
 impl<J: Send + 'static> Pool<J> {
     /// Starts a pool, and returns a thread that ends after all others. `work` may add jobs to the queue. If it
-    /// returns an error, the node stops.
+    /// returns an error, the node repairs the store or stops.
     pub(super) fn start(
         name: &'static str,
         most_threads: usize,
@@ -123,7 +123,7 @@ impl<J: Send> Threads<'_, J> {
                 self.grow(scope);
             }
             if let Err(error) = (self.work)(job, self.queue, self.event_queue) {
-                return self.event_queue.send(LoopEvent::StoreFailed(error));
+                return self.event_queue.store_failed(error);
             }
             self.queue.lock().idle += 1;
         }
@@ -146,6 +146,7 @@ mod tests {
     use std::sync::mpsc::channel;
 
     use super::*;
+    use crate::queues::LoopEvent;
 
     #[test]
     fn jobs_run_at_the_same_time_on_no_more_threads_than_the_limit() {

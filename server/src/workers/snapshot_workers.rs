@@ -7,15 +7,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use raftkv_protocol::Revision;
+use raftkv_protocol::{NodeId as Identity, Revision};
 use raftkv_raft::{EntryId, NodeId};
 
 use super::store_workers::{StoreFiles, worker};
+use crate::data_directory::damage_record;
 use crate::disk::{RealDisk, RealFile};
 use crate::error::ServerError;
 use crate::queues::{EventQueue, LoopEvent};
-use crate::replica::{Event, PartTaken, ReceivedState, SnapshotNumber, WarningKind};
-use crate::store::base::{BaseConfig, LsmBase, LsmView};
+use crate::replica::{DamageRecord, Event, PartTaken, ReceivedState, SnapshotNumber, WarningKind};
+use crate::store::base::{BaseConfig, LsmBase, LsmView, damaged_table};
 use crate::store::snapshot::{Intake, NO_ROOM, Position, Source, Stores, Taken, remove_history_of};
 use crate::store::{StoreError, StoreNumber, make_current};
 
@@ -33,10 +34,13 @@ enum TakeJob {
         snapshot: SnapshotNumber,
         last: EntryId,
         part: Bytes,
-        /// LSM store of the current store.
-        base: LsmBase,
+        /// The current store, unless it is damaged.
+        intact: Option<StoreFiles>,
     },
     Abandon,
+    RecordDamage(Identity, DamageRecord),
+    /// Makes a received store the current one.
+    Switch(StoreNumber),
 }
 
 /// The received snapshot until its installation, with the last revision in its LSM store, so that the node
@@ -51,6 +55,7 @@ pub(crate) struct SnapshotWorkers {
     takes: Sender<TakeJob>,
     received: Slot,
     place: Place,
+    event_queue: EventQueue,
     threads: [JoinHandle<()>; 2],
 }
 
@@ -101,6 +106,7 @@ impl SnapshotWorkers {
             takes,
             received,
             place,
+            event_queue: event_queue.clone(),
             threads: [sender, taker],
         })
     }
@@ -138,15 +144,44 @@ impl SnapshotWorkers {
         (from, snapshot): (NodeId, SnapshotNumber),
         last: EntryId,
         part: Bytes,
-        current: &StoreFiles,
+        intact: Option<StoreFiles>,
     ) {
         let _ = self.takes.send(TakeJob::Part {
             from,
             snapshot,
             last,
             part,
-            base: current.base.clone(),
+            intact,
         });
+    }
+
+    /// Durably stores the record of damage, before any later part.
+    pub(crate) fn record_damage(&self, identity: Identity, record: DamageRecord) {
+        let _ = self.takes.send(TakeJob::RecordDamage(identity, record));
+    }
+
+    /// Makes a received store the current one without a change of the log; answered by [`LoopEvent::Switched`].
+    pub(crate) fn switch(&self, store: StoreNumber) {
+        let _ = self.takes.send(TakeJob::Switch(store));
+    }
+
+    /// Searches for the damaged table behind an error of the engine. It reads all tables, so the repair does not wait.
+    pub(crate) fn locate_damage(&self) {
+        let (place, event_queue) = (self.place.clone(), self.event_queue.clone());
+        let locate = move || {
+            let mut stores = place.stores();
+            stores.sort();
+            let mut bases = stores
+                .into_iter()
+                .map(|store| place.directory.join(base_directory(store)));
+            if let Some((file, offset)) = bases.find_map(|base| damaged_table(&base).ok().flatten()) {
+                let cause = format!("{file} is damaged at byte {offset}: a block cannot be read");
+                tracing::error!("{cause}");
+                event_queue.send(LoopEvent::DamageLocated(cause));
+            }
+        };
+        // Without the thread, the cause only lacks the name of the file.
+        let _ = std::thread::Builder::new().name("locate".into()).spawn(locate);
     }
 
     pub(crate) fn abandon(&self) {
@@ -170,10 +205,23 @@ impl SnapshotWorkers {
         store: StoreNumber,
         former: Vec<JoinHandle<()>>,
     ) -> impl FnOnce() -> Result<(), String> + Send + 'static {
+        let (disk, clean) = (self.place.disk.clone(), self.cleaner(store, former));
+        move || {
+            make_current(&disk, store).map_err(|error| error.to_string())?;
+            clean();
+            Ok(())
+        }
+    }
+
+    /// Returns the function that removes the stores before the current one, once the `former` threads have ended.
+    pub(crate) fn cleaner(
+        &self,
+        store: StoreNumber,
+        former: Vec<JoinHandle<()>>,
+    ) -> impl FnOnce() + Send + 'static {
         let place = self.place.clone();
         let sends = self.sends.clone();
         move || {
-            make_current(&place.disk, store).map_err(|error| error.to_string())?;
             // Removing large files takes time, and nothing depends on it. The next start would remove them as
             // well.
             let clean = move || {
@@ -189,7 +237,6 @@ impl SnapshotWorkers {
                 place.remove(|other| other < store);
             };
             let _ = std::thread::Builder::new().name("clean".into()).spawn(clean);
-            Ok(())
         }
     }
 }
@@ -202,7 +249,7 @@ impl Place {
     }
 
     /// Removes the files of abandoned stores.
-    fn remove(&self, is_given_up: impl Fn(StoreNumber) -> bool) {
+    pub(crate) fn remove(&self, is_given_up: impl Fn(StoreNumber) -> bool) {
         if let Err(error) = remove_history_of(&self.disk, &is_given_up) {
             tracing::warn!(%error, "failed to remove the files of an old state from the data directory");
         }
@@ -219,7 +266,7 @@ impl Place {
     }
 
     /// Numbers of all stores with a directory, complete or not.
-    fn stores(&self) -> Vec<StoreNumber> {
+    pub(crate) fn stores(&self) -> Vec<StoreNumber> {
         let entries = std::fs::read_dir(&self.directory).into_iter().flatten().flatten();
         entries
             .filter_map(|entry| store_of_base(entry.file_name().to_str()?))
@@ -228,19 +275,19 @@ impl Place {
 }
 
 fn send(jobs: &Queue<SendJob>, event_queue: &EventQueue) -> Result<(), StoreError> {
-    let mut sources: BTreeMap<SnapshotNumber, (Source<LsmView, RealFile>, LsmBase)> = BTreeMap::new();
+    let mut sources: BTreeMap<SnapshotNumber, (Source<LsmView, RealFile>, StoreFiles)> = BTreeMap::new();
     for job in jobs {
         let event = match job {
             SendJob::Open(snapshot, files) => {
-                let source = Source::open(&files.base, &files.history)?;
+                let source = unless_damaged(Source::open(&files.base, &files.history), &files, event_queue)?;
                 let last = source.as_ref().map(Source::last);
-                sources.extend(source.map(|source| (snapshot, (source, files.base))));
+                sources.extend(source.map(|source| (snapshot, (source, files))));
                 Event::SnapshotOpened { snapshot, last }
             }
             SendJob::Read(snapshot, position) => {
                 let part = match (sources.get_mut(&snapshot), Position::decode(&position)) {
-                    (Some((source, _)), Some(position)) => {
-                        let part = source.part(&position)?;
+                    (Some((source, files)), Some(position)) => {
+                        let part = unless_damaged(source.part(&position), files, event_queue)?;
                         if let Some(damage) = source.take_damage() {
                             tracing::error!(
                                 "a history file is damaged, so a snapshot or backup omits it and all older \
@@ -258,10 +305,10 @@ fn send(jobs: &Queue<SendJob>, event_queue: &EventQueue) -> Result<(), StoreErro
                 Event::PartRead { snapshot, part }
             }
             SendJob::Close(snapshot) => {
-                if let Some((source, base)) = sources.remove(&snapshot) {
+                if let Some((source, files)) = sources.remove(&snapshot) {
                     drop(source);
                     // Frees the disk space at once instead of with the next flush.
-                    base.let_go()?;
+                    files.base.let_go()?;
                 }
                 continue;
             }
@@ -273,6 +320,21 @@ fn send(jobs: &Queue<SendJob>, event_queue: &EventQueue) -> Result<(), StoreErro
         event_queue.send(LoopEvent::Event(event));
     }
     Ok(())
+}
+
+/// Reports damage in `files` and returns `None` for it, because the threads outlive a repair.
+fn unless_damaged<T>(
+    read: Result<Option<T>, StoreError>,
+    files: &StoreFiles,
+    event_queue: &EventQueue,
+) -> Result<Option<T>, StoreError> {
+    match read {
+        Err(error) if error.is_damage() => {
+            event_queue.of_store(files.number).store_failed(error);
+            Ok(None)
+        }
+        other => other,
+    }
 }
 
 /// The snapshot being received.
@@ -297,14 +359,24 @@ impl Taker {
         for job in jobs {
             match job {
                 TakeJob::Abandon => self.give_up(),
+                TakeJob::RecordDamage(identity, record) => {
+                    if let Err(error) = damage_record::store(&self.place.disk, identity, &record) {
+                        event_queue.send(LoopEvent::QuarantineFailed(error));
+                        return Ok(());
+                    }
+                }
+                TakeJob::Switch(store) => {
+                    make_current(&self.place.disk, store)?;
+                    event_queue.send(LoopEvent::Switched(store));
+                }
                 TakeJob::Part {
                     from,
                     snapshot,
                     last,
                     part,
-                    base,
+                    intact,
                 } => {
-                    let taken = self.take((from, snapshot), last, &part, &base, event_queue)?;
+                    let taken = self.take((from, snapshot), last, &part, intact.as_ref(), event_queue)?;
                     event_queue.send(LoopEvent::Event(Event::PartTaken {
                         from,
                         snapshot,
@@ -321,7 +393,7 @@ impl Taker {
         (from, snapshot): (NodeId, SnapshotNumber),
         last: EntryId,
         part: &Bytes,
-        base: &LsmBase,
+        intact: Option<&StoreFiles>,
         event_queue: &EventQueue,
     ) -> Result<PartTaken, StoreError> {
         let is_known = |current: &Current| current.from == from && current.snapshot == snapshot;
@@ -345,9 +417,20 @@ impl Taker {
         let intake = &mut self.current.as_mut().expect("it was created before").intake;
         let directory = Directory {
             place: &self.place,
-            current: base,
+            current: intact.map(|files| &files.base),
         };
-        Ok(match intake.take(&directory, part)? {
+        let taken = match intake.take(&directory, part) {
+            Err(error) if error.is_damage() => {
+                // Only a difference reads the files of the current store.
+                match intact.filter(|_| intake.omits_history()) {
+                    Some(files) => event_queue.of_store(files.number).store_failed(error),
+                    None => tracing::error!("the files of a received snapshot cannot be read: {error}"),
+                }
+                Taken::Broken("its files on this node are damaged")
+            }
+            taken => taken?,
+        };
+        Ok(match taken {
             Taken::Next(position) => PartTaken::Wanted(position.encode()),
             Taken::Broken(what) => {
                 if what == NO_ROOM {
@@ -371,6 +454,7 @@ impl Taker {
                     number: received.store,
                     base: received.base,
                     history: received.history,
+                    disk: self.place.disk.clone(),
                 };
                 let revision = received.flush_metadata.revision;
                 self.received
@@ -397,10 +481,10 @@ impl Taker {
     }
 }
 
-/// The stores in the data directory, with the LSM store of the current one.
+/// The stores in the data directory, with the LSM store of the current one unless it is damaged.
 struct Directory<'a> {
     place: &'a Place,
-    current: &'a LsmBase,
+    current: Option<&'a LsmBase>,
 }
 
 impl Directory<'_> {
@@ -426,7 +510,10 @@ impl Stores for Directory<'_> {
     }
 
     fn fork(&self, store: StoreNumber) -> Result<LsmBase, StoreError> {
-        let forked = self.current.fork(&self.vacant(store)?, &self.place.base);
+        let Some(current) = self.current else {
+            return self.create(store);
+        };
+        let forked = current.fork(&self.vacant(store)?, &self.place.base);
         forked.or_else(|error| {
             let cause = std::error::Error::source(&error).map_or(error.to_string(), ToString::to_string);
             tracing::warn!(

@@ -32,6 +32,7 @@ use crate::queues::{EventQueue, LoopEvent, Work};
 use crate::replica::{Event, LookupNumber, WarningKind};
 use crate::store::base::{Base, LsmBase, LsmView};
 use crate::store::history::{EventBlock, History};
+use crate::store::snapshot::copy_metadata;
 use crate::store::{
     ImmutableMemtable, MemtableNumber, Pressure, ScanWanted, StoreError, StoreNumber, flush_memtable,
 };
@@ -73,6 +74,7 @@ pub(crate) struct StoreFiles {
     pub(crate) number: StoreNumber,
     pub(crate) base: LsmBase,
     pub(crate) history: History<RealDisk>,
+    pub(crate) disk: RealDisk,
 }
 
 /// Threads of the store with their queues.
@@ -93,6 +95,7 @@ pub(crate) struct StoreWorkers {
 impl StoreWorkers {
     /// Starts the threads with an open store.
     pub(crate) fn start(files: StoreFiles, event_queue: &EventQueue) -> Result<StoreWorkers, ServerError> {
+        let event_queue = &event_queue.of_store(files.number);
         tell_tombstones(&files.base, event_queue);
         let (history_jobs, history_queue) = mpsc::channel();
         let (flush_jobs, flush_queue) = mpsc::channel();
@@ -241,7 +244,7 @@ impl StoreWorkers {
     }
 }
 
-/// Starts a thread. If its work returns an error, the node stops.
+/// Starts a thread. If its work returns an error, the node repairs the store or stops.
 pub(super) fn worker(
     name: &'static str,
     event_queue: &EventQueue,
@@ -251,7 +254,7 @@ pub(super) fn worker(
     let run = move || {
         let _guard = PanicGuard::new(name, event_queue.clone());
         if let Err(error) = work(&event_queue) {
-            event_queue.send(LoopEvent::StoreFailed(error));
+            event_queue.store_failed(error);
         }
     };
     std::thread::Builder::new()
@@ -315,6 +318,7 @@ impl Flusher {
             since = Instant::now();
         };
         let report = flush_memtable(immutable, &self.files.base, images, &mut rest)?;
+        copy_metadata(&self.files.disk, self.files.number, immutable.flush_metadata())?;
         event_queue.send(LoopEvent::Took(Work::FlushEnd, since.elapsed()));
         tracing::debug!(
             memtable = immutable.number().0,
@@ -368,6 +372,10 @@ fn check_files(files: &StoreFiles, jobs: &Receiver<LogReader<RealDisk>>, event_q
         };
         if let Some(checked) = check_cold_files(&log, &files.base, &files.history, &mut rest) {
             event_queue.send(LoopEvent::Event(Event::FilesChecked(checked)));
+            // The list of tables comes first, and only the next start would read it.
+            if let Err(error) = files.base.check_files(&mut |_| ControlFlow::Break(())) {
+                event_queue.send(LoopEvent::StoreDamaged(files.number, error));
+            }
         }
     }
 }

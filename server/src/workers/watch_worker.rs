@@ -9,8 +9,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use raftkv_protocol::{
-    EncodedWatchPart, Header, Previous, Response, WatchControl, WatchPart, WhenSlow, encode_response,
-    encode_watch_response,
+    EncodedWatchPart, ErrorCode, Failure, Header, Previous, Response, WatchControl, WatchPart, WhenSlow,
+    encode_response, encode_watch_response,
 };
 use raftkv_raft::Time;
 
@@ -41,6 +41,7 @@ pub(crate) fn start(
     let (watch_sender, orders) = WatchSender::new(counts.clone());
     let thread = worker("watch", event_queue, move |event_queue| {
         let worker = Worker {
+            event_queue: event_queue.of_store(files.number),
             hub: Hub::new(HubSettings::default()),
             reader: reader(files),
             trims: DelayedTrims::default(),
@@ -54,11 +55,17 @@ pub(crate) fn start(
             parts: SharedParts::default(),
             output: Output::new(),
             counts,
-            event_queue: event_queue.clone(),
         };
         worker.run(&orders)
     })?;
     Ok((watch_sender, thread))
+}
+
+fn damaged() -> Failure {
+    Failure::new(
+        ErrorCode::NotServing,
+        "the data of this node is damaged; watch through another node",
+    )
 }
 
 fn reader(files: StoreFiles) -> Reader<RealDisk, LsmBase> {
@@ -100,7 +107,20 @@ enum Work {
 }
 
 impl Worker {
+    /// Damage ends all watches, but not the thread: the node repairs itself, or stops.
     fn run(mut self, orders: &Orders) -> Result<(), StoreError> {
+        loop {
+            match self.serve(orders) {
+                Err(error) if error.is_damage() => self.event_queue.store_failed(error),
+                ended => return ended,
+            }
+            self.hub.end_all(&damaged(), &mut self.output);
+            self.carry_out();
+            self.hand_over();
+        }
+    }
+
+    fn serve(&mut self, orders: &Orders) -> Result<(), StoreError> {
         let mut work = Work::None;
         loop {
             let mut next = match work {
@@ -182,6 +202,7 @@ impl Worker {
             }
             Order::EndAll(failure) => self.hub.end_all(&failure, &mut self.output),
             Order::Replaced(files, revision) => {
+                self.event_queue = self.event_queue.of_store(files.number);
                 self.reader = reader(files);
                 self.trims = DelayedTrims::default();
                 // Events up to there come with the snapshot's history, and were not queued.
@@ -202,14 +223,22 @@ impl Worker {
             sink,
         } = beginning;
         self.header = header;
-        let state = snapshot.map(|(memory, base)| memory.over(base)).transpose()?;
-        let id = self.hub.begin_or_resume(
-            self.clock.now(),
-            (&begin, trimmed_before),
-            &self.reader,
-            &mut self.output,
-        )?;
-        if let Sink::Set(_) = sink {
+        let client = Client {
+            key,
+            sink,
+            previous: begin.request.previous,
+        };
+        let state = snapshot.map(|(memory, base)| memory.over(base)).transpose();
+        let begun = state.and_then(|state| {
+            let (now, begin) = (self.clock.now(), (&begin, trimmed_before));
+            Ok((
+                state,
+                self.hub
+                    .begin_or_resume(now, begin, &self.reader, &mut self.output)?,
+            ))
+        });
+        let (state, id) = begun.inspect_err(|_| self.refuse(&client))?;
+        if let Sink::Set(_) = client.sink {
             if begin.request.credit_bytes == UNLIMITED_CREDIT {
                 self.hub.limit_by_queue_only(id);
             }
@@ -227,13 +256,19 @@ impl Worker {
         if self.clients.len() <= place {
             self.clients.resize_with(place + 1, || None);
         }
-        self.clients[place] = Some(Client {
-            key,
-            sink,
-            previous: begin.request.previous,
-        });
+        self.clients[place] = Some(client);
         self.by_key.insert(key, id);
         Ok(())
+    }
+
+    /// Ends a watch that the hub has not accepted.
+    fn refuse(&mut self, client: &Client) {
+        self.counts.watching.fetch_sub(1, Ordering::AcqRel);
+        if client.previous == Previous::Wanted {
+            self.counts.with_previous.fetch_sub(1, Ordering::Relaxed);
+        }
+        let (header, outcome) = (self.header, Err(damaged()));
+        self.end(client, Some(Response { header, outcome }));
     }
 
     /// Reads one window of history and one page of a snapshot, if requested.

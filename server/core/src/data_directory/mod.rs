@@ -6,6 +6,7 @@
 //! quarantine.rs  the reason why a diverged node does not serve
 //! ```
 
+pub mod damage_record;
 pub mod identity;
 pub mod origin;
 pub mod quarantine;

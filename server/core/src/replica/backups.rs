@@ -355,6 +355,14 @@ pub fn place_after_history(place: &[u8]) -> Bytes {
     decode_place(place).map_or_else(Bytes::new, |(snapshot, _)| encode_place(snapshot, &Position::End))
 }
 
+/// The place of the piece at the encoded `position`, in the backup that `place` belongs to.
+pub(super) fn place_at(place: &[u8], position: &[u8]) -> Bytes {
+    let both = decode_place(place).zip(Position::decode(position));
+    both.map_or_else(Bytes::new, |((snapshot, _), position)| {
+        encode_place(snapshot, &position)
+    })
+}
+
 fn decode_place(place: &[u8]) -> Option<(SnapshotNumber, Position)> {
     let (snapshot, position) = place.split_first_chunk()?;
     Some((

@@ -120,6 +120,20 @@ pub struct RestoredLog {
     pub log_times: Vec<(raft::Index, u64)>,
 }
 
+impl Restored {
+    /// The last entry that is known to be committed.
+    pub(super) fn committed(&self) -> raft::Index {
+        let flushed = self
+            .state
+            .as_ref()
+            .map(|state| state.flush_metadata.applied.index);
+        self.log
+            .hard_state
+            .commit
+            .max(flushed.unwrap_or(self.log.base.index))
+    }
+}
+
 impl RestoredLog {
     /// Splits a recovered log into the metadata for the node and the log itself.
     pub fn of<D: Disk>(recovered: Recovered<D>) -> (RestoredLog, Log<D>) {

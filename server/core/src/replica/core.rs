@@ -47,6 +47,8 @@ pub(super) struct Core {
     pub(super) history_defaults: HistoryDefaults,
     /// See [`Node::set_repair`](super::Node::set_repair).
     pub(super) may_repair: bool,
+    /// Whether the store is unusable, until `state_repair.rs` has replaced it.
+    pub(super) is_damaged: bool,
     /// Finding that made this replica stop serving, if it has diverged.
     pub(super) quarantine: Option<Quarantine>,
     /// Latest time for which it is proven that the store contains everything acknowledged before.
@@ -77,6 +79,7 @@ impl Core {
         now: Time,
     ) -> Result<Core, RestoreError> {
         let members = Members::of(&restored)?;
+        let committed = restored.committed();
         let Restored {
             log,
             store: store_number,
@@ -86,7 +89,12 @@ impl Core {
         let mut configurations = members.configurations();
         let later = configurations.partition_point(|(index, _)| *index <= log.base.index);
         let later_configurations = configurations.split_off(later);
-        let Some((_, configuration)) = configurations.pop() else {
+        // A fetched state can lack the configuration as of this log's base. A later committed one serves as well,
+        // because no truncation goes back before it.
+        let later = later_configurations
+            .first()
+            .filter(|(index, _)| *index <= committed);
+        let Some((_, configuration)) = configurations.pop().or_else(|| later.cloned()) else {
             return Err(contradiction(format!(
                 "the configuration as of the log's base {} is missing",
                 log.base
@@ -118,6 +126,7 @@ impl Core {
             space: Space::new(config.retention.reserve_bytes),
             history_defaults: HistoryDefaults::default(),
             may_repair: true,
+            is_damaged: false,
             quarantine: quarantine.filter(|_| !mutant("quarantine_forgotten_at_restart")),
             fresh_as_of: None,
             archive_report: None,

@@ -24,6 +24,7 @@
 //! 5. **`submit` of each part**: disks work while the node waits for the next event.
 
 mod apply;
+mod repairing;
 mod requests;
 
 use std::collections::VecDeque;
@@ -49,6 +50,7 @@ use super::receiving::{NewState, Receiving};
 use super::releasing::Releasing;
 use super::sending::Sendings;
 use super::starting::{Starting, own_purpose};
+use super::state_repair::StateRepair;
 use super::watches::Watches;
 use super::writes::Writes;
 use super::{
@@ -62,6 +64,7 @@ use crate::store::{MemtableNumber, StoreNumber};
 pub(super) struct Formed {
     pub(super) core: Core,
     pub(super) starting: Starting,
+    pub(super) repair: StateRepair,
     commit_writes: CommitWrites,
     peers: Peers,
     writes: Writes,
@@ -93,6 +96,7 @@ impl Formed {
         let core = Core::new(config, restored, seed, now)?;
         Ok(Formed {
             starting: Starting::new(&core, now),
+            repair: StateRepair::default(),
             commit_writes: CommitWrites::new(&core),
             peers: Peers::new(&core, commit, now),
             writes: Writes::new(),
@@ -115,6 +119,9 @@ impl Formed {
 
     pub(super) fn handle(&mut self, now: Time, event: Event, out: &mut Outbox) {
         self.attention.look_around(&mut self.core, now);
+        let Some(event) = self.pass_to_repair(now, event, out) else {
+            return;
+        };
         match event {
             Event::Peer(PeerMessage::Raft(message)) => self.step(now, message, out),
             Event::Peer(PeerMessage::Introduce(theirs)) => self.peers.meet(&mut self.core, now, &theirs, out),
@@ -240,7 +247,8 @@ impl Formed {
         self.writes.survey_again();
         self.ranges.release_kept_states(out);
         self.integrity.state_replaced();
-        self.flushes = FlushCycle::new(&self.core, last.index, now);
+        self.flushes = FlushCycle::new(&self.core, self.core.raft.base().index, now);
+        self.repair.state_replaced(&mut self.core, now);
         self.writes.end_replaced(&self.core, last.index, out);
         self.core
             .clock
@@ -264,7 +272,7 @@ impl Formed {
         }
         if self.integrity.step(&mut self.core, &message, out)
             || self.sendings.step(&mut self.core, now, &message, out)
-            || self.receiving.step(&mut self.core, now, &message, out)
+            || self.step_receiving(now, &message, out)
         {
             return;
         }
@@ -310,7 +318,11 @@ impl Formed {
         self.attention.look_around(&mut self.core, now);
         self.commit_writes.is_stopping = is_stopping;
         while self.act(now, out) {}
-        let progress = (self.reads.is_caught_up(), is_stopping);
+        let is_caught_up = self.reads.is_caught_up() && !self.core.is_damaged;
+        if is_caught_up {
+            self.repair.caught_up();
+        }
+        let progress = (is_caught_up, is_stopping);
         self.starting.poll(&self.core, now, progress, out)
     }
 
@@ -336,6 +348,11 @@ impl Formed {
         self.receiving.poll(&self.core, out);
         self.backups.poll(&self.core, now, out);
         self.watches.poll(&self.core, now, out);
+        self.repair
+            .poll(&mut self.core, now, self.receiving.is_busy(), out);
+        if self.core.is_damaged {
+            return self.act_without_state(now, out);
+        }
         self.integrity.poll(&mut self.core, now, out);
         self.end_requests(out);
         self.flushes
@@ -377,22 +394,32 @@ impl Formed {
             true => self.core.raft.next_deadline(),
             false => Time::NEVER,
         };
+        let of_state = match self.core.is_damaged {
+            true => self.repair.next_deadline(),
+            false => self.next_deadline_of_state(),
+        };
         consensus
+            .min(of_state)
             .min(self.attention.next_look(self.core.config.raft.heartbeat_interval))
             .min(self.peers.next_deadline(&self.core))
             .min(self.writes.next_deadline(&self.core))
             .min(self.forwards.next_deadline())
-            .min(self.reads.next_deadline(&self.core))
             .min(self.lookups.next_deadline())
             .min(self.ranges.next_deadline())
-            .min(self.flushes.next_deadline(&self.core))
             .min(self.sendings.next_deadline())
             .min(self.backups.next_deadline())
             .min(self.watches.next_deadline())
-            .min(self.integrity.next_deadline(&self.core))
             .min(self.starting.next_deadline(&self.core))
             .min(self.commit_writes.next_deadline())
-            .min(self.core.next_tick())
+    }
+
+    /// The deadline of the parts that rest while the state is damaged.
+    fn next_deadline_of_state(&self) -> Time {
+        self.core
+            .next_tick()
+            .min(self.reads.next_deadline(&self.core))
+            .min(self.flushes.next_deadline(&self.core))
+            .min(self.integrity.next_deadline(&self.core))
     }
 
     /// Status for clients and operators.

@@ -121,6 +121,18 @@ impl LogClock {
         self.catch_up(now);
     }
 
+    /// Forgets the committed entries but the last, while none is applied.
+    pub(super) fn forget_committed(&mut self, commit: Index) {
+        while self.unapplied.get(1).is_some_and(|(index, _)| *index <= commit) {
+            self.unapplied.pop_front();
+        }
+    }
+
+    /// Wall-clock time by this node's own clock, in microseconds since 1970.
+    pub(super) fn own_wall_us(&self, now: Time) -> Option<u64> {
+        Some(self.wall_origin_us?.saturating_add(now.0))
+    }
+
     /// Forgets the entries, because a snapshot replaces the log.
     pub(super) fn log_is_dropped(&mut self, now: Time) {
         self.unapplied.clear();

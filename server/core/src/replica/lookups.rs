@@ -84,6 +84,7 @@ impl Lookups {
         let batches = self.for_reads.values_mut().chain([&mut self.gathering]);
         batches
             .flat_map(|batch| batch.drain(..))
+            .chain(self.leased.drain(..).map(|leased| leased.read))
             .map(|read| read.ticket)
             .collect()
     }

@@ -10,7 +10,7 @@ use crate::store::{FlushMetadata, StoredConfiguration};
 
 /// All configurations of the log. The latest one is in effect as soon as it is appended, not when it is
 /// committed (thesis 4.1, R56).
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Members {
     /// Ascending by index; never empty.
     known: Vec<Known>,
@@ -18,7 +18,7 @@ pub(super) struct Members {
     bootstrap: Option<StoredConfiguration>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Known {
     entry: StoredConfiguration,
     membership: Membership,
@@ -80,6 +80,18 @@ impl Members {
             true => Err(UnreadableMembership::missing()),
             false => Ok(members),
         }
+    }
+
+    /// These configurations, with the bootstrap entry of a fetched state if this node has lost its own.
+    pub(super) fn with_bootstrap_of(&self, flush_metadata: &FlushMetadata) -> Members {
+        let mut members = self.clone();
+        members.bootstrap = members.bootstrap.or_else(|| flush_metadata.bootstrap.clone());
+        members
+    }
+
+    /// Index of the oldest known configuration.
+    pub(super) fn first_index(&self) -> Index {
+        self.known[0].entry.id.index
     }
 
     /// Index and configuration of each entry, ascending.

@@ -105,6 +105,7 @@
 //! sending.rs         snapshots sent to lagging followers
 //! receiving.rs       a snapshot that is being received
 //! shortage.rs        the wait for disk space after a snapshot that did not fit
+//! state_repair.rs    a damaged state, fetched again from another member
 //!
 //! Integrity, in integrity/
 //! divergence.rs      comparison of state hashes
@@ -161,6 +162,7 @@ mod sending;
 mod shortage;
 mod space;
 mod starting;
+mod state_repair;
 mod statistics;
 mod status;
 #[cfg(test)]
@@ -183,6 +185,7 @@ pub use node::Node;
 #[cfg(any(test, feature = "simulation"))]
 pub use planted::MUTANTS;
 pub use restoring::Origin;
+pub use state_repair::DamageRecord;
 pub use statistics::{
     DiskStatistics, FollowerStatistics, FormedStatistics, LogStatistics, MemtablesStatistics, NodeStatistics,
 };

@@ -1,11 +1,13 @@
 //! The node: its phases, and acceptance of requests.
 
+mod repairing;
+
 use raftkv_protocol::{
     Answer, ClusterVersion, ErrorCode, Failure, Header, MemberId, MemberList, MembershipMessage, NodeId,
     NodeInfo, PeerMessage, RaftBody, Repair, Request, Response, Revision, RoleName, ScrubCommand, Status,
     Urls,
 };
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, RestoreError, Time};
 
 use super::bootstrap::Bootstrapped;
@@ -14,6 +16,7 @@ use super::formed::Formed;
 use super::history_limits::HistoryDefaults;
 use super::outbox::{Outbox, Ticket};
 use super::peers::{ignored_flags, may_grow, not_named};
+use super::state_repair::DAMAGED;
 use super::warnings::Reported;
 use super::{Effect, Event, LogEvent, NodeConfig, Origin, Quarantine, Restored, ScrubStatus, Warning};
 use crate::membership::FIRST_EPOCH;
@@ -157,7 +160,7 @@ impl Node {
     /// The latest repair of each kind.
     #[must_use]
     pub fn repairs(&self) -> Vec<Repair> {
-        Vec::new()
+        self.formed().and_then(Formed::state_repair).into_iter().collect()
     }
 
     /// Tells the node which restore or recovery has created its data directory. It must precede all events and
@@ -481,6 +484,8 @@ impl Node {
             (ErrorCode::NoLeader, self.unformed_explanation(now))
         } else if let Some(quarantine) = self.quarantine() {
             (ErrorCode::NoLeader, quarantine.explanation())
+        } else if self.is_state_damaged() && !mutant("damaged_node_serves") {
+            (ErrorCode::NotServing, DAMAGED.to_owned())
         } else if others >= self.config.max_pending_requests {
             mark("request refused: too many wait");
             let message = format!(

@@ -143,6 +143,26 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "quarantine_forgotten_at_restart",
         "a diverged replica serves again after a restart (R47)",
     ),
+    (
+        "damaged_node_serves",
+        "a node accepts requests after it has found damage (R82)",
+    ),
+    (
+        "damage_forgotten_at_restart",
+        "a node with a damaged state serves again after a restart (R82)",
+    ),
+    (
+        "damaged_node_stops_voting",
+        "a node with a damaged state ignores the other nodes (R82)",
+    ),
+    (
+        "repair_takes_a_stale_backup",
+        "a repair fetches an older state than the node has served (R82)",
+    ),
+    (
+        "repair_switches_ahead_of_the_durable_log",
+        "a fetched state becomes current before the log holds its last entry durably (R82)",
+    ),
     ("flush_loses_a_record", "a flush loses every eighth record"),
     (
         "image_of_the_oldest_kept_change_left_out",

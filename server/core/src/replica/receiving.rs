@@ -99,10 +99,19 @@ impl Receiving {
 
     /// Discards an unfinished snapshot once the log has brought its entries. Its files can take all spare space.
     pub(super) fn poll(&mut self, core: &Core, out: &mut Outbox) {
-        let is_needless = |it: &mut Incoming| !it.is_taking && core.applied() >= it.offer.last.index;
+        let held = match core.is_damaged {
+            true => core.raft.commit(),
+            false => core.applied(),
+        };
+        let is_needless = |it: &mut Incoming| !it.is_taking && held >= it.offer.last.index;
         if self.current.take_if(is_needless).is_some() {
             out.push(Effect::AbandonSnapshot);
         }
+    }
+
+    /// Returns whether a snapshot is being received or installed.
+    pub(super) fn is_busy(&self) -> bool {
+        self.current.is_some() || self.installing.is_some()
     }
 
     /// Marks the node as not ready while it lacks the disk space to catch up.

@@ -117,8 +117,8 @@ impl Sendings {
     /// Starts to send a snapshot, as requested by the core.
     pub(super) fn start(&mut self, core: &mut Core, now: Time, wanted: SendSnapshot, out: &mut Outbox) {
         self.stop_sending_to(wanted.to, out);
-        if core.quarantine.as_ref().is_some() {
-            // A diverged state must not spread to other nodes. The next leader sends its own.
+        if core.quarantine.is_some() || core.is_damaged {
+            // A diverged or damaged state must not spread. The next leader sends its own.
             mark("snapshot refused in quarantine");
             core.raft.snapshot_failed(now, wanted);
             return;
@@ -318,7 +318,7 @@ impl Sendings {
 
     /// Repeats parts without a reply, and aborts the transfers to followers that do not respond.
     pub(super) fn poll(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
-        if core.quarantine.as_ref().is_some() {
+        if core.quarantine.is_some() || core.is_damaged {
             let peers: Vec<_> = self.by_peer.keys().copied().collect();
             peers
                 .into_iter()

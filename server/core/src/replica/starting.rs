@@ -106,6 +106,7 @@ impl Starting {
     /// Returns whether the wait is over. A node that serves no data refuses at once.
     fn is_met(&self, core: &Core, now: Time, condition: Condition) -> bool {
         core.quarantine.is_some()
+            || core.is_damaged
             || match condition {
                 Condition::Replayed => self.is_replayed(core),
                 Condition::UsersKnown => self.knows_users(core, now) || !core.presences.takes_part(),

@@ -9,6 +9,7 @@ use raftkv_raft::{self as raft, Time};
 
 use super::core::Core;
 use super::reads::Reads;
+use super::state_repair::DAMAGED;
 
 /// Message for a membership change while no leader is known.
 pub const NO_LEADER_FOR_CHANGE: &str = "no leader is known, so members can not be changed: start nodes until a majority runs; \
@@ -207,6 +208,9 @@ impl Core {
     fn not_ready_because(&self, reads: &Reads) -> Option<String> {
         if let Some(quarantine) = self.quarantine.as_ref() {
             return Some(quarantine.explanation());
+        }
+        if self.is_damaged {
+            return Some(DAMAGED.to_owned());
         }
         let membership = self.members.current();
         if let Some(explanation) = self.why_not_serving() {

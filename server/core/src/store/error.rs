@@ -43,6 +43,36 @@ pub enum StoreError {
     Stopped,
 }
 
+/// Start of `what` in [`StoreError::Engine`] if the engine has read invalid data.
+pub(super) const UNREADABLE: &str = "a file is damaged or missing";
+
+/// Error number of a sector that the disk cannot read.
+const EIO: i32 = 5;
+
+/// Returns whether the disk itself has failed, not a limit or a permission.
+pub(super) fn is_disk_fault(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(EIO)
+}
+
+impl StoreError {
+    /// Returns whether a reader has found stored data wrong, missing or unreadable. A copy from another node cures
+    /// that. A failed write or sync is no damage: it stops the process (R37).
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        match self {
+            StoreError::Damaged { .. } => true,
+            StoreError::Engine { action, what } => {
+                *action != "changing its list of tables" && what.starts_with(UNREADABLE)
+            }
+            StoreError::Io { action, source, .. } => *action == "reading" && is_disk_fault(source),
+            StoreError::BaseFull { .. }
+            | StoreError::UnexpectedFile { .. }
+            | StoreError::NewerFormat { .. }
+            | StoreError::Stopped => false,
+        }
+    }
+}
+
 /// Creates an error that names the file and the failed action.
 pub(crate) fn io_error(action: &'static str, file: &str) -> impl FnOnce(io::Error) -> StoreError {
     move |source| StoreError::Io {

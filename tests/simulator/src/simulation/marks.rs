@@ -167,6 +167,7 @@ const OWN: &[&str] = &[
     "tenants: a retry was answered by who had the first answer from a snapshot",
     "tenants: a retry was answered by who started again meanwhile",
     "upgrades: a member went back to the old build",
+    "damage: started without a state",
     "snapshot: received as a difference",
     "workers: a flush ended after a snapshot had replaced its store",
     "workers: crash between two steps of a collection or migration",

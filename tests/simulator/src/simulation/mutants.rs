@@ -13,8 +13,15 @@ pub(crate) const WIPED_DISK_KEEPS_IDENTITY: &str = "X22_wiped_disk_keeps_identit
 /// Planted bug of the simulated disks: they perform the steps of the real ones in a different order.
 pub(crate) const LOG_BEGUN_BEFORE_THE_SWITCH: &str = "X20_log_begun_anew_before_the_switch";
 
+/// Planted bug of the simulated start: it discards the log together with a damaged state.
+pub(crate) const LOG_DROPPED_BY_THE_REPAIR: &str = "log_dropped_by_the_repair";
+
 /// Planted bugs of the simulator.
 const OWN: &[(&str, &str)] = &[
+    (
+        LOG_DROPPED_BY_THE_REPAIR,
+        "a node drops the log after its damaged state (R82)",
+    ),
     (
         WIPED_DISK_KEEPS_IDENTITY,
         "a node with a wiped disk rejoins under its old identity (R44)",

@@ -31,6 +31,7 @@ pub(crate) enum Stream {
     Jobs = 31,
     Roster = 32,
     Visitors = 29,
+    Damage = 48,
 }
 
 /// Returns the stream of one component; `which` distinguishes components of a kind.

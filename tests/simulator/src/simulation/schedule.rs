@@ -227,6 +227,8 @@ pub enum Action {
     LowSpace { node: usize, permille: u64, for_us: u64 },
     /// One bit of the node's durable data flips.
     BitRot { node: usize },
+    /// A file of the node's state is damaged, so that reads of it fail, and perhaps each start.
+    DamageState { node: usize, prevents_start: bool },
     /// The node's disk is replaced by an empty one.
     Wipe { node: usize, down_us: u64 },
 }
@@ -256,6 +258,7 @@ impl Action {
             | Action::CrashInFlush { node, .. }
             | Action::LowSpace { node, .. }
             | Action::BitRot { node }
+            | Action::DamageState { node, .. }
             | Action::Wipe { node, .. } => Some(node),
             Action::Ask { .. }
             | Action::Call { .. }

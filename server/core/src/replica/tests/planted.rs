@@ -46,7 +46,7 @@ fn every_planted_bug_is_caught() {
     // Planted bugs that only the simulator catches (`sim --mutants`). Those of flushes need crashes and
     // paused scans; those of pages, sessions, leases and transactions need a model of the expected results.
     // Those of the cluster version need mixed builds.
-    const ELSEWHERE: [&str; 37] = [
+    const ELSEWHERE: [&str; 42] = [
         "raised_without_every_member",
         "founded_above_a_founder",
         "new_command_at_version_1",
@@ -62,6 +62,11 @@ fn every_planted_bug_is_caught() {
         "replayed_put_counts_its_own_version",
         "flush_loses_a_record",
         "scrub_of_a_later_state",
+        "damaged_node_serves",
+        "damage_forgotten_at_restart",
+        "damaged_node_stops_voting",
+        "repair_takes_a_stale_backup",
+        "repair_switches_ahead_of_the_durable_log",
         "flush_split_in_two",
         "memtable_dropped_before_its_flush",
         "log_cut_before_the_flush",

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use raftkv_raft::EntryId;
 
 use super::difference::Difference;
+use super::metadata_copy::copy_metadata;
 use super::part::{Position, positions_of};
 use super::receiver::{Receiver, Taken};
 use super::room::{self, Shortage};
@@ -122,11 +123,15 @@ impl<B: Base, D: Disk> Intake<B, D> {
             self.size_bytes = announced_bytes(part);
             self.way = Some(self.begin(stores)?);
         }
-        match &mut self.way {
+        let taken = match &mut self.way {
             None => Ok(Taken::Next(Position::START)),
             Some(Way::Complete(receiver)) => receiver.take(part.clone()),
             Some(Way::Difference(difference)) => difference.take(part.clone()),
+        }?;
+        if let Taken::Whole(received) = &taken {
+            copy_metadata(&self.disk, self.store, &received.flush_metadata)?;
         }
+        Ok(taken)
     }
 
     fn begin(&self, stores: &impl Stores<Base = B>) -> Result<Way<B, D>, StoreError> {

@@ -25,6 +25,7 @@
 //! backup.rs     backup files
 //! state_file.rs fills a store from an extract of an archive
 //! pointer.rs    number of the current store in the data directory
+//! metadata_copy.rs  the member list of a store that cannot be opened
 //! contents.rs   reads the state in a snapshot, for its conversion to another format
 //! ```
 
@@ -32,6 +33,7 @@ mod backup;
 mod contents;
 mod difference;
 mod intake;
+mod metadata_copy;
 pub(super) mod pointer;
 mod receiver;
 mod room;
@@ -48,6 +50,7 @@ use raftkv_protocol::backup_file as part;
 pub use backup::{BackupError, BackupFile, backup_title, backup_title_at};
 pub use contents::Contents;
 pub use intake::{Intake, NO_ROOM, Stores};
+pub use metadata_copy::{copy_metadata, metadata_copies};
 pub use part::{Position, positions_of};
 pub use receiver::{BATCH_BYTES, Received, Receiver, Taken, remove_history_of};
 pub use room::Shortage;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use raftkv_raft::EntryId;
 use raftkv_raft::simulation::mark;
 
+use super::metadata_copy::store_of_copy;
 use super::part::{Content, Position, decode, take_row};
 use super::room::{self, ROW_OVERHEAD_BYTES};
 use crate::disk::Disk;
@@ -251,7 +252,8 @@ impl<B, D: Disk> std::fmt::Debug for Receiver<B, D> {
     }
 }
 
-/// Deletes the history files of stores for which `is_given_up` returns true. Durable on return.
+/// Deletes the history files and the copied metadata of stores for which `is_given_up` returns true. Durable on
+/// return.
 ///
 /// # Errors
 /// If the disk fails.
@@ -261,10 +263,11 @@ pub fn remove_history_of<D: Disk>(
 ) -> Result<(), StoreError> {
     let names = disk.list().map_err(io_error("listing", "the data directory"))?;
     let mut gone = 0;
-    for name in names
-        .iter()
-        .filter(|name| store_of(name).is_some_and(&is_given_up))
-    {
+    for name in names.iter().filter(|name| {
+        store_of(name)
+            .or_else(|| store_of_copy(name))
+            .is_some_and(&is_given_up)
+    }) {
         disk.remove(name).map_err(io_error("removing", name))?;
         gone += 1;
     }

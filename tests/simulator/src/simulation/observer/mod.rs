@@ -351,13 +351,31 @@ impl Observer {
         }
     }
 
+    /// Checks a fetched state up to `last` that has become the current one.
+    pub(crate) fn state_fetched(&mut self, slot: usize, last: u64) {
+        if !self.is_watched(slot) {
+            return;
+        }
+        let view = self.current[slot];
+        self.check_flush(view, last);
+        self.note_new_state(view);
+        let applied = self.views[view].applied;
+        if last < applied {
+            self.violate_at(
+                "I36",
+                view,
+                format!("fetched the state as of {last}, and had applied {applied}"),
+            );
+        }
+    }
+
     fn check_state(&mut self, view: usize, node: &Node) {
         let Some(raft) = node.raft() else { return };
         self.check_term(view, raft);
         self.check_commit(view, raft);
         self.check_changes(view);
         self.check_progress(view, raft);
-        if let Some(store) = node.store() {
+        if let Some(store) = node.store().filter(|_| !node.is_state_damaged()) {
             self.check_applied(view, store);
         }
     }

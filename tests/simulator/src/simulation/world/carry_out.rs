@@ -35,6 +35,7 @@ impl World {
         }
         self.publish_users(id);
         self.check_quarantine(id, &effects);
+        self.drive_repair(id, &effects);
         self.check_queues(id, &effects);
         for effect in effects.drain(..) {
             if self.is_killed_here(id) {

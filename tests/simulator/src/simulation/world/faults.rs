@@ -226,6 +226,7 @@ impl World {
                 self.network.slow(from, to, by_us);
                 return Some(for_us);
             }
+            Action::DamageState { node, prevents_start } => self.damage_state(node, prevents_start),
             Action::Clog { from, to, for_us } => self.network.clog(from, to, self.now + for_us),
             // `aimed` has already replaced this action.
             Action::Leader { .. } => {}

@@ -16,6 +16,7 @@ use raftkv_protocol::{Address, Introduction, Limits, NodeId, NodeName, PeerMessa
 use raftkv_raft::{Index, Install, RoleName, Time, Write, WriteNumber};
 
 use super::backups::PieceName;
+use super::damage::{Damage, RepairStep};
 use super::jobs::JobRequest;
 use super::operators::OperationId;
 use super::snapshots::Snapshots;
@@ -80,7 +81,10 @@ pub(super) struct Process {
     pub(super) waiting: BTreeMap<Token, Waiting>,
     /// Forwarded requests without a result yet.
     pub(super) forwards: BTreeSet<Token>,
-    next_token: u64,
+    pub(super) next_token: u64,
+    /// First token that must be refused, because the node knows that its state is damaged.
+    pub(super) refuses_from: Option<u64>,
+    pub(super) repair_steps: VecDeque<RepairStep>,
     /// Number of events since the last poll.
     pub(super) handled: u32,
     /// Vote or pre-vote request since the last poll: its sender, and the election deadline before it.
@@ -122,6 +126,8 @@ impl Process {
             waiting: BTreeMap::new(),
             forwards: BTreeSet::new(),
             next_token: 1,
+            refuses_from: None,
+            repair_steps: VecDeque::new(),
             handled: 0,
             vote_request: None,
             polled_at: Time(0),
@@ -248,6 +254,7 @@ pub(super) struct Machine {
     pub(super) may_fail: bool,
     /// Whether the disk was corrupted. Its data may then be refused.
     pub(super) is_rotten: bool,
+    pub(super) damage: Damage,
     /// Set once a start or recovery has found no history before this revision, and would warn.
     pub(super) lost_history_before: Option<Revision>,
     /// Incarnation in which the data directory was durably put in quarantine.
@@ -299,6 +306,7 @@ impl Machine {
             free_bytes: u64::MAX,
             may_fail: false,
             is_rotten: false,
+            damage: Damage::default(),
             lost_history_before: None,
             quarantined_in: None,
             wipes: 0,
@@ -347,6 +355,7 @@ impl Machine {
         self.bases.clear();
         self.wipes += 1;
         self.is_rotten = false;
+        self.damage = Damage::default();
         self.quarantined_in = None;
         self.is_left_out = false;
         self.is_recovered = false;

@@ -30,6 +30,7 @@
 //! upgrades.rs       mixed builds, and raises of the cluster version
 //! recovery.rs       recovery after the loss of a majority
 //! faults.rs         execution of the schedule
+//! damage.rs         damaged states and their repair
 //! quarantine.rs     a node reported as diverged
 //! crash_points.rs   boundaries of a crash-point sweep
 //! settle.rs         the cluster must come to rest
@@ -41,6 +42,7 @@ mod carry_out;
 mod clients;
 mod coroutine;
 mod crash_points;
+mod damage;
 mod faults;
 mod forwarding;
 mod jobs;

@@ -44,6 +44,7 @@ impl World {
             Scan::GetsBase(store, _) if store != current => (pause_us, Scan::Begins),
             // A snapshot was received, but the process switches to its store only with the next poll.
             Scan::Begins if process.node.store_number() != Some(current) => (pause_us, Scan::Begins),
+            Scan::Begins if process.node.is_state_damaged() => (pause_us, Scan::Begins),
             Scan::Begins => match process.node.store() {
                 Some(store) if store.is_within_entry() => (pause_us, Scan::Begins),
                 Some(store) => (scan_us, Scan::GetsBase(current, Box::new(store.pin()))),

@@ -123,7 +123,7 @@ impl World {
         let rng = &mut stream(self.scenario.plan.seed, Stream::Settle, 0);
         rng.shuffle(&mut all);
         all.retain(|&slot| self.is_good_member(slot));
-        if self.may_members_change() || self.observer.has_accused() {
+        if self.may_members_change() || self.observer.has_accused() || self.has_damaged() {
             all.sort_unstable();
             return all;
         }
@@ -150,7 +150,7 @@ impl World {
     }
 
     /// Returns whether the machine is a member in any configuration in force, and has intact data.
-    fn is_good_member(&self, slot: usize) -> bool {
+    pub(super) fn is_good_member(&self, slot: usize) -> bool {
         let in_force = self.observer.configurations_in_force();
         let identity = self.machines[slot].good_identity();
         identity.is_some_and(|identity| in_force.iter().any(|known| known.is_member(identity)))
@@ -222,7 +222,14 @@ impl World {
         // A node that moved participates once its former process has been silent for five seconds.
         let is_moving = self.machines.iter().any(|machine| machine.is_moving);
         let moves = if is_moving { MOVED_US } else { 0 };
-        elections + clients + moves + 2_000_000 + entries * (round_trip_us(plan) + applying_us(plan))
+        // A request for the state that was sent before the healing can take its longest time-out.
+        let repairs = 200 * plan.raft.election_timeout_us * Micros::from(self.has_damaged());
+        elections
+            + clients
+            + moves
+            + repairs
+            + 2_000_000
+            + entries * (round_trip_us(plan) + applying_us(plan))
     }
 
     pub(super) fn check_rest(&mut self) {
@@ -272,6 +279,10 @@ impl World {
         let unrest = self.unrest(&core);
         let rests_since = self.settling.as_ref().and_then(|settling| settling.rests_since);
         match (unrest, rests_since) {
+            (Some(_), None) if self.now >= until && self.is_beyond_repair(&core) => {
+                (self.is_quorum_lost, self.is_over) = (true, true);
+                return;
+            }
             (Some(what), None) if self.now >= until => {
                 self.observer.violate("I20", None, what);
                 return;
@@ -340,6 +351,12 @@ impl World {
             let (Some(raft), Some(store)) = (process.node.raft(), process.node.store()) else {
                 return Some(format!("node{} of the healed core {core:?} has no log", slot + 1));
             };
+            if process.node.is_state_damaged() {
+                return Some(format!(
+                    "node{} of the healed core {core:?} is not repaired",
+                    slot + 1
+                ));
+            }
             if raft.leader().is_none() {
                 return Some(format!(
                     "node{} of the healed core {core:?} knows no leader ({:?})",

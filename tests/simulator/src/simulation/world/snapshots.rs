@@ -41,7 +41,7 @@ pub(super) struct Snapshots {
     /// Highest store number that received a snapshot.
     newest: u64,
     /// The installed store, until the removal of the earlier ones begins.
-    installed: Option<StoreNumber>,
+    pub(super) installed: Option<StoreNumber>,
 }
 
 /// Arguments of `Effect::TakePart`.
@@ -147,6 +147,7 @@ impl World {
         }
         match step {
             SnapshotStep::Open(snapshot) => self.open_snapshot(id, snapshot),
+            SnapshotStep::Read(..) if self.meets_damage(id) => {}
             SnapshotStep::Read(snapshot, position) => self.read_part(id, snapshot, &position),
             SnapshotStep::Take(part) => {
                 if let Some(process) = self.machines[id.slot].process_of(id.life) {
@@ -240,7 +241,10 @@ impl World {
             }
         });
         let stores = TwinStores {
-            current: machine.base.clone(),
+            current: match process.node.is_state_damaged() {
+                true => TwinBase::new(),
+                false => machine.base.clone(),
+            },
             disk,
         };
         let take = move || {
@@ -310,25 +314,37 @@ impl World {
     /// Switches the process to the received store. It becomes the current store after the running sync.
     /// Pending writes to the old log are dropped.
     fn begin_install(&mut self, id: ProcessId, install: Install, store: StoreNumber) {
-        let machine = &mut self.machines[id.slot];
-        let Some(process) = machine.process.as_mut().filter(|process| process.life == id.life) else {
+        if self.use_received(id, store).is_none() {
             return;
-        };
+        }
+        if let Some(process) = self.machines[id.slot].process_of(id.life) {
+            process.writes.clear();
+            process.install = Some((install, store));
+        }
+        self.arrange_snapshot_step(id, SnapshotStep::Install);
+        self.tend_values(id);
+    }
+
+    /// Directs all further work to a received store. Returns its last entry.
+    pub(super) fn use_received(&mut self, id: ProcessId, store: StoreNumber) -> Option<EntryId> {
+        let machine = &mut self.machines[id.slot];
+        let process = machine
+            .process
+            .as_mut()
+            .filter(|process| process.life == id.life)?;
         let mut all = std::mem::take(&mut process.snapshots.received).into_iter();
         let Some(received) = all.find(|received| received.store == store) else {
             let what = format!("installs {store:?}, which was not received");
             self.observer.violate("I15", Some(id.slot), what);
-            return;
+            return None;
         };
-        process.writes.clear();
         (process.store, process.history) = (received.store, received.history);
         process.pages = PageReader::default();
-        process.install = Some((install, store));
+        process.refuses_from = None;
         // A crash point stays with the current store.
         std::mem::replace(&mut machine.base, received.base).heal();
         self.order(id, Order::Replaced(received.flush_metadata.revision));
-        self.arrange_snapshot_step(id, SnapshotStep::Install);
-        self.tend_values(id);
+        Some(received.flush_metadata.applied)
     }
 
     /// Makes the received store the current one, then restarts the log. Waits for a running sync first.

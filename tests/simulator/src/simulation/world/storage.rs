@@ -3,16 +3,17 @@
 
 use std::fmt::Display;
 
-use raftkv_core::data_directory::quarantine;
+use raftkv_core::data_directory::{damage_record, quarantine};
 use raftkv_core::disk::{SimulatedDisk, SmallFileError};
 use raftkv_core::log::{Log, LogConfig, LogError, LogOwner, Marked, Recovered};
-use raftkv_core::replica::{Event, Node, Restored, RestoredLog};
+use raftkv_core::replica::{DamageRecord, Event, Node, Restored, RestoredLog};
 use raftkv_core::store::history::History;
 use raftkv_protocol::ClusterId;
 use raftkv_raft::Fetch;
 
 use raftkv_core::store::{StoreError, StoreNumber};
 
+use super::damage::CAUSE;
 use super::machine::{Machine, Process, node_config};
 use super::store::restored_store;
 use super::{Happening, Life, LogRequest, Micros, ProcessId, World};
@@ -311,7 +312,14 @@ impl World {
         if !machine.is_left_out {
             self.observer.identity_drawn(slot, machine.identity.0);
         }
-        let opened = match open_files(machine, config) {
+        let opened = machine.open_damaged(config).and_then(|damaged| match damaged {
+            Some((opened, record)) => Ok((opened, (record, true))),
+            None => {
+                let record = damage_record::load(&machine.disk, machine.identity)?;
+                Ok((open_files(machine, config)?, (record, false)))
+            }
+        });
+        let (opened, damage) = match opened {
             Ok(opened) => opened,
             Err(refusal) => return self.refused(slot, &refusal),
         };
@@ -319,7 +327,7 @@ impl World {
         if let Err(refusal) = self.check_directory(slot, restored.as_ref()) {
             return self.refused(slot, &refusal);
         }
-        self.run_process(slot, life, restored, (log, store));
+        self.run_process(slot, life, restored, (log, store), damage);
     }
 
     fn refused(&mut self, slot: usize, refusal: &Refusal) {
@@ -352,6 +360,7 @@ impl World {
         life: Life,
         restored: Option<Restored>,
         (log, store): (Option<Log<SimulatedDisk>>, (StoreNumber, History<SimulatedDisk>)),
+        (record, is_stand_in): (DamageRecord, bool),
     ) {
         let words = [
             u64::from(life),
@@ -383,9 +392,15 @@ impl World {
                 // own clock.
                 let origin_us = WORLD_BEGINS_US + self.now - local.0;
                 node.handle(local, Event::WallClock { origin_us });
+                node.set_damage_record(record);
+                assert!(
+                    !is_stand_in || node.state_damaged(CAUSE),
+                    "its start has found another voter"
+                );
                 let has_log = log.is_some();
                 machine.process = Some(Process::new(life, node, log, store, plan.watches.settings()));
                 let id = ProcessId { slot, life };
+                self.expect_refusals(id, is_stand_in);
                 self.advertise(slot);
                 self.wants_poll(id);
                 self.begin_store(id);

@@ -12,7 +12,7 @@ use raftkv_core::disk::simulated::steps::Step;
 use raftkv_core::replica::{Effect, Event, LookupNumber, Quarantine, RestoredState};
 use raftkv_core::store::base::{Base, Collection};
 use raftkv_core::store::history::History;
-use raftkv_core::store::snapshot::remove_history_of;
+use raftkv_core::store::snapshot::{copy_metadata, remove_history_of};
 use raftkv_core::store::{
     BaseRecords, ImmutableMemtable, MemtableNumber, MigrationStep, ScanWanted, StoreError, StoreNumber,
     ValueMigration, current_store, flush_memtable, flush_metadata_in, tables_in,
@@ -62,6 +62,7 @@ pub(super) enum StoreStep {
     Scrub(ScrubStep),
     CheckFiles,
     Quarantine(Box<Quarantine>),
+    Repair,
     /// A worker continues at this place, or with its next job.
     Resume(Worker, Option<Step>),
 }
@@ -85,6 +86,7 @@ impl StoreStep {
             StoreStep::Page(step) => [13, step.word()],
             StoreStep::Scrub(step) => [14, step.word()],
             StoreStep::CheckFiles => [16, 0],
+            StoreStep::Repair => [48, 0],
             StoreStep::Quarantine(quarantine) => [15, quarantine.found_at.get()],
             StoreStep::Resume(worker, step) => {
                 [17, worker.word() << 32 | step.map_or(0, |step| 1 + step as u64)]
@@ -151,6 +153,7 @@ impl World {
             StoreStep::Seal(..)
             | StoreStep::FlushMemtable(..)
             | StoreStep::Cut(_)
+            | StoreStep::Repair
             | StoreStep::Quarantine(_) => self.now.max(machine.stalled_until) + machine.slower_us + takes,
             StoreStep::LookUp(..)
             | StoreStep::WriteEvents
@@ -232,7 +235,18 @@ impl World {
         if !is_reading && self.is_killed_here(id) {
             return;
         }
+        let reads_state = matches!(
+            step,
+            StoreStep::LookUp(..)
+                | StoreStep::FlushMemtable(..)
+                | StoreStep::Page(PageStep::IsRead { .. })
+                | StoreStep::Scrub(ScrubStep::IsRead { .. })
+        );
+        if reads_state && self.meets_damage(id) {
+            return;
+        }
         match step {
+            StoreStep::Repair => self.repair_step(id),
             StoreStep::WriteEvents => self.write_events(id),
             StoreStep::Seal(store, memtable) => self.seal(id, store, memtable),
             StoreStep::Sealed(store, memtable) => self.handle(id, Event::Sealed { store, memtable }),
@@ -334,7 +348,7 @@ impl World {
         most_image_bytes: Option<u64>,
     ) {
         let machine = &self.machines[id.slot];
-        let base = machine.base.clone();
+        let (base, disk) = (machine.base.clone(), machine.disk.clone());
         // The reserve is larger than these small states ever need.
         let is_low = machine.free_bytes < self.scenario.plan.store.reserve_bytes;
         let most_image_bytes = if is_low { Some(0) } else { most_image_bytes };
@@ -348,6 +362,7 @@ impl World {
         let flush = move || {
             let images = history.image_writer(memtable, most_image_bytes)?;
             flush_memtable(&immutable, &base, images, &mut |_| {})?;
+            copy_metadata(&disk, store, immutable.flush_metadata())?;
             Ok(base)
         };
         let job = Job::new(self.scenario.plan.store.flush_us, flush, move |world, base| {
@@ -458,7 +473,9 @@ impl World {
         // yet.
         let store = machine
             .process_of(id.life)
-            .filter(|process| process.node.store_number() == Some(process.store))
+            .filter(|process| {
+                process.node.store_number() == Some(process.store) && !process.node.is_state_damaged()
+            })
             .and_then(|process| process.node.store())
             .filter(|store| !store.is_within_entry());
         let Some(store) = store else { return };

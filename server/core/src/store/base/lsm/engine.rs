@@ -25,7 +25,7 @@ use super::value_folder::RealFolder;
 use super::version::Version;
 use super::view::{Held, LsmView};
 use crate::store::base::{Base, Row};
-use crate::store::error::{StoreError, io_error};
+use crate::store::error::{StoreError, UNREADABLE, io_error, is_disk_fault};
 
 /// Directory with the engine's tables, below its main directory.
 pub(super) const TABLES: &str = "tables";
@@ -109,14 +109,26 @@ fn is_full(error: &io::Error) -> bool {
 pub(super) fn engine_error(action: &'static str) -> impl FnOnce(lsm_tree::Error) -> StoreError {
     move |error| match error {
         lsm_tree::Error::Io(source) if is_full(&source) => StoreError::BaseFull { action },
-        lsm_tree::Error::Io(source) => StoreError::Engine {
+        lsm_tree::Error::Io(source) if !is_unreadable(action, &source) => StoreError::Engine {
             action,
             what: source.to_string(),
         },
         other => StoreError::Engine {
             action,
-            what: other.to_string(),
+            what: format!("{UNREADABLE} ({other})"),
         },
+    }
+}
+
+/// Returns whether a failed read has caused `error`. Opening and compacting also write, so a fault of the disk can
+/// be either.
+fn is_unreadable(action: &str, error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+    let is_invalid = matches!(error.kind(), InvalidData | NotFound | UnexpectedEof);
+    match action.split(' ').next() {
+        Some("reading" | "iterating") => is_invalid || is_disk_fault(error),
+        Some("opening" | "compacting") => is_invalid,
+        _ => false,
     }
 }
 

@@ -1,0 +1,107 @@
+//! The start and the end of a repair of the state, which concern all parts (`state_repair.rs`).
+
+use raftkv_protocol::{RaftBody, RaftMessage, Repair};
+use raftkv_raft::Time;
+use raftkv_raft::simulation::mutant;
+
+use super::Formed;
+use crate::replica::core::Ending;
+use crate::replica::outbox::Outbox;
+use crate::replica::receiving::NewState;
+use crate::replica::state_repair::{DAMAGED, Fetched};
+use crate::replica::{DamageRecord, Event};
+
+impl Formed {
+    /// Continues from the record of an earlier process.
+    pub(in crate::replica) fn restore_damage(&mut self, record: DamageRecord, out: &mut Outbox) {
+        if self.core.can_repair() && self.repair.restore(&self.core, record) {
+            self.stop_using_state(out);
+        }
+    }
+
+    /// Begins a repair, unless one is under way. Returns `false` if this node cannot repair itself.
+    pub(in crate::replica) fn state_damaged(&mut self, cause: &str, out: &mut Outbox) -> bool {
+        if !self.core.is_damaged && self.core.can_repair() {
+            self.repair.begin(&self.core, cause);
+            self.stop_using_state(out);
+        }
+        self.core.is_damaged
+    }
+
+    fn stop_using_state(&mut self, out: &mut Outbox) {
+        self.core.is_damaged = true;
+        self.core.raft.pause_applying();
+        self.unapplied.clear();
+        // The users of this state become outdated, or are missing.
+        self.starting.state_replaced();
+        self.core.ending = Some(Ending::Diverged {
+            explanation: DAMAGED.to_owned(),
+        });
+        self.end_requests(out);
+    }
+
+    /// Handles the events of the repair, and drops the results of work on a damaged state. Returns all others.
+    pub(super) fn pass_to_repair(&mut self, now: Time, event: Event, out: &mut Outbox) -> Option<Event> {
+        match event {
+            _ if !self.core.is_damaged => return Some(event),
+            Event::Forwarded { token, outcome } if self.repair.awaits(token) => {
+                self.repair.answered(&mut self.core, now, outcome, out);
+            }
+            Event::PartTaken { snapshot, taken, .. } if self.repair.is_taking(snapshot) => {
+                self.repair.part_taken(&self.core, now, taken, out);
+            }
+            Event::Sealed { .. }
+            | Event::MemtableFlushed { .. }
+            | Event::Scrubbed { .. }
+            | Event::LookedUp { .. } => {}
+            Event::Peer(_) if mutant("damaged_node_stops_voting") => {}
+            other => return Some(other),
+        }
+        None
+    }
+
+    /// Handles a part of the leader's snapshot, which takes precedence over a fetch: the log needs it. Returns
+    /// `false` if the message is something else.
+    pub(super) fn step_receiving(&mut self, now: Time, message: &RaftMessage, out: &mut Outbox) -> bool {
+        if self.repair.is_switching() {
+            // The leader repeats the part.
+            return matches!(message.body, RaftBody::SnapshotPart { .. });
+        }
+        let is_part = self.receiving.step(&mut self.core, now, message, out);
+        if is_part && self.receiving.is_busy() {
+            self.repair.give_way();
+        }
+        is_part
+    }
+
+    /// The rest of [`Formed::act`] while the state is damaged: only consensus continues.
+    pub(super) fn act_without_state(&mut self, now: Time, out: &mut Outbox) -> bool {
+        self.end_requests(out);
+        self.writes.end_unproposed(&self.core, DAMAGED, out);
+        self.commit_writes.propose(&mut self.core, now);
+        let ready = self.core.raft.take_ready(now);
+        let has_moved = !ready.is_empty();
+        self.carry_out(now, ready, out);
+        has_moved
+    }
+
+    /// Continues with the fetched state, which has become the current store. The log and its configurations stay.
+    pub(in crate::replica) fn state_switched(&mut self, now: Time, out: &mut Outbox) {
+        let Some(Fetched { from, last, received }) = self.repair.switched() else {
+            return;
+        };
+        self.core.raft.apply_after(last);
+        let new = NewState {
+            from,
+            last,
+            members: self.core.members.with_bootstrap_of(&received.flush_metadata),
+            received,
+        };
+        self.replace_state(now, new, out);
+    }
+
+    /// The latest repair of the state.
+    pub(in crate::replica) fn state_repair(&self) -> Option<Repair> {
+        self.repair.report(&self.core, self.receiving.is_busy())
+    }
+}

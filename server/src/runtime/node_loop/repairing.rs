@@ -1,0 +1,71 @@
+//! The loop's part in the repair of a damaged state (`replica/state_repair.rs`).
+
+use std::thread::JoinHandle;
+
+use super::NodeLoop;
+use crate::error::ServerError;
+use crate::store::{StoreError, StoreNumber};
+use crate::workers::StoreWorkers;
+
+impl NodeLoop {
+    /// Handles the failure of a job on `store`. Damage starts a repair; all else stops the node.
+    pub(super) fn store_failed(
+        &mut self,
+        store: Option<StoreNumber>,
+        error: StoreError,
+    ) -> Result<(), ServerError> {
+        match store {
+            Some(store) if error.is_damage() && Some(store) != self.node.store_number() => Ok(()),
+            Some(_) => self.repair_or_fail(error.into()),
+            None => Err(error.into()),
+        }
+    }
+
+    /// Starts a repair, or returns `error` if it is no damage or the node cannot repair itself.
+    pub(crate) fn repair_or_fail(&mut self, error: ServerError) -> Result<(), ServerError> {
+        let is_new = !self.node.is_state_damaged();
+        let Some(cause) = error
+            .state_damage()
+            .filter(|cause| self.node.state_damaged(cause))
+        else {
+            return Err(error);
+        };
+        if is_new {
+            tracing::error!("the state is damaged, so this node stops serving, and keeps voting: {cause}");
+            if matches!(error, ServerError::Store(StoreError::Engine { .. })) {
+                self.snapshots.locate_damage();
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes on what the last poll has decided about the repair. It precedes the effects of that poll.
+    pub(super) fn drive_repair(&mut self) {
+        if let Some(record) = self.node.take_damage_record() {
+            self.snapshots.record_damage(self.context.identity, record);
+        }
+        if let Some(store) = self.node.take_switch() {
+            self.snapshots.switch(store);
+        }
+    }
+
+    /// Continues with the fetched store, which has become the current one.
+    pub(super) fn switched(&mut self, store: StoreNumber) -> Result<(), ServerError> {
+        let former = self.use_received(store)?;
+        self.snapshots.cleaner(store, former)();
+        self.node.state_switched(self.clock.now());
+        Ok(())
+    }
+
+    /// Replaces the threads of the store by those of a received one. Returns the former threads.
+    pub(super) fn use_received(&mut self, store: StoreNumber) -> Result<Vec<JoinHandle<()>>, ServerError> {
+        self.end_received_parts();
+        let received = self.snapshots.take_received(store);
+        let (files, revision) = received.ok_or(ServerError::SnapshotLost)?;
+        let former = self.store.retire();
+        // Messages of the previous threads refer to a store that no longer exists.
+        self.watches.watch_sender().replaced(files.clone(), revision);
+        self.store = StoreWorkers::start(files, &self.event_queue)?;
+        Ok(former)
+    }
+}

@@ -1,0 +1,272 @@
+//! Damage to the state of a node, which it must repair without an operator (I36).
+//!
+//! The files of the LSM store stay as they are, because the observer reads them. Instead some reads of a damaged store
+//! fail like a wrong checksum, and so do some starts.
+
+use raftkv_core::data_directory::{damage_record, quarantine};
+use raftkv_core::log::{Log, LogConfig};
+use raftkv_core::replica::{DamageRecord, Effect, Restored, RestoredLog};
+use raftkv_core::store::history::History;
+use raftkv_core::store::snapshot::{metadata_copies, remove_history_of};
+use raftkv_core::store::{StoreNumber, current_store, make_current};
+use raftkv_protocol::{Answer, Revision};
+use raftkv_raft::simulation::{mark, mutant};
+
+use super::machine::Machine;
+use super::storage::{Opened, Refusal};
+use super::store::StoreStep;
+use super::{ProcessId, World};
+use crate::simulation::mutants::LOG_DROPPED_BY_THE_REPAIR;
+use crate::simulation::schedule::Remains;
+use crate::simulation::trace::Traced;
+
+/// The damage that a node finds.
+pub(super) const CAUSE: &str = "values/1 is damaged at byte 24: a value's checksum is wrong";
+
+/// Maximum number of faults on one disk; one more would reach the limit of repairs.
+const MOST_FAULTS: u32 = 3;
+
+/// One in this many reads of a damaged store meets the damage.
+const MET_ONE_IN: u32 = 3;
+
+/// The damage of one disk.
+#[derive(Debug, Default)]
+pub(super) struct Damage {
+    /// The damaged store, and whether it cannot be opened.
+    store: Option<(StoreNumber, bool)>,
+    pub(super) faults: u32,
+    /// The stores up to this one are durably marked as damaged.
+    marked: Option<StoreNumber>,
+}
+
+/// Disk operation of a repair. They complete in order.
+#[derive(Debug)]
+pub(super) enum RepairStep {
+    Record(DamageRecord),
+    Switch(StoreNumber),
+}
+
+impl Machine {
+    /// Returns whether the current store is damaged or stands in for a damaged one.
+    fn is_damaged(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| {
+            process.node.is_state_damaged()
+                || self.damage.store.is_some_and(|(store, _)| store == process.store)
+        })
+    }
+
+    /// Opens the files like a server whose LSM store cannot be opened; `None` if it can.
+    pub(super) fn open_damaged(
+        &mut self,
+        config: LogConfig,
+    ) -> Result<Option<(Opened, DamageRecord)>, Refusal> {
+        if !matches!(self.damage.store, Some((_, true))) {
+            return Ok(None);
+        }
+        let current = current_store(&self.disk)?;
+        if self.damage.store != Some((current, true)) {
+            return Ok(None);
+        }
+        let Some(recovered) = Log::open(self.disk.clone(), config, self.identity)? else {
+            return Ok(None);
+        };
+        let mut record = damage_record::load(&self.disk, self.identity)?;
+        let number = record.stand_in(Some(current), self.bases.keys().max().copied());
+        let owner = (recovered.owner.cluster, self.identity);
+        let (log, mut files) = RestoredLog::of(recovered);
+        let restored = Restored::without_state(log, owner, number, metadata_copies(&self.disk)?);
+        let Some(mut restored) = restored.filter(|restored| restored.state.is_some()) else {
+            // An operator restores the files.
+            self.damage.store = None;
+            return Ok(None);
+        };
+        mark("damage: started without a state");
+        if let Some(state) = restored
+            .state
+            .as_ref()
+            .filter(|_| mutant(LOG_DROPPED_BY_THE_REPAIR))
+        {
+            let (last, log) = (state.flush_metadata.applied, &mut restored.log);
+            log.hard_state.commit = last.index;
+            files.begin_anew(last, log.hard_state)?;
+            (log.base, log.last, log.term_runs) = (last, last, Vec::new());
+            log.configurations.clear();
+        }
+        restored.quarantine = quarantine::load(&self.disk)?;
+        remove_history_of(&self.disk, |store| store >= number)?;
+        self.bases.retain(|store, _| *store < number);
+        self.base = self.bases.entry(number).or_default().clone();
+        let opened = Opened {
+            restored: Some(restored),
+            log: Some(files),
+            store: (
+                number,
+                History::open(self.disk.clone(), number, None, Revision(1))?,
+            ),
+        };
+        Ok(Some((opened, record)))
+    }
+}
+
+impl World {
+    /// Damages the current store of a running node, if another member has an intact one.
+    pub(super) fn damage_state(&mut self, slot: usize, prevents_start: bool) {
+        let is_other = |other: &&Machine| other.slot != slot && self.is_good_member(other.slot);
+        let mut others = self.machines.iter().filter(is_other);
+        let has_copy = others.any(|other| other.process.is_some() && !other.is_damaged());
+        let machine = &mut self.machines[slot];
+        let formed = machine.process.as_ref().filter(|process| process.log.is_some());
+        let Some(store) = formed.map(|process| process.store) else {
+            return;
+        };
+        if !has_copy || machine.is_damaged() || machine.damage.faults >= MOST_FAULTS {
+            return;
+        }
+        machine.damage.faults += 1;
+        machine.damage.store = Some((store, prevents_start));
+        self.trace
+            .note(self.now, Some(slot), Traced::Rot, [store.0, 1], || {
+                format!("the state of {store:?}")
+            });
+    }
+
+    /// Returns whether a read of the current store fails. The node learns of it, and the job ends without a result.
+    pub(super) fn meets_damage(&mut self, id: ProcessId) -> bool {
+        let machine = &mut self.machines[id.slot];
+        let Some(process) = machine.process.as_mut().filter(|process| process.life == id.life) else {
+            return false;
+        };
+        let Some((store, _)) = machine.damage.store.filter(|(store, _)| *store == process.store) else {
+            return false;
+        };
+        if machine.store_rng.u32(..MET_ONE_IN) != 0 {
+            return false;
+        }
+        if process.node.store_number() != Some(store) {
+            return true;
+        }
+        if !process.node.state_damaged(CAUSE) {
+            // The only voter stops, and an operator restores its files.
+            machine.damage.store = None;
+            self.kill(id.slot, Remains::PageCache, 0);
+            return true;
+        }
+        process.refuses_from.get_or_insert(process.next_token);
+        self.wants_poll(id);
+        true
+    }
+
+    /// Notes that a process starts on a store that is marked as damaged, or on an empty one in its place.
+    pub(super) fn expect_refusals(&mut self, id: ProcessId, is_stand_in: bool) {
+        let machine = &mut self.machines[id.slot];
+        let (marked, is_rotten) = (machine.damage.marked, machine.is_rotten);
+        let Some(process) = machine.process_of(id.life) else {
+            return;
+        };
+        let voters = process
+            .node
+            .raft()
+            .map_or(0, |raft| raft.configuration().voters.len());
+        if is_stand_in || (marked >= Some(process.store) && voters > 1 && !is_rotten) {
+            process.refuses_from = Some(0);
+        }
+    }
+
+    /// Checks that a node serves no request that arrived after it found damage, and starts what it has decided.
+    pub(super) fn drive_repair(&mut self, id: ProcessId, effects: &[Effect]) {
+        let Some(process) = self.machines[id.slot].process_of(id.life) else {
+            return;
+        };
+        if process.node.store_number() != Some(process.store) {
+            process.refuses_from = None;
+        }
+        let is_late = |token: u64| process.refuses_from.is_some_and(|from| token >= from);
+        let is_served = effects.iter().any(|effect| match effect {
+            Effect::Answer { token, response } => {
+                is_late(token.0)
+                    && !matches!(
+                        response.outcome,
+                        Ok(Answer::Status(_) | Answer::Roster(_)) | Err(_)
+                    )
+            }
+            Effect::BeginWatch(begin) => is_late(begin.token.0),
+            _ => false,
+        });
+        let record = process.node.take_damage_record().map(RepairStep::Record);
+        let switch = process.node.take_switch().map(RepairStep::Switch);
+        let steps: Vec<_> = record.into_iter().chain(switch).collect();
+        let count = steps.len();
+        process.repair_steps.extend(steps);
+        for _ in 0..count {
+            self.arrange_store_step(id, self.scenario.plan.store.seal_us, StoreStep::Repair);
+        }
+        if is_served {
+            let what = "its state is damaged, but it serves requests".to_owned();
+            self.observer.violate("I36", Some(id.slot), what);
+        }
+    }
+
+    /// Completes the oldest disk operation of a repair.
+    pub(super) fn repair_step(&mut self, id: ProcessId) {
+        let machine = &mut self.machines[id.slot];
+        let (disk, identity) = (machine.disk.clone(), machine.identity);
+        let step = machine
+            .process_of(id.life)
+            .and_then(|process| process.repair_steps.pop_front());
+        match step {
+            None => {}
+            Some(RepairStep::Record(record)) => {
+                // A crash within the call leaves either record.
+                machine.damage.marked = machine.damage.marked.min(record.store);
+                if self
+                    .survives(id, damage_record::store(&disk, identity, &record))
+                    .is_some()
+                {
+                    self.machines[id.slot].damage.marked = record.store;
+                }
+            }
+            Some(RepairStep::Switch(store)) => {
+                if self.survives(id, make_current(&disk, store)).is_some() && !self.is_killed_here(id) {
+                    self.switched(id, store);
+                }
+            }
+        }
+    }
+
+    fn switched(&mut self, id: ProcessId, store: StoreNumber) {
+        let Some(last) = self.use_received(id, store) else {
+            return;
+        };
+        self.observer.state_fetched(id.slot, last.index.get());
+        let local = self.machines[id.slot].clock.local(self.now);
+        if let Some(process) = self.machines[id.slot].process_of(id.life) {
+            process.snapshots.installed = Some(store);
+            process.node.state_switched(local);
+        }
+        self.wants_poll(id);
+        self.tend_values(id);
+        self.remove_former_stores(id);
+    }
+
+    /// Returns whether any disk was damaged in this run.
+    pub(super) fn has_damaged(&self) -> bool {
+        self.machines.iter().any(|machine| machine.damage.faults > 0)
+    }
+
+    /// Returns whether damaged nodes have no source: no intact voter of the core can continue with their logs.
+    pub(super) fn is_beyond_repair(&self, core: &[usize]) -> bool {
+        let nodes = || {
+            core.iter()
+                .filter_map(|&slot| Some(&self.machines[slot].process.as_ref()?.node))
+        };
+        let damaged = nodes().filter(|node| node.is_state_damaged());
+        let Some(base) = damaged.filter_map(|node| Some(node.raft()?.base().index)).max() else {
+            return false;
+        };
+        let decided = self.observer.decided_configuration();
+        let intact = nodes().filter(|node| !node.is_state_damaged());
+        !intact.filter_map(|node| node.raft()).any(|raft| {
+            raft.last().index >= base && decided.is_some_and(|decided| decided.is_voter(raft.id()))
+        })
+    }
+}
