@@ -40,7 +40,6 @@ pub(super) struct NodeSetup {
     pub(super) node: NodeConfig,
     pub(super) history_defaults: HistoryDefaults,
     pub(super) may_repair: bool,
-    pub(super) given_up: super::giving_up::GivenUp,
     pub(super) identity: Identity,
     pub(super) urls: Urls,
     pub(super) limits: Limits,
@@ -132,7 +131,7 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     let mut node = Node::new(setup.node, storage.restored, seed()?, clock.now())?;
     node.set_history_defaults(setup.history_defaults);
     node.set_repair(setup.may_repair);
-    setup.given_up.report_to(&mut node);
+    storage.given_up.report_to(&mut node);
     node.advertise(setup.urls);
     if let Some(origin) = storage.origin {
         node.set_origin(clock.now(), origin);
@@ -210,7 +209,8 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     ));
     tokio::task::spawn_local(crate::transport::survey_login_expiry(context.clone()));
     tokio::task::spawn_local(setup.calls.pass_to(inbox.clone()));
-    let node_loop = NodeLoop::new(Parts {
+    node.set_damage_record(storage.damage_record);
+    let mut node_loop = NodeLoop::new(Parts {
         node,
         clock,
         event_queue: setup.event_queue,
@@ -230,6 +230,9 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         watches: registry,
         watch_thread,
     });
+    if let Some(damage) = storage.damage {
+        node_loop.repair_or_fail(damage)?;
+    }
     let outcome = node_loop.run(setup.bounds.shutdown_timeout).await;
     if outcome.is_ok() {
         disk.note_graceful_stop();

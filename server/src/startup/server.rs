@@ -11,7 +11,7 @@ use super::listeners::{self, Listeners};
 use super::more_listeners::AllListeners;
 use super::node_thread::{self, NodeSetup};
 use super::signals::{self, StopSignals};
-use super::{giving_up, superseded, systemd};
+use super::{storage, superseded, systemd};
 use crate::access::AccessFile;
 use crate::config::endpoints::{Endpoints, tcp_url};
 use crate::config::{
@@ -103,7 +103,7 @@ impl Server {
         tls.exposure = listeners::exposure(&listeners, &tls);
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
         listeners::announce(config, native, http, probes, (&listeners, &tls));
-        let (storage, given_up) = giving_up::open(config, more.repair.is_on())?;
+        let storage = storage::open_with(config, more.repair.is_on())?;
         let is_unused = storage.unused_origin().is_some();
         let members = storage
             .membership
@@ -156,7 +156,6 @@ impl Server {
             urls: more.urls(&identity, &tls),
             history_defaults: more.history_defaults,
             may_repair: more.repair.is_on(),
-            given_up,
             identity,
             limits,
             limit_flags: more.limits,

@@ -13,8 +13,15 @@ pub(crate) const WIPED_DISK_KEEPS_IDENTITY: &str = "X22_wiped_disk_keeps_identit
 /// Planted bug of the simulated disks: they perform the steps of the real ones in a different order.
 pub(crate) const LOG_BEGUN_BEFORE_THE_SWITCH: &str = "X20_log_begun_anew_before_the_switch";
 
+/// Planted bug of the simulated start: it discards the log together with a damaged state.
+pub(crate) const LOG_DROPPED_BY_THE_REPAIR: &str = "log_dropped_by_the_repair";
+
 /// Planted bugs of the simulator.
 const OWN: &[(&str, &str)] = &[
+    (
+        LOG_DROPPED_BY_THE_REPAIR,
+        "a node drops the log after its damaged state (R82)",
+    ),
     (
         WIPED_DISK_KEEPS_IDENTITY,
         "a node with a wiped disk rejoins under its old identity (R44)",
@@ -38,6 +45,11 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "image_of_the_oldest_kept_change_left_out",
         "store::tests::given_up::an_image_that_is_missing_is_seen in the server",
         "a watch must begin at the one event without its before-image: one in 1300 seeds",
+    ),
+    (
+        "damaged_history_trims_the_cluster",
+        "store::tests::damage::a_loss_that_spreads_is_seen in the server",
+        "the model follows each trim in the log, whatever its reason",
     ),
     (
         "empty_range_reported_late_believed",

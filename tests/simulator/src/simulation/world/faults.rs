@@ -226,6 +226,8 @@ impl World {
                 self.network.slow(from, to, by_us);
                 return Some(for_us);
             }
+            Action::DamageState { node, prevents_start } => self.damage_state(node, prevents_start),
+            Action::DamageCold { node } => self.damage_cold(node),
             Action::Clog { from, to, for_us } => self.network.clog(from, to, self.now + for_us),
             // `aimed` has already replaced this action.
             Action::Leader { .. } => {}
@@ -399,7 +401,7 @@ impl World {
     }
 
     /// Returns whether one more node may lose its data. A majority of good copies must remain.
-    fn may_expend(&self, slot: usize) -> bool {
+    pub(super) fn may_expend(&self, slot: usize) -> bool {
         if self.observer.decided_configuration().is_some() {
             return !self.is_change_asked() && self.keep_quorum_without(slot);
         }

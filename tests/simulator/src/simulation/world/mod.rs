@@ -30,6 +30,8 @@
 //! upgrades.rs       mixed builds, and raises of the cluster version
 //! recovery.rs       recovery after the loss of a majority
 //! faults.rs         execution of the schedule
+//! cold_damage.rs    damaged history and log, which a node gives up
+//! damage.rs         damaged states and their repair
 //! quarantine.rs     a node reported as diverged
 //! crash_points.rs   boundaries of a crash-point sweep
 //! settle.rs         the cluster must come to rest
@@ -39,8 +41,10 @@
 mod backups;
 mod carry_out;
 mod clients;
+mod cold_damage;
 mod coroutine;
 mod crash_points;
+mod damage;
 mod faults;
 mod forwarding;
 mod jobs;

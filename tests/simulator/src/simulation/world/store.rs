@@ -6,13 +6,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_core::cold_files::check_cold_files;
+use raftkv_core::cold_files::check_and_locate;
 use raftkv_core::disk::SimulatedDisk;
 use raftkv_core::disk::simulated::steps::Step;
 use raftkv_core::replica::{Effect, Event, LookupNumber, Quarantine, RestoredState};
 use raftkv_core::store::base::{Base, Collection};
 use raftkv_core::store::history::History;
-use raftkv_core::store::snapshot::remove_history_of;
+use raftkv_core::store::snapshot::{copy_metadata, remove_history_of};
 use raftkv_core::store::{
     BaseRecords, ImmutableMemtable, MemtableNumber, MigrationStep, ScanWanted, StoreError, StoreNumber,
     ValueMigration, current_store, flush_memtable, flush_metadata_in, tables_in,
@@ -62,6 +62,8 @@ pub(super) enum StoreStep {
     Scrub(ScrubStep),
     CheckFiles,
     Quarantine(Box<Quarantine>),
+    Repair,
+    FinishRepair(StoreNumber),
     /// A worker continues at this place, or with its next job.
     Resume(Worker, Option<Step>),
 }
@@ -85,6 +87,8 @@ impl StoreStep {
             StoreStep::Page(step) => [13, step.word()],
             StoreStep::Scrub(step) => [14, step.word()],
             StoreStep::CheckFiles => [16, 0],
+            StoreStep::Repair => [48, 0],
+            StoreStep::FinishRepair(store) => [47, store.0],
             StoreStep::Quarantine(quarantine) => [15, quarantine.found_at.get()],
             StoreStep::Resume(worker, step) => {
                 [17, worker.word() << 32 | step.map_or(0, |step| 1 + step as u64)]
@@ -111,8 +115,7 @@ pub(super) fn restored_store(machine: &mut Machine) -> Result<FoundStore, StoreE
     machine.base.check_files(&mut |_| ControlFlow::Continue(()))?;
     let view = machine.base.view()?;
     let flush_metadata = flush_metadata_in(&view)?;
-    let (history, lost_before) =
-        History::open_or_repair(machine.disk.clone(), number, flush_metadata.as_ref())?;
+    let (history, lost_before) = machine.open_history(number, flush_metadata.as_ref())?;
     let tables = tables_in(&view)?;
     let state = flush_metadata.map(|flush_metadata| RestoredState {
         flush_metadata,
@@ -151,6 +154,8 @@ impl World {
             StoreStep::Seal(..)
             | StoreStep::FlushMemtable(..)
             | StoreStep::Cut(_)
+            | StoreStep::Repair
+            | StoreStep::FinishRepair(_)
             | StoreStep::Quarantine(_) => self.now.max(machine.stalled_until) + machine.slower_us + takes,
             StoreStep::LookUp(..)
             | StoreStep::WriteEvents
@@ -232,7 +237,19 @@ impl World {
         if !is_reading && self.is_killed_here(id) {
             return;
         }
+        let reads_state = matches!(
+            step,
+            StoreStep::LookUp(..)
+                | StoreStep::FlushMemtable(..)
+                | StoreStep::Page(PageStep::IsRead { .. })
+                | StoreStep::Scrub(ScrubStep::IsRead { .. })
+        );
+        if reads_state && self.meets_damage(id) {
+            return;
+        }
         match step {
+            StoreStep::Repair => self.repair_step(id),
+            StoreStep::FinishRepair(store) => self.finish_repair(id, store),
             StoreStep::WriteEvents => self.write_events(id),
             StoreStep::Seal(store, memtable) => self.seal(id, store, memtable),
             StoreStep::Sealed(store, memtable) => self.handle(id, Event::Sealed { store, memtable }),
@@ -281,18 +298,29 @@ impl World {
         };
         let Some(log) = &process.reader else { return };
         let mut never_rests = |_| ControlFlow::Continue(());
-        let checked = check_cold_files(log, &base, &process.history, &mut never_rests);
-        let checked = checked.expect("the check was not cancelled");
+        let checked = check_and_locate(log, &base, &process.history, &mut never_rests);
+        let (checked, of_log) = checked.expect("the check was not cancelled");
         if self.survives(id, Ok::<_, StoreError>(())).is_none() {
             return;
         }
         let is_rotten = self.machines[id.slot].is_rotten;
         let is_explained = |damage: &String| is_rotten || damage.contains("Input/output error");
-        if let Some(damage) = checked.damage.iter().find(|damage| !is_explained(damage)) {
+        let is_cut = of_log.is_some() && self.machines[id.slot].has_cold_damage;
+        if let Some(damage) = checked
+            .damage
+            .iter()
+            .skip(is_cut.into())
+            .find(|damage| !is_explained(damage))
+        {
             let what = format!("intact files are reported as damaged: {damage}");
             self.observer.violate("I7", Some(id.slot), what);
         }
-        self.handle(id, Event::FilesChecked(checked));
+        let local = self.machines[id.slot].clock.local(self.now);
+        if let Some(process) = self.machines[id.slot].process_of(id.life) {
+            process.handled += 1;
+            process.node.files_checked(local, checked, of_log);
+        }
+        self.wants_poll(id);
     }
 
     fn write_events(&mut self, id: ProcessId) {
@@ -334,7 +362,7 @@ impl World {
         most_image_bytes: Option<u64>,
     ) {
         let machine = &self.machines[id.slot];
-        let base = machine.base.clone();
+        let (base, disk) = (machine.base.clone(), machine.disk.clone());
         // The reserve is larger than these small states ever need.
         let is_low = machine.free_bytes < self.scenario.plan.store.reserve_bytes;
         let most_image_bytes = if is_low { Some(0) } else { most_image_bytes };
@@ -348,6 +376,8 @@ impl World {
         let flush = move || {
             let images = history.image_writer(memtable, most_image_bytes)?;
             flush_memtable(&immutable, &base, images, &mut |_| {})?;
+            copy_metadata(&disk, store, immutable.flush_metadata())?;
+            history.finish_repair(&base)?;
             Ok(base)
         };
         let job = Job::new(self.scenario.plan.store.flush_us, flush, move |world, base| {
@@ -458,7 +488,9 @@ impl World {
         // yet.
         let store = machine
             .process_of(id.life)
-            .filter(|process| process.node.store_number() == Some(process.store))
+            .filter(|process| {
+                process.node.store_number() == Some(process.store) && !process.node.is_state_damaged()
+            })
             .and_then(|process| process.node.store())
             .filter(|store| !store.is_within_entry());
         let Some(store) = store else { return };

@@ -186,6 +186,7 @@ impl World {
             self.survives::<(), _>(id, Err(error));
             return;
         }
+        self.follow_history(id);
         self.watch_effects(id, out);
         if is_left {
             let Some(process) = self.machines[id.slot].process_of(id.life) else {
