@@ -30,8 +30,4 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "damaged_log_cut_above_the_flush",
         "a start cuts a damaged segment with entries that the LSM store lacks (R48)",
     ),
-    (
-        "damaged_log_cut_before_its_flush",
-        "a running node cuts a damaged segment without waiting for the flush of its entries (R48)",
-    ),
 ];

@@ -44,6 +44,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a memtable is freed before it is flushed",
     ),
     (
+        "damaged_log_cut_before_its_flush",
+        "a running node cuts a damaged segment without waiting for the flush of its entries (R48)",
+    ),
+    (
         "log_cut_before_the_flush",
         "the log is cut when a memtable is frozen, not when it is flushed (R48)",
     ),

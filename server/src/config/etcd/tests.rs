@@ -198,6 +198,12 @@ fn variables_follow_the_rules_of_etcd() {
 }
 
 #[test]
+fn a_variable_turns_repairs_off() {
+    assert!(read("").unwrap().repair.is_on());
+    assert!(!read("RAFTKV_REPAIR=off").unwrap().repair.is_on());
+}
+
+#[test]
 fn the_file_replaces_flags_and_variables() {
     let yaml = "name: 'a'\ndata-dir:\nproxy: off\nenable-v2: no\nlog-outputs: [stderr]\nnaem: b\n\
         watch-progress-notify-interval: 2000000000\nlisten-client-urls: https://h:1\nlisten-peer-urls: https://h:2\n\

@@ -29,7 +29,7 @@ fn the_order_is_flag_variable_file_default() {
 fn every_flag_is_a_variable_and_a_key() {
     let flags = |arguments: &str, variables: &str, file: &str| {
         let read = read(arguments, variables, file).unwrap();
-        format!("{:?} {:?} {:?}", read.flags, read.node_trust, read.limits)
+        format!("{:?}", (read.flags, read.node_trust, read.limits, read.repair))
     };
     for definition in definitions() {
         let name = name_of(&definition);

@@ -47,8 +47,18 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "a watch must begin at the one event without its before-image: one in 1300 seeds",
     ),
     (
+        "damaged_events_skipped",
+        "store::history::tests::lives::every_planted_bug_of_history_is_seen in the server",
+        "a watch must be the first reader of the damaged block",
+    ),
+    (
+        "damaged_history_given_up_only_in_memory",
+        "store::history::tests::lives::every_planted_bug_of_history_is_seen in the server",
+        "after a restart, the next reader gives up the same history again",
+    ),
+    (
         "damaged_history_trims_the_cluster",
-        "store::tests::damage::a_loss_that_spreads_is_seen in the server",
+        "store::history::tests::lives::every_planted_bug_of_history_is_seen in the server",
         "the model follows each trim in the log, whatever its reason",
     ),
     (

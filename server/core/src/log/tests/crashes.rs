@@ -336,6 +336,9 @@ fn every_planted_bug_of_the_log_is_seen() {
                     live_and_crash(seed);
                     super::damage::rot_is_refused(seed);
                     super::damage::a_failed_sync_is_final(seed);
+                    if seed == 0 {
+                        super::damage::r48_a_damaged_or_missing_segment_is_cut_only_if_the_state_has_all_its_entries();
+                    }
                 };
                 std::panic::catch_unwind(lives).is_err()
             })

@@ -92,7 +92,7 @@ fn r47_a_look_at_all_entries_finds_what_rotted_since_the_start() {
 }
 
 #[test]
-fn r48_a_damaged_or_missing_segment_is_cut_only_if_the_state_has_all_its_entries() {
+pub(super) fn r48_a_damaged_or_missing_segment_is_cut_only_if_the_state_has_all_its_entries() {
     let (disk, mut model) = proven_log(3);
     let mut log = open(&disk).log;
     log.append(&[model.commands(1, 9)]).unwrap();

@@ -727,6 +727,13 @@ impl Cluster {
         self.handle(machine, event);
     }
 
+    /// Reports damage in its log to a node.
+    pub(super) fn damage_log(&mut self, machine: usize, damage: crate::log::LogDamage) {
+        let node = self.machines[machine].node.as_mut().expect("the node runs");
+        node.files_checked(self.now, FilesChecked::default(), Some(damage));
+        self.settle(machine);
+    }
+
     /// Reports the free disk space to a node.
     pub(super) fn measure(&mut self, machine: usize, bytes: u64) {
         self.handle(machine, Event::FreeSpace { bytes });

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{Answer, Condition, Consistency, ErrorCode, Revision};
+use raftkv_protocol::{Answer, Condition, Consistency, ErrorCode, RepairStep, Revision};
+use raftkv_raft::Index;
 
 use super::cluster::{Cluster, code, config, delete, found, get, put, put_if, put_with_ttl};
+use crate::log::LogDamage;
 use crate::replica::{NodeConfig, RetentionConfig};
 use crate::store::StoreConfig;
 use crate::store::history::HistoryLimits;
@@ -81,6 +83,25 @@ fn many_small_writes_end_a_memtable() {
     write_many(&mut cluster, &[0], 40);
     cluster.run_for(Duration::from_secs(1));
     assert!(flushed(&cluster) >= 1);
+}
+
+#[test]
+pub(super) fn r48_a_damaged_segment_is_cut_after_its_flush() {
+    let mut cluster = Cluster::ready(7);
+    write_many(&mut cluster, &[0], 5);
+    let (cause, through) = ("a segment is damaged".to_owned(), Index::new(5).unwrap());
+    cluster.damage_log(0, LogDamage { cause, through });
+    assert!(
+        cluster.kept(0).0.index < through,
+        "the entries exist only in the log"
+    );
+    cluster.run_until("the log is cut", |cluster| {
+        cluster.node(0).repairs()[0].step == RepairStep::Done
+    });
+    assert_eq!(cluster.kept(0).0.index, through);
+    cluster.kill(0);
+    cluster.start(0);
+    assert_eq!(value(&mut cluster, "key0"), ("value0".to_owned(), 1));
 }
 
 #[test]

@@ -24,6 +24,7 @@ fn catcher(mutant: &str) -> fn() {
         "force_ignored" => {
             forced::r64_forced_removal_is_proposed_and_completes_once_the_nodes_it_needs_are_back
         }
+        "damaged_log_cut_before_its_flush" => flushes::r48_a_damaged_segment_is_cut_after_its_flush,
         "gathered_record_of_a_key_lost" => flushes::entries_that_depend_on_flushed_records_wait_for_them,
         "restart_ignores_changes_of_users_in_the_log" => {
             starting::r79_a_change_of_users_in_the_log_keeps_local_reads_waiting_for_a_leader

@@ -105,43 +105,41 @@ fn flip(disk: &SimulatedDisk, text: &[u8]) {
     disk.flip_bit(name, offset as u64, 0).unwrap();
 }
 
+fn reader_meets_damage((memtable, last): (u64, u64), ending: &str, offset: u64) {
+    let (mut applier, name) = (written(), file(memtable, ending));
+    applier.disk().flip_bit(&name, offset, 1).unwrap();
+    assert!(last_refused(&applier) <= last);
+    let repair = applier
+        .history()
+        .take_repair()
+        .expect("a read has met the damage");
+    assert!(repair.cause.starts_with(&name), "{repair:?}");
+    assert_eq!((repair.oldest_kept.0, repair.needs_flush), (last, memtable == 4));
+    applier.history().finish_repair(applier.base()).unwrap();
+    if repair.needs_flush {
+        assert_eq!(applier.history().take_repair(), None);
+        applier.freeze();
+        applier.flush_memtable();
+        applier.history().finish_repair(applier.base()).unwrap();
+    }
+    assert!(applier.history().take_repair().unwrap().is_done);
+    for _ in 0..2 {
+        assert_eq!(last_refused(&applier), last);
+        assert_eq!(applier.history().take_repair(), None);
+        applier.disk().power_lost();
+        applier.restart();
+    }
+}
+
 #[test]
-fn a_reader_gives_up_history_through_the_damaged_memtable_and_no_more() {
-    for (memtable, last) in [(1, 5), (2, 9), (3, 13), (4, LAST)] {
-        for ending in ["events", "images"]
-            .into_iter()
-            .take(if memtable < 4 { 2 } else { 1 })
-        {
-            // The header of the first block, and its first entry.
-            for offset in [70, 116, 130] {
-                let mut applier = written();
-                applier
-                    .disk()
-                    .flip_bit(&file(memtable, ending), offset, 1)
-                    .unwrap();
-                assert!(last_refused(&applier) <= last);
-                let repair = applier
-                    .history()
-                    .take_repair()
-                    .expect("a read has met the damage");
-                assert!(repair.cause.starts_with(&file(memtable, ending)), "{repair:?}");
-                assert_eq!((repair.oldest_kept.0, repair.needs_flush), (last, memtable == 4));
-                applier.history().finish_repair(applier.base()).unwrap();
-                if repair.needs_flush {
-                    assert_eq!(applier.history().take_repair(), None);
-                    applier.freeze();
-                    applier.flush_memtable();
-                    applier.history().finish_repair(applier.base()).unwrap();
-                }
-                assert!(applier.history().take_repair().unwrap().is_done);
-                for _ in 0..2 {
-                    assert_eq!(last_refused(&applier), last);
-                    assert_eq!(applier.history().take_repair(), None);
-                    applier.disk().power_lost();
-                    applier.restart();
-                }
-            }
+pub(in crate::store) fn a_reader_gives_up_history_through_the_damaged_memtable_and_no_more() {
+    // The header of the first block, and its first entry.
+    for offset in [70, 116, 130] {
+        for memtable in [(1, 5), (2, 9), (3, 13)] {
+            reader_meets_damage(memtable, "events", offset);
+            reader_meets_damage(memtable, "images", offset);
         }
+        reader_meets_damage((4, LAST), "events", offset);
     }
 }
 
@@ -226,7 +224,7 @@ fn a_value_of_the_state_and_a_forbidden_repair_stay_errors() {
 
 /// The leader proposes the oldest revision of its statistics to all members.
 #[test]
-fn the_loss_stays_local() {
+pub(in crate::store) fn the_loss_stays_local() {
     let mut applier = written();
     flip(applier.disk(), &value(7));
     last_refused(&applier);
@@ -239,13 +237,4 @@ fn the_loss_stays_local() {
         history.finish_repair(applier.base()).unwrap();
         applier.restart();
     }
-}
-
-#[cfg(all(feature = "simulation", debug_assertions))]
-#[test]
-fn a_loss_that_spreads_is_seen() {
-    raftkv_raft::simulation::set_mutant(Some("damaged_history_trims_the_cluster"));
-    let outcome = std::panic::catch_unwind(the_loss_stays_local);
-    raftkv_raft::simulation::set_mutant(None);
-    assert!(outcome.is_err());
 }

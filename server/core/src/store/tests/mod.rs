@@ -2,7 +2,7 @@
 
 mod authors;
 mod commands;
-mod damage;
+pub(super) mod damage;
 mod empty;
 mod given_up;
 mod history_pages;

@@ -185,7 +185,12 @@ fn every_planted_bug_of_history_is_seen() {
     let is_seen = |mutant: Option<&'static str>, seeds: u64| {
         let search = move || {
             set_mutant(mutant);
-            (0..seeds).any(|seed| std::panic::catch_unwind(|| live_and_crash(seed)).is_err())
+            let damaged = || {
+                crate::store::tests::damage::the_loss_stays_local();
+                crate::store::tests::damage::a_reader_gives_up_history_through_the_damaged_memtable_and_no_more();
+            };
+            std::panic::catch_unwind(damaged).is_err()
+                || (0..seeds).any(|seed| std::panic::catch_unwind(|| live_and_crash(seed)).is_err())
         };
         std::thread::spawn(search).join().unwrap()
     };
