@@ -160,7 +160,7 @@ impl LogEventWriter {
             LogEvent::SnapshotInstalled { from, last } => info!(
                 from = self.name(from.0),
                 through = last.index.get(),
-                "this node needed entries that the log of the leader no longer has: it has installed a snapshot"
+                "this node lagged behind the log of the leader, or was damaged: it has installed a snapshot"
             ),
             LogEvent::BackupBegun { backup, .. } => self.backup_begun(*backup, String::new()),
             LogEvent::BackupEnded { backup, is_complete } => self.backup_ended(*backup, *is_complete),

@@ -424,8 +424,8 @@ impl Formed {
 
     /// Status for clients and operators.
     pub(super) fn status(&self) -> Status {
-        self.receiving
-            .complete_status(&self.core, self.core.status(&self.reads))
+        let status = self.with_obstacle(self.core.status(&self.reads));
+        self.receiving.complete_status(&self.core, status)
     }
 
     /// Dangers to the data that the parts know of.

@@ -502,6 +502,8 @@ impl Node {
         };
         let leader = self
             .formed()
+            // A client would return to a damaged leader at once.
+            .filter(|formed| !formed.core.is_damaged || formed.core.raft.role() != raft::RoleName::Leader)
             .and_then(|formed| formed.core.members.hint(formed.core.raft.leader()));
         Some(Failure {
             code,

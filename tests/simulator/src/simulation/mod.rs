@@ -29,6 +29,7 @@
 //! plan.rs       options of one run
 //! swarm.rs      scenario generated from a seed
 //! fault.rs      kinds of faults
+//! damage.rs     faults that damage a state
 //! schedule.rs   timed steps of a run, as data
 //! operators.rs  membership changes and other operations
 //! tenants.rs    plan for transactions, leases, sessions
@@ -38,7 +39,7 @@
 //! network.rs    links between nodes
 //! random.rs     independent random streams of a seed
 //! world/        machines, disks, clients, faults
-//! observer/     invariants I1 to I35
+//! observer/     invariants I1 to I36
 //! run.rs        one run and its outcome
 //! trace.rs      hash and text of a run's events
 //! search.rs     many seeds in parallel
@@ -71,6 +72,7 @@
 //! the data; and crashes within a recovery, which the tests of the recovery code cover.
 
 mod clock;
+mod damage;
 mod fault;
 mod jobs;
 pub mod marks;

@@ -3,12 +3,13 @@
 
 use fastrand::Rng;
 
+use super::damage::draw_damage;
 use super::fault::FaultKind;
 use super::jobs;
 use super::operators;
 use super::plan::{Accusation, CALM_AFTER_US, Ending, Plan, StorePlan};
 use super::random::{Stream, chance, exponential, log_uniform, stream};
-use super::schedule::{Action, Asked, Remains, Scenario, Step};
+use super::schedule::{Action, Asked, Scenario, Step};
 use super::tenants;
 
 impl Scenario {
@@ -125,38 +126,6 @@ fn draw_lateness(plan: &Plan) -> Vec<Step> {
             action: Action::DiskStall { node, for_us },
         }));
         at_us += for_us + timeout_us + exponential(rng, 4 * timeout_us);
-    }
-    steps
-}
-
-/// Draws damage to the states, in one of four runs with faults. A diverged replica is not repaired. Half of the faults
-/// come with a crash, so that a start meets them.
-fn draw_damage(plan: &Plan) -> Vec<Step> {
-    let rng = &mut stream(plan.seed, Stream::Damage, 0);
-    let mut steps = Vec::new();
-    if rng.u32(..4) != 0 || plan.kinds.is_empty() || plan.scrub.accused.is_some() {
-        return steps;
-    }
-    let mut at_us = 0;
-    for _ in 0..2 * plan.nodes {
-        // Every other fault follows at once, so that two nodes are damaged together.
-        at_us = if rng.bool() {
-            at_us
-        } else {
-            rng.u64(..plan.length_us.max(1))
-        };
-        let (node, prevents_start) = (rng.usize(..plan.nodes), rng.bool());
-        let action = Action::DamageState { node, prevents_start };
-        steps.push(Step { at_us, action });
-        if rng.bool() {
-            let action = Action::Crash {
-                node,
-                remains: Remains::Synced,
-                down_us: log_uniform(rng, 1_000, 500_000),
-            };
-            let at_us = at_us + log_uniform(rng, 1_000, 1_000_000);
-            steps.push(Step { at_us, action });
-        }
     }
     steps
 }

@@ -5,6 +5,7 @@
 
 mod disk;
 mod interrupted_flush;
+mod refetch;
 mod salvage;
 mod scrub;
 

@@ -1,6 +1,6 @@
 //! The start and the end of a repair of the state, which concern all parts (`state_repair.rs`).
 
-use raftkv_protocol::{RaftBody, RaftMessage, Repair};
+use raftkv_protocol::{RaftBody, RaftMessage, Repair, Status};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::mutant;
 
@@ -98,6 +98,15 @@ impl Formed {
             received,
         };
         self.replace_state(now, new, out);
+    }
+
+    /// Adds the reason why a repair does not proceed.
+    pub(super) fn with_obstacle(&self, mut status: Status) -> Status {
+        let obstacle = self.state_repair().and_then(|repair| repair.obstacle);
+        if let Some((reason, obstacle)) = status.not_ready_because.as_mut().zip(obstacle) {
+            *reason = format!("{reason}; {obstacle}");
+        }
+        status
     }
 
     /// The latest repair of the state.

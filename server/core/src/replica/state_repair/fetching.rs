@@ -100,7 +100,7 @@ impl Fetching {
         self.copied_bytes
     }
 
-    /// Heartbeats cause enough polls for the pause between two members.
+    /// The pause between two members needs no deadline, because the node is polled with each heartbeat interval.
     pub(super) fn next_deadline(&self) -> Time {
         match self.transfer.as_ref().map(|transfer| transfer.phase) {
             Some(Phase::Due(at) | Phase::Asked { until: at, .. }) => at,

@@ -351,14 +351,13 @@ impl Observer {
         }
     }
 
-    /// Checks a fetched state up to `last` that has become the current one.
+    /// Checks a fetched state up to `last` that is about to become the current one.
     pub(crate) fn state_fetched(&mut self, slot: usize, last: u64) {
         if !self.is_watched(slot) {
             return;
         }
         let view = self.current[slot];
         self.check_flush(view, last);
-        self.note_new_state(view);
         let applied = self.views[view].applied;
         if last < applied {
             self.violate_at(
@@ -366,6 +365,13 @@ impl Observer {
                 view,
                 format!("fetched the state as of {last}, and had applied {applied}"),
             );
+        }
+    }
+
+    /// Records that a fetched state is in use.
+    pub(crate) fn state_switched(&mut self, slot: usize) {
+        if self.is_watched(slot) {
+            self.note_new_state(self.current[slot]);
         }
     }
 

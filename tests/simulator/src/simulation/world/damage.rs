@@ -169,6 +169,10 @@ impl World {
             .map_or(0, |raft| raft.configuration().voters.len());
         if is_stand_in || (marked >= Some(process.store) && voters > 1 && !is_rotten) {
             process.refuses_from = Some(0);
+            if !process.node.is_state_damaged() {
+                let what = "its state is marked as damaged, but it uses it again".to_owned();
+                self.observer.violate("I36", Some(id.slot), what);
+            }
         }
     }
 
@@ -193,8 +197,11 @@ impl World {
             _ => false,
         });
         let record = process.node.take_damage_record().map(RepairStep::Record);
-        let switch = process.node.take_switch().map(RepairStep::Switch);
-        let steps: Vec<_> = record.into_iter().chain(switch).collect();
+        let switch = process.node.take_switch();
+        if let Some(last) = switch.and_then(|store| process.snapshots.last_of(store)) {
+            self.observer.state_fetched(id.slot, last.index.get());
+        }
+        let steps: Vec<_> = record.into_iter().chain(switch.map(RepairStep::Switch)).collect();
         let count = steps.len();
         process.repair_steps.extend(steps);
         for _ in 0..count {
@@ -234,10 +241,10 @@ impl World {
     }
 
     fn switched(&mut self, id: ProcessId, store: StoreNumber) {
-        let Some(last) = self.use_received(id, store) else {
+        if self.use_received(id, store).is_none() {
             return;
-        };
-        self.observer.state_fetched(id.slot, last.index.get());
+        }
+        self.observer.state_switched(id.slot);
         let local = self.machines[id.slot].clock.local(self.now);
         if let Some(process) = self.machines[id.slot].process_of(id.life) {
             process.snapshots.installed = Some(store);

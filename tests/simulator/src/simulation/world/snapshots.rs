@@ -44,6 +44,14 @@ pub(super) struct Snapshots {
     pub(super) installed: Option<StoreNumber>,
 }
 
+impl Snapshots {
+    /// Returns the last entry of a received store.
+    pub(super) fn last_of(&self, store: StoreNumber) -> Option<EntryId> {
+        let received = self.received.iter().find(|received| received.store == store);
+        received.map(|received| received.flush_metadata.applied)
+    }
+}
+
 /// Arguments of `Effect::TakePart`.
 #[derive(Debug)]
 pub(super) struct Part {

@@ -1,0 +1,64 @@
+//! Schedules that damage the states of nodes, together with the faults that make a repair hard.
+
+use fastrand::Rng;
+
+use super::plan::Plan;
+use super::random::{Stream, log_uniform, stream};
+use super::schedule::{Action, NodeSet, Remains, Step};
+
+/// Time by which a slow disk or a cut precedes the damage, and time for which it lasts.
+const BEFORE_US: u64 = 300_000;
+const LASTS_US: u64 = 2_000_000;
+
+/// Draws damage in one of four runs with faults. A diverged replica is not repaired, so those runs have none.
+pub(super) fn draw_damage(plan: &Plan) -> Vec<Step> {
+    let rng = &mut stream(plan.seed, Stream::Damage, 0);
+    let mut steps = Vec::new();
+    if rng.u32(..4) != 0 || plan.kinds.is_empty() || plan.scrub.accused.is_some() {
+        return steps;
+    }
+    let mut at_us = plan.length_us / 2;
+    for _ in 0..2 * plan.nodes {
+        // Every other fault comes with the previous one, so that two nodes are damaged together.
+        if rng.bool() {
+            at_us = rng.u64(..plan.length_us.max(1));
+        }
+        let (node, prevents_start) = (rng.usize(..plan.nodes), rng.bool());
+        let action = Action::DamageState { node, prevents_start };
+        steps.push(Step { at_us, action });
+        steps.extend(draw_lag(rng, plan.nodes, node).map(|action| Step {
+            at_us: at_us.saturating_sub(BEFORE_US),
+            action,
+        }));
+        if rng.bool() {
+            let (remains, down_us) = (Remains::Synced, log_uniform(rng, 1_000, 500_000));
+            steps.push(Step {
+                at_us: at_us + log_uniform(rng, 10_000, LASTS_US),
+                action: Action::Crash {
+                    node,
+                    remains,
+                    down_us,
+                },
+            });
+        }
+    }
+    steps
+}
+
+/// Lets the log of the damaged node lag behind the fetched state, or another member behind the damaged node.
+fn draw_lag(rng: &mut Rng, nodes: usize, node: usize) -> Option<Action> {
+    let others = NodeSet(((1_u16 << nodes) - 1) as u8 & !NodeSet::one(node).0);
+    match rng.u32(..3) {
+        0 => Some(Action::DiskSlow {
+            node,
+            by_us: log_uniform(rng, 100_000, 500_000),
+            for_us: LASTS_US,
+        }),
+        1 => Some(Action::Cut {
+            from: others,
+            to: NodeSet(NodeSet::one(rng.usize(..nodes)).0 & others.0),
+            for_us: LASTS_US,
+        }),
+        _ => None,
+    }
+}
