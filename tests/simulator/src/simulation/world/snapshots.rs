@@ -48,6 +48,12 @@ impl Snapshots {
     pub(super) fn is_sending(&self) -> bool {
         !self.sources.is_empty()
     }
+
+    /// Returns the last entry of a received store.
+    pub(super) fn last_of(&self, store: StoreNumber) -> Option<EntryId> {
+        let received = self.received.iter().find(|received| received.store == store);
+        received.map(|received| received.flush_metadata.applied)
+    }
 }
 
 /// Arguments of `Effect::TakePart`.
