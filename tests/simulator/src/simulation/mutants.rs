@@ -47,6 +47,16 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "a watch must begin at the one event without its before-image: one in 1300 seeds",
     ),
     (
+        "damaged_log_cut_above_the_flush",
+        "log::tests::crashes::every_planted_bug_of_the_log_is_seen in the server",
+        "few runs damage a sealed segment that is not flushed",
+    ),
+    (
+        "damaged_log_cut_before_its_flush",
+        "replica::tests::planted::every_planted_bug_is_caught in the server",
+        "few runs damage a sealed segment that is not flushed",
+    ),
+    (
         "damaged_events_skipped",
         "store::history::tests::lives::every_planted_bug_of_history_is_seen in the server",
         "a watch must be the first reader of the damaged block",

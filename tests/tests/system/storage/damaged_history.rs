@@ -79,7 +79,8 @@ fn wait_for_repair(cluster: &Cluster, node: usize, file: &str) -> String {
             "{}",
             cluster.node(node).output_tail()
         );
-        let repair = get(&cluster.url(node, "/status")).body["repairs"][0].take();
+        let status = get(&cluster.url(node, "/status")).body;
+        let repair = &status["repairs"][0];
         let cause = repair["cause"].as_str().filter(|cause| cause.contains(file));
         let is_done = repair["kind"] == "history" && repair["step"] == "done";
         cause
@@ -120,9 +121,7 @@ fn refused(cluster: &Cluster, line: &str) {
 fn each_reader_of_a_single_node_gives_up_the_damage_that_it_meets() {
     type Damage = fn(&Cluster) -> String;
     let events: Damage = |cluster| flip_history(cluster, "events", 400);
-    let images: Damage = |cluster| flip_history(cluster, "images", 120);
-    let scrub = |cluster: &Cluster| drop(ok(cluster.kvctl().run(&["scrub", "start"])));
-    let cases: [(Damage, fn(&Cluster)); 9] = [
+    let cases: [(Damage, fn(&Cluster)); 7] = [
         (events, |cluster| {
             assert_eq!(at(cluster, 0, 4), Err("compacted".to_owned()))
         }),
@@ -135,9 +134,7 @@ fn each_reader_of_a_single_node_gives_up_the_damage_that_it_meets() {
             );
         }),
         (events, |cluster| flush(cluster, 0)),
-        (images, scrub),
         (events, |cluster| refused(cluster, "diff --prefix k --from 3")),
-        (flip_replaced_value, scrub),
         (flip_replaced_value, |cluster| flush(cluster, 0)),
         (flip_replaced_value, |cluster| {
             let range = r#"{"key":"aw==","range_end":"bA==","revision":3}"#;
@@ -158,6 +155,19 @@ fn each_reader_of_a_single_node_gives_up_the_damage_that_it_meets() {
         assert_history_begins_at_5(&cluster);
         flush(&cluster, 0);
         assert_eq!(get(&cluster.url(0, "/status")).body["repairs"], Value::Null);
+    }
+}
+
+#[test]
+fn a_scrub_gives_up_the_damage_that_no_reader_has_met() {
+    for damage in [flip_replaced_value, |cluster: &Cluster| {
+        flip_history(cluster, "images", 120)
+    }] {
+        let cluster = written(2, &[]);
+        let file = damage(&cluster);
+        ok(cluster.kvctl().run(&["scrub", "start"]));
+        wait_for_repair(&cluster, 0, &file);
+        assert_history_begins_at_5(&cluster);
     }
 }
 
