@@ -403,12 +403,8 @@ impl Taker {
                 self.give_up();
             }
             self.newest = StoreNumber(self.newest.0 + 1);
-            let intake = Intake::new(
-                self.place.disk.clone(),
-                self.newest,
-                last,
-                self.place.reserve_bytes,
-            );
+            let place = &self.place;
+            let intake = Intake::new(place.disk.clone(), self.newest, last, place.reserve_bytes);
             self.current = Some(Current {
                 from,
                 snapshot,

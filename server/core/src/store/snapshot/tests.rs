@@ -183,11 +183,10 @@ fn a_damaged_file_is_not_sent_and_the_newest_changes_are_nevertheless() {
         a.disk().flip_bit(name, 100, 3).expect("there");
         assert!(damage.expect("it was seen").contains(name));
         assert_eq!(rows(&received.base), rows(a.base()));
-        // Both files of a memtable and all older ones are omitted, so history begins at the end of this
-        // memtable.
+        // The memtable is sent empty and older ones are omitted, so history begins at its end.
         let begins = received.history.oldest_kept();
         let left = received.history.statistics().memtables.len();
-        assert_eq!(left, (names.len() / 2 - at / 2 - 1).max(1), "{name}");
+        assert_eq!(left, names.len() / 2 - at / 2, "{name}");
         assert!(begins > Revision(1) && begins <= latest);
         for revision in begins.0..=latest.0 {
             let explained = |history: &History<SimulatedDisk>| {
