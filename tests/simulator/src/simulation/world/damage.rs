@@ -272,8 +272,8 @@ impl World {
         };
         let decided = self.observer.decided_configuration();
         let intact = nodes().filter(|node| !node.is_state_damaged());
-        !intact.filter_map(|node| node.raft()).any(|raft| {
-            raft.last().index >= base && decided.is_some_and(|decided| decided.is_voter(raft.id()))
-        })
+        !intact
+            .filter_map(|node| node.raft())
+            .any(|raft| raft.commit() >= base && decided.is_some_and(|decided| decided.is_voter(raft.id())))
     }
 }

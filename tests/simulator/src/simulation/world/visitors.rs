@@ -231,6 +231,12 @@ impl World {
 
     pub(super) fn visitor_hears(&mut self, id: ProcessId, number: u64, response: &Response) {
         match (self.confirmed(id, number), &response.outcome) {
+            // A damaged node serves no data, and its status says so.
+            (_, Ok(Answer::Status(status)))
+                if status
+                    .not_ready_because
+                    .iter()
+                    .any(|why| why.contains("is damaged")) => {}
             (_, Ok(Answer::Status(status))) => self.observer.reported(id.slot, status.revision),
             (Some(visit), Ok(_)) => {
                 self.observer.saw(id.slot, &visit.sight, "reads");
