@@ -132,7 +132,7 @@ pub(crate) fn flushed(directory: &Path) {
 /// Repeats the opening of a directory, as a server does it. Between its fork and its exec, the child process
 /// of another test holds copies of all open files, including locks. Such a lock disappears by itself.
 pub(crate) fn open(directory: &Path) -> Result<Storage, ServerError> {
-    retried(|| storage::open(&config(directory)))
+    retried(|| storage::open_with(&config(directory), false))
 }
 
 pub(crate) fn retried<T>(act: impl Fn() -> Result<T, ServerError>) -> Result<T, ServerError> {

@@ -8,7 +8,7 @@ use crate::data_directory::{damage_record, origin, quarantine};
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::log::Log;
-use crate::replica::{Restored, RestoredLog};
+use crate::replica::{DamageRecord, Restored, RestoredLog};
 use crate::store::current_store;
 use crate::store::snapshot::{copy_metadata, metadata_copies};
 
@@ -22,7 +22,9 @@ pub(super) fn open(
     let record = damage_record::load(&disk, identity)?;
     match super::open_on(config, disk.clone(), identity) {
         Ok(storage) => {
-            renew_copy(&storage);
+            if may_repair {
+                renew_copy(&storage);
+            }
             Ok(Storage {
                 damage_record: record,
                 ..storage
@@ -61,7 +63,7 @@ fn without_state(
     config: &Config,
     disk: RealDisk,
     identity: NodeId,
-    (mut record, error): (crate::replica::DamageRecord, ServerError),
+    (mut record, error): (DamageRecord, ServerError),
 ) -> Result<Storage, ServerError> {
     let place = place(config, &disk);
     let Some(recovered) = Log::open(disk.clone(), config.log, identity)? else {
