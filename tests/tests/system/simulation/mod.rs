@@ -2,6 +2,7 @@
 //! coverage marks and complete sweeps run through the binary `sim`.
 
 mod outages;
+mod rejoins;
 
 use std::path::{Path, PathBuf};
 
