@@ -49,7 +49,8 @@ pub(super) fn sweeps() -> Vec<Sweep> {
         Sweep {
             name: "a node whose disk was lost rejoins without an operator",
             scenario: rejoining(),
-            disks: &[2],
+            // The next sweep covers the disk of the new node.
+            disks: &[],
             marks: &["member replaced without an operator", "joint configuration left"],
             finds: JOINT_BUG,
         },
