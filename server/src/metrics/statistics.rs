@@ -23,6 +23,8 @@ pub(crate) struct Statistics {
     pub(crate) member_id: MemberId,
     /// Dangers to the data.
     pub(crate) warnings: Vec<Warning>,
+    /// Time of the last progress of each repair in `info`.
+    pub(crate) repair_times: Vec<(raftkv_protocol::RepairKind, std::time::SystemTime)>,
     /// Size of the LSM store and of history.
     pub(crate) store: StoreStatistics,
     /// Counters of answered requests.

@@ -4,6 +4,8 @@
 //! Connection tasks run before the loop, because the runtime schedules tasks in order and the first of them
 //! wakes the loop. So one batch contains the requests of all readable sockets.
 
+mod repairing;
+mod repairs;
 mod reports;
 mod top;
 mod watch_limit;
@@ -72,6 +74,7 @@ pub(crate) struct NodeLoop {
     work: WorkStatistics,
     event_counts: EventCounts,
     reports: Reports,
+    repairs: repairs::RepairLog,
     shutdown_until: Option<Time>,
     /// Time of the last request.
     last_request: Time,
@@ -138,6 +141,7 @@ impl NodeLoop {
             work: WorkStatistics::default(),
             event_counts: EventCounts::default(),
             reports: Reports::default(),
+            repairs: repairs::RepairLog::default(),
             shutdown_until: None,
             last_request: Time(0),
             answered_at: Time(0),
@@ -191,6 +195,7 @@ impl NodeLoop {
             self.node.name_reader(token, client);
         }
         self.read_loop_events(shutdown_timeout)?;
+        self.follow_history();
         let now = self.clock.now();
         if let Some(origin_us) = self.wall_clock.changed(now) {
             self.node.handle(now, Event::WallClock { origin_us });
@@ -203,6 +208,7 @@ impl NodeLoop {
         }
         let mut effects = std::mem::take(&mut self.effects);
         self.node.poll(now, &mut effects);
+        self.drive_repair();
         self.publish_state();
         self.publish_users(now);
         self.answered_at = self.clock.now();
@@ -216,6 +222,7 @@ impl NodeLoop {
             let (_, active) = store.memtables_bytes();
             self.store.set_pressure(active, store.config().memtable_bytes());
         }
+        self.report_repairs(now);
         self.look_whether_ready(now);
         self.answer_refusals(now);
         self.peers.flush();
@@ -255,8 +262,20 @@ impl NodeLoop {
                     self.log.start(log)?;
                     self.events.push(Event::LogCreated);
                 }
+                LoopEvent::FetchDamaged(fetch, damage, error) => {
+                    if !self.node.fetch_damaged(fetch, damage) {
+                        return Err(error.into());
+                    }
+                }
+                LoopEvent::FilesChecked(checked, of_log) => {
+                    self.node.files_checked(self.clock.now(), checked, of_log)
+                }
                 LoopEvent::LogFailed(error) => return Err(error.into()),
-                LoopEvent::StoreFailed(error) => return Err(error.into()),
+                LoopEvent::StoreFailed(store, error) => self.store_failed(store, error)?,
+                // Without a repair the node continues, with the warning of the check.
+                LoopEvent::StoreDamaged(store, error) => drop(self.store_failed(Some(store), error)),
+                LoopEvent::DamageLocated(cause) => self.node.describe_damage(cause),
+                LoopEvent::Switched(store) => self.switched(store)?,
                 LoopEvent::QuarantineFailed(error) => return Err(error.into()),
                 LoopEvent::Watch { connection, bundle } => {
                     let outbox = self.watches.deliver(connection, bundle);
@@ -374,22 +393,16 @@ impl NodeLoop {
                 part,
             } => {
                 self.note_received_part(part.len() as u64);
-                self.snapshots
-                    .take((from, snapshot), last, part, self.store.files());
+                let intact = (!self.node.is_state_damaged()).then(|| self.store.files().clone());
+                self.snapshots.take((from, snapshot), last, part, intact);
             }
             Effect::AbandonSnapshot => {
                 self.end_received_parts();
                 self.snapshots.abandon();
             }
             Effect::Install { install, store } => {
-                self.end_received_parts();
-                let received = self.snapshots.take_received(store);
-                let (files, revision) = received.ok_or(ServerError::SnapshotLost)?;
-                let former = self.store.retire();
+                let former = self.use_received(store)?;
                 self.log.install(install, self.snapshots.switch_to(store, former));
-                // Messages of the previous threads refer to a store that no longer exists.
-                self.watches.watch_sender().replaced(files.clone(), revision);
-                self.store = StoreWorkers::start(files, &self.event_queue)?;
             }
             other => unreachable!("not about snapshots: {other:?}"),
         }

@@ -68,7 +68,7 @@ impl Rejoin {
     }
 
     /// Opens the directory in which the node runs.
-    pub(super) fn open(&self, config: &Config) -> Result<Storage, ServerError> {
+    pub(super) fn open(&self, config: &Config, may_repair: bool) -> Result<Storage, ServerError> {
         let (directory, scratch) = (&config.data_dir, config.data_dir.join(SCRATCH));
         let remove_scratch = || remove_directory(&scratch).map_err(failed("removing", &scratch));
         if self.has_damaged_files() {
@@ -81,7 +81,7 @@ impl Rejoin {
         if directory.join(MOVING).exists() {
             move_aside(config, &RealDisk::open(directory)?)?;
         }
-        let storage = storage::open(config)?;
+        let storage = storage::open_with(config, may_repair)?;
         remove_scratch()?;
         Ok(storage)
     }

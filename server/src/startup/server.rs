@@ -17,7 +17,9 @@ use super::superseded::{self, Next};
 use super::{damage, systemd};
 use crate::access::AccessFile;
 use crate::config::endpoints::{Endpoints, tcp_url};
-use crate::config::{Bounds, Config, Flags, HostPort, Invocation, LimitFlags, NodeTrustFlags, Settings};
+use crate::config::{
+    Bounds, Config, Flags, HostPort, Invocation, LimitFlags, NodeTrustFlags, RepairFlags, Settings,
+};
 use crate::error::ServerError;
 use crate::http::{self, HttpPort, HttpServer, HttpSettings, HttpSocket, Served};
 use crate::logging::flush_logging;
@@ -110,9 +112,9 @@ impl Server {
         tls.exposure = listeners::exposure(&listeners, &tls);
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
         listeners::announce(config, native, http, probes, (&listeners, &tls));
-        let storage = rejoin.open(config)?;
+        let storage = rejoin.open(config, more.repair.is_on())?;
         let identity = more.identity(config, (&storage, rejoin), (native, http), &tls);
-        let may_be_lost = storage.log.is_none() && !more.is_repair_off;
+        let may_be_lost = storage.log.is_none() && more.repair.is_on();
         let loss = may_be_lost.then(|| rejoin.loss(config, &more.contacts)).flatten();
         if storage.log.is_none() && loss.is_none() {
             config.check_join(&identity.address)?;
@@ -143,7 +145,7 @@ impl Server {
             node: node_config(config, more, &identity),
             urls: more.urls(&identity, &tls),
             history_defaults: more.history_defaults,
-            may_repair: !more.is_repair_off,
+            may_repair: more.repair.is_on(),
             loss,
             identity,
             limits,
@@ -274,6 +276,7 @@ pub fn run_invocation(invocation: &Invocation, config: &Config) -> Result<(), Se
 pub(crate) struct MoreFlags {
     trust: NodeTrustFlags,
     limits: LimitFlags,
+    pub(crate) repair: RepairFlags,
     history_defaults: HistoryDefaults,
     pub(crate) endpoints: Endpoints,
     /// Peer URLs for the member list; empty: they follow from the announced address.
@@ -284,7 +287,6 @@ pub(crate) struct MoreFlags {
     /// The process ends like etcd when the node is removed from its cluster.
     ends_when_removed: bool,
     pub(crate) log_listener: Option<Arc<dyn LogListener>>,
-    is_repair_off: bool,
     /// Further addresses at which a damaged node looks for its cluster.
     pub(crate) contacts: Vec<Address>,
 }
@@ -295,6 +297,7 @@ impl MoreFlags {
         Ok(MoreFlags {
             trust: invocation.node_trust.clone(),
             limits: invocation.limits,
+            repair: invocation.repair,
             history_defaults: history_defaults(&invocation.settings),
             endpoints: Endpoints::from_flags(&invocation.flags, &config.name)?,
             peer_urls: etcd.map(|etcd| etcd.peer_urls.clone()).unwrap_or_default(),
@@ -302,7 +305,6 @@ impl MoreFlags {
             password_cost: etcd.and_then(|etcd| etcd.password_cost),
             ends_when_removed: etcd.is_some(),
             log_listener: None,
-            is_repair_off: false,
             contacts: Vec::new(),
         })
     }
@@ -397,7 +399,7 @@ pub(crate) fn run_with(flags: &Flags, config: &Config, more: &MoreFlags) -> Resu
 /// Starts the server. If damage prevents that and other members may exist, it starts beside the damaged files.
 fn start(config: &Config, more: &MoreFlags, rejoin: &mut Rejoin) -> Result<ServerHandle, ServerError> {
     let error = match Server::start_with(config, more, rejoin, Listeners::bind(config)?) {
-        Err(error) if !more.is_repair_off && !rejoin.has_damaged_files() => {
+        Err(error) if more.repair.is_on() && !rejoin.has_damaged_files() => {
             damage::with_file(&config.data_dir, error)
         }
         outcome => return outcome,

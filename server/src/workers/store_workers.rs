@@ -23,7 +23,7 @@ use super::compactor::Compactor;
 use super::lookup_workers::LookupWorkers;
 use super::panic_guard::PanicGuard;
 use super::range_workers::RangeWorkers;
-use crate::cold_files::check_cold_files;
+use crate::cold_files::check_and_locate;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::log::LogReader;
@@ -32,6 +32,7 @@ use crate::queues::{EventQueue, LoopEvent, Work};
 use crate::replica::{Event, LookupNumber, WarningKind};
 use crate::store::base::{Base, LsmBase, LsmView};
 use crate::store::history::{EventBlock, History};
+use crate::store::snapshot::copy_metadata;
 use crate::store::{
     ImmutableMemtable, MemtableNumber, Pressure, ScanWanted, StoreError, StoreNumber, flush_memtable,
 };
@@ -62,9 +63,11 @@ impl Trimmer {
     }
 }
 
-struct FlushJob {
-    immutable: Arc<ImmutableMemtable>,
-    most_image_bytes: Option<u64>,
+enum FlushJob {
+    /// Flushes a memtable, with this limit for its before-images.
+    Memtable(Arc<ImmutableMemtable>, Option<u64>),
+    /// Deletes the history that was given up.
+    Repair,
 }
 
 /// Files of one store.
@@ -73,6 +76,7 @@ pub(crate) struct StoreFiles {
     pub(crate) number: StoreNumber,
     pub(crate) base: LsmBase,
     pub(crate) history: History<RealDisk>,
+    pub(crate) disk: RealDisk,
 }
 
 /// Threads of the store with their queues.
@@ -93,6 +97,7 @@ pub(crate) struct StoreWorkers {
 impl StoreWorkers {
     /// Starts the threads with an open store.
     pub(crate) fn start(files: StoreFiles, event_queue: &EventQueue) -> Result<StoreWorkers, ServerError> {
+        let event_queue = &event_queue.of_store(files.number);
         tell_tombstones(&files.base, event_queue);
         let (history_jobs, history_queue) = mpsc::channel();
         let (flush_jobs, flush_queue) = mpsc::channel();
@@ -116,7 +121,7 @@ impl StoreWorkers {
             Ok(())
         })?;
         let owner = Arc::new(());
-        let compactor = Compactor::new(files.base.clone(), &owner);
+        let compactor = Compactor::new(files.base.clone(), &owner).with_history(files.history.clone());
         let compactor = worker("compact", event_queue, move |event_queue| {
             compactor.run(&compact_rings, event_queue)
         })?;
@@ -182,10 +187,13 @@ impl StoreWorkers {
     }
 
     pub(crate) fn flush_memtable(&self, immutable: Arc<ImmutableMemtable>, most_image_bytes: Option<u64>) {
-        let _ = self.flush_jobs.send(FlushJob {
-            immutable,
-            most_image_bytes,
-        });
+        let _ = self
+            .flush_jobs
+            .send(FlushJob::Memtable(immutable, most_image_bytes));
+    }
+
+    pub(crate) fn finish_repair(&self) {
+        let _ = self.flush_jobs.send(FlushJob::Repair);
     }
 
     pub(crate) fn discard(&self, released: Vec<Arc<ImmutableMemtable>>) {
@@ -241,7 +249,7 @@ impl StoreWorkers {
     }
 }
 
-/// Starts a thread. If its work returns an error, the node stops.
+/// Starts a thread. If its work returns an error, the node repairs the store or stops.
 pub(super) fn worker(
     name: &'static str,
     event_queue: &EventQueue,
@@ -251,7 +259,7 @@ pub(super) fn worker(
     let run = move || {
         let _guard = PanicGuard::new(name, event_queue.clone());
         if let Err(error) = work(&event_queue) {
-            event_queue.send(LoopEvent::StoreFailed(error));
+            event_queue.store_failed(error);
         }
     };
     std::thread::Builder::new()
@@ -293,7 +301,12 @@ struct Flusher {
 impl Flusher {
     fn run(&self, jobs: &Receiver<FlushJob>, event_queue: &EventQueue) -> Result<(), StoreError> {
         for job in jobs {
-            self.flush_memtable(&job.immutable, job.most_image_bytes, event_queue)?;
+            match job {
+                FlushJob::Memtable(immutable, most_bytes) => {
+                    self.flush_memtable(&immutable, most_bytes, event_queue)?
+                }
+                FlushJob::Repair => self.files.history.finish_repair(&self.files.base)?,
+            }
         }
         Ok(())
     }
@@ -315,7 +328,9 @@ impl Flusher {
             since = Instant::now();
         };
         let report = flush_memtable(immutable, &self.files.base, images, &mut rest)?;
+        copy_metadata(&self.files.disk, self.files.number, immutable.flush_metadata())?;
         event_queue.send(LoopEvent::Took(Work::FlushEnd, since.elapsed()));
+        self.files.history.finish_repair(&self.files.base)?;
         tracing::debug!(
             memtable = immutable.number().0,
             rows = report.rows,
@@ -366,8 +381,14 @@ fn check_files(files: &StoreFiles, jobs: &Receiver<LogReader<RealDisk>>, event_q
                 Err(RecvTimeoutError::Timeout) | Ok(_) => ControlFlow::Continue(()),
             }
         };
-        if let Some(checked) = check_cold_files(&log, &files.base, &files.history, &mut rest) {
-            event_queue.send(LoopEvent::Event(Event::FilesChecked(checked)));
+        if let Some((checked, of_log)) = check_and_locate(&log, &files.base, &files.history, &mut rest) {
+            event_queue.send(LoopEvent::FilesChecked(checked, of_log));
+            // The list of tables comes first, and only the next start would read it.
+            if let Err(error) = files.base.check_files(&mut |_| ControlFlow::Break(()))
+                && !files.history.absorbs(&error, &files.base)
+            {
+                event_queue.send(LoopEvent::StoreDamaged(files.number, error));
+            }
         }
     }
 }

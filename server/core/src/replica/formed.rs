@@ -24,6 +24,7 @@
 //! 5. **`submit` of each part**: disks work while the node waits for the next event.
 
 mod apply;
+mod repairing;
 mod requests;
 
 use std::collections::VecDeque;
@@ -43,6 +44,7 @@ use super::commit_writes::CommitWrites;
 use super::core::Core;
 use super::flushes::FlushCycle;
 use super::forwarding::Forwards;
+use super::giving_up::GivingUp;
 use super::integrity::Integrity;
 use super::lookups::Lookups;
 use super::node::Asked;
@@ -54,6 +56,7 @@ use super::receiving::{NewState, Receiving};
 use super::releasing::Releasing;
 use super::sending::Sendings;
 use super::starting::{Starting, own_purpose};
+use super::state_repair::StateRepair;
 use super::watches::Watches;
 use super::writes::Writes;
 use super::{
@@ -67,6 +70,7 @@ use crate::store::{MemtableNumber, StoreNumber};
 pub(super) struct Formed {
     pub(super) core: Core,
     pub(super) starting: Starting,
+    pub(super) repair: StateRepair,
     commit_writes: CommitWrites,
     peers: Peers,
     writes: Writes,
@@ -80,6 +84,7 @@ pub(super) struct Formed {
     watches: Watches,
     integrity: Integrity,
     flushes: FlushCycle,
+    pub(super) giving_up: GivingUp,
     attention: Attention,
     releasing: Releasing,
     delays: Delays,
@@ -99,6 +104,7 @@ impl Formed {
         let core = Core::new(config, restored, seed, now)?;
         Ok(Formed {
             starting: Starting::new(&core, now),
+            repair: StateRepair::default(),
             commit_writes: CommitWrites::new(&core),
             peers: Peers::new(&core, commit, now),
             writes: Writes::new(),
@@ -112,6 +118,7 @@ impl Formed {
             watches: Watches::default(),
             integrity: Integrity::new(now, &core.config.scrub),
             flushes: FlushCycle::new(&core, base, now),
+            giving_up: GivingUp::default(),
             attention: Attention::starting(now),
             releasing: Releasing::default(),
             delays: Delays::default(),
@@ -122,6 +129,9 @@ impl Formed {
 
     pub(super) fn handle(&mut self, now: Time, event: Event, out: &mut Outbox) {
         self.attention.look_around(&mut self.core, now);
+        let Some(event) = self.pass_to_repair(now, event, out) else {
+            return;
+        };
         match event {
             Event::Peer(PeerMessage::Raft(message)) => self.step(now, message, out),
             Event::Peer(PeerMessage::Introduce(theirs)) => self.peers.meet(&mut self.core, now, &theirs, out),
@@ -211,6 +221,16 @@ impl Formed {
         }
     }
 
+    fn freeze_if_due(&mut self, now: Time, out: &mut Outbox) {
+        let wanted = self.backups.wanted_flush().max(self.giving_up.wanted_flush());
+        self.flushes.freeze_if_due(&mut self.core, now, wanted, out);
+    }
+
+    /// Ends the backups with an error that their clients retry.
+    pub(super) fn end_backups(&mut self, why: &str, out: &mut Outbox) {
+        self.backups.end(&self.core, (ErrorCode::NotServing, why), out);
+    }
+
     /// Frees flushed memtables while memory is over its limit.
     fn release_flushed(&mut self, out: &mut Outbox) {
         let released = self.core.store.release();
@@ -252,13 +272,15 @@ impl Formed {
         self.starting.state_replaced();
         self.reads.leader_changed();
         let why = "this node's state was replaced by a snapshot: start the backup again";
-        self.backups.end(&self.core, (ErrorCode::NotServing, why), out);
+        self.end_backups(why, out);
         self.lookups.ask_again();
         self.ranges.read_again();
         self.writes.survey_again();
         self.ranges.release_kept_states(out);
         self.integrity.state_replaced();
-        self.flushes = FlushCycle::new(&self.core, last.index, now);
+        self.giving_up.state_replaced();
+        self.flushes = FlushCycle::new(&self.core, self.core.raft.base().index, now);
+        self.repair.state_replaced(&mut self.core, now);
         self.writes.end_replaced(&self.core, last.index, out);
         self.core
             .clock
@@ -282,7 +304,7 @@ impl Formed {
         }
         if self.integrity.step(&mut self.core, &message, out)
             || self.sendings.step(&mut self.core, now, &message, out)
-            || self.receiving.step(&mut self.core, now, &message, out)
+            || self.step_receiving(now, &message, out)
         {
             return;
         }
@@ -332,7 +354,11 @@ impl Formed {
             true => self.delays.clear(),
             false => self.delays.poll(&self.core, now, self.reads.is_caught_up(), out),
         }
-        let progress = (self.reads.is_caught_up(), is_stopping);
+        let is_caught_up = self.reads.is_caught_up() && !self.core.is_damaged;
+        if is_caught_up {
+            self.repair.caught_up();
+        }
+        let progress = (is_caught_up, is_stopping);
         self.starting.poll(&self.core, now, progress, out)
     }
 
@@ -358,10 +384,17 @@ impl Formed {
         self.receiving.poll(&self.core, out);
         self.backups.poll(&self.core, now, out);
         self.watches.poll(&self.core, now, out);
+        for fetch in self.giving_up.take_cut(&self.flushes) {
+            self.fetched(now, fetch, None, out);
+        }
+        self.repair
+            .poll(&mut self.core, now, self.receiving.is_busy(), out);
+        if self.core.is_damaged {
+            return self.act_without_state(now, out);
+        }
         self.integrity.poll(&mut self.core, now, out);
         self.end_requests(out);
-        self.flushes
-            .freeze_if_due(&mut self.core, now, self.backups.wanted_flush(), out);
+        self.freeze_if_due(now, out);
         self.apply_waiting(now, out);
         loop {
             self.core.propose_wall_time(now);
@@ -384,9 +417,9 @@ impl Formed {
         }
         self.serve_reads(now, out);
         self.release_flushed(out);
-        self.flushes
-            .freeze_if_due(&mut self.core, now, self.backups.wanted_flush(), out);
+        self.freeze_if_due(now, out);
         self.flushes.flush_sealed(&self.core, now, out);
+        self.giving_up.submit(&self.flushes, now, out);
         self.lookups.submit(&self.core, out);
         self.ranges.submit(&mut self.core, now, out);
         self.integrity.submit(&self.core, out);
@@ -399,28 +432,39 @@ impl Formed {
             true => self.core.raft.next_deadline(),
             false => Time::NEVER,
         };
+        let of_state = match self.core.is_damaged {
+            true => self.repair.next_deadline(),
+            false => self.next_deadline_of_state(),
+        };
         consensus
+            .min(of_state)
             .min(self.attention.next_look(self.core.config.raft.heartbeat_interval))
             .min(self.peers.next_deadline(&self.core))
             .min(self.writes.next_deadline(&self.core))
             .min(self.forwards.next_deadline())
-            .min(self.reads.next_deadline(&self.core))
             .min(self.lookups.next_deadline())
             .min(self.ranges.next_deadline())
-            .min(self.flushes.next_deadline(&self.core))
             .min(self.sendings.next_deadline())
             .min(self.backups.next_deadline())
             .min(self.watches.next_deadline())
-            .min(self.integrity.next_deadline(&self.core))
             .min(self.starting.next_deadline(&self.core))
             .min(self.commit_writes.next_deadline())
+    }
+
+    /// The deadline of the parts that rest while the state is damaged.
+    fn next_deadline_of_state(&self) -> Time {
+        self.core
+            .next_tick()
             .min(self.delays.next_deadline())
-            .min(self.core.next_tick())
+            .min(self.reads.next_deadline(&self.core))
+            .min(self.flushes.next_deadline(&self.core))
+            .min(self.giving_up.next_deadline())
+            .min(self.integrity.next_deadline(&self.core))
     }
 
     /// Status for clients and operators.
     pub(super) fn status(&self, now: Time) -> Status {
-        let mut status = self.core.status(&self.reads);
+        let mut status = self.with_obstacle(self.core.status(&self.reads));
         self.backlog(now).complete_status(&mut status);
         self.receiving.complete_status(&self.core, status)
     }

@@ -107,10 +107,12 @@
 //! history_age.rs     history trimmed because of its age
 //! history_limits.rs  how much history the leader keeps
 //! last_trim.rs       the flush after a trim up to the current revision
+//! giving_up.rs       damaged history and damaged log that the state does not need
 //! space.rs           puts refused before the disk is full
 //! sending.rs         snapshots sent to lagging followers
 //! receiving.rs       a snapshot that is being received
 //! shortage.rs        the wait for disk space after a snapshot that did not fit
+//! state_repair.rs    a damaged state, fetched again from another member
 //!
 //! Integrity, in integrity/
 //! divergence.rs      comparison of state hashes
@@ -142,6 +144,7 @@ mod expiry;
 mod flushes;
 mod formed;
 mod forwarding;
+mod giving_up;
 mod history_age;
 mod history_limits;
 mod history_read;
@@ -169,6 +172,7 @@ mod sending;
 mod shortage;
 mod space;
 mod starting;
+mod state_repair;
 mod statistics;
 mod status;
 #[cfg(test)]
@@ -193,6 +197,7 @@ pub use node::Node;
 pub use planted::MUTANTS;
 pub use rejoin::{DamagedFiles, DataLoss};
 pub use restoring::Origin;
+pub use state_repair::DamageRecord;
 pub use statistics::{
     DiskStatistics, FollowerStatistics, FormedStatistics, LogStatistics, MemtablesStatistics, NodeStatistics,
 };

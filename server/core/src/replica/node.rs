@@ -1,11 +1,13 @@
 //! The node: its phases, and acceptance of requests.
 
+mod repairing;
+
 use raftkv_protocol::{
     Answer, ClusterVersion, ErrorCode, Failure, Header, MemberId, MemberList, MembershipMessage, NodeId,
     NodeInfo, PeerMessage, RaftBody, Repair, Request, Response, Revision, RoleName, ScrubCommand, Status,
     Urls,
 };
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, RestoreError, Time};
 
 use super::bootstrap::Bootstrapped;
@@ -15,6 +17,7 @@ use super::history_limits::HistoryDefaults;
 use super::outbox::{Outbox, Ticket};
 use super::peers::{ignored_flags, may_grow, not_named};
 use super::rejoin::{DataLoss, Progress};
+use super::state_repair::DAMAGED;
 use super::warnings::Reported;
 use super::{Effect, Event, LogEvent, NodeConfig, Origin, Quarantine, Restored, ScrubStatus, Warning};
 use crate::membership::FIRST_EPOCH;
@@ -161,10 +164,22 @@ impl Node {
         }
     }
 
+    /// See [`Node::set_repair`].
+    #[must_use]
+    pub fn may_repair(&self) -> bool {
+        self.may_repair
+    }
+
     /// The latest repair of each kind.
     #[must_use]
     pub fn repairs(&self) -> Vec<Repair> {
-        self.rejoin_repair().into_iter().collect()
+        let of_history = self.formed().and_then(|formed| formed.giving_up.repair());
+        let of_state = self.formed().and_then(Formed::state_repair);
+        of_history
+            .into_iter()
+            .chain(of_state)
+            .chain(self.rejoin_repair())
+            .collect()
     }
 
     fn rejoin_repair(&self) -> Option<Repair> {
@@ -447,18 +462,28 @@ impl Node {
         }
     }
 
-    /// The cluster version, and the highest one of this build.
+    /// The cluster version, the highest one of this build, and the repairs.
     #[must_use]
     pub fn info(&self) -> NodeInfo {
-        self.formed()
+        let mut info = self
+            .formed()
             .map_or(NodeInfo::new(None, ClusterVersion::HIGHEST), |formed| {
                 formed.core.info()
-            })
+            });
+        info.repairs = self.repairs();
+        info
     }
 
     pub(super) fn formed(&self) -> Option<&Formed> {
         match &self.phase {
             Phase::Formed(formed) => Some(formed),
+            Phase::Bootstrapping(_) | Phase::Creating { .. } => None,
+        }
+    }
+
+    pub(super) fn formed_with_outbox(&mut self) -> Option<(&mut Formed, &mut Outbox)> {
+        match &mut self.phase {
+            Phase::Formed(formed) => Some((formed, &mut self.out)),
             Phase::Bootstrapping(_) | Phase::Creating { .. } => None,
         }
     }
@@ -527,6 +552,8 @@ impl Node {
             (ErrorCode::NoLeader, self.unformed_explanation(now))
         } else if let Some(quarantine) = self.quarantine() {
             (ErrorCode::NoLeader, quarantine.explanation())
+        } else if self.is_state_damaged() && !mutant("damaged_node_serves") {
+            (ErrorCode::NotServing, DAMAGED.to_owned())
         } else if others >= self.config.max_pending_requests {
             mark("request refused: too many wait");
             let message = format!(
@@ -543,6 +570,8 @@ impl Node {
         };
         let leader = self
             .formed()
+            // A client would return to a damaged leader at once.
+            .filter(|formed| !formed.core.is_damaged || formed.core.raft.role() != raft::RoleName::Leader)
             .and_then(|formed| formed.core.members.hint(formed.core.raft.leader()));
         Some(Failure {
             code,

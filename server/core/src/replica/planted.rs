@@ -44,6 +44,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a memtable is freed before it is flushed",
     ),
     (
+        "damaged_log_cut_before_its_flush",
+        "a running node cuts a damaged segment without waiting for the flush of its entries (R48)",
+    ),
+    (
         "log_cut_before_the_flush",
         "the log is cut when a memtable is frozen, not when it is flushed (R48)",
     ),
@@ -158,6 +162,26 @@ pub const MUTANTS: &[(&str, &str)] = &[
     (
         "excess_writes_never_refused",
         "the writes of a flood wait until they time out (R91)",
+    ),
+    (
+        "damaged_node_serves",
+        "a node accepts requests after it has found damage (R82)",
+    ),
+    (
+        "damage_forgotten_at_restart",
+        "a node with a damaged state serves again after a restart (R82)",
+    ),
+    (
+        "damaged_node_stops_voting",
+        "a node with a damaged state ignores the other nodes (R82)",
+    ),
+    (
+        "repair_takes_a_stale_backup",
+        "a repair fetches an older state than the node has served (R82)",
+    ),
+    (
+        "repair_switches_ahead_of_the_durable_log",
+        "a fetched state becomes current before the log holds its last entry durably (R82)",
     ),
     ("flush_loses_a_record", "a flush loses every eighth record"),
     (

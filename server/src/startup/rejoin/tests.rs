@@ -34,7 +34,7 @@ fn the_next_start_completes_the_move_after_any_file() {
         for name in moved {
             fs::rename(directory.path().join(name), moving.join(name)).unwrap();
         }
-        let storage = retried(|| Rejoin::default().open(&config)).unwrap();
+        let storage = retried(|| Rejoin::default().open(&config, true)).unwrap();
         assert!(storage.log.is_none() && storage.identity != former, "{moved:?}");
         assert_eq!(names(&directory.path().join("damaged.1")), all);
         assert!(directory.path().join("monday.backup").exists());

@@ -13,8 +13,15 @@ pub(crate) const WIPED_DISK_KEEPS_IDENTITY: &str = "X22_wiped_disk_keeps_identit
 /// Planted bug of the simulated disks: they perform the steps of the real ones in a different order.
 pub(crate) const LOG_BEGUN_BEFORE_THE_SWITCH: &str = "X20_log_begun_anew_before_the_switch";
 
+/// Planted bug of the simulated start: it discards the log together with a damaged state.
+pub(crate) const LOG_DROPPED_BY_THE_REPAIR: &str = "log_dropped_by_the_repair";
+
 /// Planted bugs of the simulator.
 const OWN: &[(&str, &str)] = &[
+    (
+        LOG_DROPPED_BY_THE_REPAIR,
+        "a node drops the log after its damaged state (R82)",
+    ),
     (
         WIPED_DISK_KEEPS_IDENTITY,
         "a node with a wiped disk rejoins under its old identity (R44)",
@@ -38,6 +45,31 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "image_of_the_oldest_kept_change_left_out",
         "store::tests::given_up::an_image_that_is_missing_is_seen in the server",
         "a watch must begin at the one event without its before-image: one in 1300 seeds",
+    ),
+    (
+        "damaged_log_cut_above_the_flush",
+        "log::tests::crashes::every_planted_bug_of_the_log_is_seen in the server",
+        "few runs damage a sealed segment that is not flushed",
+    ),
+    (
+        "damaged_log_cut_before_its_flush",
+        "replica::tests::planted::every_planted_bug_is_caught in the server",
+        "few runs damage a sealed segment that is not flushed",
+    ),
+    (
+        "damaged_events_skipped",
+        "store::history::tests::lives::every_planted_bug_of_history_is_seen in the server",
+        "a watch must be the first reader of the damaged block",
+    ),
+    (
+        "damaged_history_given_up_only_in_memory",
+        "store::history::tests::lives::every_planted_bug_of_history_is_seen in the server",
+        "after a restart, the next reader gives up the same history again",
+    ),
+    (
+        "damaged_history_trims_the_cluster",
+        "store::history::tests::lives::every_planted_bug_of_history_is_seen in the server",
+        "the model follows each trim in the log, whatever its reason",
     ),
     (
         "empty_range_reported_late_believed",

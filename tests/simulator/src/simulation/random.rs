@@ -32,6 +32,8 @@ pub(crate) enum Stream {
     Roster = 32,
     Visitors = 29,
     Floods = 40,
+    Damage = 48,
+    ColdDamage = 47,
 }
 
 /// Returns the stream of one component; `which` distinguishes components of a kind.

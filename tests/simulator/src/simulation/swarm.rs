@@ -3,6 +3,7 @@
 
 use fastrand::Rng;
 
+use super::damage::draw_damage;
 use super::fault::FaultKind;
 use super::floods;
 use super::jobs;
@@ -132,6 +133,22 @@ fn draw_lateness(plan: &Plan) -> Vec<Step> {
         at_us += for_us + timeout_us + exponential(rng, 4 * timeout_us);
     }
     steps
+}
+
+/// Draws damage to history and log, in one of four runs with faults.
+fn draw_cold_damage(plan: &Plan) -> Vec<Step> {
+    let rng = &mut stream(plan.seed, Stream::ColdDamage, 0);
+    let count = match rng.u32(..4) {
+        0 if !plan.kinds.is_empty() => log_uniform(rng, 2, 40),
+        _ => 0,
+    };
+    let step = |_| Step {
+        at_us: rng.u64(..plan.length_us.max(1)),
+        action: Action::DamageCold {
+            node: rng.usize(..plan.nodes),
+        },
+    };
+    (0..count).map(step).collect()
 }
 
 /// Draws mixed builds in one of four runs with faults.
@@ -310,7 +327,12 @@ fn draw_timeouts(plan: &mut Plan, rng: &mut Rng, style: &Style) {
 pub(crate) fn draw_steps(plan: &Plan) -> Vec<Step> {
     let mut steps = draw_operations(plan);
     steps.extend(operators::draw_operations(plan));
-    steps.extend(operators::draw_recovery(plan));
+    let recovery = operators::draw_recovery(plan);
+    // A node with a damaged state cannot cut its log at a start.
+    let damage = Some(draw_damage(plan)).filter(|damage| !damage.is_empty());
+    let damage = damage.unwrap_or_else(|| draw_cold_damage(plan));
+    steps.extend(damage.into_iter().filter(|_| recovery.is_empty()));
+    steps.extend(recovery);
     steps.extend(tenants::draw_calls(plan));
     jobs::make_way_for_replay(plan, &mut steps);
     steps.extend(draw_lateness(plan));

@@ -3,6 +3,7 @@
 
 mod floods;
 mod outages;
+mod rejoins;
 
 use std::path::{Path, PathBuf};
 

@@ -24,6 +24,7 @@ fn catcher(mutant: &str) -> fn() {
         "force_ignored" => {
             forced::r64_forced_removal_is_proposed_and_completes_once_the_nodes_it_needs_are_back
         }
+        "damaged_log_cut_before_its_flush" => flushes::r48_a_damaged_segment_is_cut_after_its_flush,
         "gathered_record_of_a_key_lost" => flushes::entries_that_depend_on_flushed_records_wait_for_them,
         "restart_ignores_changes_of_users_in_the_log" => {
             starting::r79_a_change_of_users_in_the_log_keeps_local_reads_waiting_for_a_leader
@@ -62,7 +63,7 @@ fn every_planted_bug_is_caught() {
     // Planted bugs that only the simulator catches (`sim --mutants`). Those of flushes need crashes and
     // paused scans; those of pages, sessions, leases and transactions need a model of the expected results.
     // Those of the cluster version need mixed builds.
-    const ELSEWHERE: [&str; 41] = [
+    const ELSEWHERE: [&str; 46] = [
         "raised_without_every_member",
         "founded_above_a_founder",
         "new_command_at_version_1",
@@ -78,6 +79,11 @@ fn every_planted_bug_is_caught() {
         "replayed_put_counts_its_own_version",
         "flush_loses_a_record",
         "scrub_of_a_later_state",
+        "damaged_node_serves",
+        "damage_forgotten_at_restart",
+        "damaged_node_stops_voting",
+        "repair_takes_a_stale_backup",
+        "repair_switches_ahead_of_the_durable_log",
         "flush_split_in_two",
         "memtable_dropped_before_its_flush",
         "log_cut_before_the_flush",

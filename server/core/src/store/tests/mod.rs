@@ -2,6 +2,7 @@
 
 mod authors;
 mod commands;
+pub(super) mod damage;
 mod empty;
 mod given_up;
 mod history_pages;

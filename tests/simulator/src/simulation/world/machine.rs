@@ -16,6 +16,7 @@ use raftkv_protocol::{Address, Introduction, Limits, NodeId, NodeName, PeerMessa
 use raftkv_raft::{Index, Install, RoleName, Time, Write, WriteNumber};
 
 use super::backups::PieceName;
+use super::damage::{Damage, RepairStep};
 use super::jobs::JobRequest;
 use super::operators::OperationId;
 use super::snapshots::Snapshots;
@@ -81,7 +82,12 @@ pub(super) struct Process {
     pub(super) waiting: BTreeMap<Token, Waiting>,
     /// Forwarded requests without a result yet.
     pub(super) forwards: BTreeSet<Token>,
-    next_token: u64,
+    pub(super) next_token: u64,
+    /// First token that must be refused, because the node knows that its state is damaged.
+    pub(super) refuses_from: Option<u64>,
+    pub(super) repair_steps: VecDeque<RepairStep>,
+    /// Whether damaged history is being given up.
+    pub(super) is_giving_up: bool,
     /// Number of events since the last poll.
     pub(super) handled: u32,
     /// Vote or pre-vote request since the last poll: its sender, and the election deadline before it.
@@ -123,6 +129,9 @@ impl Process {
             waiting: BTreeMap::new(),
             forwards: BTreeSet::new(),
             next_token: 1,
+            refuses_from: None,
+            repair_steps: VecDeque::new(),
+            is_giving_up: false,
             handled: 0,
             vote_request: None,
             polled_at: Time(0),
@@ -249,6 +258,11 @@ pub(super) struct Machine {
     pub(super) may_fail: bool,
     /// Whether the disk was corrupted. Its data may then be refused.
     pub(super) is_rotten: bool,
+    pub(super) damage: Damage,
+    /// Whether history or log have damage that costs no state.
+    pub(super) has_cold_damage: bool,
+    /// A start may have given up the history before this revision.
+    pub(super) given_up: Revision,
     /// Set once a start or recovery has found no history before this revision, and would warn.
     pub(super) lost_history_before: Option<Revision>,
     /// Incarnation in which the data directory was durably put in quarantine.
@@ -302,6 +316,9 @@ impl Machine {
             free_bytes: u64::MAX,
             may_fail: false,
             is_rotten: false,
+            damage: Damage::default(),
+            has_cold_damage: false,
+            given_up: Revision(0),
             lost_history_before: None,
             quarantined_in: None,
             wipes: 0,
@@ -352,6 +369,7 @@ impl Machine {
         self.wipes += 1;
         self.damaged_files = None;
         self.is_rotten = false;
+        self.damage = Damage::default();
         self.quarantined_in = None;
         self.is_left_out = false;
         self.is_recovered = false;

@@ -32,6 +32,8 @@
 //! recovery.rs       recovery after the loss of a majority
 //! rejoins.rs        nodes that return without their data
 //! faults.rs         execution of the schedule
+//! cold_damage.rs    damaged history and log, which a node gives up
+//! damage.rs         damaged states and their repair
 //! quarantine.rs     a node reported as diverged
 //! crash_points.rs   boundaries of a crash-point sweep
 //! settle.rs         the cluster must come to rest
@@ -41,8 +43,10 @@
 mod backups;
 mod carry_out;
 mod clients;
+mod cold_damage;
 mod coroutine;
 mod crash_points;
+mod damage;
 mod faults;
 mod floods;
 mod forwarding;

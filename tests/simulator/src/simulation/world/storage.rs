@@ -3,16 +3,17 @@
 
 use std::fmt::Display;
 
-use raftkv_core::data_directory::quarantine;
+use raftkv_core::data_directory::{damage_record, quarantine};
 use raftkv_core::disk::{SimulatedDisk, SmallFileError};
 use raftkv_core::log::{Log, LogConfig, LogError, LogOwner, Marked, Recovered};
-use raftkv_core::replica::{Event, Node, Restored, RestoredLog};
+use raftkv_core::replica::{DamageRecord, Event, Node, Restored, RestoredLog};
 use raftkv_core::store::history::History;
 use raftkv_protocol::ClusterId;
 use raftkv_raft::Fetch;
 
 use raftkv_core::store::{StoreError, StoreNumber};
 
+use super::damage::CAUSE;
 use super::machine::{Machine, Process, node_config};
 use super::store::restored_store;
 use super::{Happening, Life, LogRequest, Micros, ProcessId, World};
@@ -76,7 +77,7 @@ impl From<StoreError> for Refusal {
 
 /// Opens a machine's files as a process does at its start.
 pub(super) fn open_files(machine: &mut Machine, config: LogConfig) -> Result<Opened, Refusal> {
-    let recovered = Log::open(machine.disk.clone(), config, machine.identity)?;
+    let recovered = machine.open_log(config)?;
     let found = restored_store(machine)?;
     let (number, state) = (found.number, found.state);
     machine.lost_history_before = machine.lost_history_before.or(found.lost_before);
@@ -205,6 +206,11 @@ impl World {
         };
         let Some(reader) = &process.reader else { return };
         let read = reader.read(fetch.from, fetch.to, fetch.max_bytes);
+        if let Some(damage) = read.as_ref().err().and_then(|error| reader.damage(error))
+            && process.node.fetch_damaged(fetch, damage)
+        {
+            return self.wants_poll(id);
+        }
         if matches!(read, Err(LogError::NotInLog { .. })) {
             self.handle(id, Event::FetchGone(fetch));
             return;
@@ -259,6 +265,7 @@ impl World {
     /// Returns the result of a successful disk call. After a failed one the process has ended: it was killed
     /// within the call, or stopped on an error, as it must (R37).
     pub(super) fn survives<T, E: Display>(&mut self, id: ProcessId, done: Result<T, E>) -> Option<T> {
+        self.follow_history(id);
         let machine = &mut self.machines[id.slot];
         if machine.disk.has_crashed() {
             let armed = machine.crash_in_disk.take();
@@ -311,7 +318,14 @@ impl World {
         if !machine.is_left_out {
             self.observer.identity_drawn(slot, machine.identity.0);
         }
-        let opened = match open_files(machine, config) {
+        let opened = machine.open_damaged(config).and_then(|damaged| match damaged {
+            Some((opened, record)) => Ok((opened, (record, true))),
+            None => {
+                let record = damage_record::load(&machine.disk, machine.identity)?;
+                Ok((open_files(machine, config)?, (record, false)))
+            }
+        });
+        let (opened, damage) = match opened {
             Ok(opened) => opened,
             Err(refusal) => return self.refused(slot, &refusal),
         };
@@ -319,7 +333,7 @@ impl World {
         if let Err(refusal) = self.check_directory(slot, restored.as_ref()) {
             return self.refused(slot, &refusal);
         }
-        self.run_process(slot, life, restored, (log, store));
+        self.run_process(slot, life, restored, (log, store), damage);
     }
 
     fn refused(&mut self, slot: usize, refusal: &Refusal) {
@@ -351,6 +365,7 @@ impl World {
         life: Life,
         restored: Option<Restored>,
         (log, store): (Option<Log<SimulatedDisk>>, (StoreNumber, History<SimulatedDisk>)),
+        (record, is_stand_in): (DamageRecord, bool),
     ) {
         let words = [
             u64::from(life),
@@ -370,6 +385,7 @@ impl World {
         });
         self.observer.started(slot, restored.as_ref());
         let lost_before = self.machines[slot].lost_history_before;
+        self.observer.past_given_up(self.machines[slot].given_up);
         self.observer.history_found(slot, &store.1, lost_before);
         let plan = &self.scenario.plan;
         let config = node_config(plan, &self.machines, slot);
@@ -383,9 +399,15 @@ impl World {
                 // own clock.
                 let origin_us = WORLD_BEGINS_US + self.now - local.0;
                 node.handle(local, Event::WallClock { origin_us });
+                node.set_damage_record(record);
+                assert!(
+                    !is_stand_in || node.state_damaged(CAUSE),
+                    "its start has found another voter"
+                );
                 let has_log = log.is_some();
                 machine.process = Some(Process::new(life, node, log, store, plan.watches.settings()));
                 let id = ProcessId { slot, life };
+                self.expect_refusals(id, is_stand_in);
                 self.advertise(slot);
                 self.wants_poll(id);
                 self.begin_store(id);

@@ -1,0 +1,164 @@
+//! Flipped bits in history, and in the log up to the last flush. They cost no state, so they can hit any number of
+//! nodes, and none may stop (I20).
+
+use raftkv_core::disk::{Disk, SimulatedDisk};
+use raftkv_core::log::{Log, LogConfig, LogError, Recovered, is_segment};
+use raftkv_core::store::base::{Base, TwinBase};
+use raftkv_core::store::history::{History, store_of};
+use raftkv_core::store::{FlushMetadata, StoreError, StoreNumber, current_store, flush_metadata_in};
+use raftkv_protocol::Revision;
+
+use super::machine::Machine;
+use super::storage::Refusal;
+use super::store::StoreStep;
+use super::workers::{Job, Worker};
+use super::{ProcessId, World};
+use crate::simulation::schedule::Remains;
+use crate::simulation::trace::Traced;
+
+fn flushed(base: &TwinBase) -> Option<FlushMetadata> {
+    flush_metadata_in(&base.view().ok()?).ok()?
+}
+
+impl Machine {
+    /// Opens the log like a server, which cuts damaged segments if it can.
+    pub(super) fn open_log(&self, config: LogConfig) -> Result<Option<Recovered<SimulatedDisk>>, Refusal> {
+        let open = || Log::open(self.disk.clone(), config, self.identity);
+        let opened = open();
+        if let Err(LogError::Damaged { .. }) = opened
+            && let Some(flushed) = self.bases.get(&current_store(&self.disk)?).and_then(flushed)
+            && Log::cut_damaged(&self.disk, self.identity, flushed.applied.index)?.is_some()
+        {
+            return Ok(open()?);
+        }
+        Ok(opened?)
+    }
+
+    /// Opens history like a server, which gives up damaged files.
+    pub(super) fn open_history(
+        &mut self,
+        store: StoreNumber,
+        flushed: Option<&FlushMetadata>,
+    ) -> Result<(History<SimulatedDisk>, Option<Revision>), StoreError> {
+        let open = |disk: &SimulatedDisk| History::open_or_repair(disk.clone(), store, flushed);
+        match (open(&self.disk), flushed) {
+            (Err(StoreError::Damaged { .. }), Some(flushed)) if self.is_rotten || self.has_cold_damage => {
+                // A crash within the call can leave a part of the loss.
+                self.given_up = self.given_up.max(flushed.revision);
+                History::give_up_damaged(&self.disk, store, flushed)?;
+                open(&self.disk)
+            }
+            (opened, _) => opened,
+        }
+    }
+}
+
+impl World {
+    /// Flips a bit, and sometimes restarts the process. A segment that is not flushed yet can cost the node its log.
+    pub(super) fn damage_cold(&mut self, slot: usize) {
+        let may_expend = self.may_expend(slot);
+        let machine = &mut self.machines[slot];
+        // A snapshot copies the files that it has verified without another check.
+        let process = machine
+            .process
+            .as_ref()
+            .filter(|process| !process.snapshots.is_sending());
+        let Some((process, reader)) = process.and_then(|process| Some((process, process.reader.as_ref()?)))
+        else {
+            return;
+        };
+        if process.install.is_some() {
+            return;
+        }
+        let through = |name: &String| {
+            let (file, offset, what) = (name.clone(), 0, String::new());
+            Some(reader.damage(&LogError::Damaged { file, offset, what })?.through)
+        };
+        let flushed = flushed(&machine.base).map(|flushed| flushed.applied.index);
+        let (is_log, may_expend) = (
+            machine.disk_rng.u8(..3) == 0,
+            may_expend && machine.disk_rng.u8(..4) == 0,
+        );
+        let mut names = machine.disk.list().unwrap_or_default();
+        names.sort();
+        names.retain(|name| match is_log {
+            true => {
+                is_segment(name)
+                    && through(name).is_some_and(|through| (Some(through) > flushed) == may_expend)
+            }
+            false => store_of(name) == Some(process.store),
+        });
+        let Some(name) = machine.disk_rng.choice(names) else {
+            return;
+        };
+        let bytes = machine
+            .disk
+            .durable_image()
+            .files
+            .remove(&name)
+            .unwrap_or_default();
+        let written: Vec<_> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
+        // The events of the newest memtable are not durable.
+        let offset = machine
+            .disk_rng
+            .choice(written)
+            .unwrap_or(machine.disk_rng.usize(..400));
+        drop(
+            machine
+                .disk
+                .flip_bit(&name, offset as u64, machine.disk_rng.u8(..8)),
+        );
+        machine.has_cold_damage = true;
+        machine.is_rotten |= is_log && may_expend;
+        let is_restarted = machine.disk_rng.u8(..3) == 0;
+        self.trace
+            .note(self.now, Some(slot), Traced::Rot, [offset as u64, 2], || {
+                format!("byte {offset} of {name}")
+            });
+        if is_restarted {
+            self.kill(slot, Remains::PageCache, 7_000);
+        }
+    }
+
+    /// Passes the damage that readers have met to the node, and its loss to the observer, before their results.
+    pub(super) fn follow_history(&mut self, id: ProcessId) {
+        let machine = &mut self.machines[id.slot];
+        let Some(process) = machine.process.as_mut().filter(|process| process.life == id.life) else {
+            return;
+        };
+        let (repair, store) = (process.history.take_repair(), process.store);
+        if let Some(repair) = &repair {
+            process.is_giving_up |= !repair.is_done;
+        }
+        if process.is_giving_up {
+            // The oldest revision is refused too while its memtable is not flushed.
+            self.observer
+                .past_given_up(Revision(process.history.oldest_kept().0 + 1));
+        }
+        let Some(repair) = repair else { return };
+        process.is_giving_up = !repair.is_done;
+        process.node.history_repair(&repair);
+        process.handled += 1;
+        if !machine.is_rotten && !machine.has_cold_damage {
+            let what = format!("gives up history on an intact disk: {repair:?}");
+            self.observer.violate("I20", Some(id.slot), what);
+        }
+        self.wants_poll(id);
+        self.arrange_store_step(id, 0, StoreStep::FinishRepair(store));
+    }
+
+    pub(super) fn finish_repair(&mut self, id: ProcessId, store: StoreNumber) {
+        let base = self.machines[id.slot].base.clone();
+        let process = self.machines[id.slot].process_of(id.life);
+        let Some(process) = process.filter(|process| process.store == store) else {
+            return;
+        };
+        let history = process.history.clone();
+        let job = Job::new(
+            self.scenario.plan.store.seal_us,
+            move || history.finish_repair(&base),
+            |_, ()| {},
+        );
+        self.assign(id, Worker::Flush(store), job);
+    }
+}
