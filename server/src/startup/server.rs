@@ -97,7 +97,7 @@ impl Server {
             .ends_when_removed
             .then(|| node_handle.state().removal.clone());
         let outdated =
-            (removal.is_none() && !more.is_repair_off).then(|| node_handle.state().outdated.clone());
+            (removal.is_none() && more.repair.is_on()).then(|| node_handle.state().outdated.clone());
         let superseded = node_handle.state().superseded.clone();
         let users = &node_handle.state().users;
         users.passwords.rescue_from(&config.data_dir);

@@ -277,6 +277,7 @@ impl Worker {
     /// Ends a watch that the hub has not accepted.
     fn refuse(&mut self, client: &Client) {
         self.counts.watching.fetch_sub(1, Ordering::AcqRel);
+        self.counts.places().give_back(&client.place);
         if client.previous == Previous::Wanted {
             self.counts.with_previous.fetch_sub(1, Ordering::Relaxed);
         }

@@ -317,7 +317,7 @@ impl Node {
                 }
                 let released = formed.poll(now, is_stopping, &mut self.out);
                 if let Some(rejoin) = &mut self.rejoin {
-                    rejoin.follow(formed);
+                    rejoin.follow(formed, now);
                 }
                 if !released.is_empty() {
                     released.into_iter().for_each(|asked| self.request(now, asked));

@@ -1,6 +1,7 @@
 //! The return of a node that has lost its data: what its driver knows, and the progress after its admission.
 
 use raftkv_protocol::{Address, PeerMessage, RaftBody, Repair, RepairKind, RepairStep};
+use raftkv_raft::Time;
 
 use super::Event;
 use super::formed::Formed;
@@ -70,7 +71,7 @@ impl Progress {
     }
 
     /// Follows the node, until it serves in the role of the former member.
-    pub(super) fn follow(&mut self, formed: &Formed) {
+    pub(super) fn follow(&mut self, formed: &Formed, now: Time) {
         if self.0.step == RepairStep::Done {
             return;
         }
@@ -82,7 +83,7 @@ impl Progress {
         let itself = members.member(core.raft.id());
         let has_its_role =
             itself.is_some_and(|member| member.voter || members.held.contains(&member.identity));
-        if has_its_role && members.outgoing.is_none() && formed.status().ready {
+        if has_its_role && members.outgoing.is_none() && formed.status(now).ready {
             self.0.step = RepairStep::Done;
         }
     }
