@@ -249,6 +249,16 @@ mod tests {
         let message = |code| Error::from_failure(Failure::new(code, "why")).to_string();
         assert_eq!(message(ErrorCode::NotServing), "no node served the request: why");
         assert_eq!(message(ErrorCode::NoLeader), "the cluster has no leader: why");
+        let mut failure = Failure::new(ErrorCode::NoLeader, "why");
+        failure.leader = Some(raftkv_protocol::LeaderHint {
+            name: "n1".into(),
+            address: "a:1".into(),
+            http: None,
+        });
+        assert_eq!(
+            Error::from_failure(failure).to_string(),
+            "the request was not served: why"
+        );
     }
 
     #[test]

@@ -118,3 +118,36 @@ async fn print_changes(options: &Options) -> Result<Outcome, Trouble> {
         survey = Survey::take_knowing(options, options.timeout, survey.members).await?;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raftkv_protocol::Revision;
+
+    use super::*;
+
+    #[test]
+    fn a_ready_leader_is_waited_for_only_if_it_has_a_backlog() {
+        let leader = |remark: String| NodeStatus {
+            name: "n1".into(),
+            role: RoleName::Leader,
+            leader: Some("n1".into()),
+            term: 1,
+            commit_index: 9,
+            applied_index: 2,
+            revision: Revision(1),
+            cluster: None,
+            version: String::new(),
+            members: Vec::new(),
+            ready: true,
+            not_ready_because: Some(remark),
+        };
+        assert!(is_serving(&leader("it is overloaded".to_owned())));
+        assert_eq!(
+            with_reason(
+                "n1 is not ready".to_owned(),
+                Some(&leader(format!("{BACKLOG}: 3 s")))
+            ),
+            "n1 is not ready; n1 says: it has a backlog: 3 s"
+        );
+    }
+}
