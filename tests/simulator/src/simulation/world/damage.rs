@@ -29,6 +29,9 @@ const MOST_FAULTS: u32 = 3;
 /// One in this many reads of a damaged store meets the damage.
 const MET_ONE_IN: u32 = 3;
 
+/// Delay of the log after every other finding, so that the fetched state can arrive before its entries are durable.
+const SLOW_SYNC_US: u64 = 2_000_000;
+
 /// The damage of one disk.
 #[derive(Debug, Default)]
 pub(super) struct Damage {
@@ -37,6 +40,8 @@ pub(super) struct Damage {
     pub(super) faults: u32,
     /// The stores up to this one are durably marked as damaged.
     marked: Option<StoreNumber>,
+    /// Additional duration of the next sync of the log, in microseconds.
+    pub(super) next_sync_us: u64,
 }
 
 /// Disk operation of a repair. They complete in order.
@@ -151,7 +156,10 @@ impl World {
             self.kill(id.slot, Remains::PageCache, 0);
             return true;
         }
-        process.refuses_from.get_or_insert(process.next_token);
+        if process.refuses_from.is_none() {
+            process.refuses_from = Some(process.next_token);
+            machine.damage.next_sync_us = SLOW_SYNC_US * u64::from(machine.store_rng.bool());
+        }
         self.wants_poll(id);
         true
     }

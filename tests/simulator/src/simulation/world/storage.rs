@@ -123,7 +123,7 @@ impl World {
         let plan = &self.scenario.plan.disk;
         let machine = &mut self.machines[slot];
         let takes = plan.sync_us + exponential(&mut machine.disk_rng, plan.jitter_us) + machine.slower_us;
-        self.now.max(machine.stalled_until) + takes
+        self.now.max(machine.stalled_until) + takes + std::mem::take(&mut machine.damage.next_sync_us)
     }
 
     /// Writes the pending writes, unless the disk is busy.
