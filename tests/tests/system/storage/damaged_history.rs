@@ -135,7 +135,14 @@ fn each_reader_of_a_single_node_gives_up_the_damage_that_it_meets() {
         }),
         (events, |cluster| flush(cluster, 0)),
         (events, |cluster| refused(cluster, "diff --prefix k --from 3")),
-        (flip_replaced_value, |cluster| flush(cluster, 0)),
+        (flip_replaced_value, |cluster| {
+            let file = cluster.directory().join("incomplete");
+            let printed = cluster.kvctl().run(&["backup", file.to_str().expect("a text")]);
+            assert!(
+                printed.stderr.contains("run it again") && !file.exists(),
+                "{printed:?}"
+            );
+        }),
         (flip_replaced_value, |cluster| {
             let range = r#"{"key":"aw==","range_end":"bA==","revision":3}"#;
             let reply = post(&cluster.url(0, "/v3/kv/range"), range);
