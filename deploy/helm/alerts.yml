@@ -46,6 +46,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports a danger to its data ({{ $labels.kind }}). kvctl status says what to do."
 
+      - alert: RaftkvRepair
+        expr: raftkv_repair{step!="stopped"} and ignoring (step) (time() - raftkv_repair_timestamp_seconds < 86400) or raftkv_repair{step!~"stopped|done"}
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} repairs itself ({{ $labels.kind }}, {{ $labels.step }}): its disk may be failing. kvctl status names the cause."
+
+      - alert: RaftkvRepairStopped
+        expr: raftkv_repair{step="stopped"}
+        labels: {severity: page}
+        annotations:
+          summary: "The repair of {{ $labels.instance }} has stopped ({{ $labels.kind }}). kvctl status says what to do."
+
       - alert: RaftkvDamagedFiles
         expr: increase(raftkv_damaged_files_total[1d]) > 0
         labels: {severity: ticket}
@@ -98,6 +110,20 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} gets more new data than its disk takes in."
+
+      - alert: RaftkvOverloaded
+        expr: increase(raftkv_writes_refused_total[1m]) > 0
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} gets more work than it can apply, and refuses the clients that cause the most. kvctl top names them."
+
+      - alert: RaftkvApplyBacklog
+        expr: raftkv_apply_delay_seconds > 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "Committed entries wait {{ $value | humanizeDuration }} to be applied on {{ $labels.instance }}, and so do its reads. Check its CPU and disk."
 
       - alert: RaftkvCertificateExpires
         expr: raftkv_certificate_expires_timestamp_seconds - time() < 14 * 86400

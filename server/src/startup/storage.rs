@@ -74,10 +74,10 @@ impl Storage {
 
 /// Opens the data directory, and creates it if it is missing.
 pub(crate) fn open(config: &Config) -> Result<Storage, ServerError> {
-    open_with(config, true)
+    open_with(config, false)
 }
 
-/// Like [`open`]. Without `may_repair`, a damaged state is an error.
+/// Like [`open`]. With `may_repair`, a damaged state is no error: the node fetches it again.
 pub(crate) fn open_with(config: &Config, may_repair: bool) -> Result<Storage, ServerError> {
     etcd_data::check_subdirectory(&config.data_dir)?;
     etcd_data::check_directory(&config.data_dir)?;
