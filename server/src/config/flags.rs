@@ -61,8 +61,8 @@ pub struct Flags {
     pub peers: Vec<String>,
 
     /// Join a running cluster instead of bootstrapping one: the --listen address of any member, or of
-    /// several, separated by commas. The node waits until it is admitted with `kvctl member add NAME`, or with `kvctl member replace NAME` in place
-    /// of a lost member. Ignored once this node is a member.
+    /// several, separated by commas. A new node waits until it is admitted with `kvctl member add NAME`. One that takes
+    /// the place of a lost member at another address needs `kvctl member replace NAME`. Ignored once this node is a member.
     #[arg(long, value_name = "HOST:PORT")]
     pub join: Option<String>,
 
