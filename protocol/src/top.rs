@@ -165,7 +165,7 @@ fn ranked(rows: impl IntoIterator<Item = (Consumer, Load)>) -> Vec<(Consumer, Lo
 mod tests {
     use super::*;
 
-    fn row(name: impl ToString, calls: u64) -> (Consumer, Load) {
+    fn row(name: impl ToString + Copy, calls: u64) -> (Consumer, Load) {
         let load = Load {
             calls,
             ..Load::default()

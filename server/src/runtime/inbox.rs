@@ -37,6 +37,9 @@ pub(crate) struct Refusal {
     pub(crate) origin: Origin,
 }
 
+/// A check that waits for the answer to a pending request, with its client and deadline.
+type WaitingCheck = (Box<LeaseCheck>, Client, Time);
+
 /// Requests that wait for the next batch of the loop or for their answer.
 #[derive(Debug)]
 pub(crate) struct Inbox {
@@ -45,8 +48,7 @@ pub(crate) struct Inbox {
     events: Rc<LocalEvents>,
     refusals: RefCell<Vec<Refusal>>,
     pending: RefCell<Pending>,
-    /// Checks that wait for the answer to a pending request, each with its client and deadline.
-    checks: RefCell<BTreeMap<Token, (Box<LeaseCheck>, Client, Time)>>,
+    checks: RefCell<BTreeMap<Token, WaitingCheck>>,
     /// The clients of the requests for pages among `events`.
     pub(super) readers: RefCell<Vec<(Token, ClientKey)>>,
     occupancy: RefCell<Occupancy>,

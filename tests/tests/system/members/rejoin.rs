@@ -116,7 +116,8 @@ fn damaged_files_are_moved_aside_until_the_limit_stops_the_repair() {
     let data = data_of(&nodes[2], directory.path());
     let lose_log = |data: &Path| fs::remove_file(first_segment(data)).expect("a log");
     let lose_identity = |data: &Path| fs::remove_file(data.join("identity")).expect("a file");
-    let damages: [(&dyn Fn(&Path), _); 3] = [
+    type Damage<'a> = &'a dyn Fn(&Path);
+    let damages: [(Damage<'_>, _); 3] = [
         (&damage_log, ".raftlog is damaged at byte"),
         (&lose_log, "the files of the log are missing"),
         (&lose_identity, "the file identity is missing"),

@@ -121,7 +121,8 @@ fn refused(cluster: &Cluster, line: &str) {
 fn each_reader_of_a_single_node_gives_up_the_damage_that_it_meets() {
     type Damage = fn(&Cluster) -> String;
     let events: Damage = |cluster| flip_history(cluster, "events", 400);
-    let cases: [(Damage, fn(&Cluster)); 7] = [
+    type Reader = fn(&Cluster);
+    let cases: [(Damage, Reader); 7] = [
         (events, |cluster| {
             assert_eq!(at(cluster, 0, 4), Err("compacted".to_owned()))
         }),

@@ -155,7 +155,7 @@ fn assert_catches_up(cluster: &mut Cluster, lagging: usize) {
 fn a_follower_without_room_for_a_second_copy_takes_the_changes_without_history() {
     let (mut cluster, lagging) = lagging(5, 100_000);
     assert_catches_up(&mut cluster, lagging);
-    assert!(cluster.kept(lagging).1.oldest_kept > Revision(35));
+    assert!(cluster.oldest_readable(lagging) > Revision(35));
     write_many(&mut cluster, &[lagging], 40);
     cluster.kill(lagging);
     cluster.start(lagging);

@@ -241,7 +241,8 @@ impl World {
                 }
             }
             Some(RepairStep::Switch(store)) => {
-                if self.survives(id, make_current(&disk, store)).is_some() && !self.is_killed_here(id) {
+                let is_current = self.survives(id, make_current(&disk, store)).is_some();
+                if is_current && !self.is_killed_here(id) {
                     self.switched(id, store);
                 }
             }

@@ -72,6 +72,11 @@ impl super::Cluster {
         self.measure(machine, bytes);
     }
 
+    /// The oldest revision that a machine can read.
+    pub(in crate::replica::tests) fn oldest_readable(&self, machine: usize) -> raftkv_protocol::Revision {
+        self.machines[machine].disk.history.oldest_kept()
+    }
+
     /// Returns whether a machine has an unfinished snapshot.
     pub(in crate::replica::tests) fn is_receiving(&self, machine: usize) -> bool {
         self.machines[machine].disk.incoming.is_some()
