@@ -1,4 +1,4 @@
-# Written by hand: one refused burst, later a flood of six minutes, and a node that applies late.
+# Synthetic series: one refused burst, later a flood of six minutes, and a node that applies late.
 rule_files: [../../docs/prometheus/rules.yml]
 evaluation_interval: 30s
 tests:

@@ -1,4 +1,4 @@
-# Written by hand: n1 repairs its state within an hour, the rejoin of n2 stops, and n3 waits for ever.
+# Synthetic series: n1 repairs its state within an hour, the rejoin of n2 stops, and n3 waits for ever.
 rule_files: [../../docs/prometheus/rules.yml]
 evaluation_interval: 5m
 tests:

@@ -160,9 +160,19 @@ impl Node {
         status.into()
     }
 
-    /// Sends `SIGSTOP`: the process is paused, and its connections stay open.
+    /// Sends `SIGSTOP`, and waits until the process is paused. Its connections stay open.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
+        // The other threads run on until the one that has received the signal gets a processor.
+        let tasks = format!("/proc/{}/task", self.process_id().unwrap_or_default());
+        let is_stopped = |task: fs::DirEntry| {
+            fs::read_to_string(task.path().join("stat")).is_ok_and(|stat| stat.contains(") T "))
+        };
+        wait_for("the pause", Deadline::after(PATIENCE), || {
+            let mut threads = fs::read_dir(&tasks).into_iter().flatten().flatten();
+            let has_begun = threads.any(is_stopped) || !self.is_running();
+            has_begun.then_some(()).ok_or("all threads run")
+        });
     }
 
     /// Sends `SIGCONT`: the process resumes.
