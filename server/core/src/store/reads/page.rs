@@ -229,14 +229,14 @@ impl<V: BaseView> PageReader<V> {
             Err(HistoryError::Store(error)) if is_past => history.give_up(error, state.view()),
             Ok(_) | Err(_) => None,
         };
-        let mut read = attempt();
+        let (mut read, mut lost) = (attempt(), None);
         // The search for a later state also passes older files, so the remaining history may suffice.
-        if given_up(&read).is_some() {
-            read = attempt();
-            if let Some(last) = given_up(&read) {
+        while let Some(last) = given_up(&read) {
+            if lost.replace(last) == Some(last) {
                 let oldest_kept = Revision(last.0 + 1);
                 return Ok(PageOutcome::Compacted { oldest_kept });
             }
+            read = attempt();
         }
         let read = match read {
             Ok(read) => read,

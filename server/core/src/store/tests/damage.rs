@@ -9,8 +9,8 @@ use crate::store::base::Base;
 use crate::store::history::{Direction, History, HistoryError, KeyRange};
 use crate::store::snapshot::Position;
 use crate::store::{
-    Keep, PageAt, PageContent, PageNumber, PageOutcome, PageReader, PageWanted, StoreError, StoreNumber,
-    flush_metadata_in,
+    HistoryQuery, HistoryWanted, Keep, PageAt, PageContent, PageNumber, PageOutcome, PageReader, PageWanted,
+    StoreError, StoreNumber, flush_metadata_in,
 };
 use crate::watch::{Reader, Records, Window, WindowRead};
 
@@ -140,6 +140,34 @@ pub(in crate::store) fn a_reader_gives_up_history_through_the_damaged_memtable_a
             reader_meets_damage(memtable, "images", offset);
         }
         reader_meets_damage((4, LAST), "events", offset);
+    }
+}
+
+#[test]
+fn the_latest_changes_are_read_although_several_older_files_are_damaged() {
+    let applier = written();
+    for memtable in 1..=3 {
+        applier
+            .disk()
+            .flip_bit(&file(memtable, "events"), 116, 1)
+            .unwrap();
+    }
+    let wanted = PageContent::History(HistoryWanted {
+        query: HistoryQuery::Changes {
+            range: KeyRange::all(),
+            first: Bytes::new(),
+        },
+        to: Revision(LAST),
+        oldest_kept: Revision(1),
+        max_items: 100,
+    });
+    let (state, page) = (applier.hold(), (PageNumber(1), Keep::Nothing));
+    match PageReader::default()
+        .read(applier.history(), state, page, &wanted)
+        .unwrap()
+    {
+        PageOutcome::History(found) => assert_eq!((found.from, found.to), (Revision(13), Revision(LAST))),
+        other => panic!("{other:?}"),
     }
 }
 
