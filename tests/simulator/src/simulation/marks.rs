@@ -64,6 +64,10 @@ pub const WAITING: &[(&str, &str)] = &[
         "malformed consensus message dropped",
         "faulty peers: correct peers never send it",
     ),
+    (
+        "the only voter takes part again, nobody spoke of a rival",
+        "nothing: it occurs at most twice in 2500 seeds, and a test of the replica reaches it",
+    ),
     ("foreign cluster met", "two clusters in one world"),
     (
         "founding refused",

@@ -241,8 +241,20 @@ impl Observer {
             .durable_hard_state
             .iter()
             .chain(node.pending.iter().map(|write| &write.hard_state));
+        // An installation drops the writes that wait before it. A start that completes it takes the snapshot's term,
+        // without a vote.
+        let installs_term = |write: &PendingWrite| {
+            let last = write.entries.last().filter(|_| write.truncate_from == Some(1));
+            last.is_some_and(|last| last.term == restored.term.0)
+        };
+        let completes_install = restored.vote.is_none()
+            && node
+                .durable_hard_state
+                .is_some_and(|durable| durable.term < restored.term)
+            && node.pending.iter().any(installs_term);
+        let is_known = completes_install || written.into_iter().any(|known| *known == restored);
         // A log that was created at the moment of the crash leaves no record here.
-        if node.durable_hard_state.is_some() && !written.into_iter().any(|known| *known == restored) {
+        if node.durable_hard_state.is_some() && !is_known {
             let what = format!(
                 "started with {restored:?}, durable was {:?}",
                 node.durable_hard_state

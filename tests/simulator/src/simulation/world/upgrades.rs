@@ -58,13 +58,13 @@ impl Upgrades {
         self.highest[slot] > ClusterVersion::V1 || message.features() & CLUSTER_VERSIONS == 0
     }
 
-    /// Makes a message report the version of its sender's build.
+    /// Makes a message report at most the version of its sender's build. A relayed report keeps its lower one.
     pub(super) fn sign(&self, slot: usize, message: &mut PeerMessage) {
         if let PeerMessage::Membership(MembershipMessage::Version(
             VersionMessage::Reply { highest, .. } | VersionMessage::NewNode { highest, .. },
         )) = message
         {
-            *highest = self.highest[slot];
+            *highest = self.highest[slot].min(*highest);
         }
     }
 
