@@ -145,19 +145,24 @@ pub(in crate::store) fn a_reader_gives_up_history_through_the_damaged_memtable_a
 
 #[test]
 fn the_latest_changes_are_read_although_several_older_files_are_damaged() {
-    let applier = written();
-    for memtable in 1..=3 {
-        applier
-            .disk()
-            .flip_bit(&file(memtable, "events"), 116, 1)
-            .unwrap();
+    let mut applier = written();
+    for revision in [18, 19] {
+        applier.freeze();
+        applier.flush_memtable();
+        applier.apply(
+            revision,
+            &put(&key(revision), &value(revision), Condition::Always, None),
+        );
     }
+    applier.history().write_pending().unwrap();
+    flip(applier.disk(), &value(17));
+    flip(applier.disk(), &value(18));
     let wanted = PageContent::History(HistoryWanted {
         query: HistoryQuery::Changes {
             range: KeyRange::all(),
             first: Bytes::new(),
         },
-        to: Revision(LAST),
+        to: Revision(19),
         oldest_kept: Revision(1),
         max_items: 100,
     });
@@ -166,7 +171,7 @@ fn the_latest_changes_are_read_although_several_older_files_are_damaged() {
         .read(applier.history(), state, page, &wanted)
         .unwrap()
     {
-        PageOutcome::History(found) => assert_eq!((found.from, found.to), (Revision(13), Revision(LAST))),
+        PageOutcome::History(found) => assert_eq!((found.from, found.to), (Revision(18), Revision(19))),
         other => panic!("{other:?}"),
     }
 }
