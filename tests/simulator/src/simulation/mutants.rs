@@ -47,6 +47,11 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "a watch must begin at the one event without its before-image: one in 1300 seeds",
     ),
     (
+        "X21_cut_below_the_proven_sync_point",
+        "log::tests::crashes::every_planted_bug_of_the_log_is_seen in the server",
+        "a bit must flip in a synced batch of the newest segment: not reached in 600 seeds",
+    ),
+    (
         "damaged_log_cut_above_the_flush",
         "log::tests::crashes::every_planted_bug_of_the_log_is_seen in the server",
         "few runs damage a sealed segment that is not flushed",
