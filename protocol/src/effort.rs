@@ -49,15 +49,7 @@ impl Effort {
         }
     }
 
-    #[inline]
     pub(crate) fn of(command: &Command<'_>) -> Effort {
-        match command {
-            Command::Put { .. } => Effort::new(1, false, Lane::Data),
-            _ => Effort::of_any(command),
-        }
-    }
-
-    fn of_any(command: &Command<'_>) -> Effort {
         let plain = |lane| Effort::new(1, false, lane);
         match command {
             Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => Effort::of_txn(txn),
