@@ -43,7 +43,7 @@ func floodsMain(arguments []string) {
 	}
 	floodFlags.Usage = floodsUsage
 	check(floodFlags.Parse(arguments))
-	chosen := chooseFloods(floodFlags.Args())
+	chosen := choose("flood", floods, floodFlags.Args(), floodsUsage)
 	if *work == "" || *raftkvBin+*etcdBin == "" || *duration <= 0 || *aftermath < 0 || *nodeCount < 1 ||
 		*crowdSize < 0 || *crowdSize > 60000 || *scale <= 0 {
 		floodsUsage()
@@ -74,24 +74,7 @@ func floodsMain(arguments []string) {
 	}
 }
 
-func chooseFloods(names []string) (chosen []flood) {
-	if len(names) == 0 {
-		return floods
-	}
-	for _, name := range names {
-		before := len(chosen)
-		for _, f := range floods {
-			if f.name == name {
-				chosen = append(chosen, f)
-			}
-		}
-		if len(chosen) == before {
-			fmt.Fprintf(os.Stderr, "unknown flood %q\n", name)
-			floodsUsage()
-		}
-	}
-	return chosen
-}
+func (f flood) label() string { return f.name }
 
 func floodsUsage() {
 	fmt.Fprintln(os.Stderr, "usage: bench/floods.sh [FLAG...] [FLOOD...]")

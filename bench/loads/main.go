@@ -72,7 +72,7 @@ func main() {
 	}
 	flag.Usage = usage
 	flag.Parse()
-	chosen := choose(flag.Args())
+	chosen := choose("load", loads, flag.Args(), usage)
 	if *work == "" || *raftkvBin+*etcdBin == "" || *objects < 100 || *rounds < 1 || *scale <= 0 {
 		usage()
 	}
@@ -90,19 +90,22 @@ func main() {
 	}
 }
 
-func choose(names []string) (chosen []load) {
+func (l load) label() string { return l.name }
+
+// choose returns the named loads or floods, or all of them. An unknown name ends the program with its usage.
+func choose[T interface{ label() string }](kind string, all []T, names []string, usage func()) (chosen []T) {
 	if len(names) == 0 {
-		return loads
+		return all
 	}
 	for _, name := range names {
 		before := len(chosen)
-		for _, load := range loads {
-			if load.name == name {
-				chosen = append(chosen, load)
+		for _, one := range all {
+			if one.label() == name {
+				chosen = append(chosen, one)
 			}
 		}
 		if len(chosen) == before {
-			fmt.Fprintf(os.Stderr, "unknown load %q\n", name)
+			fmt.Fprintf(os.Stderr, "unknown %s %q\n", kind, name)
 			usage()
 		}
 	}
