@@ -1,4 +1,4 @@
-//! What the leader must know of a write before it admits it: who has sent it, and how much work it can be.
+//! The sender and the possible work of a write, by which the leader admits it.
 
 use crate::{Command, Keys, Lifetime, Op, Txn, decode_command};
 

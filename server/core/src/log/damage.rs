@@ -30,7 +30,7 @@ pub struct LogDamage {
 }
 
 impl<D: Disk> LogReader<D> {
-    /// Locates the damage behind an error of a read; `None`: it is no damage, or no later segment has entries.
+    /// Locates the damage that has caused a read error; `None`: it is no damage, or no later segment has entries.
     #[must_use]
     pub fn damage(&self, error: &LogError) -> Option<LogDamage> {
         let is_lost = |kind| matches!(kind, ErrorKind::UnexpectedEof | ErrorKind::NotFound);

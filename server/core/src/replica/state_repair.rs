@@ -36,7 +36,7 @@ const REPAIR_PERIOD: Duration = Duration::from_secs(24 * 3600);
 /// Number of election time-outs for which a member is not offered the leadership again.
 const PASSED_OVER_FOR: u32 = 3;
 
-/// What a data directory remembers about damage to its state; see [`crate::data_directory::damage_record`].
+/// The stored record of damage to the state; see [`crate::data_directory::damage_record`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DamageRecord {

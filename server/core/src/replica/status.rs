@@ -73,7 +73,7 @@ impl Core {
         }
     }
 
-    /// Refusal for a request that changes nothing, and has timed out behind committed entries.
+    /// Refusal for a request that changes nothing, and has timed out while committed entries were applied.
     pub(super) fn behind_backlog(&self) -> Response {
         let message = format!(
             "this node has a backlog, and has applied {} of {} committed entries; the request changed nothing, retry",

@@ -65,7 +65,7 @@ struct Queued {
     due: Time,
 }
 
-/// What one batch can still take.
+/// The remaining capacity of one batch.
 struct Room {
     weight: u64,
     open_places: usize,

@@ -39,7 +39,7 @@ struct Incomplete {
     obstacle: String,
 }
 
-/// What the present members need.
+/// The next step towards the listed voters.
 #[derive(Debug, PartialEq, Eq)]
 enum Plan {
     Done,
