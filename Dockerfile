@@ -1,11 +1,12 @@
 # docker build -t raftkv:0.3.0 .
 # docker build -t raftkv-etcd:0.3.0 --target etcd .
 FROM rust:1.95-bookworm AS build
+RUN rustup component add llvm-tools
 WORKDIR /source
 COPY . .
-RUN cargo build --profile dist --locked --bin server --bin kvctl
+RUN packaging/compile server kvctl
 # The image also gets the certificate authorities of this stage.
-RUN packaging/image/root target/dist /image
+RUN packaging/image/root target/packaged /image
 
 # Replaces the image of etcd, which runs as root. kubeadm's keys and data belong to root.
 FROM scratch AS etcd

@@ -29,7 +29,7 @@ Cells:
   failover:TRIALS        raftkv: time from kill -9 of the leader to the first
                          acknowledged write
 
-The programs etcd and redis-server are looked up on PATH. They are compared only if kvbench was built with the features etcd and redis.
+The programs etcd and redis-server are looked up on PATH. Redis is compared only if kvbench was built with the feature redis.
 
 Exit codes: 0 success, 2 the command line is wrong, 3 a store or a cell failed, 130 interrupted.";
 
