@@ -15,7 +15,7 @@ use axum::http::{HeaderName, HeaderValue, Request, Response, Version, header};
 use axum::response::IntoResponse;
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::service::{Service, service_fn};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulConnection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -26,6 +26,7 @@ use super::connection_limit::{Activity, ClientEnd};
 use super::content;
 use super::counts::Counts;
 use super::error::HttpError;
+use super::executor::{Executor, with_requests};
 use super::foreign_page;
 use super::pacing::Pacing;
 use super::plain;
@@ -46,7 +47,7 @@ pub(super) struct Client(pub(super) Option<SocketAddr>);
 
 /// Resources of one connection.
 pub(super) struct Connection {
-    pub(super) http: auto::Builder<TokioExecutor>,
+    pub(super) http: auto::Builder<Executor>,
     pub(super) services: Services,
     pub(super) counts: Counts,
     pub(super) activity: Arc<Activity>,
@@ -80,7 +81,7 @@ impl Connection {
             ahead: None,
             filter: AuthorityFilter::new(),
         });
-        let served = async {
+        let served = pin!(async {
             // With upgrades, the builder would ignore that a connection is restricted to HTTP/1.
             if !self.http.is_http2_available() {
                 let connection = Box::pin(self.http.serve_connection(stream, service));
@@ -93,11 +94,11 @@ impl Connection {
                 socket.await;
             }
             Ok(())
-        };
+        });
         tokio::select! {
             biased;
             error = when_woken(too_slow) => Err(error),
-            ended = served => ended,
+            ended = with_requests(served) => ended,
         }
     }
 }

@@ -50,6 +50,7 @@ mod content;
 mod counts;
 mod documents;
 mod error;
+mod executor;
 mod foreign_page;
 mod handlers;
 mod history;

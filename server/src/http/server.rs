@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use hyper_util::rt::TokioExecutor;
 use hyper_util::server::conn::auto;
 use raftkv_protocol::Limits;
 
@@ -17,6 +16,7 @@ use super::calls::Served;
 use super::connection::Connection;
 use super::connection_limit::{ConnectionLimit, Slot};
 use super::counts::Counts;
+use super::executor::Executor;
 use super::services::Services;
 use super::sockets::{Accepted, HttpSocket, Sockets};
 use super::threads;
@@ -196,7 +196,7 @@ impl HttpServer {
 #[derive(Debug)]
 struct ConnectionGroup {
     limit: ConnectionLimit,
-    http: auto::Builder<TokioExecutor>,
+    http: auto::Builder<Executor>,
     services: Services,
 }
 
@@ -217,7 +217,7 @@ impl ConnectionGroups {
         stop: &Stop,
         memory: &MemoryBudget,
     ) -> ConnectionGroups {
-        let mut http = auto::Builder::new(TokioExecutor::new());
+        let mut http = auto::Builder::new(Executor);
         // hyper's own time-out begins when the previous answer is sent, and would close idle connections.
         // [`ConnectionLimit`] has both time-outs.
         http.http1().header_read_timeout(None);

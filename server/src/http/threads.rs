@@ -1,8 +1,8 @@
 //! The threads that serve HTTP.
 //!
 //! With few cores a single thread is cheapest: no task moves, and no thread wakes another. Otherwise a pool
-//! shares the tasks by work stealing. Each connection is a task, which does TLS and the framing of HTTP/2. Each
-//! request of HTTP/2 is a further task, which decodes, checks and encodes. So a single connection uses several
+//! shares the tasks by work stealing. Each connection is a task, which does TLS and the framing of HTTP/2. Its
+//! requests decode, check and encode in that task or in their own (`executor.rs`). So a single connection can use several
 //! threads, and its requests have no order among each other. The messages of one stream keep theirs.
 
 use std::io;
