@@ -15,7 +15,7 @@ use raftkv_protocol::{
     Failure, FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, HistorySubject,
     LIFETIMES, LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, ProtocolError, RATE_LIMITS, ROSTER, RangeRequest,
     Rejection, RejectionCode, Request, RequestId, Response, Speaker, TOP, USERS, decode_handshake_reply,
-    decode_response, encode_hello, encode_request,
+    decode_response, encode_hello_line, encode_request,
 };
 use raftkv_tls::token::{Token, is_loopback};
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
@@ -452,7 +452,7 @@ async fn handshake(
         url.upgrade(&stream).await.map_err(connect)?;
     }
     let mut outgoing = BytesMut::new();
-    encode_hello(&mut outgoing, &hello);
+    encode_hello_line(&mut outgoing, &hello);
     let lost = |source| ConnectionError::Lost {
         address: address.clone(),
         source,

@@ -147,6 +147,6 @@ pub use usage::{Usage, UsageEntry, UsageRanking};
 pub use watch::{EventFilter, PartKind, WatchEvent, WatchPart, WatchRequest, WatchStart, WhenSlow};
 pub use wire::{
     ClientRequest, ConnectionContext, EncodedWatchPart, decode_handshake_reply, decode_hello, decode_peer,
-    decode_request, decode_response, encode_handshake_reply, encode_hello, encode_peer, encode_request,
-    encode_response, encode_watch_response,
+    decode_request, decode_response, encode_handshake_reply, encode_hello, encode_hello_line, encode_peer,
+    encode_request, encode_response, encode_watch_response,
 };

@@ -111,6 +111,10 @@ reads_with_tls_and_a_password() {
     prints 'secured/key 1' new get secured/ --from-key
 }
 
+tells_etcd_from_a_node() {
+    refuses 'got HTTP' "$RAFTKV_BIN_DIR/kvctl" --endpoints "${peer_address[old1]}" get any
+}
+
 names_all_large_keys_before_the_copy() {
     local long command=(migrate --prefix wide/ --finish --quiet-for 0s)
     long=$(printf %05000d 0)
@@ -136,6 +140,7 @@ start_cluster etcd 1 old
 start_cluster etcd 1 secured https
 start_cluster raftkv
 kvctl=("$RAFTKV_BIN_DIR/kvctl" --endpoints "${peer_address[node1]}" migrate --new-revisions)
+check tells_etcd_from_a_node
 check copies_and_follows_under_writes resumes_after_a_kill_without_a_second_copy survives_a_restart_of_etcd \
     needs_a_new_copy_after_a_compaction verification_finds_a_foreign_write \
     finishes_with_the_last_changes_and_the_leases reads_with_tls_and_a_password names_all_large_keys_before_the_copy

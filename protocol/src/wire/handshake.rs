@@ -40,7 +40,17 @@ struct WelcomeBody {
 
 /// Appends a hello as one frame.
 pub fn encode_hello(out: &mut BytesMut, hello: &Hello) {
-    let body = HelloBody {
+    write_handshake(out, &hello_body(hello));
+}
+
+/// Appends a hello that ends in a line feed, which listeners ignore. An HTTP server such as etcd's refuses that at once,
+/// and would otherwise wait for the end of the line.
+pub fn encode_hello_line(out: &mut BytesMut, hello: &Hello) {
+    write_handshake(out, &(hello_body(hello), b'\n'));
+}
+
+fn hello_body(hello: &Hello) -> HelloBody<'_> {
+    HelloBody {
         first_version: *hello.versions.start(),
         last_version: *hello.versions.end(),
         features: hello.features,
@@ -48,8 +58,7 @@ pub fn encode_hello(out: &mut BytesMut, hello: &Hello) {
         cluster: hello.cluster,
         node: hello.node,
         authentication: hello.authentication.as_deref(),
-    };
-    write_handshake(out, &body);
+    }
 }
 
 /// Decodes the body of the dialling side's first frame. Bytes after the last field belong to later versions

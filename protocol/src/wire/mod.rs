@@ -20,7 +20,9 @@ pub use client::{
     ClientRequest, ConnectionContext, EncodedWatchPart, decode_request, decode_response, encode_request,
     encode_response, encode_watch_response,
 };
-pub use handshake::{decode_handshake_reply, decode_hello, encode_handshake_reply, encode_hello};
+pub use handshake::{
+    decode_handshake_reply, decode_hello, encode_handshake_reply, encode_hello, encode_hello_line,
+};
 pub use peer::{decode_peer, encode_peer};
 
 /// Postcard output that appends directly to a buffer.

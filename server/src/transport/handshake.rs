@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use raftkv_protocol::{
     Availability, EXPIRING_LOGINS, Foreign, FrameDecoder, FrameError, HandshakeReply, Hello, KNOWN_FEATURES,
     Listener, NodeId, PROTOCOL_VERSIONS, Proof, ProtocolError, Rejection, RejectionCode, RuleSource, Speaker,
-    Welcome, decode_handshake_reply, decode_hello, encode_handshake_reply, encode_hello, negotiate,
+    Welcome, decode_handshake_reply, decode_hello, encode_handshake_reply, encode_hello_line, negotiate,
     write_frame,
 };
 use raftkv_tls::Stream;
@@ -248,7 +248,7 @@ pub(super) async fn exchange(
     max_frame_bytes: usize,
 ) -> Result<(HandshakeReply, Incoming), HandshakeError> {
     let mut frame = BytesMut::new();
-    encode_hello(&mut frame, hello);
+    encode_hello_line(&mut frame, hello);
     stream.write_all(&frame).await?;
     let mut incoming = Incoming::new(max_frame_bytes);
     Ok((

@@ -63,12 +63,7 @@ pub(crate) enum Greeting {
 /// Asks the node at an address for its status, or for its report. The caller limits the time.
 pub(crate) async fn greet(address: &Address, tls: Option<&Tls>) -> io::Result<Greeting> {
     let stream = connect(address, tls).await?;
-    // etcd's HTTP server answers only after a line feed. A status needs no features, so their field is that byte.
-    let hello = Hello {
-        features: b'\n'.into(),
-        ..stranger(tls)
-    };
-    let replied = handshake::exchange(&stream, &hello, MAX_ANSWER_BYTES).await;
+    let replied = handshake::exchange(&stream, &stranger(tls), MAX_ANSWER_BYTES).await;
     match replied.map_err(io::Error::other)? {
         (HandshakeReply::Welcome(welcome), incoming) => {
             Ok(Greeting::Status(status_on(&stream, (welcome, incoming)).await?.1))
