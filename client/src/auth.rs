@@ -12,6 +12,7 @@ use thiserror::Error;
 
 use crate::client::{Client, unexpected};
 use crate::error::{Applied, Error};
+use crate::login::Credentials;
 
 /// Reason why a call of [`Auth`] failed.
 #[derive(Clone, Debug, Error)]
@@ -110,6 +111,21 @@ impl Auth {
     pub async fn set_password(&self, name: &str, password: Option<&str>) -> Result<u64, AuthFailure> {
         let (name, password) = (name.to_owned(), password.map(secret));
         self.change(AuthRequest::SetPassword { name, password }).await
+    }
+
+    /// Replaces the password of this client's own user, and ends the user's other logins by password. It needs no
+    /// administrator. A client that logs in by password continues with the new one; calls that it makes during the
+    /// change can be refused.
+    pub async fn change_password(&self, current: &str, new: &str) -> Result<u64, AuthFailure> {
+        let request = AuthRequest::ChangePassword {
+            current: secret(current),
+            new: secret(new),
+        };
+        let revision = self.change(request).await?;
+        if let Some(Credentials::Password(login)) = self.0.endpoints(|endpoints| endpoints.credentials()) {
+            login.replace_password(secret(new));
+        }
+        Ok(revision)
     }
 
     /// Deletes a user and the user's tokens.

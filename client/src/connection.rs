@@ -13,9 +13,9 @@ use bytes::BytesMut;
 use raftkv_protocol::{
     Address, AuthRequest, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FOLDERS, FRAME_HEADER_BYTES,
     Failure, FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, HistorySubject,
-    LIFETIMES, LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, ProtocolError, RATE_LIMITS, ROSTER, RangeRequest,
-    Rejection, RejectionCode, Request, RequestId, Response, Speaker, TOP, USERS, decode_handshake_reply,
-    decode_response, encode_hello, encode_request,
+    LIFETIMES, LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, OWN_PASSWORD, ProtocolError, RATE_LIMITS, ROSTER,
+    RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker, TOP, USERS,
+    decode_handshake_reply, decode_response, encode_hello, encode_request,
 };
 use raftkv_tls::token::{Token, is_loopback};
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
@@ -277,6 +277,12 @@ impl Connection {
             }
             Request::Auth(auth) if auth.is_about_limits() && self.features & RATE_LIMITS == 0 => {
                 return Err(self.too_old_to("have rate limits"));
+            }
+            Request::Auth(auth)
+                if matches!(**auth, AuthRequest::ChangePassword { .. })
+                    && self.features & OWN_PASSWORD == 0 =>
+            {
+                return Err(self.too_old_to("let users change their own password"));
             }
             Request::Auth(_) if self.features & USERS == 0 => return Err(self.too_old_to("have users")),
             Request::Roster(_) if self.features & ROSTER == 0 => {

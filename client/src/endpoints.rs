@@ -8,6 +8,7 @@ use raftkv_protocol::{Address, Status};
 use tokio::time::Instant;
 
 use crate::endpoint::{Dialling, Endpoint};
+use crate::login::Credentials;
 use crate::url::Url;
 
 /// Time for which an endpoint is avoided after a failure, while there are others. It doubles with each
@@ -104,6 +105,10 @@ impl Known {
 }
 
 impl Endpoints {
+    pub(crate) fn credentials(&self) -> Option<Credentials> {
+        self.dialling.credentials.clone()
+    }
+
     /// Starts with the configured endpoints.
     ///
     /// # Panics

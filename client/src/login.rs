@@ -41,7 +41,7 @@ impl From<ConnectionError> for NotOpened {
 #[derive(Debug)]
 pub(crate) struct PasswordLogin {
     user: String,
-    password: Secret,
+    password: Mutex<Secret>,
     token: Mutex<Option<Token>>,
 }
 
@@ -49,7 +49,7 @@ impl PasswordLogin {
     pub(crate) fn new(user: String, password: String) -> PasswordLogin {
         PasswordLogin {
             user,
-            password: Secret(password),
+            password: Mutex::new(Secret(password)),
             token: Mutex::new(None),
         }
     }
@@ -79,6 +79,19 @@ impl PasswordLogin {
         self.token.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn password(&self) -> MutexGuard<'_, Secret> {
+        self.password.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the user's new password for further logins. A named token in the place of the password stays valid.
+    pub(crate) fn replace_password(&self, new: Secret) {
+        let mut password = self.password();
+        if !password.0.starts_with(TOKEN_PREFIX) {
+            *password = new;
+            *self.token() = None;
+        }
+    }
+
     /// Returns the token of the user; `None` if the server does not ask for one.
     async fn log_in(&self, connection: &mut Connection) -> Result<Option<Token>, NotOpened> {
         let address = connection.address().clone();
@@ -90,14 +103,15 @@ impl PasswordLogin {
             let address = address.clone();
             NotOpened::Failed(ConnectionError::Rejected { address, rejection })
         };
-        if self.password.0.starts_with(TOKEN_PREFIX) && !connection.is_private() {
+        let password = self.password().clone();
+        if password.0.starts_with(TOKEN_PREFIX) && !connection.is_private() {
             return Err(refused(
                 "the password is a token, which is sent only with TLS (--tls-ca) or to a loopback address",
             ));
         }
         let request = Request::Auth(Box::new(AuthRequest::Login {
             name: self.user.clone(),
-            password: self.password.clone(),
+            password,
         }));
         connection
             .enqueue(RequestId(1), LOGIN_TIME, &request)

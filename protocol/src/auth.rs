@@ -95,6 +95,14 @@ pub enum AuthRequest {
     Top(Grouping),
     /// Returns [`AuthAnswer::Limits`].
     Limits,
+    /// Replaces the password of the client's own user, and ends the user's login tokens. Any user with a password can
+    /// send it. It needs the feature [`OWN_PASSWORD`](crate::OWN_PASSWORD).
+    ChangePassword {
+        /// The present password. A token does not count as one.
+        current: Secret,
+        /// The new password; not empty.
+        new: Secret,
+    },
 }
 
 impl AuthRequest {
@@ -115,6 +123,7 @@ impl AuthRequest {
             AuthRequest::Enable
             | AuthRequest::AddUser { .. }
             | AuthRequest::SetPassword { .. }
+            | AuthRequest::ChangePassword { .. }
             | AuthRequest::Change(_) => true,
         }
     }

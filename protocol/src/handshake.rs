@@ -66,6 +66,9 @@ pub const RATE_LIMITS: u64 = 1 << 20;
 /// [`VersionMessage::Backlog`](crate::VersionMessage::Backlog).
 pub const FAIR_SHARES: u64 = 1 << 18;
 
+/// Feature bit: the listener understands [`AuthRequest::ChangePassword`](crate::AuthRequest::ChangePassword).
+pub const OWN_PASSWORD: u64 = 1 << 24;
+
 /// All features that this program supports.
 pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | LIFETIMES
@@ -77,6 +80,7 @@ pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | FOLDERS
     | REJOINS
     | TOP
+    | OWN_PASSWORD
     | RATE_LIMITS
     | FAIR_SHARES;
 

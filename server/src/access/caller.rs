@@ -120,13 +120,7 @@ impl Caller {
                 Ok(_) | Err(_) => Err(AuthError::LoginFailed),
             });
         }
-        let logging_in = self.users.load.logging_in(self.address);
-        let is_right = self
-            .users
-            .passwords
-            .check(self.attempt(state, name, password))
-            .await?;
-        logging_in.end(is_right);
+        let is_right = self.knows_password(state, name, password).await?;
         // The token belongs to the password that was checked, also if that has been replaced meanwhile.
         let issued = self.users.login_expiry.time_of_login(login_expiry::now());
         let token = is_right.then(|| LoginToken::issue(state, name, issued)).flatten();
@@ -134,6 +128,23 @@ impl Caller {
             Some(Password::Never) => AuthError::NoPassword,
             _ => AuthError::LoginFailed,
         }))
+    }
+
+    /// Returns whether this is the password of a user. Each call counts as an attempt to log in.
+    pub(super) async fn knows_password(
+        &self,
+        state: &AuthState,
+        name: &str,
+        password: &[u8],
+    ) -> Result<bool, Failure> {
+        let logging_in = self.users.load.logging_in(self.address);
+        let is_right = self
+            .users
+            .passwords
+            .check(self.attempt(state, name, password))
+            .await?;
+        logging_in.end(is_right);
+        Ok(is_right)
     }
 
     fn attempt<'a>(&self, state: &'a AuthState, name: &'a str, password: &'a [u8]) -> Attempt<'a> {

@@ -142,7 +142,7 @@ impl Login {
         self.grants.is_some() || !self.had_caught_up
     }
 
-    /// The same login with all rights, for reads whose results do not reach the client.
+    /// The same login with all rights, for requests that the node makes on behalf of the client.
     pub(crate) fn unrestricted(&self) -> Login {
         let unrestricted = |grants: &Arc<Grants>| {
             Arc::new(Grants {

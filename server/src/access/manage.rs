@@ -1,5 +1,7 @@
 //! Serves requests about users, roles, tokens and rate limits, for all protocols.
 
+mod own_password;
+
 use std::time::SystemTime;
 
 use raftkv_protocol::{
@@ -51,9 +53,12 @@ impl Login {
                 let header = pass_barrier(node).await?;
                 let ended = |error| Failure::new(ErrorCode::NotServing, self.caller().explain(error));
                 let login = self.renewed().map_err(ended)?;
-                return match request.is_change() {
-                    true => login.change(node, header, request).await,
-                    false => Ok((header, login.query(users.applied().state(), request)?)),
+                return match request {
+                    AuthRequest::ChangePassword { current, new } => {
+                        login.change_own_password(node, header, &current, new).await
+                    }
+                    request if request.is_change() => login.change(node, header, request).await,
+                    request => Ok((header, login.query(users.applied().state(), request)?)),
                 };
             }
         };
@@ -135,9 +140,7 @@ impl Login {
         } = &request
             && password.0.len() > MAX_PASSWORD_BYTES
         {
-            let message =
-                format!("a password can have at most {MAX_PASSWORD_BYTES} bytes, the limit of bcrypt");
-            return Ok((header, AuthAnswer::Refused(AuthError::Invalid(message))));
+            return Ok((header, AuthAnswer::Refused(too_long())));
         }
         let command = match request {
             AuthRequest::Enable => AuthCommand::Enable(signing_key()?),
@@ -152,6 +155,11 @@ impl Login {
             AuthRequest::Change(command) => command,
             _ => return Err(unknown()),
         };
+        self.propose(node, command).await
+    }
+
+    /// Writes a command to the log, under the guard of this login.
+    async fn propose(&self, node: &impl NodeAccess, command: AuthCommand) -> Served {
         let (command, limits) = (CheckedCommand::auth(command), Limits::default());
         limits.check_request(command.encoded())?;
         let response = node
@@ -177,6 +185,12 @@ impl Login {
             None => Ok(Password::Never),
         }
     }
+}
+
+fn too_long() -> AuthError {
+    AuthError::Invalid(format!(
+        "a password can have at most {MAX_PASSWORD_BYTES} bytes, the limit of bcrypt"
+    ))
 }
 
 fn signing_key() -> Result<SigningKey, Failure> {

@@ -5,6 +5,8 @@
 
 use axum::extract::{Extension, Request as HttpRequest};
 use axum::http::Uri;
+use bytes::Bytes;
+use futures_util::future::try_join_all;
 use raftkv_protocol::{
     Answer, Command, ErrorCode, Header, LeaseId, LeaseQuery, LeaseState, MAX_PAGE_LEASES, Request,
 };
@@ -20,7 +22,13 @@ use super::parameter::{self, Parameter};
 use super::query::Query;
 
 /// The parameters of `GET /v1/leases`.
-pub(super) static LIST: [&Parameter; 1] = [&parameter::CURSOR];
+pub(super) static LIST: [&Parameter; 2] = [&parameter::CURSOR, &parameter::WITH_KEYS];
+
+/// Maximum number of leases in a page with keys. Each takes a read of its own.
+const LEASES_WITH_KEYS: usize = 100;
+
+/// Maximum number of keys of each lease in such a page.
+const FIRST_KEYS: u32 = 3;
 
 /// A correct body, for error messages.
 const GRANT_EXAMPLE: &str = r#"{"ttl_seconds":30}"#;
@@ -41,7 +49,16 @@ pub(super) async fn grant(Extension(api): Shared, request: HttpRequest) -> Outco
 pub(super) async fn list(Extension(api): Shared, uri: Uri) -> Outcome {
     let query = Query::parse(uri.query(), &LIST)?;
     let after = query.get(&parameter::CURSOR).map(cursor_of).transpose()?;
-    let (header, leases) = page(&api, after.unwrap_or(LeaseId(0))).await?;
+    let with_keys = query.is_set(&parameter::WITH_KEYS)?;
+    let (header, mut leases) = page(&api, after.unwrap_or(LeaseId(0))).await?;
+    if with_keys {
+        let has_more = leases.len() > LEASES_WITH_KEYS;
+        leases.truncate(LEASES_WITH_KEYS);
+        let cursor = leases.last().filter(|_| has_more).map(|last| last.id);
+        let read = try_join_all(leases.iter().map(|lease| with_first_keys(&api, lease.id))).await?;
+        let leases: Vec<LeaseState> = read.into_iter().flatten().collect();
+        return Ok(answer::json(&header, &one_page(&leases, lease_with_keys, cursor)));
+    }
     let mut cursor = leases.last().map(|last| last.id);
     // A full page can be the last one. Only the next page shows it.
     if let Some(last) = cursor
@@ -49,7 +66,7 @@ pub(super) async fn list(Extension(api): Shared, uri: Uri) -> Outcome {
     {
         cursor = None;
     }
-    Ok(answer::json(&header, &one_page(&leases, cursor)))
+    Ok(answer::json(&header, &one_page(&leases, lease, cursor)))
 }
 
 /// The page of leases after `after`.
@@ -60,17 +77,21 @@ async fn page(api: &Api, after: LeaseId) -> Result<(Header, Vec<LeaseState>), Ht
     }
 }
 
+/// Reads a lease with its first keys; `None`: it has ended.
+async fn with_first_keys(api: &Api, id: LeaseId) -> Result<Option<LeaseState>, HttpError> {
+    let (from, limit) = (Bytes::new(), FIRST_KEYS);
+    match api.ask(Request::LeaseKeys { id, from, limit }).await? {
+        (_, Answer::Lease(state)) => Ok(state),
+        (_, other) => Err(unexpected(&other)),
+    }
+}
+
 /// `GET /v1/leases/{id}`
 pub(super) async fn one(Extension(api): Shared, uri: Uri) -> Outcome {
     Query::parse(uri.query(), &[])?;
     let id = id(&uri)?;
     match api.ask(Request::Lease(LeaseQuery::One(id))).await? {
-        (header, Answer::Lease(Some(state))) => {
-            let keys = state.keys.iter().map(|key| Key { key: Octets::of(key) });
-            let mut body = lease(&state);
-            body.keys = Some(keys.collect());
-            Ok(answer::json(&header, &body))
-        }
+        (header, Answer::Lease(Some(state))) => Ok(answer::json(&header, &lease_with_keys(&state))),
         (header, Answer::Lease(None)) => Err(not_found(header, id)),
         (_, other) => Err(unexpected(&other)),
     }
@@ -147,10 +168,22 @@ fn lease(state: &LeaseState) -> Lease<'_> {
     }
 }
 
+fn lease_with_keys(state: &LeaseState) -> Lease<'_> {
+    let keys = state.keys.iter().map(|key| Key { key: Octets::of(key) });
+    Lease {
+        keys: Some(keys.collect()),
+        ..lease(state)
+    }
+}
+
 /// A page of leases. `last`: its last lease, if there is a next page.
-fn one_page(leases: &[LeaseState], last: Option<LeaseId>) -> Leases<'_> {
+fn one_page(
+    leases: &[LeaseState],
+    document: fn(&LeaseState) -> Lease<'_>,
+    last: Option<LeaseId>,
+) -> Leases<'_> {
     Leases {
-        leases: leases.iter().map(lease).collect(),
+        leases: leases.iter().map(document).collect(),
         cursor: Nullable(last.map(|id| list::cursor_text(&id.0.to_be_bytes()))),
     }
 }
@@ -170,10 +203,10 @@ mod tests {
             keys: Vec::new(),
         };
         assert_eq!(
-            json(&one_page(&[state], None)),
+            json(&one_page(&[state], lease, None)),
             r#"{"leases":[{"id":"00000000000000ff","ttl_seconds":30,"remaining_seconds":29.5,"key_count":2}],"cursor":null}"#
         );
-        let Nullable(cursor) = one_page(&[], Some(LeaseId(u64::MAX))).cursor;
+        let Nullable(cursor) = one_page(&[], lease, Some(LeaseId(u64::MAX))).cursor;
         let cursor = cursor.expect("a cursor");
         assert_eq!(cursor_of(cursor.as_bytes()).ok(), Some(LeaseId(u64::MAX)));
         assert!(cursor_of(b"AQ").is_err());

@@ -63,12 +63,19 @@ pub(super) async fn remove(Extension(api): Shared, Extension(login): Extension<L
 }
 
 impl Api {
-    async fn manage(&self, login: &Login, request: AuthRequest) -> Result<(Header, AuthAnswer), HttpError> {
+    /// Serves a request about users or limits. A refusal becomes an error.
+    pub(super) async fn manage(
+        &self,
+        login: &Login,
+        request: AuthRequest,
+    ) -> Result<(Header, AuthAnswer), HttpError> {
         let node = self.node_handle.with_timeout(self.request_timeout);
         match login.manage(&node, request).await? {
             (header, AuthAnswer::Refused(error)) => {
                 let code = match error {
-                    AuthError::LimitNotFound => ErrorCode::KeyNotFound,
+                    AuthError::LimitNotFound | AuthError::UserNotFound | AuthError::TokenNotFound => {
+                        ErrorCode::KeyNotFound
+                    }
                     _ => ErrorCode::BadRequest,
                 };
                 Err(HttpError::from_code(code, error.to_string()).given_by(header))

@@ -18,6 +18,7 @@
 //! | `GET /v1/watch?prefix=P` and more, see [`watch`] | server-sent events |
 //! | `GET /v1/cluster` | status and metrics of all members ([`cluster`]) |
 //! | `GET /v1/top` | the load by user, address or prefix ([`top`]) |
+//! | `/v1/users`, `/v1/roles`, `/v1/tokens`, `/v1/password` | users and their secrets ([`users`]) |
 //! | `GET /ui` | the console for browsers ([`console`]) |
 //! | `GET /openapi.json` | all of this for programs ([`calls`]) |
 //!
@@ -81,6 +82,7 @@ mod tls;
 mod top;
 mod txn;
 mod txn_body;
+mod users;
 mod watch;
 mod write;
 

@@ -61,6 +61,16 @@ pub(super) static KEY: Parameter = Parameter {
     )
 };
 pub(super) static USER: Parameter = parameter("user", Form::Bytes, "alice", "The limit of this user.");
+pub(super) static TOKEN_NAME: Parameter = Parameter {
+    necessity: Necessity::Required,
+    ..parameter("name", Form::Bytes, "laptop", "The name of the token.")
+};
+pub(super) static WITH_KEYS: Parameter = parameter(
+    "with_keys",
+    Form::Flag,
+    "true",
+    "Return the first 3 keys of each lease. A page then has at most 100 leases.",
+);
 pub(super) static ADDRESS: Parameter = parameter(
     "address",
     Form::Bytes,

@@ -144,7 +144,10 @@ impl Services {
         let challenge = Challenge::new(credentials, request.headers());
         let called = match login {
             Ok(login) => {
-                if [authentication::WHOAMI, super::limits::PATH].contains(&request.uri().path()) {
+                let path = request.uri().path();
+                if [authentication::WHOAMI, super::limits::PATH].contains(&path)
+                    || super::users::PATHS.contains(&path)
+                {
                     request.extensions_mut().insert(login.clone());
                 }
                 let api = self.api_of(&login);

@@ -5,7 +5,7 @@ use axum::routing::{delete, get, post, put};
 use super::super::documents::{self as doc, Kind};
 use super::super::{
     authentication, backup, cluster, handlers, history, idempotency, kv, leases, limits, list, members,
-    parameter, scrub, top, txn, watch,
+    parameter, scrub, top, txn, users, watch,
 };
 use super::{Call, Content, Method, RequestHeader};
 
@@ -293,6 +293,73 @@ pub(super) static CALLS: &[Call] = &[
             Method::Get,
             "/v1/top",
             "The heaviest users, addresses or prefixes of the whole cluster during the next second. For administrators.",
+        )
+    },
+    Call {
+        takes: Content::Json(doc::users::ChangePassword::schema),
+        answers: Content::Json(doc::users::AuthChanged::schema),
+        handler: || post(users::change_password),
+        ..call(
+            Method::Post,
+            users::OWN_PASSWORD,
+            "Changes the password of the client's own user, and ends the user's logins by password.",
+        )
+    },
+    Call {
+        answers: Content::Json(doc::users::UserList::schema),
+        handler: || get(users::list_users),
+        ..call(
+            Method::Get,
+            users::USERS,
+            "Lists the users with their roles. For administrators.",
+        )
+    },
+    Call {
+        takes: Content::Json(doc::users::SetPassword::schema),
+        answers: Content::Json(doc::users::AuthChanged::schema),
+        handler: || post(users::set_password),
+        ..call(
+            Method::Post,
+            users::ANY_PASSWORD,
+            "Sets or removes the password of a user, and ends the user's logins by password. For administrators.",
+        )
+    },
+    Call {
+        answers: Content::Json(doc::users::RoleList::schema),
+        handler: || get(users::list_roles),
+        ..call(
+            Method::Get,
+            users::ROLES,
+            "Lists the roles with their permissions. For administrators.",
+        )
+    },
+    Call {
+        answers: Content::Json(doc::users::TokenList::schema),
+        handler: || get(users::list_tokens),
+        ..call(
+            Method::Get,
+            users::TOKENS,
+            "Lists the named tokens without their secrets. For administrators.",
+        )
+    },
+    Call {
+        takes: Content::Json(doc::users::IssueToken::schema),
+        answers: Content::Json(doc::users::IssuedToken::schema),
+        handler: || post(users::issue_token),
+        ..call(
+            Method::Post,
+            users::TOKENS,
+            "Issues a token for a user. For administrators, over TLS or from a loopback address.",
+        )
+    },
+    Call {
+        parameters: &users::REVOKE,
+        answers: Content::Json(doc::users::AuthChanged::schema),
+        handler: || delete(users::revoke_token),
+        ..call(
+            Method::Delete,
+            users::TOKENS,
+            "Revokes a named token. For administrators.",
         )
     },
     Call {

@@ -9,6 +9,7 @@ pub(super) mod history;
 mod kinds;
 pub(super) mod limits;
 pub(super) mod top;
+pub(super) mod users;
 
 use raftkv_protocol::{
     Address, ClusterId, KeySpan, KeyValue, LeaseId, Limits, NodeName, Record as StoredRecord, Relation,
@@ -219,7 +220,7 @@ documents! {
         ttl_seconds: Seconds = "Time to live: how long the lease lasts without renewal.",
         remaining_seconds: Seconds = "Time until the lease expires, unless it is renewed.",
         key_count: u64 = "Number of keys attached to the lease.",
-        keys: Option<Vec<Key<'a>>> = "The attached keys; only if a single lease is requested.",
+        keys: Option<Vec<Key<'a>>> = "The attached keys of a single lease; in a list with with_keys, the first 3.",
     }
     answer Key<'a> {
         key: Octets<'a> = "The key.",

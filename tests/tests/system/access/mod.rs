@@ -3,9 +3,11 @@
 mod audit;
 mod lockout;
 mod node_rights;
+mod own_password;
 mod rate_limits;
 mod tls;
 mod tokens;
+mod users_http;
 mod users_library;
 
 use std::path::Path;

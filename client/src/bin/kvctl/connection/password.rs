@@ -1,5 +1,7 @@
 //! The user and password of `kvctl` itself, and new passwords. No message repeats a password.
 
+pub(crate) mod current;
+
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};

@@ -4,6 +4,7 @@ mod format;
 mod import;
 mod lockout;
 mod mistyped;
+mod passwd;
 mod role;
 mod setup;
 mod user;

@@ -6,6 +6,7 @@ use raftkv_protocol::ROOT;
 use serde_json::json;
 
 use super::format::{changed, listing, name, names};
+use super::passwd::Passwd;
 use super::{Change, Lockout};
 use crate::connection::Options;
 use crate::connection::password::NewPassword;
@@ -42,15 +43,7 @@ enum Action {
         #[command(flatten)]
         password: NewPassword,
     },
-    /// Set the password of a user, and end the logins with the old one
-    Passwd {
-        /// Name of the user
-        name: String,
-        #[command(flatten)]
-        password: NewPassword,
-        #[command(flatten)]
-        lockout: Lockout,
-    },
+    Passwd(Passwd),
     /// Delete a user and the user's tokens
     Delete {
         /// Name of the user
@@ -89,17 +82,7 @@ impl UserArguments {
                 roles,
                 password,
             } => add(&auth, name, roles, password).await?,
-            Action::Passwd {
-                name,
-                password,
-                lockout,
-            } => {
-                let password = password.read(name)?;
-                if password.is_none() {
-                    lockout.check(&auth, Change::RemovePassword(name)).await?;
-                }
-                auth.set_password(name, password.as_deref()).await?
-            }
+            Action::Passwd(passwd) => passwd.run(options, &auth).await?,
             Action::Delete { name, lockout } => {
                 lockout.check(&auth, Change::Dismiss(name)).await?;
                 auth.delete_user(name).await?
