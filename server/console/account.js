@@ -2,12 +2,14 @@
 
 import { get, logIn, session, setToken, token } from './api.js';
 import { field, fromText, prefixEnd, showKey } from './bytes.js';
-import { button, dialog, fill, go, h, input, labelled, sentence } from './dom.js';
+import { button, dialog, fill, go, h, href, input, labelled, sentence } from './dom.js';
 
-const NOBODY = { name: null, admin: false, read: [], write: [], read_ranges: [], write_ranges: [] };
+const NOBODY = {
+  name: null, method: 'none', expires: null, admin: false, roles: [], read: [], write: [], read_ranges: [], write_ranges: [],
+};
 
 /** The answer of `/v1/whoami`. */
-export const account = { ...NOBODY };
+export const account = { ...NOBODY, access_control: false, tokens: false, users: false };
 
 /** The ranges for which the user has the right `read` or `write`. `to` is null if a range has no end. */
 export const ranges = right =>
@@ -27,7 +29,8 @@ export const firstPrefix = () => (may('read', '') ? '' : fromText(account.read[0
 function show(caller) {
   Object.assign(account, caller);
   const quiet = { kind: 'quiet' };
-  fill(document.getElementById('account'), account.name && showKey(fromText(account.name)),
+  fill(document.getElementById('account'),
+    account.name && h('a', { href: href('users', { tab: 'account' }) }, showKey(fromText(account.name))),
     token() ? button('Sign out', signOut, quiet) : account.tokens && button('Sign in', () => signIn(), quiet));
 }
 
@@ -40,7 +43,7 @@ function signOut() {
   location.reload();
 }
 
-const isSigningIn = () => document.querySelector('dialog input[type=password]');
+const isSigningIn = () => document.querySelector('dialog[aria-label="Sign in"]');
 
 function typedToken(text) {
   if (!/^\s*[!-~]+\s*$/.test(text)) throw new Error('This is not a token. Enter the user for a password.');

@@ -18,10 +18,13 @@ export const setToken = text => (text ? sessionStorage.setItem(TOKEN, text) : se
 /** An error of the API. Its code is `unreachable` if the node did not answer. */
 export class ApiError extends Error {
   constructor({ error, code }) {
-    super(error);
+    super(error.replace(/^etcdserver: /, ''));
     this.code = code;
   }
 }
+
+/** @type {Promise<unknown> | undefined} The end of the latest `keepingLogin`. */
+let renewal;
 
 async function request(target, options) {
   const headers = { ...(token() && { Authorization: `Bearer ${token()}` }), ...options.headers };
@@ -29,6 +32,10 @@ async function request(target, options) {
   if (response.ok) return response;
   const body = await response.json();
   if (!body.code) throw new Error(`status ${response.status} of a proxy`);
+  if (response.status === 401 && !options.method) {
+    await renewal;
+    if (token() && headers.Authorization !== `Bearer ${token()}`) return request(target, options);
+  }
   // The user may have entered another token since the request was sent.
   if (response.status === 401 && headers.Authorization === `Bearer ${token()}`) {
     session.dispatchEvent(new CustomEvent('unauthenticated', { detail: body.error }));
@@ -54,11 +61,27 @@ export const send = (method, target, body, timeoutMs = WRITE_TIMEOUT_MS) =>
 /** Exchanges a password for a token. The page does not keep the password. */
 export async function logIn(name, password) {
   const options = { method: 'POST', body: JSON.stringify({ name, password }), signal: AbortSignal.timeout(READ_TIMEOUT_MS) };
-  try {
-    return (await json('v3/auth/authenticate', options, 'The node does not answer.')).token;
-  } catch (error) {
-    throw new ApiError({ error: error.message.replace(/^etcdserver: /, ''), code: error.code });
-  }
+  return (await json('v3/auth/authenticate', options, 'The node does not answer.')).token;
+}
+
+/**
+ * Makes a change that ends the login of this tab, and logs in with the new password. Reads that the node refuses
+ * meanwhile are repeated.
+ * @param {string} name
+ * @param {string} password
+ * @param {() => Promise<unknown>} change
+ */
+export function keepingLogin(name, password, change) {
+  const done = change().then(async () => {
+    setToken(null);
+    try {
+      setToken(await logIn(name, password));
+    } catch {
+      session.dispatchEvent(new CustomEvent('unauthenticated', { detail: 'The password was changed. Enter the new one.' }));
+    }
+  });
+  renewal = done.catch(() => {});
+  return done;
 }
 
 /** Follows cursors until the list `name` has `limit` items or ends. A page can be short, or empty. */

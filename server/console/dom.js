@@ -57,10 +57,32 @@ export const select = options =>
 export const title = (text, ...more) => h('div.title', h('h1', { tabindex: -1 }, text), more);
 export const command = text => h('code.command', text);
 
+/** @type {(text: string, onclick: (event: any) => unknown, options?: { kind?: string, label?: string }) => any} */
 export const button = (text, onclick, { kind = 'plain', label } = {}) =>
   h(`button.${kind}`, { type: 'button', onclick, 'aria-label': label }, text);
 
-export const sentence = text => text.replace(/^[a-z](?=[a-z]* )/, first => first.toUpperCase()).replace(/\.?$/, '.');
+/** The name of a client at the beginning of a refusal. */
+const REFUSED = /^(?!a client without ).*? (?=may not |has no session )/;
+/** First words of messages that get a capital. Any other word can be the name of a user or node. */
+const OPENING = /^(an?|all|authentication|history|invalid|no|only|permission|revision|role|the|there|this|tokens|too|users?)\b(?=,? )/;
+
+/**
+ * A message of the server, with its commands as code instead of in backticks. Names and quoted keys stay as they are.
+ * @param {string} text
+ * @returns {(string | HTMLElement)[]}
+ */
+export function prose(text) {
+  const [name] = text.match(REFUSED) ?? [''];
+  const parts = text.slice(name.length).match(/"(?:[^"\\]|\\.)*"|`[^`]+`|[^"`]+|./gs) ?? [];
+  return [name, ...parts.map(part => (/^`.+`$/s.test(part) ? h('code', part.slice(1, -1)) : part))];
+}
+
+/** @param {string} text */
+export function sentence(text) {
+  const hasCapital = OPENING.test(text) && !REFUSED.test(text);
+  return prose((hasCapital ? text[0].toUpperCase() + text.slice(1) : text).replace(/\.?$/, '.'));
+}
+
 export const problem = error => h('div.notice.bad', { role: 'alert' }, sentence(error.message));
 
 export function form(submit, ...children) {
@@ -71,11 +93,17 @@ export function form(submit, ...children) {
   return h('form', { onsubmit }, children);
 }
 
-export const row = cells => h('tr', cells.map(cell => h('td', cell)));
+/**
+ * A narrow screen shows each row as a card, and the name of the column above each cell.
+ * @param {string[]} columns
+ * @param {unknown[]} cells
+ */
+export const row = (columns, cells) => h('tr', cells.map((cell, at) => h('td', { 'data-column': columns[at] }, cell)));
 
 export function table(label, columns, rows) {
   const head = h('thead', h('tr', columns.map(column => h('th', { scope: 'col' }, column))));
-  return h('div.scroll', { tabindex: 0 }, h('table', { 'aria-label': label }, head, h('tbody', rows.map(row))));
+  const body = h('tbody', rows.map(cells => row(columns, cells)));
+  return h('div.scroll', { tabindex: 0 }, h('table', { 'aria-label': label }, head, body));
 }
 
 export function facts(values) {
@@ -118,7 +146,7 @@ export function announce(text) {
  * Opens a modal form. It stays open if `submit` throws an error, which it shows, or returns false. While
  * `objection` returns a text, Escape shows that instead of closing, and the browser asks before leaving the page.
  */
-export function dialog({ heading, content, action, kind = 'primary', disabled = false, submit, objection }) {
+export function dialog({ heading, content, action, kind = 'primary', disabled = false, submit, objection = () => '' }) {
   const errors = h('div');
   // The second half of a double click must not confirm a question that the first half has raised.
   const onclick = event => event.detail > 1 && event.preventDefault();
@@ -139,7 +167,7 @@ export function dialog({ heading, content, action, kind = 'primary', disabled = 
   }
   const body = form(run, h('h2', heading), content, errors, h('div.actions', cancel, confirm));
   function object(event) {
-    const text = objection?.();
+    const text = objection();
     if (!text) return;
     event.preventDefault();
     fill(errors, h('div.notice.warn', { role: 'alert' }, text)).scrollIntoView({ block: 'nearest' });

@@ -5,7 +5,7 @@
 
 import { account, identify, signIn } from './account.js';
 import { fromQuery } from './bytes.js';
-import { badge, fill, h, href, update } from './dom.js';
+import { badge, fill, h, href, sentence, update } from './dom.js';
 import { count, time } from './format.js';
 import { warnings } from './health.js';
 import { cluster, monitor, onCluster } from './monitor.js';
@@ -17,6 +17,7 @@ import { liveView } from './views/live.js';
 import { locksView } from './views/locks.js';
 import { membersView } from './views/members.js';
 import { topView } from './views/top.js';
+import { usersView } from './views/users.js';
 
 const VIEWS = [
   { path: 'cluster', name: 'Cluster', render: clusterView },
@@ -27,6 +28,7 @@ const VIEWS = [
   { path: 'leases', name: 'Leases', render: leasesView },
   { path: 'locks', name: 'Locks', render: locksView },
   { path: 'members', name: 'Members', render: membersView },
+  { path: 'users', name: 'Users', render: usersView },
 ];
 const THEME = 'raftkv-theme';
 
@@ -56,7 +58,7 @@ function connectionNotice() {
   const others = members.filter(member => member.http && member.id !== self.id);
   const link = ({ id, http }) => [' ', h('a', { href: `${location.protocol}//${http}/ui/${location.hash}` }, id)];
   return h('div.notice.bad',
-    h('strong', error.code === 'unreachable' ? `${self?.id ?? 'The node'} does not answer.` : error.message),
+    h('strong', error.code === 'unreachable' ? `${self?.id ?? 'The node'} does not answer.` : sentence(error.message)),
     self && ` This page shows the state of ${time(timeMs)} and keeps trying.`,
     others.length > 0 && [' Continue on another node:', others.map(link)]);
 }

@@ -50,6 +50,9 @@ export default () => {
     await ui.sees('The load of the cluster is for administrators');
     await ui.follow('Members');
     await ui.sees('for administrators');
+    await ui.follow('Users');
+    await ui.sees(/The access file of this node decides.*alice Login token May read prefix app\/ prefix shared\//);
+    assert.equal(await ui.page.locator('main').getByRole('button').count(), 0);
     await ui.follow('Live');
     await ui.sees('watching');
 

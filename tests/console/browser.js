@@ -56,6 +56,17 @@ class Console {
     return eventually(async () => assert.deepEqual(await this.page.locator(selector).allTextContents(), texts));
   }
 
+  /** Checks that neither the page nor a table needs to be scrolled sideways on a screen of 390 px. */
+  async fitsPhone() {
+    const before = this.page.viewportSize();
+    await this.page.locator('td').first().waitFor();
+    await this.page.setViewportSize({ width: 390, height: 800 });
+    const wide = await this.page.evaluate(() => [...document.querySelectorAll('html, nav, dialog, .scroll')]
+      .filter(element => element.scrollWidth > element.clientWidth).map(element => element.outerHTML.slice(0, 100)));
+    await this.page.setViewportSize(before);
+    assert.deepEqual(wide, []);
+  }
+
   /** Checks the rules of axe, which include WCAG AA. */
   async isAccessible() {
     if (!(await this.page.evaluate(() => 'axe' in window))) await this.page.evaluate(require('axe-core').source);

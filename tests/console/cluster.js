@@ -35,6 +35,7 @@ export default () => {
     await ui.sees(`kvctl member replace ${leader.id}`, ui.role('status', 'Warnings'));
     await ui.sees('2 of 3 tolerates 0 failures');
     await ui.isAccessible();
+    await ui.fitsPhone();
 
     await ui.follow('Members');
     await ui.click(`Remove: ${third.id}`);
@@ -51,6 +52,7 @@ export default () => {
     await ui.sees(/via node.*watching/);
     await leader.set('a/before', '');
     await ui.lists('td a', ['a/before']);
+    await ui.fitsPhone();
     await own.kill();
     await ui.sees(new RegExp(`${own.id} does not answer.*reconnecting`));
     assert.equal(await ui.role('link', leader.id).getAttribute('href'), `${leader.url}/ui/#/live?prefix=a/`);
@@ -80,6 +82,7 @@ export default () => {
     await ui.sees('Voters 3 3');
     await ui.confirm('Add');
     await ui.sees('node4 learner ready');
+    await ui.fitsPhone();
     await ui.isAccessible();
     await ui.click('Promote: node4');
     await ui.sees('Majority 2 3 Tolerated failures 1 1');
@@ -207,6 +210,7 @@ export default () => {
     await ui.sees(/jobs\/nightly 2 waiting.*holds first.*waits \(1\) second.*waits \(2\) third/);
     await node.call('DELETE', `/v1/leases/${holder}`);
     await ui.isAccessible();
+    await ui.fitsPhone();
     await ui.sees(/holds second.*waits \(1\) third/);
   });
 };

@@ -60,6 +60,7 @@ export default () => {
     await ui.click('Undo all');
     await ui.sees('This restores 2 keys, deletes 1,500 keys');
     await ui.lists('dialog .danger', ['Apply']);
+    await ui.fitsPhone();
     await node.set('undo/contested', 'newest');
     await ui.click('Apply');
     await ui.sees(/Restored 1 key, deleted 1,500 keys and skipped 1 key.*undo\/contested skip: changed meanwhile/);

@@ -10,8 +10,9 @@ import history from './history.js';
 import keys from './keys.js';
 import { stopServers } from './servers.js';
 import top from './top.js';
+import users from './users.js';
 
 describe('console', { concurrency: 3 }, () => {
   after(() => Promise.all([browser.close(), stopServers()]));
-  for (const addTests of [cluster, keys, folders, history, access, top]) addTests();
+  for (const addTests of [cluster, keys, folders, history, access, users, top]) addTests();
 });

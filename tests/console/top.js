@@ -22,6 +22,7 @@ export default () => {
     await ui.click('Show');
     await ui.lists('table a', ['<img src=x onerror=alert(1)>\\x0a/']);
     await ui.isAccessible();
+    await ui.fitsPhone();
 
     await watched.kill();
     await ui.sees('The clients of node2 are missing');

@@ -1,6 +1,6 @@
 // The overview: warnings, traffic, and the state of each member.
 
-import { badge, command, empty, facts, h, table, title, update } from '../dom.js';
+import { badge, command, empty, facts, h, prose, table, title, update } from '../dom.js';
 import { count, duration, number, size } from '../format.js';
 import { archiveLag, quorum, warnings } from '../health.js';
 import { CHART_SECONDS, cluster, onCluster } from '../monitor.js';
@@ -97,7 +97,7 @@ export function clusterView(_, signal) {
   onCluster(signal, () => {
     if (!cluster.self) return;
     update(notices, [...warnings(cluster)].map(warning =>
-      h(`div.notice.${warning.kind}`, h('strong', warning.text),
+      h(`div.notice.${warning.kind}`, h('strong', prose(warning.text)),
         h('p', warning.advice, ' ', command(warning.command)))));
     update(content, tiles(), h('div.card', memberTable()), h('div.card.padded', storeFacts()));
   });

@@ -3,7 +3,7 @@
 import { account, may, ranges } from '../account.js';
 import { collect, usage } from '../api.js';
 import { field, folderOf, fromText, parseKey, prefixEnd, showKey } from '../bytes.js';
-import { button, empty, fill, form, go, h, href, input, keyText, load, title } from '../dom.js';
+import { button, empty, fill, form, go, h, href, input, keyText, load, prose, title } from '../dom.js';
 import { count, size } from '../format.js';
 import { createKey } from './editor.js';
 import { deleteFolder, exportFolder } from './folder.js';
@@ -114,7 +114,7 @@ export function keysView({ prefix = '', from, key, order }, signal) {
     if (found) showSizes(found);
     else if (may('read', prefix)) {
       usage({ prefix, limit: SIZED_ENTRIES }, signal, SIZES_PATIENCE_MS)
-        .then(showSizes, error => fill(summary, `No sizes: ${error.message}`));
+        .then(showSizes, error => fill(summary, 'No sizes: ', prose(error.message)));
     }
     return [
       h('ul', { 'aria-label': 'Keys', onkeydown: moveFocus }, items),

@@ -36,6 +36,19 @@ function revoke(id) {
   });
 }
 
+/**
+ * The first keys of a lease that the user may read, and the number of the others.
+ * @param {{ keys: object[], key_count: number }} lease
+ */
+function keyList({ keys, key_count }) {
+  const shown = keys.map(entry => field(entry, 'key')).filter(key => mayKey('read', key)).slice(0, SHOWN_KEYS);
+  const others = key_count - shown.length;
+  return [
+    shown.length > 0 && h('ul', { 'aria-label': 'Keys' }, shown.map(key => h('li', keyLink(key)))),
+    others > 0 && h('p.hint', shown.length ? `and ${count(others, 'more key')}` : `${count(others, 'key')} without access`),
+  ];
+}
+
 async function oneLease(wanted) {
   const lease = await get(path(wanted));
   const keys = lease.keys.map(entry => field(entry, 'key'));
@@ -47,18 +60,18 @@ async function oneLease(wanted) {
       'Expires in': duration(lease.remaining_seconds),
       Keys: number(lease.key_count),
     }),
-    keys.length > 0 && h('ul', { 'aria-label': 'Keys' }, keys.slice(0, SHOWN_KEYS).map(key => h('li', keyLink(key)))),
-    keys.length > SHOWN_KEYS && h('p.hint', `and ${count(keys.length - SHOWN_KEYS, 'more key')}`),
+    keyList(lease),
   ];
 }
 
 function leaseList(start, signal) {
   if (!may('read', '')) return h('div.card', empty('Enter an id. The list of all leases needs access to all keys.'));
-  const [errors, content] = [h('div'), h('div.stack.leases', empty('Loading…'))];
+  const [errors, content] = [h('div'), h('div.stack', empty('Loading…'))];
   async function refresh() {
-    const { leases, cursor } = await get('v1/leases', { cursor: start });
-    const rows = leases.map(lease =>
-      [leaseLink(lease.id), number(lease.key_count), duration(lease.remaining_seconds), duration(lease.ttl_seconds)]);
+    const { leases, cursor } = await get('v1/leases', { cursor: start, with_keys: true });
+    const rows = leases.map(lease => [
+      leaseLink(lease.id), lease.key_count ? keyList(lease) : '–', duration(lease.remaining_seconds), duration(lease.ttl_seconds),
+    ]);
     const columns = ['Lease', 'Keys', 'Expires in', 'Time to live'];
     update(content,
       h('div.card', rows.length ? table('Leases', columns, rows) : empty('There is no lease.')),

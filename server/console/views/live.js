@@ -41,7 +41,9 @@ async function watch(prefix, signal, { onState, onChanges }) {
   }
 }
 
-const changeRow = change => row([
+const COLUMNS = ['Received', 'Revision', 'Change', 'Key', 'Value'];
+
+const changeRow = change => row(COLUMNS, [
   time(change.received),
   change.mod_revision,
   changeBadge({ deleted: change.deleted, created: change.version === 1 }),
@@ -51,7 +53,7 @@ const changeRow = change => row([
 
 export function liveView({ prefix = firstPrefix() }, signal) {
   const [status, counter, errors] = [h('span', { role: 'status' }), h('span.hint'), h('div')];
-  const list = table('Live changes', ['Received', 'Revision', 'Change', 'Key', 'Value'], []);
+  const list = table('Live changes', COLUMNS, []);
   const rows = list.querySelector('tbody');
   const nothing = empty('Changes appear here as they happen.');
   const pending = [];

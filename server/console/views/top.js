@@ -4,7 +4,7 @@ import { account } from '../account.js';
 import { get, poll } from '../api.js';
 import { field } from '../bytes.js';
 import {
-  empty, fill, form, go, h, href, keyText, labelled, problem, select, table, title, update,
+  empty, fill, form, go, h, href, keyText, labelled, problem, prose, select, table, title, update,
 } from '../dom.js';
 import { number, size } from '../format.js';
 
@@ -33,7 +33,7 @@ function samples(by, depth, signal) {
     const { rows, total, missing } = await get('v1/top', { by, depth: by === 'prefix' ? depth : null });
     const lines = rows.map(row => [consumer(row, by), ...cells(row.load)]);
     update(content,
-      missing.map(({ id, error }) => h('div.notice.warn', `The clients of ${id} are missing: ${error}`)),
+      missing.map(({ id, error }) => h('div.notice.warn', prose(`The clients of ${id} are missing: ${error}`))),
       h('div.card', table('Load', [GROUPINGS[by], ...COLUMNS], [...lines, [h('em', 'total'), ...cells(total)]])),
       h('p.hint', 'Amounts are per second. Time is the average number of calls in progress. ',
         'Costly is the part of it in calls on ranges and in failed logins. Held is the memory of messages in transit.'));

@@ -31,6 +31,7 @@ static FILES: &[File] = files![
     "account.js",
     "api.js",
     "bytes.js",
+    "cautions.js",
     "diff.js",
     "dom.js",
     "format.js",
@@ -53,8 +54,14 @@ static FILES: &[File] = files![
     "views/live.js",
     "views/locks.js",
     "views/members.js",
+    "views/own.js",
+    "views/people.js",
+    "views/roles.js",
+    "views/tokens.js",
     "views/top.js",
     "views/undo.js",
+    "views/user_dialogs.js",
+    "views/users.js",
 ];
 
 /// Adds the routes of the console.
