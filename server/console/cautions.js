@@ -1,3 +1,4 @@
+// @ts-check
 // Probable mistakes in changes of users, roles and tokens. The rules are those of kvctl.
 
 import { prefixEnd, showKey } from './bytes.js';

@@ -1,3 +1,4 @@
+// @ts-check
 // The account of the user who is signed in, and the change of the own password.
 
 import { account, ranges, signIn } from '../account.js';

@@ -1,3 +1,4 @@
+// @ts-check
 // The users of the cluster, with their passwords and roles.
 
 import { account } from '../account.js';

@@ -1,3 +1,4 @@
+// @ts-check
 // Roles and their permissions.
 
 import { get } from '../api.js';

@@ -1,3 +1,4 @@
+// @ts-check
 // Named tokens. A secret exists only in the dialog that shows it.
 
 import { get, send } from '../api.js';

@@ -1,3 +1,4 @@
+// @ts-check
 // The parts that the dialogs about users, roles and tokens share.
 
 import { account } from '../account.js';

@@ -1,3 +1,4 @@
+// @ts-check
 // The frame of users, roles and tokens: the rules that decide, and the tabs.
 
 import { account, identify } from '../account.js';
