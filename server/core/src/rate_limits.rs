@@ -84,6 +84,12 @@ impl Demand {
         })
     }
 
+    /// The limits that count the request.
+    #[must_use]
+    pub fn limits(&self) -> LimitSet {
+        self.limits
+    }
+
     /// The limits that count the bytes of the answer; `None`: there are none.
     #[must_use]
     pub fn limits_of_answer(&self, limits: &[RateLimit]) -> Option<LimitSet> {

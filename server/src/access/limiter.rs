@@ -113,6 +113,11 @@ impl Meter {
             .filter(|_| !matches!(request, Request::Watch(_))))
     }
 
+    /// The limits that would count a request; `None`: it has none.
+    pub(crate) fn limits_of(&self, request: &Request) -> Option<LimitSet> {
+        Demand::of(&self.limiter.limits, &self.client, request).map(|demand| demand.limits())
+    }
+
     fn refusal(&self, limit: &RateLimit) -> Failure {
         if REFUSED.admits(&limit.scope) {
             let (caller, address) = super::audit::origin(&self.client);

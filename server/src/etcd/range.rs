@@ -66,17 +66,22 @@ async fn get(session: &Session, request: &RangeRequest, held: &mut Reservation) 
     Selection::new(request)?;
     let (header, record) = read_record(session, &request.key, consistency(request), held).await?;
     check_response(held)?;
-    let (mut selection, key) = (Selection::new(request)?, request.key.clone());
-    let count = u64::from(record.is_some());
-    selection.add(record.map(|record| native::KeyValue { key, record }));
     Ok(RangeResponse {
         header: records::header(&header),
-        ..selection.finish(count)
+        ..of_record(request, record)?
     })
 }
 
+/// The response to the read of one key, without its header.
+pub(super) fn of_record(request: &RangeRequest, record: Option<Record>) -> Result<RangeResponse> {
+    let (mut selection, key) = (Selection::new(request)?, request.key.clone());
+    let count = u64::from(record.is_some());
+    selection.add(record.map(|record| native::KeyValue { key, record }));
+    Ok(selection.finish(count))
+}
+
 /// Reads the current record of one key. The node's header has the revision of the state that it has read.
-pub(super) async fn read_record(
+async fn read_record(
     session: &Session,
     key: &Bytes,
     consistency: Consistency,
@@ -306,9 +311,15 @@ impl Pages {
 }
 
 async fn read_page(service: &Service, request: native::RangeRequest) -> Result<(Header, RangePage)> {
-    let permit = service.pages.acquire(service.owner());
-    let permit = tokio::time::timeout(service.settings.request_timeout, permit).await;
-    let _permit = permit.map_err(|_| errors::TIMED_OUT)?;
+    let permits = async {
+        let count = match request.shape {
+            Shape::CountOnly => Some(service.counts.acquire(service.owner()).await),
+            Shape::Records | Shape::KeysOnly => None,
+        };
+        (count, service.pages.acquire(service.owner()).await)
+    };
+    let permits = tokio::time::timeout(service.settings.request_timeout, permits).await;
+    let _permits = permits.map_err(|_| errors::TIMED_OUT)?;
     match service.ask(Request::Range(request)).await? {
         (header, Answer::Range(page)) if records::precedes_restore(page.at, &header) => {
             Err(errors::COMPACTED)

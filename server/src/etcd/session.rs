@@ -28,6 +28,9 @@ use crate::runtime::{Absence, MemoryBudget, NodeHandle, Scratch, Stop};
 /// refuse them.
 const CONCURRENT_PAGES: usize = 32;
 
+/// The most of these pages that only count keys, so that a short listing does not wait for the steps of counts.
+const CONCURRENT_COUNTS: usize = CONCURRENT_PAGES / 2;
+
 /// Sorted or filtered responses to `RangeStream` that are sent at the same time.
 const CONCURRENT_LARGE_RANGES: usize = 4;
 
@@ -74,6 +77,7 @@ impl std::ops::Deref for Service {
 pub(crate) struct Shared {
     pub(super) settings: Settings,
     pub(super) pages: Permits,
+    pub(super) counts: Permits,
     pub(super) large_ranges: Permits,
     pub(super) beginning_watches: Permits,
     pub(super) snapshots: Arc<Semaphore>,
@@ -87,6 +91,7 @@ impl Service {
         let shared = Arc::new(Shared {
             settings,
             pages: Permits::new(CONCURRENT_PAGES),
+            counts: Permits::new(CONCURRENT_COUNTS),
             large_ranges: Permits::new(CONCURRENT_LARGE_RANGES),
             beginning_watches: super::watch::beginning::permits(),
             snapshots: Semaphore::new(CONCURRENT_SNAPSHOTS).into(),
@@ -400,15 +405,18 @@ impl Session {
 
     /// Sends a request at once, if the client is permitted to.
     pub(super) fn ask(&self, request: Request) -> impl Future<Output = Result<(Header, Answer)>> {
+        let asked = self.admitted(request).map(|admitted| self.service.ask(admitted));
+        async move { asked?.await }
+    }
+
+    /// Checks the permissions of the client, and adds the guard to a request.
+    pub(super) fn admitted(&self, request: Request) -> Result<Admitted> {
         self.depend_on(|| match &request {
             Request::Get { key, .. } => Some(Need::Read(KeySpan::one(key))),
             other => Need::of(other),
         });
-        let admitted = self.present().and_then(|login| {
-            Admitted::new(login.grants(), request, self.limits()).map_err(|failure| self.refusal(failure))
-        });
-        let asked = admitted.map(|admitted| self.service.ask(admitted));
-        async move { asked?.await }
+        Admitted::new(self.present()?.grants(), request, self.limits())
+            .map_err(|failure| self.refusal(failure))
     }
 
     pub(super) async fn write(&self, command: &Command<'_>) -> Result<(Header, Answer)> {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use raftkv_protocol::{Failure, Request, Response, Sender};
 use raftkv_raft::Time;
 
@@ -51,6 +52,8 @@ pub(crate) struct Inbox {
     checks: RefCell<BTreeMap<Token, WaitingCheck>>,
     /// The clients of the requests for pages among `events`.
     pub(super) readers: RefCell<Vec<(Token, ClientKey)>>,
+    /// The further keys of the gets among `events`.
+    pub(super) further_keys: RefCell<Vec<(Token, Box<[Bytes]>)>>,
     occupancy: RefCell<Occupancy>,
     is_closed: Cell<bool>,
 }
@@ -72,6 +75,7 @@ impl Inbox {
             pending: RefCell::default(),
             checks: RefCell::default(),
             readers: RefCell::default(),
+            further_keys: RefCell::default(),
             is_closed: Cell::new(false),
         }
     }
@@ -83,6 +87,7 @@ impl Inbox {
             mut request,
             check,
             guard,
+            further_keys,
         } = asked
             .request
             .audited(&asked.client, asked.hop, &self.users)
@@ -130,6 +135,9 @@ impl Inbox {
             Request::Range(_) | Request::History(_) | Request::Backup(_)
         ) {
             self.readers.borrow_mut().push((token, asked.client.share()));
+        }
+        if let Some(keys) = further_keys {
+            self.further_keys.borrow_mut().push((token, keys));
         }
         if let Some(check) = check {
             self.checks
@@ -208,8 +216,8 @@ fn size_bytes(request: &Request) -> usize {
     match request {
         Request::Write(command) => command.encoded().len(),
         Request::Get { key, .. } => key.len(),
-        Request::Range(range) => range.span.from.len() + range.cursor.as_ref().map_or(0, bytes::Bytes::len),
-        Request::History(history) => history.cursor.as_ref().map_or(0, bytes::Bytes::len),
+        Request::Range(range) => range.span.from.len() + range.cursor.as_ref().map_or(0, Bytes::len),
+        Request::History(history) => history.cursor.as_ref().map_or(0, Bytes::len),
         Request::LeaseKeys { from, .. } => from.len(),
         Request::Watch(watch) => watch.span.from.len(),
         Request::Backup(_)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use raftkv_protocol::{
     ErrorCode, Failure, Grouping, Guard, Header, Request, Response, ScrubCommand, Top, WatchRequest,
 };
@@ -25,6 +26,7 @@ pub(crate) struct Call {
     pub(crate) request: Request,
     pub(super) check: Option<Box<LeaseCheck>>,
     pub(super) guard: Option<Guard>,
+    pub(super) further_keys: Option<Box<[Bytes]>>,
     pub(super) client: Client,
     /// Time limit for the answer.
     pub(crate) timeout: Duration,
@@ -37,11 +39,13 @@ impl Call {
             request,
             check,
             guard,
+            further_keys,
         } = request.into();
         Call {
             request,
             check,
             guard,
+            further_keys,
             client: Client::default(),
             timeout,
             answer,
@@ -127,6 +131,12 @@ impl NodeHandle {
     /// Makes this the handle of one call, which the rate limits count.
     pub(crate) fn metered(self, meter: Option<Arc<Meter>>) -> NodeHandle {
         NodeHandle { meter, ..self }
+    }
+
+    /// Returns whether the same rate limits count two requests.
+    pub(crate) fn counts_alike(&self, one: &Request, other: &Request) -> bool {
+        let meter = self.meter.as_ref();
+        meter.is_none_or(|meter| meter.limits_of(one) == meter.limits_of(other))
     }
 
     pub(crate) fn client(&self) -> &Client {

@@ -194,6 +194,9 @@ impl NodeLoop {
         for (token, client) in self.inbox.readers.borrow_mut().drain(..) {
             self.node.name_reader(token, client);
         }
+        for (token, keys) in self.inbox.further_keys.borrow_mut().drain(..) {
+            self.node.name_further_keys(token, keys);
+        }
         self.read_loop_events(shutdown_timeout)?;
         self.follow_history();
         let now = self.clock.now();
@@ -211,6 +214,7 @@ impl NodeLoop {
         self.drive_repair();
         self.publish_state();
         self.publish_users(now);
+        self.publish_watch_start();
         self.answered_at = self.clock.now();
         self.note_applied(now);
         self.slow_log.note_batch((now, self.answered_at), &self.node);

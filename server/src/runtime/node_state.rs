@@ -1,11 +1,11 @@
 //! Facts about the node that other threads read or wait for without a request.
 
 use std::future::pending;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use raftkv_protocol::{ClusterVersion, MemberId, Revision};
+use raftkv_protocol::{ClusterVersion, Header, MemberId, Revision};
 use raftkv_raft::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -59,6 +59,7 @@ pub(crate) struct NodeState {
     compacted: AtomicU64,
     cluster_version: AtomicU8,
     member_id: AtomicU64,
+    watch_start: Mutex<Option<Header>>,
     /// Begins when the node learns that it was removed from its cluster.
     pub(crate) removal: Stop,
     /// Begins when the node learns of its removal before it has known a leader: it was started with a former directory.
@@ -92,6 +93,16 @@ impl NodeState {
 
     pub(super) fn publish_member_id(&self, id: MemberId) {
         self.member_id.store(id.0, Ordering::Release);
+    }
+
+    pub(super) fn publish_watch_start(&self, start: Option<Header>) {
+        *self.watch_start.lock().unwrap_or_else(PoisonError::into_inner) = start;
+    }
+
+    /// See [`Node::local_watch_start`](crate::replica::Node::local_watch_start). It is also `None` near the limit of
+    /// watches.
+    pub(crate) fn watch_start(&self) -> Option<Header> {
+        *self.watch_start.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The public id of this node; `None`: the event loop has not run yet.

@@ -192,6 +192,7 @@ impl Calls {
                         request: call.request,
                         check: call.check,
                         guard: call.guard,
+                        further_keys: call.further_keys,
                     },
                     client: call.client,
                     hop: Hop::First,

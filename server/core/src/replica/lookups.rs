@@ -1,5 +1,7 @@
 //! Lookups in the LSM store, and the committed entries and reads that wait for them.
 
+pub(super) mod several;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -8,11 +10,12 @@ use raftkv_protocol::{Answer, ErrorCode, Header, ReadBasis, Record, Response};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, Index, LeaderLease, Time};
 
+use self::several::Allowance;
 use super::consistency::ReadConsistency;
 use super::core::Core;
 use super::expiry::Expiry;
 use super::outbox::{Outbox, Ticket};
-use super::reads::PendingRead;
+use super::reads::{PendingRead, Wanted};
 use super::{Effect, LookupNumber};
 use crate::store::{BaseRecords, Looked};
 
@@ -36,6 +39,7 @@ pub(super) struct Lookups {
     /// Lookup for the entries up to this index.
     for_entries: Option<(LookupNumber, Index)>,
     for_reads: BTreeMap<LookupNumber, Vec<PendingRead>>,
+    allowance: Allowance,
     /// Reads of the next lookup.
     gathering: Vec<PendingRead>,
     /// Records read by lease, which wait for the second check of the lease.
@@ -50,6 +54,7 @@ impl Lookups {
             next: LookupNumber(1),
             for_entries: None,
             for_reads: BTreeMap::new(),
+            allowance: Allowance::default(),
             gathering: Vec::new(),
             leased: Vec::new(),
             until: Time::NEVER,
@@ -59,6 +64,7 @@ impl Lookups {
     /// Repeats all lookups, because the store was replaced.
     pub(super) fn ask_again(&mut self) {
         self.for_entries = None;
+        self.allowance = Allowance::default();
         for batch in std::mem::take(&mut self.for_reads).into_values() {
             self.gathering.extend(batch);
         }
@@ -111,6 +117,9 @@ impl Lookups {
     /// Answers a read of a record from memory, or adds it to the next lookup. From now on it may be served from
     /// any newer state.
     pub(super) fn answer(&mut self, core: &mut Core, now: Time, read: PendingRead, out: &mut Outbox) {
+        if let Wanted::Records(_) = read.wanted {
+            return self.answer_several(core, read, None, out);
+        }
         let record = match core.store.look(key_of(&read)) {
             Looked::Found(record) => Some(record),
             Looked::Absent => None,
@@ -168,10 +177,15 @@ impl Lookups {
             return;
         }
         let batch = std::mem::take(&mut self.gathering);
-        let mut keys: Vec<_> = batch.iter().map(|read| key_of(read).clone()).collect();
+        let (lookup, mut keys) = (self.number(), Vec::with_capacity(batch.len()));
+        for read in &batch {
+            match &read.wanted {
+                Wanted::Records(wanted) => self.allowance.select(&core.store, (lookup, &mut keys), wanted),
+                _ => keys.push(key_of(read).clone()),
+            }
+        }
         keys.sort_unstable();
         keys.dedup();
-        let lookup = self.number();
         self.for_reads.insert(lookup, batch);
         let ranges = None;
         out.push(Effect::Lookup { lookup, keys, ranges });
@@ -215,6 +229,7 @@ impl Lookups {
         let Some(batch) = self.for_reads.remove(&lookup) else {
             return;
         };
+        self.allowance.give_back(lookup);
         let Some(records) = core.store.looked_up(found) else {
             for read in batch {
                 self.answer(core, now, read, out);
@@ -222,6 +237,10 @@ impl Lookups {
             return;
         };
         for read in batch {
+            if let Wanted::Records(_) = read.wanted {
+                self.answer_several(core, read, Some(&records), out);
+                continue;
+            }
             let asked = records.binary_search_by(|(key, _)| key.cmp(key_of(&read)));
             let (_, record) = &records[asked.expect("a lookup returns each requested key")];
             self.found(core, now, read, record.clone(), out);

@@ -95,6 +95,7 @@
 //! history_read.rs    the request for one page of history, and its answer
 //! kept_states.rs     snapshot views kept between pages
 //! lookups.rs         lookups in the LSM store
+//! lookups/several.rs  reads of several keys at one revision
 //! watches.rs         the start of a watch
 //! backups.rs         snapshots that clients read
 //! archiving.rs       pages of changes for an archiver, and the lag of its archive

@@ -300,6 +300,21 @@ impl Node {
         self.out.readers.insert(token, client);
     }
 
+    /// Lets a linearizable or stale [`Request::Get`] read further keys, in the batch of that request and before its
+    /// event. The answer may then be an [`Answer::Range`]: it covers the first `count` of all keys, at least one, and
+    /// has the records of those that exist, in the same order.
+    pub fn name_further_keys(&mut self, token: super::Token, keys: Box<[bytes::Bytes]>) {
+        self.out.further_keys.insert(token, keys);
+    }
+
+    /// The applied state, after a poll, if a watch can begin there without asking the leader. That state may lag, but
+    /// contains everything that this node has shown to a client, and its users are known.
+    #[must_use]
+    pub fn local_watch_start(&self) -> Option<Header> {
+        let formed = self.formed().filter(|_| self.admission == Admission::Open)?;
+        formed.local_watch_start(&self.out)
+    }
+
     /// Appends one batch of effects to `effects`, for everything that was handled since the last poll.
     pub fn poll(&mut self, now: Time, effects: &mut Vec<Effect>) {
         match &mut self.phase {

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_protocol::Response;
+use bytes::Bytes;
+use raftkv_protocol::{Response, Revision};
 use raftkv_raft::Time;
 
 use super::{Effect, Hop, LogEvent, Token};
@@ -41,6 +42,9 @@ pub(super) struct Outbox {
     waiting: usize,
     /// The clients that [`Node::name_reader`](super::Node::name_reader) has named in this batch.
     pub(super) readers: BTreeMap<Token, ClientKey>,
+    /// The keys that [`Node::name_further_keys`](super::Node::name_further_keys) has named in this batch.
+    pub(super) further_keys: BTreeMap<Token, Box<[Bytes]>>,
+    shown_revision: Revision,
 }
 
 impl Outbox {
@@ -68,8 +72,19 @@ impl Outbox {
         self.readers.remove(&ticket.token).unwrap_or_default()
     }
 
+    /// Takes the further keys that were named for a request.
+    pub(super) fn take_further_keys(&mut self, ticket: &Ticket) -> Option<Box<[Bytes]>> {
+        self.further_keys.remove(&ticket.token)
+    }
+
+    /// The highest revision in the header of any answer so far.
+    pub(super) fn shown_revision(&self) -> Revision {
+        self.shown_revision
+    }
+
     /// Ends a request with its response.
     pub(super) fn answer(&mut self, ticket: Ticket, response: Response) {
+        self.shown_revision = self.shown_revision.max(response.header.revision);
         self.answer_by(ticket, |token| Effect::Answer { token, response });
     }
 
@@ -94,6 +109,9 @@ impl Outbox {
     pub(super) fn drain_into(&mut self, effects: &mut Vec<Effect>) {
         if !self.readers.is_empty() {
             self.readers.clear();
+        }
+        if !self.further_keys.is_empty() {
+            self.further_keys.clear();
         }
         if effects.is_empty() {
             std::mem::swap(effects, &mut self.effects);

@@ -106,6 +106,10 @@ impl PageRead {
         self.range.only_key().is_some()
     }
 
+    pub(super) fn is_count(&self) -> bool {
+        self.shape == Shape::CountOnly
+    }
+
     pub(super) fn is_continued(&self) -> bool {
         matches!(self.target, Target::Continued(_))
     }

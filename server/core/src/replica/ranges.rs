@@ -41,19 +41,24 @@ pub(super) use requests::AskedPage;
 /// a page of 1 MiB.
 pub(super) const MAX_RANGE_READS: usize = 64;
 
+/// Number of the readers of listings that never count. A count has many steps, which would keep all of them busy.
+const READERS_WITHOUT_COUNTS: usize = 2;
+
 /// Kind of page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Listing,
+    Count,
     Key,
 }
 
 fn kind_of(read: &PendingRead) -> Kind {
     match &read.wanted {
-        Wanted::Page(page) if !page.is_of_one_key() => Kind::Listing,
-        Wanted::History(_) => Kind::Listing,
-        Wanted::Page(_)
-        | Wanted::Record(_)
+        Wanted::Page(page) if page.is_of_one_key() => Kind::Key,
+        Wanted::Page(page) if page.is_count() => Kind::Count,
+        Wanted::Page(_) | Wanted::History(_) => Kind::Listing,
+        Wanted::Record(_)
+        | Wanted::Records(_)
         | Wanted::Leases(_)
         | Wanted::LeaseKeys { .. }
         | Wanted::Watch(_)
@@ -116,16 +121,20 @@ impl Ranges {
     }
 
     /// Removes the next read that may start now. Single keys may overtake listings, because they have a
-    /// limit of their own.
+    /// limit of their own. Listings may overtake counts.
     fn next_for_disk(&mut self, readers: usize) -> Option<PendingRead> {
         if self.gathering.is_empty() {
             return None;
         }
-        let kinds = [Kind::Listing, Kind::Key];
-        let has_room = kinds.map(|kind| {
-            let of_kind = self.reading.values().filter(|reading| reading.kind == kind);
-            of_kind.count() < readers
+        let [listings, counts, keys] = [Kind::Listing, Kind::Count, Kind::Key].map(|kind| {
+            self.reading
+                .values()
+                .filter(|reading| reading.kind == kind)
+                .count()
         });
+        let may_list = listings + counts < readers;
+        let may_count = may_list && (counts == 0 || counts + READERS_WITHOUT_COUNTS < readers);
+        let has_room = [may_list, may_count, keys < readers];
         let waiting = self.gathering.iter().enumerate();
         let mut may_go = waiting.filter(|(_, read)| has_room[kind_of(read) as usize]);
         let next = self.turns.next(may_go.clone().map(|(_, read)| client_of(read)))?;

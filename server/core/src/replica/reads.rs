@@ -34,6 +34,8 @@ pub(super) struct PendingRead {
 pub(super) enum Wanted {
     /// The record of a key. The key is a slice of the read buffer it arrived in, and short-lived.
     Record(Bytes),
+    /// The records of several keys at one revision.
+    Records(Box<[Bytes]>),
     /// A page of a range.
     Page(Box<PageRead>),
     /// A page of history.
@@ -68,7 +70,8 @@ impl PendingRead {
     pub(super) fn key(&self) -> Option<&Bytes> {
         match &self.wanted {
             Wanted::Record(key) => Some(key),
-            Wanted::Page(_)
+            Wanted::Records(_)
+            | Wanted::Page(_)
             | Wanted::History(_)
             | Wanted::Leases(_)
             | Wanted::LeaseKeys { .. }

@@ -85,6 +85,14 @@ impl Watches {
         ))
     }
 
+    /// The state after which a watch can begin without a confirmation, on a node that has caught up.
+    pub(super) fn local_start(core: &Core, out: &Outbox) -> Option<Header> {
+        let serves = core.quarantine.is_none() && !core.is_damaged && core.why_not_serving().is_none();
+        // A follower can answer a write before it has applied it.
+        let is_shown_applied = out.shown_revision() <= core.store.revision() && !core.store.is_within_entry();
+        (serves && is_shown_applied && core.raft.leader().is_some()).then(|| core.header())
+    }
+
     /// Ends all watches when no leader has been known for [`BLIND_AFTER`].
     pub(super) fn poll(&mut self, core: &Core, now: Time, out: &mut Outbox) {
         self.sight = match self.sight {

@@ -8,6 +8,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use raftkv_protocol::{
     Answer, Command, ErrorCode, Failure, Guard, Keys, LeaseId, LeaseQuery, Limits, Request, Response,
 };
@@ -28,6 +29,8 @@ pub(crate) struct Admitted {
     pub(crate) check: Option<Box<LeaseCheck>>,
     /// The rules under which it was admitted; `None`: no client gets its answer, or another node has checked it.
     pub(crate) guard: Option<Guard>,
+    /// See [`Node::name_further_keys`](crate::replica::Node::name_further_keys). The caller has checked their rights.
+    pub(crate) further_keys: Option<Box<[Bytes]>>,
 }
 
 /// The step after the read of a lease.
@@ -69,6 +72,7 @@ impl From<Request> for Admitted {
             request,
             check: None,
             guard: None,
+            further_keys: None,
         }
     }
 }
@@ -96,6 +100,7 @@ impl Admitted {
             request: barrier(),
             check: Some(Box::new(LeaseCheck { grants, purpose })),
             guard: Some(guard),
+            further_keys: None,
         }
     }
 
@@ -156,6 +161,7 @@ impl Admitted {
             request: Request::Lease(LeaseQuery::One(id)),
             check: Some(Box::new(LeaseCheck { grants, purpose })),
             guard: None,
+            further_keys: None,
         })
     }
 

@@ -4,6 +4,7 @@
 pub(super) mod check;
 mod duplicates;
 mod encode;
+mod latest;
 mod omitted;
 mod read;
 mod responses;

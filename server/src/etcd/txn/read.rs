@@ -2,13 +2,14 @@
 
 use raftkv_etcd::messages::{self as etcd, RangeRequest, RangeResponse, ResponseOp, TxnRequest, TxnResponse};
 use raftkv_protocol::{
-    self as native, At, Command, Consistency, Dialect, Keys, Record, Revision, Shape, Test, Txn,
+    self as native, At, Command, Consistency, Dialect, Header, Keys, Revision, Shape, Test, Txn,
 };
 use tokio::time::Instant;
 
 use super::encode::{Encoder, compare};
+use super::latest::{Latest, Version};
 use super::{Operation, op_header, reads_of};
-use crate::etcd::range::{Pages, range_within, read_record};
+use crate::etcd::range::{Pages, of_record, range_within};
 use crate::etcd::session::Session;
 use crate::etcd::{Result, errors, records};
 use crate::runtime::Reservation;
@@ -23,14 +24,11 @@ pub(super) async fn read(session: &Session, request: &TxnRequest) -> Result<TxnR
     // Clients never repeat a transaction.
     let deadline = Instant::now() + session.service.settings.request_timeout;
     while Instant::now() < deadline {
-        let header = match is_serializable {
-            true => session.service.status().await?.0,
-            false => session.service.catch_up().await?,
-        };
         let mut attempt = Attempt {
             session,
             judge: &judge,
-            now: header.revision,
+            is_serializable,
+            header: None,
             held: session.service.memory.response(),
             is_past_read: false,
         };
@@ -39,7 +37,7 @@ pub(super) async fn read(session: &Session, request: &TxnRequest) -> Result<TxnR
             Err(status) if status == errors::COMPACTED && !attempt.is_past_read => {}
             outcome => {
                 return Ok(TxnResponse {
-                    header: records::header(&header),
+                    header: attempt.header.as_ref().and_then(records::header),
                     ..outcome?
                 });
             }
@@ -53,7 +51,9 @@ struct Attempt<'s> {
     session: &'s Session,
     /// Reads the records for conditions, which do not reach the client.
     judge: &'s Session,
-    now: Revision,
+    is_serializable: bool,
+    /// The first answer of the node, which determines the revision.
+    header: Option<Header>,
     /// Memory of the response.
     held: Reservation,
     /// The client has chosen the revision of the running read.
@@ -61,17 +61,45 @@ struct Attempt<'s> {
 }
 
 impl Attempt<'_> {
+    /// The revision of the attempt.
+    async fn now(&mut self) -> Result<Revision> {
+        let header = match self.header {
+            Some(header) => header,
+            None if self.is_serializable => self.session.service.status().await?.0,
+            None => self.session.service.catch_up().await?,
+        };
+        Ok(self.header.insert(header).revision)
+    }
+
+    /// Reads the next key, at the revision of the attempt or a later one. The latest record is much cheaper to read
+    /// than an earlier one, and has rarely changed since.
+    async fn next_of(&mut self, latest: &mut Latest<'_>) -> Result<Version> {
+        let consistency = match self.is_serializable || self.header.is_some() {
+            true => Consistency::Stale,
+            false => Consistency::Linearizable,
+        };
+        let version = latest.next(consistency, &mut self.held).await?;
+        self.header.get_or_insert(version.header);
+        Ok(version)
+    }
+
     async fn txn(&mut self, txn: &TxnRequest) -> Result<TxnResponse> {
+        let before = self.held.bytes();
         let succeeded = self.all_hold(&txn.compare).await?;
-        let mut responses = Vec::new();
-        for op in if succeeded { &txn.success } else { &txn.failure } {
+        self.held.set(before);
+        let ops = if succeeded { &txn.success } else { &txn.failure };
+        let reads = ops.iter().filter_map(|op| op.request_range.as_ref());
+        let keys = Vec::from_iter(
+            reads
+                .filter(|read| read.range_end.is_empty())
+                .map(|read| &read.key),
+        );
+        let (mut latest, mut responses) = (Latest::new(self.session, &keys), Vec::with_capacity(ops.len()));
+        for op in ops {
             let mut response = ResponseOp::default();
             match Operation::of(op)? {
                 Operation::Range(read) => {
-                    response.response_range = Some(RangeResponse {
-                        header: op_header(self.now),
-                        ..self.range(read).await?
-                    });
+                    response.response_range = Some(self.range(read, &mut latest).await?)
                 }
                 Operation::Txn(nested) => response.response_txn = Some(Box::pin(self.txn(nested)).await?),
                 Operation::Put(_) | Operation::Delete(_) => return Err(errors::defect()),
@@ -79,75 +107,93 @@ impl Attempt<'_> {
             responses.push(response);
         }
         Ok(TxnResponse {
-            header: op_header(self.now),
+            header: op_header(self.now().await?),
             succeeded,
             responses,
         })
     }
 
-    async fn range(&mut self, read: &RangeRequest) -> Result<RangeResponse> {
-        let now = self.now.0.cast_signed();
-        if read.revision > now {
+    async fn range(&mut self, read: &RangeRequest, latest: &mut Latest<'_>) -> Result<RangeResponse> {
+        let version = match read.range_end.is_empty() {
+            true => Some(self.next_of(latest).await?),
+            false => None,
+        };
+        let (now, past) = (self.now().await?, records::past(read.revision));
+        if past > Some(now) {
             return Err(errors::FUTURE_REVISION);
         }
-        let at = |revision| RangeRequest {
-            revision,
+        let (header, at) = (op_header(now), past.unwrap_or(now));
+        if let Some(version) = version {
+            if version.existed_at(at) && past.is_none_or(|past| self.is_kept(past, &version.header)) {
+                let response = of_record(read, version.record)?;
+                return Ok(RangeResponse { header, ..response });
+            }
+            self.held.set(self.held.bytes() - version.bytes());
+        }
+        let read = RangeRequest {
+            revision: at.0.cast_signed(),
             serializable: true,
             ..read.clone()
         };
-        if read.revision <= 0 && read.range_end.is_empty() {
-            // The latest record is much cheaper to read, and has rarely changed since.
-            let before = self.held.bytes();
-            let latest = range_within(self.session, &at(0), &mut self.held).await?;
-            let changed = latest.kvs.first().map(|kv| kv.mod_revision);
-            if changed.unwrap_or(records::revision_of(latest.header.as_ref())) <= now {
-                return Ok(latest);
-            }
-            self.held.set(before);
-        }
-        self.is_past_read = read.revision > 0;
-        let revision = if self.is_past_read { read.revision } else { now };
-        let response = range_within(self.session, &at(revision), &mut self.held).await?;
+        self.is_past_read = past.is_some();
+        let response = range_within(self.session, &read, &mut self.held).await?;
         self.is_past_read = false;
-        Ok(response)
+        Ok(RangeResponse { header, ..response })
     }
 
+    /// Returns whether clients can still read a revision.
+    fn is_kept(&self, revision: Revision, header: &Header) -> bool {
+        self.session.service.compacted_at() <= Some(revision) && !records::precedes_restore(revision, header)
+    }
+
+    /// Tests the conditions up to the first one that fails. The records of later ones stay in `held`.
     async fn all_hold(&mut self, conditions: &[etcd::Compare]) -> Result<bool> {
+        let is_of_key = |condition: &&etcd::Compare| condition.range_end.is_empty();
+        let keys = Vec::from_iter(
+            conditions
+                .iter()
+                .filter(is_of_key)
+                .map(|condition| &condition.key),
+        );
+        let mut latest = Latest::new(self.judge, &keys);
         for condition in conditions {
-            let Some(native::Compare { keys, test }) = compare(condition, Dialect::Etcd)? else {
-                continue;
+            let version = match is_of_key(&condition) {
+                true => Some(self.next_of(&mut latest).await?),
+                false => None,
             };
-            if let Keys::One(_) = keys
-                && let Some(record) = self.unchanged(condition).await?
-            {
-                if !test.holds(record.as_ref()) {
-                    return Ok(false);
-                }
-            } else if !self.holds_for_each(condition, &test).await? {
+            let (now, bytes) = (self.now().await?, version.as_ref().map_or(0, Version::bytes));
+            let holds = match (compare(condition, Dialect::Etcd)?, version) {
+                (None, _) => true,
+                (
+                    Some(native::Compare {
+                        keys: Keys::One(_),
+                        test,
+                    }),
+                    Some(version),
+                ) if version.existed_at(now) => test.holds(version.record.as_ref()),
+                (Some(native::Compare { test, .. }), _) => self.holds_for_each(condition, &test, now).await?,
+            };
+            if !holds {
                 return Ok(false);
             }
+            self.held.set(self.held.bytes() - bytes);
         }
         Ok(true)
     }
 
-    /// Reads the latest state of the key of a condition; `None`: it may have changed since the revision.
-    async fn unchanged(&mut self, condition: &etcd::Compare) -> Result<Option<Option<Record>>> {
-        let before = self.held.bytes();
-        let (header, record) =
-            read_record(self.judge, &condition.key, Consistency::Stale, &mut self.held).await?;
-        self.held.set(before);
-        let changed = record.as_ref().map(|record| record.mod_revision);
-        Ok((changed.unwrap_or(header.revision) <= self.now).then_some(record))
-    }
-
     /// Tests the keys of a condition page by page, up to the first one that fails.
-    async fn holds_for_each(&mut self, condition: &etcd::Compare, test: &Test<'_>) -> Result<bool> {
+    async fn holds_for_each(
+        &mut self,
+        condition: &etcd::Compare,
+        test: &Test<'_>,
+        at: Revision,
+    ) -> Result<bool> {
         let request = native::RangeRequest {
             shape: match test {
                 Test::Value(..) => Shape::Records,
                 _ => Shape::KeysOnly,
             },
-            at: At::Revision(self.now),
+            at: At::Revision(at),
             ..native::RangeRequest::new(records::span(&condition.key, &condition.range_end))
         };
         let mut pages = Pages::new(self.judge, request)?;

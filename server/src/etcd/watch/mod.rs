@@ -1,8 +1,11 @@
 //! The service `Watch`: one stream carries many watches.
 //!
 //! Clients match `created` responses to their requests by order, so all answers keep the order of the requests.
-//! New watches begin together, and those from the present share their linearizable read. Any other request waits
-//! until they have begun. Events continue meanwhile.
+//! New watches begin together. Any other request waits until they have begun. Events continue meanwhile.
+//!
+//! As in etcd, the present is the revision that this node has applied. The node publishes it, so a watch is announced
+//! to its client at once, and begins at the next revision when the node gets to it. While the node publishes none,
+//! the `created` response waits for the node, and watches from the present share a linearizable read.
 
 pub(super) mod beginning;
 mod permissions;
@@ -14,7 +17,7 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use raftkv_etcd::messages::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
-use raftkv_protocol::{self as native, ErrorCode, Failure, Header, Request, RequestId, Revision};
+use raftkv_protocol::{self as native, ErrorCode, Failure, Header, Request, RequestId, Revision, WatchStart};
 
 use self::beginning::Allowance;
 use self::sharing::Unsent;
@@ -76,6 +79,8 @@ struct Watch {
     next: Option<Revision>,
     /// The compacted revision when the watch began. etcd has no previous records for its events.
     compacted: Revision,
+    /// Its `created` response has not waited for the node.
+    is_announced: bool,
     omits_all: bool,
     allows_fragments: bool,
 }
@@ -119,7 +124,7 @@ struct Watches {
     by_id: BTreeMap<i64, RequestId>,
     next_id: i64,
     allowance: Allowance,
-    /// The watches whose `created` responses are due, in order.
+    /// The watches without a response of the node, in order. The announced ones are first.
     beginning: VecDeque<RequestId>,
     /// Those of them that begin at the present, and wait for the leader.
     reading: VecDeque<RequestId>,
@@ -171,7 +176,7 @@ impl Watches {
                 login = self.logins.next() => Box::pin(self.end_forbidden(login)).await?,
                 request = self.requests.next(), if reads => {
                     match request? {
-                        Some(request) if self.has_to_wait(&request) => self.waiting = Some(request.into()),
+                        Some(request) if !self.beginning.is_empty() => self.join(request)?,
                         Some(request) => Box::pin(self.execute(request)).await?,
                         None => self.has_requests = false,
                     }
@@ -185,13 +190,16 @@ impl Watches {
         self.beginning.front().is_none_or(|first| request <= *first)
     }
 
-    /// Returns whether the answer to a request could overtake those of beginning watches.
-    fn has_to_wait(&self, request: &WatchRequest) -> bool {
-        let joins = |create: &WatchCreateRequest| {
+    /// Adds a watch to the beginning ones. Any other request waits, because its answer could overtake theirs.
+    fn join(&mut self, request: WatchRequest) -> Result<()> {
+        if let Some(create) = &request.create_request {
             let watch = translate::request(create, &self.session.service.settings.flags);
-            self.refusal(create, &watch).is_none()
-        };
-        !self.beginning.is_empty() && !request.create_request.as_ref().is_some_and(joins)
+            if self.refusal(create, &watch).is_none() {
+                return self.begin(create, watch);
+            }
+        }
+        self.waiting = Some(request.into());
+        Ok(())
     }
 
     fn deliver(&mut self, received: Received) -> Result<()> {
@@ -252,9 +260,20 @@ impl Watches {
         })
     }
 
-    fn begin(&mut self, create: &WatchCreateRequest, watch: native::WatchRequest) -> Result<()> {
+    /// The header with which the next watch is announced; `None`: it has to wait for the node.
+    fn announcement(&self) -> Option<Header> {
+        let last = self.beginning.back().and_then(|last| self.active.get(last));
+        let start = self.session.service.node.state().watch_start();
+        start.filter(|_| last.is_none_or(|last| last.is_announced))
+    }
+
+    fn begin(&mut self, create: &WatchCreateRequest, mut watch: native::WatchRequest) -> Result<()> {
         let (request, need) = (self.set.name(), Need::Read(watch.span.clone()));
-        if create.start_revision == 0 {
+        let (announcement, mut next) = (self.announcement(), records::past(create.start_revision));
+        if let Some(header) = &announcement {
+            watch.start = WatchStart::Revision(*next.get_or_insert(Revision(header.revision.0 + 1)));
+            self.submit(request, watch)?;
+        } else if next.is_none() {
             self.reading.push_back(request);
             self.submit(request, watch)?;
         } else {
@@ -271,7 +290,8 @@ impl Watches {
         let watch = Watch {
             id,
             need,
-            next: records::past(create.start_revision),
+            next,
+            is_announced: announcement.is_some(),
             compacted: self.session.service.node.state().compacted(),
             omits_all: translate::omits(create, FilterType::NoPut)
                 && translate::omits(create, FilterType::NoDelete),
@@ -280,6 +300,8 @@ impl Watches {
         self.active.insert(request, watch);
         self.by_id.insert(id, request);
         self.beginning.push_back(request);
+        self.unsent
+            .extend(announcement.map(|header| created(&header, id)));
         Ok(())
     }
 
@@ -311,7 +333,8 @@ impl Watches {
             Ok(shared) => Some(shared),
             Err(failure) if failure.code == ErrorCode::Compacted => None,
             Err(failure) if is_watch_limit(&failure) => {
-                let created = self.beginning.pop_front_if(|first| *first == request).is_some();
+                let is_first = self.beginning.pop_front_if(|first| *first == request).is_some();
+                let created = is_first && !watch.is_announced;
                 let end = WatchResponse {
                     created,
                     canceled: true,
@@ -328,13 +351,9 @@ impl Watches {
             .beginning
             .pop_front_if(|beginning| *beginning == request)
             .is_some();
-        if is_first {
+        if is_first && !watch.is_announced {
             // A compacted start also gets this response first: some clients wait for it.
-            let created = WatchResponse {
-                created: true,
-                ..response(&header, watch.id)
-            };
-            self.unsent.push_back(created.into());
+            self.unsent.push_back(created(&header, watch.id));
         }
         let is_lost = watch
             .next
@@ -372,6 +391,13 @@ impl Watches {
 /// Tells the node's limit of watches from a passing overload, which has the same code.
 fn is_watch_limit(failure: &Failure) -> bool {
     failure.code == ErrorCode::Overloaded && failure.message.contains(" watches")
+}
+
+fn created(header: &Header, watch_id: i64) -> Unsent {
+    Unsent::from(WatchResponse {
+        created: true,
+        ..response(header, watch_id)
+    })
 }
 
 fn response(header: &Header, watch_id: i64) -> WatchResponse {

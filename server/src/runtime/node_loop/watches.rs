@@ -13,7 +13,18 @@ use crate::store::history::EventBlock;
 use crate::watch::{Begin, Start};
 use crate::workers::{Beginning, Sink, WatchKey};
 
+/// Number of free places below which no watch is promised. Promised watches take their places later.
+const SPARE_PLACES: usize = 2048;
+
 impl NodeLoop {
+    /// Publishes the state after which other threads may promise a watch to a client.
+    pub(super) fn publish_watch_start(&self) {
+        let has_room =
+            self.watches.watch_sender().watching() + SPARE_PLACES <= self.context.bounds.max_watches;
+        let start = self.node.local_watch_start().filter(|_| has_room);
+        self.state.publish_watch_start(start);
+    }
+
     /// Records events. They are in history before the watch thread receives them, because watches read
     /// skipped events from there.
     pub(super) fn record(&mut self, mut events: EventBlock) {

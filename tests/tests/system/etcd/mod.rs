@@ -18,6 +18,7 @@ mod migrate;
 mod node;
 mod permissions;
 mod range_stream;
+mod round_trips;
 mod streams;
 mod tools;
 mod txn;

@@ -249,3 +249,33 @@ fn a_waiter_whose_token_is_revoked_leaves_the_queue() {
         waiter.await.unwrap().unwrap_err();
     });
 }
+
+#[test]
+fn each_key_of_a_transaction_of_reads_needs_its_permission() {
+    let node = Restricted::start();
+    block_on(async {
+        let (writer, alice) = (node.client("writer").await, node.client("alice").await);
+        let txn = |keys: [&'static str; 3]| {
+            let get = |key| {
+                message!(RangeRequest {
+                    key: key,
+                    keys_only: true
+                })
+            };
+            message!(TxnRequest {
+                success: keys.map(|key| message!(RequestOp {
+                    request_range: get(key)
+                }))
+            })
+        };
+        alice
+            .call::<TxnResponse>("KV/Txn", txn(["k1", "k2", "k3"]))
+            .await
+            .unwrap();
+        assert_eq!(
+            refusal(&alice, "KV/Txn", txn(["k1", "k2", "secret"])).await,
+            DENIED
+        );
+        assert_eq!(refusal(&writer, "KV/Txn", txn(["k1", "k2", "k3"])).await, DENIED);
+    });
+}

@@ -2,7 +2,7 @@
 
 use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::{
-    Answer, BackupRequest, ClusterVersion, ErrorCode, Failure, Request, RosterRequest, ScrubCommand,
+    Answer, BackupRequest, ClusterVersion, ErrorCode, Failure, Header, Request, RosterRequest, ScrubCommand,
 };
 use raftkv_raft::Time;
 
@@ -10,11 +10,13 @@ use super::Formed;
 use crate::replica::consistency::ReadConsistency;
 use crate::replica::core::Ending;
 use crate::replica::forwarding::Forwarded;
+use crate::replica::lookups::several;
 use crate::replica::node::Asked;
 use crate::replica::outbox::{Outbox, Ticket};
 use crate::replica::peers::{MAX_PENDING, Requested};
 use crate::replica::ranges::AskedPage;
 use crate::replica::reads::{PendingRead, Wanted};
+use crate::replica::watches::Watches;
 use crate::replica::writes::WaitingWrite;
 use crate::replica::{Effect, LogEvent};
 use crate::store::{PREFETCHED_AT_ONCE, PageNumber, PageOutcome};
@@ -67,10 +69,11 @@ impl Formed {
                 self.core.respond(Ok(Answer::Status(Box::new(self.status(now))))),
             ),
             Request::Get { key, consistency } => {
+                let wanted = several::wanted(key, out.take_further_keys(&ticket), consistency);
                 let consistency = ReadConsistency::of(&self.core, now, consistency);
                 let read = PendingRead {
                     ticket,
-                    wanted: Wanted::Record(key),
+                    wanted,
                     consistency,
                 };
                 match consistency {
@@ -136,6 +139,12 @@ impl Formed {
         read.into_iter().for_each(|read| self.reads.push(read));
     }
 
+    /// See [`Node::local_watch_start`](crate::replica::Node::local_watch_start).
+    pub(in crate::replica) fn local_watch_start(&self, out: &Outbox) -> Option<Header> {
+        let is_caught_up = self.starting.has_caught_up() && self.reads.is_caught_up();
+        Watches::local_start(&self.core, out).filter(|_| is_caught_up)
+    }
+
     /// Ends the pending requests, if this node has just found that it must not serve them.
     pub(super) fn end_requests(&mut self, out: &mut Outbox) {
         match self.core.ending.take() {
@@ -189,7 +198,7 @@ impl Formed {
     /// Passes a confirmed read to the part that serves it.
     pub(super) fn answer_read(&mut self, now: Time, read: PendingRead, out: &mut Outbox) {
         match read.wanted {
-            Wanted::Record(_) => self.lookups.answer(&mut self.core, now, read, out),
+            Wanted::Record(_) | Wanted::Records(_) => self.lookups.answer(&mut self.core, now, read, out),
             Wanted::Page(_) | Wanted::History(_) => self.ranges.push(read),
             Wanted::Leases(query) => out.answer(read.ticket, self.core.leases(now, query)),
             Wanted::LeaseKeys { id, from, limit } => {

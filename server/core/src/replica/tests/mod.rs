@@ -13,6 +13,7 @@ mod flushes;
 mod forced;
 mod histories;
 mod joining;
+mod local_watches;
 mod members;
 mod past_by_age;
 #[cfg(all(feature = "simulation", debug_assertions))]
@@ -25,6 +26,7 @@ mod renewals;
 mod reservations;
 mod restoring;
 mod scrub;
+mod several_keys;
 mod snapshots;
 mod sources;
 mod space;

@@ -337,6 +337,27 @@ fn the_page_of_another_client_is_neither_refused_nor_read_after_a_flood() {
 }
 
 #[test]
+fn a_listing_does_not_wait_for_counts() {
+    let mut cluster = filled(12);
+    let stale = |shape| {
+        let consistency = Consistency::Stale;
+        Request::Range(RangeRequest {
+            shape,
+            consistency,
+            ..all()
+        })
+    };
+    let counts = Vec::from_iter((0..40).map(|_| cluster.ask(0, stale(Shape::CountOnly))));
+    let listing = cluster.ask(0, stale(Shape::Records));
+    cluster.wait(listing).outcome.unwrap();
+    let answered = counts.iter().filter(|count| cluster.answer(**count).is_some());
+    assert_eq!(answered.count(), 2);
+    for count in counts {
+        assert_eq!(page(&cluster.wait(count)).count, 10);
+    }
+}
+
+#[test]
 fn a_listing_goes_on_after_deleted_keys_until_it_finds_one_that_is_there() {
     let mut cluster = Cluster::ready(11);
     for number in 0..60 {

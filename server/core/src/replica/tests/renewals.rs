@@ -79,6 +79,32 @@ fn a_client_that_renews_one_lease_after_the_other_keeps_its_rate() {
 }
 
 #[test]
+fn a_hundred_clients_that_wait_for_each_answer_keep_their_rate_and_share_syncs() {
+    const REQUESTS: usize = 2_000;
+    let (mut cluster, leader, id) = with_lease(7, 10_000);
+    // The clients share a processor, so their requests arrive during most of an interval.
+    let mut steps_of = |request: Request| {
+        cluster.run_for(Duration::from_millis(20));
+        cluster.syncs.clear();
+        let (mut clients, mut sent, mut steps) = ([None; 100], 0, 0);
+        while sent < REQUESTS {
+            let client = &mut clients[sent % 100];
+            if client.is_none_or(|token| cluster.answer(token).is_some_and(|last| last.outcome.is_ok())) {
+                *client = Some(cluster.ask(leader, request.clone()));
+                sent += 1;
+            }
+            cluster.run_for(Duration::from_micros(90));
+            steps += 1;
+            assert!(steps < 10 * REQUESTS, "a request has failed");
+        }
+        (steps, cluster.syncs[&leader])
+    };
+    let ((puts, _), (renewals, syncs)) = (steps_of(put("k", "v")), steps_of(renewal(id)));
+    assert!(renewals <= puts * 21 / 20, "{renewals}, {puts}");
+    assert!(syncs <= REQUESTS / 40, "{syncs}");
+}
+
+#[test]
 fn another_write_takes_the_gathered_renewals_along_in_order() {
     let (mut cluster, leader, id) = with_lease(4, 10_000);
     let token = second_renewal(&mut cluster, leader, id);

@@ -1,6 +1,6 @@
 //! Gathers renewals of leases on the leader, so that many of them share one sync.
 //!
-//! Renewals cause a log write at most once per [`INTERVAL`], and are included in that of any other write. A lone
+//! Renewals cause one log write per [`INTERVAL`] or [`FULL_BATCH`], and are included in that of any other write. A lone
 //! renewal is therefore proposed at once. The delay does not affect safety: a renewal is stamped when it is
 //! proposed, and acknowledged when it is committed.
 
@@ -16,15 +16,16 @@ use crate::replica::core::Core;
 /// Minimum interval between log writes for renewals alone, and so the maximum delay.
 const INTERVAL: Duration = Duration::from_millis(16);
 
-/// Number of requests that are proposed without further delay.
-const FULL_BATCH: usize = 256;
+/// Number of requests that are proposed without further delay. Clients that wait for each answer send no more
+/// requests than they are, so a larger batch would limit them to one renewal per [`INTERVAL`].
+const FULL_BATCH: usize = 48;
 
 /// A renewal is not delayed if its lease or its request has less time left.
 const URGENT_WITHIN: Duration = Duration::from_millis(250);
 
 /// Number of consecutive futile intervals after which renewals are not delayed for [`PAUSE`]. An interval is
-/// futile if all requests arrive in its first half: their clients wait for each answer before they send the next
-/// request. A delay would limit the rate of such clients, and they might not renew all their leases in time.
+/// futile if all requests arrive in its first half: their clients, too few for a full batch, wait for each answer.
+/// A delay would limit the rate of such clients, and they might not renew all their leases in time.
 const FUTILE_INTERVALS: u32 = 4;
 const PAUSE: Duration = Duration::from_millis(500);
 

@@ -3,13 +3,23 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftkv_protocol::{Request, Response};
+use raftkv_protocol::{Consistency, Request, Response};
 
-use super::Cluster;
+use super::{Cluster, get};
 use crate::client::ClientKey;
 use crate::replica::{Effect, Event, Hop, Token};
 
 impl Cluster {
+    /// Sends one get for all keys.
+    pub(in crate::replica::tests) fn ask_keys(&mut self, machine: usize, keys: &[String]) -> Token {
+        let further = keys[1..].iter().map(|key| key.clone().into()).collect();
+        let token = Token(self.next_token * 16 + machine as u64);
+        let node = self.machines[machine].node.as_mut().expect("the node is up");
+        node.name_further_keys(token, further);
+        assert_eq!(self.ask(machine, get(&keys[0], Consistency::Linearizable)), token);
+        token
+    }
+
     /// Sends a local read for each client in one batch, and reads one page per millisecond. Returns the clients in
     /// the order of their answers.
     pub(in crate::replica::tests) fn read_as(
