@@ -256,7 +256,7 @@ fn each_key_of_a_transaction_of_reads_needs_its_permission() {
     block_on(async {
         let (writer, alice) = (node.client("writer").await, node.client("alice").await);
         let txn = |keys: [&'static str; 3]| {
-            let get = |key| {
+            let get = |key: &'static str| {
                 message!(RangeRequest {
                     key: key,
                     keys_only: true

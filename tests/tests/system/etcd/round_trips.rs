@@ -143,6 +143,26 @@ fn a_rate_limit_counts_any_key_of_a_transaction() {
     });
 }
 
+#[test]
+fn a_rate_limit_counts_each_watch_of_a_burst_once() {
+    let cluster = start_nodes(1);
+    assert_eq!(
+        post(&cluster.url(0, "/v1/limits"), r#"{"prefix":"k","rate":20}"#).status,
+        200
+    );
+    block_on(async {
+        let create = message!(WatchCreateRequest { key: "k" });
+        let mut stream = Etcd::of(&cluster, 0).await.watch(create.clone()).await;
+        let create = message!(WatchRequest {
+            create_request: create
+        });
+        (0..18).for_each(|_| stream.send(&create).unwrap());
+        for _ in 0..18 {
+            assert_eq!(next(&mut stream).await.cancel_reason, "");
+        }
+    });
+}
+
 /// Two nodes with the keys of [`Etcd::fill`], which keep their roles while they do not hear each other.
 fn patient_pair() -> Cluster {
     let flags = [
