@@ -68,16 +68,8 @@ async fn get(session: &Session, request: &RangeRequest, held: &mut Reservation) 
     check_response(held)?;
     Ok(RangeResponse {
         header: records::header(&header),
-        ..of_record(request, record)?
+        ..Selection::new(request)?.finish_with(record)
     })
-}
-
-/// The response to the read of one key, without its header.
-pub(super) fn of_record(request: &RangeRequest, record: Option<Record>) -> Result<RangeResponse> {
-    let (mut selection, key) = (Selection::new(request)?, request.key.clone());
-    let count = u64::from(record.is_some());
-    selection.add(record.map(|record| native::KeyValue { key, record }));
-    Ok(selection.finish(count))
 }
 
 /// Reads the current record of one key. The node's header has the revision of the state that it has read.

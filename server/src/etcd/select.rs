@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use raftkv_etcd::messages::{RangeRequest, RangeResponse, SortOrder, SortTarget};
-use raftkv_protocol::{KeyValue, Order, Query, Revision, Shape, SortBy};
+use raftkv_protocol::{KeyValue, Order, Query, Record, Revision, Shape, SortBy};
 
 use super::{Result, errors, records};
 
@@ -125,6 +125,25 @@ impl<'r> Selection<'r> {
             more: self.is_cut || (self.plain_order().is_some() && count > self.kvs.len() as u64),
             kvs: self.kvs.into_iter().map(records::key_value).collect(),
             count: count.cast_signed(),
+        }
+    }
+
+    /// Returns the response to the read of one key, without its header.
+    pub(super) fn finish_with(self, record: Option<Record>) -> RangeResponse {
+        let count = i64::from(record.is_some());
+        let selected = record.filter(|record| !self.request.count_only && self.query.admits(record));
+        let kv = selected.map(|mut record| {
+            if self.request.keys_only {
+                record.value = Bytes::new();
+            }
+            let key = self.request.key.clone();
+            records::key_value(KeyValue { key, record })
+        });
+        RangeResponse {
+            header: None,
+            more: false,
+            kvs: Vec::from_iter(kv),
+            count,
         }
     }
 }

@@ -9,7 +9,8 @@ use tokio::time::Instant;
 use super::encode::{Encoder, compare};
 use super::latest::{Latest, Version};
 use super::{Operation, op_header, reads_of};
-use crate::etcd::range::{Pages, of_record, range_within};
+use crate::etcd::range::{Pages, range_within};
+use crate::etcd::select::Selection;
 use crate::etcd::session::Session;
 use crate::etcd::{Result, errors, records};
 use crate::runtime::Reservation;
@@ -125,7 +126,7 @@ impl Attempt<'_> {
         let (header, at) = (op_header(now), past.unwrap_or(now));
         if let Some(version) = version {
             if version.existed_at(at) && past.is_none_or(|past| self.is_kept(past, &version.header)) {
-                let response = of_record(read, version.record)?;
+                let response = Selection::new(read)?.finish_with(version.record);
                 return Ok(RangeResponse { header, ..response });
             }
             self.held.set(self.held.bytes() - version.bytes());
