@@ -14,7 +14,7 @@ use raftkv_tls::token::Token;
 use raftkv_tls::{ClientTls, TlsError, TlsFiles};
 
 pub use self::deleting::{delete_in_portions, delete_with_progress};
-pub use self::parsing::{parse, parse_line};
+pub use self::parsing::{parse, parse_line, with_layout};
 pub use crate::text_input::without_mark;
 use crate::token::{TOKEN_FILE_VARIABLE, TOKEN_VARIABLE, TokenSetting, TokenSource};
 use crate::url::Url;

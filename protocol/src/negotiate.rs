@@ -149,8 +149,8 @@ fn check_authentication(hello: &Hello) -> Result<(), Rejection> {
         // Accepting credentials without checking them would wrongly suggest that they are checked.
         Some(_) => reject(
             RejectionCode::Authentication,
-            "credentials were sent, but this node has no authentication: connect without credentials, or start the \
-             node with --access",
+            "credentials were sent, but this node has no authentication: connect without credentials, or enable \
+             users with `kvctl auth setup`",
         ),
     }
 }

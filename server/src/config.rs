@@ -12,6 +12,7 @@ mod etcd;
 mod etcd_variables;
 mod file;
 mod flags;
+mod help;
 mod invocation;
 mod limit_flags;
 mod login_flags;

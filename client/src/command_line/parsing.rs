@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Error, Parser};
+use raftkv_cli::HelpLayout;
 use raftkv_tls::token::TOKEN_PREFIX;
 
 use super::double_dashes;
@@ -12,8 +13,20 @@ use super::double_dashes;
 /// Parses the arguments of this process. An invalid command line ends the process
 /// with a message and exit code 2.
 #[must_use]
-pub fn parse<P: Parser>() -> P {
-    parse_line(std::env::args_os()).unwrap_or_else(|error| error.exit())
+pub fn parse<P: Parser>(layout: &HelpLayout) -> P {
+    let line = std::env::args_os;
+    parse_line(line()).unwrap_or_else(|error| with_layout::<P>(error, line(), layout).exit())
+}
+
+/// Gives the help in an error of [`parse_line`] its layout.
+#[must_use]
+pub fn with_layout<P: Parser>(
+    error: Error,
+    line: impl IntoIterator<Item = OsString>,
+    layout: &HelpLayout,
+) -> Error {
+    let program = P::command();
+    layout.apply(error, &program, &double_dashes(program.clone(), line))
 }
 
 /// Parses a command line, which begins with the name of the program.

@@ -5,6 +5,7 @@
 //! length u32, CRC-32C u32, part     each `StatePart` in postcard: records, then leases, then the summary
 //! ...
 //! ```
+//! The time of the state follows the summary within its block. Release 0.3 does not write it, and ignores it.
 
 use std::io::{self, Read};
 
@@ -75,11 +76,26 @@ impl StatePart {
     /// If it has 4 GiB or more.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut part = postcard::to_extend(self, vec![0; HEADER_BYTES]).expect("plain data always encodes");
-        let (header, data) = part.split_at_mut(HEADER_BYTES);
-        header.copy_from_slice(&BLOCKS.header(data).expect("a part is far below 4 GiB"));
-        part
+        block_of(self)
     }
+}
+
+impl StateSummary {
+    /// Encodes the last part, with the time of the state in microseconds since 1970.
+    ///
+    /// # Panics
+    /// If it has 4 GiB or more.
+    #[must_use]
+    pub fn encode_at(self, time_us: u64) -> Vec<u8> {
+        block_of(&(StatePart::Summary(self), time_us))
+    }
+}
+
+fn block_of(content: &impl Serialize) -> Vec<u8> {
+    let mut part = postcard::to_extend(content, vec![0; HEADER_BYTES]).expect("plain data always encodes");
+    let (header, data) = part.split_at_mut(HEADER_BYTES);
+    header.copy_from_slice(&BLOCKS.header(data).expect("a part is far below 4 GiB"));
+    part
 }
 
 /// Reader of a state file. It checks the checksums, the order of the keys, and that no part is missing.
@@ -88,6 +104,7 @@ pub struct StateReader<R> {
     file: R,
     last_key: Bytes,
     items: u64,
+    time_us: Option<u64>,
 }
 
 impl<R: Read> StateReader<R> {
@@ -104,10 +121,16 @@ impl<R: Read> StateReader<R> {
                 file,
                 last_key: Bytes::new(),
                 items: 0,
+                time_us: None,
             }),
             Some([_]) => Err(invalid("a newer version of raftkv wrote it")),
             _ => Err(invalid("it is not a backup of raftkv")),
         }
+    }
+
+    /// The time of the state in microseconds since 1970, once the summary is read; `None`: the file has none.
+    pub fn time_us(&self) -> Option<u64> {
+        self.time_us
     }
 
     /// Reads the next part. [`StatePart::Summary`] is the last one.
@@ -115,11 +138,14 @@ impl<R: Read> StateReader<R> {
     /// # Errors
     /// If the file cannot be read. `InvalidData` with the reason if it is damaged or incomplete.
     pub fn read(&mut self) -> io::Result<StatePart> {
-        let part = match BLOCKS.read(&mut self.file).map_err(cut_off)? {
+        let data = match BLOCKS.read(&mut self.file).map_err(cut_off)? {
             Err(BlockError::TooLong) => return Err(invalid(TOO_LONG)),
-            data => data.ok().and_then(|data| postcard::from_bytes(&data).ok()),
+            data => data.ok(),
         };
-        let part = part.ok_or_else(|| invalid("a part is damaged"))?;
+        let part = data
+            .as_ref()
+            .and_then(|data| postcard::take_from_bytes(data).ok());
+        let (part, rest) = part.ok_or_else(|| invalid("a part is damaged"))?;
         match &part {
             StatePart::Records(records) => {
                 for StateRecord { key, .. } in records {
@@ -137,7 +163,10 @@ impl<R: Read> StateReader<R> {
             StatePart::Summary(summary) if !summary.cluster_version.is_known() => {
                 return Err(invalid("a newer version of raftkv wrote it"));
             }
-            StatePart::Summary(_) => expect_end(&mut self.file)?,
+            StatePart::Summary(_) => {
+                self.time_us = postcard::from_bytes(rest).ok();
+                expect_end(&mut self.file)?;
+            }
         }
         Ok(part)
     }
@@ -207,6 +236,22 @@ mod tests {
             "the length counts the checksum"
         );
         assert_eq!(read(&file(&parts())).expect("intact"), parts());
+    }
+
+    #[test]
+    fn the_time_follows_the_bytes_that_older_programs_read() {
+        let parts = parts();
+        let StatePart::Summary(summary) = parts[2].clone() else {
+            panic!("expected the summary")
+        };
+        let timed = summary.encode_at(300);
+        assert_eq!(timed[8..], [&parts[2].encode()[8..], &[0xac, 2]].concat());
+        for (last, time_us) in [(timed, Some(300)), (parts[2].encode(), None)] {
+            let file = [file(&parts[..2]), last].concat();
+            let mut reader = StateReader::open(&file[..]).expect("intact");
+            assert!(parts.iter().all(|part| reader.read().expect("intact") == *part));
+            assert_eq!(reader.time_us(), time_us);
+        }
     }
 
     #[test]

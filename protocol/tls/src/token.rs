@@ -28,8 +28,8 @@ const HASH_PREFIX: &str = "sha256:";
 pub enum TokenError {
     /// The text is not a token.
     #[error(
-        "a token is one word of 1 to {MAX_TOKEN_BYTES} ASCII characters: use the {TOKEN_PREFIX}... that `kvctl \
-         token create` printed"
+        "a token is one word of 1 to {MAX_TOKEN_BYTES} ASCII characters: give only the {TOKEN_PREFIX}... that \
+         `kvctl token issue` printed, without a comment or a second line"
     )]
     Token,
     /// The text is not the hash of a token.

@@ -45,7 +45,7 @@ pub enum LoginError {
     )]
     Unknown,
     /// The token has expired.
-    #[error("the token expired at {0}: create a new one with `kvctl token create`")]
+    #[error("the token expired at {0}: ask an administrator for a new one")]
     Expired(Expiry),
     /// The token has crossed a network without encryption. It was not checked.
     #[error(

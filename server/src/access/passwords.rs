@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::hmac;
+use raftkv_cli::password_doubt;
 use raftkv_protocol::{ErrorCode, Failure, MAX_PASSWORD_BYTES, PasswordHash, ROOT};
 
 use super::throttle::{Guess, Throttle, network};
@@ -31,6 +32,8 @@ const RESCUE_FILE: &str = "root.password";
 /// Time after its last change for which the file counts.
 const RESCUE_TIME: Duration = Duration::from_secs(3600);
 const MIN_RESCUE_BYTES: usize = 16;
+/// Mark that some editors put before UTF-8 text.
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Interval between log lines about an unusable file. A client can repeat its password at any rate.
 const RESCUE_WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -283,7 +286,23 @@ fn matches_file(path: &Path, password: &[u8]) -> io::Result<bool> {
     let mut content = Vec::new();
     file.take(1024).read_to_end(&mut content)?;
     let key = hmac::Key::new(hmac::HMAC_SHA256, RESCUE_FILE.as_bytes());
-    Ok(hmac::verify(&key, password, hmac::sign(&key, content.trim_ascii()).as_ref()).is_ok())
+    let matches = |text: &[u8]| hmac::verify(&key, password, hmac::sign(&key, text).as_ref()).is_ok();
+    let text = content
+        .strip_prefix(BYTE_ORDER_MARK)
+        .unwrap_or(&content)
+        .trim_ascii();
+    // A client can send the mark too.
+    let is_right = matches(text) || matches(content.trim_ascii());
+    match password_doubt(&String::from_utf8_lossy(text)) {
+        Some(doubt) if is_right => {
+            tracing::warn!(file = %path.display(), "the temporary password of root {doubt}, and is used exactly as it is");
+            Ok(true)
+        }
+        Some(doubt) => Err(io::Error::other(format!(
+            "the whole file is the password, and it {doubt}: write only the password into it, as UTF-8"
+        ))),
+        None => Ok(is_right),
+    }
 }
 
 fn throttled() -> Failure {
@@ -411,6 +430,23 @@ mod tests {
         assert_eq!(passwords.check(attempt("right", &hash)).now_or_never(), None);
         drop(busy);
         assert_eq!(passwords.check(attempt("right", &hash)).await, Ok(true));
+    }
+
+    #[test]
+    fn additions_to_the_temporary_password_are_skipped_or_named() {
+        let (file, secret) = (tempfile::NamedTempFile::new().unwrap(), "0123456789abcdef");
+        let check = |content: &str, password: &str| {
+            std::fs::write(file.path(), content).unwrap();
+            matches_file(file.path(), password.as_bytes()).map_err(|error| error.to_string())
+        };
+        let marked = format!("\u{feff}{secret}");
+        assert_eq!(check(&format!("{marked} \r\n"), secret), Ok(true));
+        assert_eq!(check(&marked, &marked), Ok(true));
+        let commented = format!("# password of the user root\n{secret}");
+        assert_eq!(check(&commented, &commented), Ok(true));
+        for line in commented.lines() {
+            assert!(check(&commented, line).unwrap_err().contains("line break"));
+        }
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@
 //! next restore begins again.
 
 mod input;
+mod notice;
 
 use std::ffi::OsString;
 use std::fs;
@@ -15,6 +16,7 @@ use std::path::Path;
 use raftkv_protocol::archive::{STATE_MAGIC, StateReader};
 use raftkv_protocol::{ClusterId, Member, NodeId};
 
+use self::notice::Notice;
 use super::etcd_import::{BALLOT, FOUND, Source};
 use super::recover::{random, server_error};
 use crate::config::{Config, RestoreFlags};
@@ -60,6 +62,12 @@ pub(super) fn run_restore(flags: &RestoreFlags) -> Result<(), ServerError> {
         flags.id,
         directory.display()
     ));
+    match Notice::read(&Config::local(&flags.id, directory)) {
+        Ok(notice) => tell(format_args!("{notice}")),
+        Err(error) => {
+            tracing::warn!(%error, "the restored users cannot be listed: check them with `kvctl user list`")
+        }
+    }
     Ok(())
 }
 

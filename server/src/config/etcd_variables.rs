@@ -2,6 +2,8 @@
 
 use super::Variables;
 
+const USERS: &str = "enable users with `kvctl auth setup`";
+
 /// Each variable of etcd, with advice.
 const PROTECTIONS: [(&str, &str); 22] = [
     ("ETCD_CERT_FILE", "TLS needs --tls-cert"),
@@ -27,10 +29,10 @@ const PROTECTIONS: [(&str, &str); 22] = [
     ("ETCD_PEER_CERT_ALLOWED_HOSTNAME", "use --tls-node-names"),
     ("ETCD_CLIENT_CRL_FILE", "use --tls-crl"),
     ("ETCD_PEER_CRL_FILE", "use --tls-crl"),
-    ("ETCD_CLIENT_CERT_ALLOWED_HOSTNAME", "permissions need --access"),
-    ("ETCD_AUTH_TOKEN", "permissions need --access"),
-    ("ETCD_ROOT_PASSWORD", "permissions need --access"),
-    ("ETCD_ROOT_PASSWORD_FILE", "permissions need --access"),
+    ("ETCD_CLIENT_CERT_ALLOWED_HOSTNAME", USERS),
+    ("ETCD_AUTH_TOKEN", USERS),
+    ("ETCD_ROOT_PASSWORD", USERS),
+    ("ETCD_ROOT_PASSWORD_FILE", USERS),
     ("ETCD_CIPHER_SUITES", "ciphers and versions of TLS are fixed"),
     ("ETCD_TLS_MIN_VERSION", "ciphers and versions of TLS are fixed"),
     ("ETCD_HOST_WHITELIST", "use TLS with client certificates"),

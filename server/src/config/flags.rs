@@ -54,13 +54,13 @@ pub struct Flags {
     #[arg(long, value_name = "[HOST]:PORT")]
     pub listen: Option<String>,
 
-    /// The other nodes to bootstrap a cluster with, separated by commas: NAME (address as for --id) or
-    /// NAME=HOST:PORT. All nodes must list the same set. Ignored once the cluster exists: the stored
+    /// The other nodes of a new cluster, as NAME=HOST:PORT,NAME=HOST:PORT. A NAME alone has the address
+    /// that --id gives it. All nodes must list the same set. Ignored once the cluster exists: the stored
     /// membership applies.
     #[arg(long, value_name = "LIST")]
     pub peers: Vec<String>,
 
-    /// Join a running cluster instead of bootstrapping one: the --listen address of any member, or of
+    /// Address of a member of a running cluster, to join it. Give the --listen address of any member, or of
     /// several, separated by commas. A new node waits until it is admitted with `kvctl member add NAME`. One that takes
     /// the place of a lost member at another address needs `kvctl member replace NAME`. Ignored once this node is a member.
     #[arg(long, value_name = "HOST:PORT")]
@@ -144,10 +144,10 @@ pub struct TlsFlags {
     #[arg(long, value_enum, value_name = "WHEN")]
     pub tls_client_certificates: Option<AskClients>,
 
-    /// Permissions and tokens of clients: lines such as `alice read,write app/ shared/` or `ops admin`, and
-    /// those from `kvctl token create`. A client proves its name by a token or a certificate. Without this file
-    /// every client may do everything. Each node checks the file for changes every second; use the same file
-    /// on all nodes.
+    /// File with permissions, as an alternative to the users of the cluster (`kvctl auth setup`), which replace
+    /// it once they are enabled. It has lines such as `alice read,write app/ shared/` or `ops admin`, and those
+    /// from `kvctl token create`. Each node checks the file for changes every second; use the same file on all
+    /// nodes.
     #[arg(long, value_name = "FILE")]
     pub access: Option<PathBuf>,
 }
@@ -288,11 +288,11 @@ pub enum LogLevel {
 pub enum Command {
     /// Run a whole cluster on this machine, for trials and development. Ctrl-C stops it.
     Dev(DevFlags),
-    /// Create a cluster of one node from the data directory of a stopped node, after the majority of its
+    /// Create a cluster of one node from the data directory of a stopped node. Use it after the majority of its
     /// cluster is lost for ever. It keeps all data of this node; data that only the lost nodes had is lost.
     /// With --salvage it also accepts a damaged directory.
     Recover(RecoverFlags),
-    /// Fill a data directory from a backup, an extract of an archive, or a snapshot of etcd. Nodes that restore the
+    /// Fill a data directory from a backup, an archive's extract or a snapshot of etcd. Nodes that restore the
     /// same file and start with the same --peers form one new cluster.
     Restore(RestoreFlags),
 }
@@ -374,8 +374,8 @@ Examples:
     server --id node3 --http :8082 --peers node1,node2
 
   The first of three machines:
-    server --id n1 --listen 10.0.0.1:7000 --http 10.0.0.1:8080 \\
-           --peers n2=10.0.0.2:7000,n3=10.0.0.3:7000 --data-dir /var/lib/raftkv
+    server --id n1 --listen 10.0.0.1:7001 --http 10.0.0.1:8080 \\
+           --peers n2=10.0.0.2:7001,n3=10.0.0.3:7001 --data-dir /var/lib/raftkv
 
   One more node for a running cluster, admitted with `kvctl member add node4`:
     server --id node4 --http :8083 --join 127.0.0.1:7001

@@ -10,7 +10,9 @@ use clap_complete::Shell;
 
 use super::flags::{Flags, all_flags, double_dashes};
 use super::settings::{self, Settings, Variables};
-use super::{Config, ConfigError, EtcdSettings, LimitFlags, NodeTrustFlags, RepairFlags, etcd, small_volume};
+use super::{
+    Config, ConfigError, EtcdSettings, LimitFlags, NodeTrustFlags, RepairFlags, etcd, help, small_volume,
+};
 
 /// Name of the program in packages and images.
 const INSTALLED_NAME: &str = "raftkv";
@@ -35,7 +37,7 @@ pub enum Describe {
     /// Print the settings that a node would use, and the source of each: flag, variable, file or default.
     /// Without --config and --id, the file is /etc/raftkv/raftkv.toml if it exists.
     Config {
-        /// Also validate the settings, and the files of certificates and permissions.
+        /// Also validate the settings, and the files that they name.
         #[arg(long)]
         check: bool,
     },
@@ -112,7 +114,9 @@ impl Invocation {
                 salvage: false,
             });
         }
-        let typed = grammar(program).try_get_matches_from(double_dashes(arguments))?;
+        let line = double_dashes(arguments);
+        let typed = grammar(program).try_get_matches_from(&line);
+        let typed = typed.map_err(|error| help::NODE.apply(error, &grammar(program), &line))?;
         let describes = typed.subcommand_name().is_some_and(Describe::has_subcommand);
         let describe = describes.then(|| Describe::from_arg_matches(&typed));
         let read = |typed, fallback| -> Result<_, clap::Error> {

@@ -41,7 +41,7 @@ pub(crate) enum CommandLine {
     Mixed(Arguments),
     /// Compare and set: read a key, then write it if it is unchanged. Both steps count as one operation
     Cas(Arguments),
-    /// Transfer an amount between two keys: read both, then write both in a transaction if they are
+    /// Transfer an amount between two keys. It reads both, then writes both in a transaction if they are
     /// unchanged. Counts as one operation
     Txn(Arguments),
     /// Grant a lease, put a key attached to it, and revoke the lease, which deletes
@@ -88,7 +88,7 @@ pub(crate) struct Arguments {
     /// Duration of the load before the measurement begins
     #[arg(long, value_parser = parse_duration, default_value = "2s")]
     warmup: Duration,
-    /// Open loop: start this number of operations per second, without waiting for the answers of earlier
+    /// Start this number of operations per second. This open loop does not wait for the answers of earlier
     /// ones. Default: closed loop, in which each client waits for its answer
     #[arg(long, value_name = "PER_SECOND")]
     rate: Option<NonZeroU32>,

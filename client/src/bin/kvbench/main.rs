@@ -12,6 +12,7 @@ mod cpu;
 mod describe;
 mod distribution;
 mod driver;
+mod help;
 mod ledger;
 mod load;
 mod machine;
@@ -46,7 +47,7 @@ use crate::trouble::Trouble;
 use crate::watch::WatchArguments;
 
 fn main() -> ExitCode {
-    let line: CommandLine = command_line::parse();
+    let line: CommandLine = command_line::parse(&help::LAYOUT);
     let outcome = match &line {
         CommandLine::Put(arguments) => benchmark(WorkloadName::Put, arguments),
         CommandLine::Get(arguments) => benchmark(WorkloadName::Get, arguments),

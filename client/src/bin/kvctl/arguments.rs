@@ -1,5 +1,6 @@
 //! Command line of `kvctl`: global options and commands.
 
+pub(crate) mod help;
 pub(crate) mod hints;
 pub(crate) mod prefix_switch;
 

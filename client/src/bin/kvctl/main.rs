@@ -14,9 +14,10 @@ use std::process::ExitCode;
 
 use clap::CommandFactory;
 use futures_util::future::LocalBoxFuture;
+use raftkv_client::command_line::with_layout;
 
-use crate::arguments::{Arguments, Command, hints, prefix_switch};
-use crate::commands::backups::archive;
+use crate::arguments::{Arguments, Command, help, hints, prefix_switch};
+use crate::commands::backups::{archive, export};
 use crate::outcome::{Outcome, Trouble};
 use crate::output::escape;
 
@@ -27,10 +28,17 @@ fn main() -> ExitCode {
         if error.use_stderr() && archive::is_extract_to_output(&line) {
             archive::mark_failed_extract();
         }
+        if error.use_stderr() && export::is_first_command(&Arguments::command(), &line) {
+            export::mark_failure("export");
+        }
+        let error = with_layout::<Arguments>(error, line.clone(), &help::LAYOUT);
         hints::with_hint(error, &line).exit()
     });
     let outcome = run(&arguments);
     if let Err(trouble) = &outcome {
+        if matches!(&arguments.command, Command::Export(export) if export.is_to_output()) {
+            export::mark_failure("export");
+        }
         eprintln!("kvctl: {}", escape::for_terminal(trouble.to_string().as_bytes()));
     }
     outcome::exit_code(&outcome)

@@ -9,7 +9,7 @@ use clap::error::ErrorKind;
 
 use super::table::{self, Flag, Rule};
 use super::{InvalidEtcdSetting, NAME, grammar, yaml};
-use crate::config::Variables;
+use crate::config::{Variables, help};
 
 const PREFIX: &str = "ETCD_";
 const FILE_FLAG: &str = "config-file";
@@ -100,8 +100,10 @@ pub(super) fn flags(arguments: &[OsString]) -> Result<Given, clap::Error> {
             .map_or((bare, None), |(name, text)| (name, Some(text)));
         let Some(flag) = table::find(name) else {
             // clap prints the help, the version, or the most similar flag.
-            let flag = format!("--{}", if name == "h" { "help" } else { name });
-            grammar().try_get_matches_from([NAME, &flag])?;
+            let dashes = if name == "h" { "-" } else { "--" };
+            let line = [NAME.into(), format!("{dashes}{name}").into()];
+            let typed = grammar().try_get_matches_from::<_, &OsString>(&line);
+            typed.map_err(|error| help::ETCD.apply(error, &grammar(), &line))?;
             continue;
         };
         let text = match text {

@@ -199,7 +199,7 @@ fn a_name_stays_text_in_the_log_and_in_kvctl() {
         let run = |arguments: &[&str]| kvctl.run(&[arguments, &["--timeout=60s"]].concat());
         ok(run(&["user", "add", name, "--no-password"]));
         let printed = [
-            run(&["limit", "set", "--user", name, "--rate", "1"]),
+            run(&["limit", "set", "--for-user", name, "--rate", "1"]),
             run(&["limit", "list"]),
             run(&["limit", "list", "-o", "json"]),
             run(&["user", "list"]),

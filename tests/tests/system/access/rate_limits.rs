@@ -245,7 +245,7 @@ fn only_administrators_set_limits_and_a_user_has_only_the_own_one() {
     let kvctl = cluster.kvctl();
     let add = ["user", "add", "root", "--role", "root", "--timeout=60s"];
     ok(kvctl.run_with_input(&add, b"secret\n"));
-    let mistyped = run(&kvctl, "limit set --user alice --rate 0");
+    let mistyped = run(&kvctl, "limit set --for-user alice --rate 0");
     assert!(mistyped.stderr.contains("no user is named alice"), "{mistyped:?}");
     for line in ["user add alice --no-password", "auth public k"] {
         ok(run(&kvctl, line));
@@ -257,8 +257,8 @@ fn only_administrators_set_limits_and_a_user_has_only_the_own_one() {
     assert_eq!(run(&kvctl, "get k").code, Some(1));
     for line in [
         "limit list",
-        "limit remove --user alice",
-        "limit set --user alice --rate 9",
+        "limit remove --for-user alice",
+        "limit set --for-user alice --rate 9",
     ] {
         let denied = run(&kvctl, &format!("{alice} {line}"));
         assert!(
@@ -267,15 +267,18 @@ fn only_administrators_set_limits_and_a_user_has_only_the_own_one() {
         );
     }
     assert_eq!(get(&cluster.url(0, "/v1/limits")).status, 401);
-    ok(run(&kvctl, "--user root:secret limit set --user root --rate 0"));
+    ok(run(
+        &kvctl,
+        "--user root:secret limit set --for-user root --rate 0",
+    ));
     assert_eq!(
         ok(run(&kvctl, "limit list --user root:secret")),
         "user  alice  0 calls per second  no end\nuser  root   0 calls per second  no end\n"
     );
-    ok(run(&kvctl, "limit remove --user alice --login root:secret"));
+    ok(run(&kvctl, "limit remove --for-user alice --user root:secret"));
     assert_eq!(run(&kvctl, &format!("{alice} get k")).code, Some(1));
     assert_eq!(
-        run(&kvctl, "--user root:secret limit remove --user alice").code,
+        run(&kvctl, "--user root:secret limit remove --for-user alice").code,
         Some(1)
     );
 }
@@ -303,9 +306,12 @@ fn invalid_limits_and_one_too_many_are_refused_with_the_cause() {
     }
     assert_eq!(delete(&format!("{url}?user=u")).status, 404);
     for (line, cause) in [
-        ("limit set --user u", "--rate"),
+        ("limit set --for-user u", "--rate"),
         ("limit set --rate 1", "--prefix"),
-        ("limit set --user u --prefix p --rate 1", "cannot be used with"),
+        (
+            "limit set --for-user u --prefix p --rate 1",
+            "cannot be used with",
+        ),
         ("limit set --prefix p --rate 1 --for 0s", "from 1 ms"),
     ] {
         let refused = run(&cluster.kvctl(), line);

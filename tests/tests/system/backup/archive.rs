@@ -1,6 +1,7 @@
 //! `kvctl archive` with a directory and real servers. tests/archive/s3.sh covers a real S3 server.
 
 mod buckets;
+mod later_users;
 mod logged;
 mod mistakes;
 mod mock;

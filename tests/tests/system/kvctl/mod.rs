@@ -5,7 +5,10 @@ mod cli;
 mod copies;
 mod daily;
 mod every_day;
+mod help;
 mod input;
+mod passwords;
+mod preview;
 mod usage;
 
 use raftkv_harness::{Cluster, Kvctl, ok};

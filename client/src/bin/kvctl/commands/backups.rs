@@ -2,7 +2,7 @@
 
 pub(crate) mod archive;
 mod backup;
-mod export;
+pub(crate) mod export;
 mod import;
 
 pub(crate) use archive::ArchiveArguments;

@@ -269,9 +269,7 @@ impl Migrate {
                  `kvctl role`, or with etcdctl, and run `kvctl auth enable`"
             }
             Ok(RuleSource::Users) => "check that `kvctl user list` shows each client",
-            _ => {
-                "check that each client is a user of this cluster, or is in the file of --access on all nodes"
-            }
+            _ => "check that each client can log in to this cluster",
         };
         eprintln!("kvctl: warning: the users and roles of etcd are not copied: {advice}");
         Ok(())

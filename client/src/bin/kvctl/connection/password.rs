@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 
 use clap::Args;
 use console::Term;
+use raftkv_cli::password_doubt;
 use raftkv_client::command_line::without_mark;
 use raftkv_client::{Client, ClientBuilder};
 use raftkv_protocol::{MAX_PASSWORD_BYTES, Secret};
@@ -79,12 +80,16 @@ impl LoginOptions {
         let (stored, file) = (variable(PASSWORD_VARIABLE), variable(PASSWORD_FILE_VARIABLE));
         let can_split = self.login_user.is_some() || (stored.is_none() && file.is_none());
         let password = match (&self.password_file, user.split_once(':'), stored, file) {
-            (Some(path), ..) => first_line(path)?,
+            (Some(path), ..) => first_line(path, Purpose::Login)?,
             (None, Some((name, password)), ..) if can_split => {
+                warn_about(password, "after the name of the user");
                 return Ok((name.to_owned(), password.to_owned()));
             }
-            (None, _, Some(password), _) => password,
-            (None, _, None, Some(path)) => first_line(Path::new(&path))?,
+            (None, _, Some(password), _) => {
+                warn_about(&password, &format!("in {PASSWORD_VARIABLE}"));
+                password
+            }
+            (None, _, None, Some(path)) => first_line(Path::new(&path), Purpose::Login)?,
             (None, _, None, None) => ask(&format!("Password of {}", escaped(user.as_bytes())))?,
         };
         Ok((user, password))
@@ -125,15 +130,16 @@ impl NewPassword {
     pub(crate) fn read(&self, user: &str) -> Result<Option<String>, Trouble> {
         let password = match &self.new_password_file {
             _ if self.no_password => return Ok(None),
-            Some(path) => first_line(path)?,
+            Some(path) => first_line(path, Purpose::New)?,
             None if io::stdin().is_terminal() => {
                 let password = ask(&format!("New password of {}", escaped(user.as_bytes())))?;
                 if ask("The same again")? != password {
                     return Err(Trouble::Usage("the two passwords differ; nothing was changed"));
                 }
+                warn_about(&password, "that was typed");
                 password
             }
-            None => first_line(Path::new("-"))?,
+            None => first_line(Path::new("-"), Purpose::New)?,
         };
         match password.len() {
             0 => Err(Trouble::Usage(
@@ -163,24 +169,53 @@ fn ask(question: &str) -> Result<String, Trouble> {
     })
 }
 
+/// Warns about text that is probably not meant as a part of the password. It stays a part, because existing users
+/// can have such passwords.
+pub(crate) fn warn_about(password: &str, place: &str) {
+    if let Some(doubt) = password_doubt(password) {
+        eprintln!("kvctl: warning: the password {place} {doubt}, and is used exactly as it is");
+    }
+}
+
+/// Use of a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Purpose {
+    Login,
+    New,
+}
+
 /// Reads a line of a file, or of standard input for `-`. The rest of standard input stays available.
-fn first_line(path: &Path) -> Result<String, Trouble> {
-    let (name, line) = match path == Path::new("-") {
+fn first_line(path: &Path, purpose: Purpose) -> Result<String, Trouble> {
+    let is_input = path == Path::new("-");
+    let (name, line) = match is_input {
         true => (Path::new("standard input"), line_of(io::stdin().lock())),
         false => (path, File::open(path).map(BufReader::new).and_then(line_of)),
     };
-    line.map_err(|source| Trouble::ReadLines {
+    let (password, has_more) = line.map_err(|source| Trouble::ReadLines {
         path: name.to_owned(),
         source,
-    })
+    })?;
+    let name = escaped(name.as_os_str().as_encoded_bytes());
+    warn_about(&password, &format!("in {name}"));
+    // After the password of a login, standard input can have the input of the command.
+    let is_shared = is_input && purpose == Purpose::Login && !password.starts_with('#');
+    if has_more && !is_shared {
+        eprintln!(
+            "kvctl: warning: {name} has several lines; the first one is the password, even if it is a comment"
+        );
+    }
+    Ok(password)
 }
 
-fn line_of(reader: impl BufRead) -> io::Result<String> {
+/// Returns the next line, and whether more text has arrived with it. A wait for more could last for ever on a pipe.
+fn line_of(mut reader: impl BufRead) -> io::Result<(String, bool)> {
+    let mut later = reader.fill_buf()?.iter().skip_while(|byte| **byte != b'\n');
+    let has_more = later.any(|byte| !byte.is_ascii_whitespace());
     let mut line = Vec::new();
     Read::take(reader, LINE_BYTES).read_until(b'\n', &mut line)?;
     let text = str::from_utf8(without_mark(&line).map_err(io::Error::other)?)
         .map_err(|_| io::Error::other("the password is not UTF-8 text"))?;
-    Ok(text.trim_end_matches(['\n', '\r']).to_owned())
+    Ok((text.trim_end_matches(['\n', '\r']).to_owned(), has_more))
 }
 
 #[cfg(test)]
@@ -190,9 +225,9 @@ mod tests {
     #[test]
     fn a_password_is_one_line_and_keeps_its_spaces() {
         let mut input = "\u{feff} a b \r\nsecond".as_bytes();
-        assert_eq!(line_of(&mut input).unwrap(), " a b ");
-        assert_eq!(line_of(&mut input).unwrap(), "second");
-        assert_eq!(line_of(&mut input).unwrap(), "");
+        assert_eq!(line_of(&mut input).unwrap(), (" a b ".to_owned(), true));
+        assert_eq!(line_of(&mut input).unwrap(), ("second".to_owned(), false));
+        assert_eq!(line_of(&mut input).unwrap(), (String::new(), false));
         assert!(line_of(&b"\xc3\n"[..]).is_err());
     }
 }

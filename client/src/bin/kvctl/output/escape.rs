@@ -1,6 +1,7 @@
 //! Escaping of bytes, so that they fit on one line and stay distinguishable. Listings print keys and values
 //! this way, and `txn` reads it between quotes.
 
+use std::ffi::OsStr;
 use std::fmt::{self, Display, Formatter, Write};
 
 use serde_json::Value;
@@ -22,6 +23,20 @@ pub(crate) fn for_terminal(bytes: &[u8]) -> String {
         write!(text, "{}{kept}", escaped(&part[..part.len() - kept.len()])).expect("a string grows");
     }
     text
+}
+
+/// Quotes a word for a shell.
+pub(crate) fn quoted(word: &OsStr) -> String {
+    let bytes = word.as_encoded_bytes();
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-./:,@".contains(byte);
+    let text = escaped(bytes).to_string();
+    if !bytes.is_empty() && bytes.iter().all(is_plain) {
+        text
+    } else if text.as_bytes() == bytes {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    } else {
+        format!("$'{}'", bytes.escape_ascii())
+    }
 }
 
 /// Formats JSON on one line, with `\uXXXX` also for the control characters that JSON allows in strings.

@@ -22,7 +22,8 @@ use crate::store::history::History;
 use crate::store::records::{flush_metadata, rows};
 use crate::store::tables::leases::StoredLease;
 use crate::store::{
-    FlushMetadata, Lineage, MemtableNumber, SlotRef, StoreError, StoreNumber, StoredConfiguration, tables_in,
+    FlushMetadata, Lineage, MemtableNumber, SlotRef, StoreError, StoreNumber, StoredConfiguration, WallTime,
+    tables_in,
 };
 
 pub(super) const MEMTABLE: MemtableNumber = MemtableNumber(1);
@@ -50,8 +51,12 @@ pub fn load_state<B: Base, D: Disk>(
     };
     loading.ingest_records(base)?;
     let mut tables = loading.tables(&summary)?;
-    let metadata = flush_metadata_of(&summary, member).encode();
-    tables.insert(Bytes::from_static(flush_metadata::ROW_KEY), metadata);
+    let mut metadata = flush_metadata_of(&summary, member);
+    metadata.wall_times.extend(file.time_us().map(|wall_us| WallTime {
+        log_time_us: summary.log_time_us,
+        wall_us,
+    }));
+    tables.insert(Bytes::from_static(flush_metadata::ROW_KEY), metadata.encode());
     base.ingest(&mut tables.into_iter().map(|(key, value)| Ok(row(key, value))))?;
     tables_in(&base.view()?)?;
     identity_file::raise_version(disk, summary.cluster_version)

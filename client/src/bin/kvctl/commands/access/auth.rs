@@ -27,9 +27,9 @@ use crate::input::confirm;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::{self, Format};
 
-/// Turn the cluster's users on or off, or import an access file
+/// Turn authentication on or off, and set the keys that all clients may read
 ///
-/// Example: kvctl user add root --role root && kvctl auth enable
+/// Example: kvctl auth setup
 #[derive(Args, Debug)]
 pub(crate) struct AuthArguments {
     #[command(subcommand)]
@@ -43,7 +43,7 @@ enum Action {
     /// Make the users decide about all requests. Needs the user root with the role root
     Enable(Lockout),
     Setup(Setup),
-    /// Return to the file of --access, or to no rules. Users, roles and tokens stay stored
+    /// Stop checking the users and their permissions. Users, roles and tokens stay stored
     Disable,
     /// Set the keys that all clients may read, also anonymous ones. The list replaces the previous one
     Public {

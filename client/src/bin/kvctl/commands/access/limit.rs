@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::{Arg, ArgGroup, Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use raftkv_client::{Auth, AuthError, AuthFailure, LimitScope, Network, RateLimit, RuleSource};
 use raftkv_protocol::parse_duration;
 use serde_json::{Map, Value, json};
@@ -16,14 +16,12 @@ use crate::outcome::{Outcome, Trouble};
 use crate::output::escape::escaped;
 use crate::output::{self, Format};
 
-const LOGIN_HELP: &str = "User to log in as, like --user before the word limit";
-
 /// List, set or remove rate limits for a user, an address or a prefix
 ///
 /// Each node counts the calls of its own clients, in all protocols, and refuses those above a limit as overloaded.
 /// Renewals of leases, probes and administration are never limited.
 ///
-/// Example: kvctl limit set --user batch --rate 100 --bytes 10MiB --for 1h
+/// Example: kvctl limit set --for-user batch --rate 100 --bytes 10MiB --for 1h
 #[derive(Args, Debug)]
 pub(crate) struct LimitArguments {
     #[command(subcommand)]
@@ -62,11 +60,9 @@ struct Set {
 
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("scope").required(true))]
-// An argument with the id of the global `--user` takes its place, which frees that name.
-#[command(arg = Arg::new("login_user").long("login").value_name("NAME").help(LOGIN_HELP))]
 struct Scope {
     /// The calls of this user, or of the certificates and tokens with this name
-    #[arg(long, value_name = "NAME", group = "scope")]
+    #[arg(long = "for-user", value_name = "NAME", group = "scope")]
     user: Option<String>,
     /// The calls from this IP address, or from a network such as 10.1.0.0/16
     #[arg(long, value_name = "ADDRESS", group = "scope")]

@@ -16,10 +16,9 @@ use crate::input::times::parse_time;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::{self, Format};
 
-/// Create, list and revoke tokens, with which clients log in
+/// Issue, list and revoke tokens, with which users log in
 ///
-/// issue, list and revoke manage the tokens of the cluster's users. create makes a token for the file of
-/// --access instead: it is valid while its line is in that file on the nodes.
+/// A token has the rights of its user, until it expires or is revoked.
 ///
 /// Example: kvctl token issue alice --expires 90d
 #[derive(Args, Debug)]
@@ -30,15 +29,6 @@ pub(crate) struct TokenArguments {
 
 #[derive(Subcommand, Debug)]
 enum Action {
-    /// Print a random token, then its line for the file of --access. No server is contacted
-    Create {
-        /// Name of the client in the file of --access
-        #[arg(value_parser = parse_name)]
-        name: String,
-        /// Validity such as 12h or 90d, or its end such as 2030-01-31T12:00:00Z. Default: unlimited
-        #[arg(long, value_name = "WHEN", value_parser = parse_expiry)]
-        expires: Option<Expiry>,
-    },
     /// Print a random token for a user of the cluster, and store its hash. All nodes accept it
     Issue {
         /// Name of the user
@@ -59,6 +49,15 @@ enum Action {
         name: String,
         #[command(flatten)]
         lockout: Lockout,
+    },
+    /// Print a random token and its line, only for nodes with a file of --access. No server is contacted
+    Create {
+        /// Name of the client in the file of --access
+        #[arg(value_parser = parse_name)]
+        name: String,
+        /// Validity such as 12h or 90d, or its end such as 2030-01-31T12:00:00Z. Default: unlimited
+        #[arg(long, value_name = "WHEN", value_parser = parse_expiry)]
+        expires: Option<Expiry>,
     },
 }
 

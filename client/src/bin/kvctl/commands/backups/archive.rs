@@ -6,6 +6,7 @@
 //! plan.rs       restorable points, choice of files, expiry  pure
 //! cut.rs        changes, leases and users up to a point     pure
 //! doubts.rs     probable typing errors
+//! later_users.rs   changes of users that a restore takes back
 //! sorter.rs     records and changes by key, in temporary files
 //! storage.rs    a directory or a bucket
 //! cluster.rs    requests to the cluster
@@ -23,6 +24,7 @@ mod extract;
 mod files;
 mod format;
 mod inspect;
+mod later_users;
 mod log;
 mod plan;
 mod recorder;
@@ -33,7 +35,6 @@ mod storage;
 mod tests;
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -274,12 +275,9 @@ pub(crate) fn is_extract_to_output(line: &[OsString]) -> bool {
         .all(|word| line.iter().any(|typed| typed == word))
 }
 
-/// Ends standard output with a line that `kvctl import` refuses. A pipeline has the exit code of its last command.
+/// Makes an import of standard output fail.
 pub(crate) fn mark_failed_extract() {
-    if !io::stdout().is_terminal() {
-        // The reader can have ended already.
-        let _ = writeln!(io::stdout(), r#"{{"error":"kvctl archive extract has failed"}}"#);
-    }
+    super::export::mark_failure("archive extract");
 }
 
 /// Waits for Ctrl-C or `SIGTERM`. Without a handler, either ends the process at once, which does no harm.

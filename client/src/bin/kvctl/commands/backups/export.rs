@@ -1,7 +1,7 @@
 //! `kvctl export`
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -42,6 +42,14 @@ pub(crate) struct Export {
 }
 
 impl Export {
+    /// Reports whether the keys go to standard output.
+    pub(crate) fn is_to_output(&self) -> bool {
+        let names = ["-", "/dev/stdout"];
+        self.file
+            .as_ref()
+            .is_none_or(|file| names.iter().any(|name| file.as_os_str() == *name))
+    }
+
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
         let client = options.client()?;
         // Counting scans the range in the cluster, so it is done only if a terminal shows the progress.
@@ -107,6 +115,20 @@ impl Export {
             Some(revision) => range.at_revision(Revision(revision)),
             None => range,
         }
+    }
+}
+
+/// Returns whether a command line that could not be parsed is meant as an export.
+pub(crate) fn is_first_command(program: &clap::Command, line: &[OsString]) -> bool {
+    let first = line.iter().find_map(|word| program.find_subcommand(word));
+    first.is_some_and(|command| command.get_name() == "export")
+}
+
+/// Ends standard output with a line that `kvctl import` refuses. A pipeline has the exit code of its last command.
+pub(crate) fn mark_failure(command: &str) {
+    if !io::stdout().is_terminal() {
+        // The reader can have ended already.
+        let _ = writeln!(io::stdout(), r#"{{"error":"kvctl {command} has failed"}}"#);
     }
 }
 

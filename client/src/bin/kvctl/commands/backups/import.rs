@@ -1,7 +1,9 @@
 //! `kvctl import`
 
 mod decoder;
+mod input;
 mod objects;
+mod preview;
 mod record;
 mod source;
 mod writer;
@@ -11,21 +13,20 @@ use std::io::{self, IsTerminal, Read};
 use std::path::PathBuf;
 
 use clap::Args;
-use serde_json::{Value, json};
-use tokio::sync::mpsc::{self, Receiver};
+use indicatif::ProgressBar;
+use serde_json::json;
+use tokio::sync::mpsc;
 
 use self::decoder::Decoder;
-use self::objects::{Object, Unreadable};
+use self::input::{Input, READ_AHEAD};
+use self::objects::Unreadable;
 use self::source::Source;
-use self::writer::{BATCH_BYTES, BATCH_KEYS, Counts, Writer};
+use self::writer::{Counts, Writer};
 use crate::connection::Options;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::{self, Format, progress};
 
-/// Number of objects that the parser reads ahead.
-const READ_AHEAD: usize = 32;
-
-/// Set keys from JSON, as written by kvctl export, consul kv export or etcdctl get -w json
+/// Set keys from JSON: the output of export, consul kv export or etcdctl get -w json
 ///
 /// Keys are set in the order of the input, up to 500 in a transaction. If a transaction fails, the error
 /// names its first line; all keys before that line were set, and the import can be run again.
@@ -34,11 +35,18 @@ const READ_AHEAD: usize = 32;
 /// to it if this cluster has that lease. Otherwise it gets its time to live, or is left out if it has none.
 /// Warnings report such keys, unused fields and an incomplete input.
 ///
-/// Example: kvctl import config.jsonl
+/// A dry run prints a line for each key that would change: new, changed (another value), or lifetime (the same value
+/// with another time to live or lease). It compares each record with the cluster, not with earlier records. The
+/// import writes unchanged keys too, which gives them a new revision.
+///
+/// Example: kvctl import --dry-run config.jsonl
 #[derive(Args, Debug)]
 pub(crate) struct Import {
     /// File to read. Default: standard input, also as -
     pub(crate) file: Option<PathBuf>,
+    /// Print the keys that would change, and write nothing. Needs only the right to read them
+    #[arg(long)]
+    dry_run: bool,
     /// Keep the value of keys that exist already
     #[arg(long)]
     pub(crate) if_absent: bool,
@@ -48,14 +56,14 @@ pub(crate) struct Import {
     /// Import the keys of leases without their lease
     #[arg(long)]
     ignore_leases: bool,
-    /// Exit with code 2 after the import if records or the end of the input are missing
+    /// Exit with code 2 if records or the end of the input are missing. The other records are still imported
     #[arg(long)]
     require_complete: bool,
 }
 
 impl Import {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
-        let mut writer = Writer::new(self, options.lasting_client()?);
+        let mut writer = Writer::new(self, options.lasting_client()?, options.output);
         let read = self.copy(&mut writer).await?;
         let imported = writer.counts.imported;
         let decoder = read.map_err(|unreadable| match unreadable {
@@ -77,21 +85,33 @@ impl Import {
             Some(reason) => eprintln!("kvctl: {reason}"),
             None => {}
         }
-        output::write_change(&printed(options.output, &writer.counts))?;
+        match &writer.preview {
+            Some(preview) => output::write(preview.end(&writer.counts).as_bytes())?,
+            None => output::write_change(&printed(options.output, &writer.counts))?,
+        }
         Ok(Outcome::Done)
     }
 
     /// Writes all records up to the end of the input, or up to its first fault, which is the inner error.
     async fn copy(&self, writer: &mut Writer<'_>) -> Result<Result<Decoder, Unreadable>, Trouble> {
         let input = self.open()?;
-        let bar = progress::keys(None);
-        let (sender, mut receiver) = mpsc::channel(READ_AHEAD);
+        // The lines of a dry run would break the bar.
+        let bar = match self.dry_run && io::stdout().is_terminal() {
+            true => ProgressBar::hidden(),
+            false => progress::keys(None),
+        };
+        let (sender, receiver) = mpsc::channel(READ_AHEAD);
         let parse = move || objects::read(input, &|object| sender.blocking_send(object).is_ok());
         let parser = std::thread::Builder::new()
             .spawn(parse)
             .map_err(Trouble::Runtime)?;
-        let mut objects = sample(&mut receiver).await;
-        let mut decoder = Decoder::new(self.format, &objects);
+        let mut input = Input::new(receiver);
+        let mut objects = input.sample().await;
+        let listing = match self.format.is_none() && Source::needs_listing(&objects) {
+            true => input.peek_listing().await.map_err(temporary_trouble)?,
+            false => None,
+        };
+        let mut decoder = Decoder::new(self.format, &objects, listing.as_ref());
         while !objects.is_empty() {
             for object in objects.drain(..) {
                 let line = object.line;
@@ -104,8 +124,8 @@ impl Import {
                     }
                 }
             }
-            bar.set_position(writer.counts.imported + writer.counts.skipped);
-            receiver.recv_many(&mut objects, READ_AHEAD).await;
+            bar.set_position(writer.progress());
+            input.receive(&mut objects).await.map_err(temporary_trouble)?;
         }
         writer.send().await?;
         Ok(parser
@@ -136,18 +156,12 @@ impl Import {
     }
 }
 
-/// Receives about one batch of objects, from which the format is detected.
-async fn sample(receiver: &mut Receiver<Object>) -> Vec<Object> {
-    let (mut sample, mut bytes) = (Vec::new(), 0);
-    while sample.len() < BATCH_KEYS
-        && bytes < BATCH_BYTES
-        && let Some(object) = receiver.recv().await
-    {
-        let texts = object.fields.values().filter_map(Value::as_str);
-        bytes += texts.map(str::len).sum::<usize>();
-        sample.push(object);
+fn temporary_trouble(source: io::Error) -> Trouble {
+    let advice = "set TMPDIR, or use --format, which needs no temporary file";
+    Trouble::WriteFile {
+        path: std::env::temp_dir(),
+        source: io::Error::other(format!("{source}; {advice}")),
     }
-    sample
 }
 
 fn report_left_out(counts: &Counts) {

@@ -114,6 +114,9 @@ impl Dialler {
             .as_deref()
             .filter(|user| !user.is_empty())
             .map(|user| user.split_once(':').ok_or("--etcd-user needs NAME:PASSWORD"));
+        if let Some(Ok((_, password))) = user {
+            crate::connection::password::warn_about(password, "of --etcd-user");
+        }
         Ok(Dialler {
             endpoints: flags.from_etcd,
             tls: files

@@ -71,7 +71,7 @@ pub(super) async fn warn(client: &Client, protection: Protection) -> Result<(), 
         }
         (Protection::OtherUsers, false) => {
             "this cluster has rules of its own, so the users and roles of etcd are not copied: check that each \
-             client is a user here, or is in the file of --access on all nodes"
+             client can log in here"
         }
         (Protection::Certificates, true) => {
             "this cluster serves the keys WITHOUT authentication, unless it requires client certificates"

@@ -145,6 +145,11 @@ impl Cut {
         }
     }
 
+    /// The rows of users, roles and tokens.
+    pub(super) fn users(&self) -> &[(Bytes, Bytes)] {
+        &self.users
+    }
+
     /// Log time of the state. It pauses without a leader, so the next known moment limits it.
     pub(super) fn log_time_us(&self) -> u64 {
         let Some(moment) = self.moment else { return 0 };

@@ -13,6 +13,7 @@ use super::cut::Cut;
 use super::error::{ArchiveError, damage_in, damaged};
 use super::files::{Records, Segments};
 use super::format::Folder;
+use super::later_users::{self, Users};
 use super::plan::{Chain, Point, Target};
 use super::sorter::{Effect, Sorter};
 use super::storage::{Listed, Storage};
@@ -66,7 +67,15 @@ impl Extract<'_> {
                     eprintln!("kvctl: {name} is unusable: {reason}");
                     problems.0.insert(name, reason);
                 }
-                None => return self.write(cut?, sorter),
+                None => {
+                    let cut = cut?;
+                    let users = Users::of(cut.users());
+                    let extracted = self.write(cut, sorter)?;
+                    if self.prefix.is_none() && self.target != Target::Newest {
+                        later_users::report(storage, &catalog.segments, extracted.point, &users).await;
+                    }
+                    return Ok(extracted);
+                }
             }
         }
     }
@@ -211,7 +220,7 @@ impl<'a> Output<'a> {
                 let part = StatePart::Leases(leases.by_ref().take(PART_LEASES).collect());
                 self.copy.push(&part.encode())?;
             }
-            self.copy.push(&StatePart::Summary(summary).encode())?;
+            self.copy.push(&summary.encode_at(point.time_us))?;
         }
         self.bar.finish_and_clear();
         self.copy.finish().map(|()| self.extracted)

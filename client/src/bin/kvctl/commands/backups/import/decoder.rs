@@ -30,10 +30,10 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    /// Creates a decoder for the input that begins with `sample`.
-    pub(super) fn new(chosen: Option<Source>, sample: &[Object]) -> Decoder {
+    /// Creates a decoder for the input that begins with `sample`, which may be a part of `listing`.
+    pub(super) fn new(chosen: Option<Source>, sample: &[Object], listing: Option<&Object>) -> Decoder {
         Decoder {
-            source: chosen.unwrap_or_else(|| Source::detect(sample)),
+            source: chosen.unwrap_or_else(|| Source::detect(sample, listing)),
             is_detected: chosen.is_none(),
             is_doubtful: Source::Consul.has_encoded(sample),
             records: 0,
@@ -57,11 +57,11 @@ impl Decoder {
                 "the input mixes the formats of several stores; split it, or use --format".to_owned(),
             );
         }
-        self.is_doubtful |= Source::marked(&object).is_some();
+        self.is_doubtful |= Source::marked(&object).is_some() || object.has_etcd_order;
         self.without_value += u64::from(self.source == Source::Etcd && !object.has("value"));
         let record = Record::take(&mut object.fields, self.source).map_err(|reason| match object.within {
             Within::Nothing => reason,
-            Within::Array | Within::EtcdListing => format!("in record {}, {reason}", self.records),
+            _ => format!("in record {}, {reason}", self.records),
         })?;
         for (name, _) in object.fields {
             if self.unused.len() < MAX_UNUSED_NAMES {
@@ -83,8 +83,11 @@ impl Decoder {
         } else {
             return Ok(false);
         }
-        // Only raftkv writes these fields.
-        self.is_doubtful &= !object.has(END) && !object.has("revision");
+        match Source::declared(object) {
+            Some(Source::Raftkv) => self.is_doubtful = false,
+            Some(_) => self.is_doubtful |= self.records > 0,
+            None => {}
+        }
         (self.records, self.has_end) = (0, true);
         Ok(true)
     }
@@ -98,6 +101,11 @@ impl Decoder {
             ))
         } else if self.has_more {
             Some("the listing has more keys than the input: list them without a limit".to_owned())
+        } else if !self.has_end && self.records == 0 {
+            Some(
+                "the input is empty: if it comes from a pipe, the command before it may have failed"
+                    .to_owned(),
+            )
         } else if !self.has_end {
             Some("the input has no end line: if it is an export, its last part may be missing".to_owned())
         } else {

@@ -7,25 +7,30 @@ use std::io::{self, BufReader, Read};
 
 use raftkv_client::command_line::without_mark;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 /// Object of the input.
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Object {
     /// Line on which the object begins.
     pub(super) line: u64,
     pub(super) within: Within,
     /// Fields. A listing follows its records, and its `kvs` is null.
     pub(super) fields: Map<String, Value>,
-    /// True if `version` precedes `value`. Only this order distinguishes a record of etcd from one of raftkv.
+    /// True if `version` precedes `value`. etcd writes this order, and raftkv never does.
     pub(super) has_etcd_order: bool,
 }
 
 /// Container of an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Within {
     Nothing,
     Array,
+    /// A listing whose `header` or `revision` is still to come.
+    Listing,
+    /// A listing with a `revision`.
+    RaftkvListing,
     /// A listing with a `header`.
     EtcdListing,
 }
@@ -146,9 +151,11 @@ impl<'de> Visitor<'de> for Objects<'_> {
         while let Some(name) = map.next_key::<String>()? {
             object.has_etcd_order |= name == "value" && object.has("version");
             let value = if name == "kvs" && !object.has_key() {
-                if object.has("header") {
-                    self.within = Within::EtcdListing;
-                }
+                self.within = match (object.has("header"), object.has("revision")) {
+                    (true, _) => Within::EtcdListing,
+                    (false, true) => Within::RaftkvListing,
+                    (false, false) => Within::Listing,
+                };
                 map.next_value_seed(self)?;
                 Value::Null
             } else {
@@ -170,6 +177,11 @@ impl Object {
 
     pub(super) fn has_key(&self) -> bool {
         self.has("key") || self.has("key_base64")
+    }
+
+    /// Reports whether the object is a listing, which follows its records.
+    pub(super) fn is_listing(&self) -> bool {
+        !self.has_key() && self.has("kvs")
     }
 
     /// Returns a field, or null if it is missing.

@@ -12,7 +12,7 @@ fn decode(text: &str) -> Result<(Vec<Record>, String), String> {
         true
     };
     objects::read(text.as_bytes(), &take).map_err(|error| format!("{error:?}"))?;
-    let mut decoder = Decoder::new(None, &all.borrow());
+    let mut decoder = Decoder::new(None, &all.borrow(), None);
     let mut records = Vec::new();
     for object in all.take() {
         let line = object.line;
@@ -42,7 +42,8 @@ fn only_the_encoding_of_the_source_is_decoded() {
 {"key":"k","value":"a\nb"} -> k=a\nb
 {"key_base64":"/w==","value_base64":"AA==","version":3} -> \xff=\x00
 [{"key":"aw==","value":"ZGIx"}] -> aw===ZGIx
-{"key":"YWJj","value":"ZGIx","create_revision":2,"mod_revision":2,"version":1} -> YWJj=ZGIx
+{"key":"YWJj","value":"ZGIx","create_revision":2,"mod_revision":2,"version":1} -> abc=db1
+{"key":"YWJj","value":"ZGIx","mod_revision":2} {"key":"name","value":"true","mod_revision":2} -> YWJj=ZGIx name=true
 {"kvs":[{"key":"YWJj","mod_revision":2,"value":"ZGIx","version":1}],"revision":2} -> YWJj=ZGIx
 [{"key":"k","flags":0,"value":"////"}] -> k=\xff\xff\xff
 [{"key":"k","flags":"0","value":"ZGIx"}] -> k=db1
@@ -60,6 +61,50 @@ fn only_the_encoding_of_the_source_is_decoded() {
             expected,
             "{text}"
         );
+    }
+}
+
+/// Returns the JSON objects with these fields in each order.
+fn orders(fields: &[&str]) -> Vec<String> {
+    if let [field] = fields {
+        return vec![format!("{{{field}}}")];
+    }
+    let starting_with = |at: usize| {
+        let others = [&fields[..at], &fields[at + 1..]].concat();
+        orders(&others)
+            .into_iter()
+            .map(move |rest| format!("{{{},{}", fields[at], &rest[1..]))
+    };
+    (0..fields.len()).flat_map(starting_with).collect()
+}
+
+#[test]
+fn the_order_of_fields_has_no_effect() {
+    let expect = |text: &str, key: &[u8], value: &[u8]| {
+        let (records, _) = decode(text).expect(text);
+        assert_eq!(
+            (&records[0].key[..], &records[0].value[..]),
+            (key, value),
+            "{text}"
+        );
+    };
+    let fields = |key| [key, r#""value":"ZGIx""#, r#""mod_revision":2"#, r#""version":1"#];
+    for record in orders(&fields(r#""key":"YS9i""#)) {
+        expect(&record, b"a/b", b"db1");
+        expect(&format!("[{record}]"), b"a/b", b"db1");
+    }
+    for record in orders(&fields(r#""key":"////""#)) {
+        let kvs = format!(r#""kvs":[{record}]"#);
+        for listing in orders(&[&kvs, r#""header":{"revision":2}"#, r#""count":1"#]) {
+            expect(&listing, b"\xff\xff\xff", b"db1");
+        }
+        for listing in orders(&[&kvs, r#""revision":2"#]) {
+            expect(&listing, b"////", b"ZGIx");
+        }
+    }
+    for record in orders(&[r#""key":"k""#, r#""flags":0"#, r#""value":"ZGIx""#]) {
+        expect(&record, b"k", b"db1");
+        expect(&format!("[{record}]"), b"k", b"db1");
     }
 }
 

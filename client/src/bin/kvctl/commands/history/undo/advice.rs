@@ -1,6 +1,8 @@
 //! Commands that an undo prints, in a form that a shell runs as it is.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
+
+pub(super) use crate::output::escape::quoted;
 
 /// Flags that select the cluster and the client.
 const CONNECTION_FLAGS: [&str; 6] = [
@@ -11,20 +13,6 @@ const CONNECTION_FLAGS: [&str; 6] = [
     "--token-file",
     "--token",
 ];
-
-/// Quotes a word for a shell.
-pub(super) fn quoted(word: &OsStr) -> String {
-    let bytes = word.as_encoded_bytes();
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-./:,@".contains(byte);
-    let text = crate::output::escape::escaped(bytes).to_string();
-    if !bytes.is_empty() && bytes.iter().all(is_plain) {
-        text
-    } else if text.as_bytes() == bytes {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    } else {
-        format!("$'{}'", bytes.escape_ascii())
-    }
-}
 
 /// The start of a command that connects like the command line `line`. A token is not repeated.
 pub(super) fn program(line: impl Iterator<Item = OsString>) -> String {

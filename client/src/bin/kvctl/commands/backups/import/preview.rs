@@ -1,0 +1,179 @@
+//! `kvctl import --dry-run`: compares records with the cluster, and prints the keys that would change.
+//!
+//! The cluster compares the values, so the memory does not depend on the values that it has.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use raftkv_client::{
+    Branch, Check, Client, Error, KeySpan, Lifetime, OpResult, Operation, Relation, Shape, Transaction,
+};
+use serde_json::{Map, json};
+
+use super::record::Record;
+use super::writer::Counts;
+use crate::outcome::Trouble;
+use crate::output::escape::{escaped, json_text};
+use crate::output::{self, Format, Printed, Reader};
+
+/// Number of times to live that are requested at the same time.
+const READS_AT_ONCE: usize = 64;
+
+const JSON_START: &str = r#"{"dry_run":true,"changes":["#;
+
+/// Effect of a record on its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    New,
+    Value,
+    /// The value stays, but the key gets or loses a time to live or a lease.
+    Lifetime,
+    Unchanged,
+    /// The key exists, and `--if-absent` keeps it.
+    Skipped,
+}
+
+impl Change {
+    const ALL: [Change; 5] = [
+        Change::New,
+        Change::Value,
+        Change::Lifetime,
+        Change::Unchanged,
+        Change::Skipped,
+    ];
+
+    fn name(self) -> &'static str {
+        match self {
+            Change::New => "new",
+            Change::Value => "changed",
+            Change::Lifetime => "lifetime",
+            Change::Unchanged => "unchanged",
+            Change::Skipped => "skipped",
+        }
+    }
+}
+
+/// Returns the effect of each record, with reads only.
+pub(super) async fn compare(
+    client: &Client,
+    records: &[Record],
+    if_absent: bool,
+) -> Result<Vec<Change>, Error> {
+    let read = |record: &Record| {
+        let get = Operation::get(record.key.clone()).shape(Shape::KeysOnly);
+        let is_same = Check::value(record.key.clone(), Relation::Equal, record.value.clone());
+        Operation::nested(
+            &Transaction::new()
+                .when([is_same])
+                .then([get.clone()])
+                .otherwise([get]),
+        )
+    };
+    let found = client
+        .transact(Transaction::new().then(records.iter().map(read)))
+        .await?;
+    let change = async |(record, result): (&Record, OpResult)| {
+        let stored = match &result {
+            OpResult::Txn { branch, results } => match &results[..] {
+                [OpResult::Got { kvs, .. }] => kvs.first().map(|kv| (*branch, kv.record.lease)),
+                _ => None,
+            },
+            _ => None,
+        };
+        Ok(match stored {
+            None => Change::New,
+            Some(_) if if_absent => Change::Skipped,
+            Some((Branch::Otherwise, _)) => Change::Value,
+            // A time to live starts again with the import.
+            Some((_, lease)) if lease != record.lease || record.ttl.is_some() => Change::Lifetime,
+            Some((_, None)) if time_to_live(client, &record.key).await?.is_some() => Change::Lifetime,
+            Some(_) => Change::Unchanged,
+        })
+    };
+    let changes = stream::iter(records.iter().zip(found.results)).map(|pair| change(pair));
+    changes.buffered(READS_AT_ONCE).try_collect().await
+}
+
+async fn time_to_live(client: &Client, key: &Bytes) -> Result<Option<Duration>, Error> {
+    let range = client.range(KeySpan::one(key)).shape(Shape::KeysOnly);
+    let found = range
+        .with_lifetimes()
+        .stream()
+        .next_with_lifetime()
+        .await
+        .transpose()?;
+    Ok(match found {
+        Some((_, Lifetime::Remaining(remaining))) => Some(remaining),
+        _ => None,
+    })
+}
+
+/// Output of a dry run. It is written in parts, because it may be larger than memory.
+pub(super) struct Preview {
+    format: Format,
+    /// Number of keys for each of [`Change::ALL`].
+    totals: [u64; Change::ALL.len()],
+    has_listed: bool,
+    pub(super) reader: Reader,
+}
+
+impl Preview {
+    pub(super) fn new(format: Format) -> Preview {
+        Preview {
+            format,
+            totals: Default::default(),
+            has_listed: false,
+            reader: Reader::Reads,
+        }
+    }
+
+    /// Counts the records, and prints the keys that would change.
+    pub(super) fn print(&mut self, records: &[Record], changes: Vec<Change>) -> Result<(), Trouble> {
+        let mut printed = Printed::default();
+        for (record, change) in records.iter().zip(changes) {
+            self.totals[change as usize] += 1;
+            if matches!(change, Change::Unchanged | Change::Skipped) {
+                continue;
+            }
+            let line = match self.format {
+                Format::Text | Format::Table => format!("{}\t{}\n", change.name(), escaped(&record.key)),
+                Format::Json => {
+                    let mut object = Map::from_iter([("change".to_owned(), json!(change.name()))]);
+                    output::insert_bytes(&mut object, "key", &record.key);
+                    let before = if self.has_listed { "," } else { JSON_START };
+                    format!("{before}{}", json_text(&object.into()))
+                }
+            };
+            printed.push(line.as_bytes());
+            self.has_listed = true;
+        }
+        self.reader = printed.write()?;
+        Ok(())
+    }
+
+    /// Number of records so far.
+    pub(super) fn records(&self) -> u64 {
+        self.totals.iter().sum()
+    }
+
+    /// Formats the totals, which end the output.
+    pub(super) fn end(&self, counts: &Counts) -> String {
+        let left_out = counts.expired + counts.without_lease;
+        if self.format == Format::Json {
+            let totals =
+                Change::ALL.map(|change| format!(r#""{}":{}"#, change.name(), self.totals[change as usize]));
+            let start = if self.has_listed { "" } else { JSON_START };
+            return format!("{start}],{},\"left_out\":{left_out}}}\n", totals.join(","));
+        }
+        let [new, changed, lifetime, unchanged, skipped] = self.totals;
+        let rare = [
+            (lifetime, "with another lifetime"),
+            (skipped, "skipped"),
+            (left_out, "left out"),
+        ];
+        let rare = rare.iter().filter(|(count, _)| *count > 0);
+        let rare = Vec::from_iter(rare.map(|(count, name)| format!(", {count} {name}"))).concat();
+        format!("dry run: {new} new, {changed} changed, {unchanged} unchanged{rare}; nothing was written\n")
+    }
+}
