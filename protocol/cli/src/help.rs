@@ -141,9 +141,10 @@ impl HelpLayout {
             .lines()
             .find(|line| line.starts_with("Example: ") && line.len() <= WIDTH);
         let more = match command.get_arguments().any(Arg::is_global_set) {
-            true => "Details, all flags and the global options",
-            false => "Details and all flags",
+            true => "--help shows the details, all flags and the global options.",
+            false => "--help shows the details and all flags.",
         };
+        let inner = commands(command).next().map(|_| "COMMAND -h sums up a command. ");
         let parts = [
             shortened(&about(command), WIDTH).to_owned(),
             usage(command),
@@ -151,7 +152,7 @@ impl HelpLayout {
             table("Arguments", rows(positionals)),
             table("Options", rows(flags)),
             example.unwrap_or_default().to_owned(),
-            format!("{more}: {} --help", path(command)),
+            format!("{}{more}", inner.unwrap_or_default()),
         ];
         let parts = parts.iter().map(|part| part.trim_end());
         Vec::from_iter(parts.filter(|part| !part.is_empty())).join("\n\n")
@@ -200,8 +201,10 @@ fn built(program: &Command) -> Command {
 }
 
 fn commands(command: &Command) -> impl Iterator<Item = &Command> {
-    let all = command.get_subcommands();
-    all.filter(|inner| !inner.is_hide_set() && inner.get_name() != "help")
+    let mut all = Vec::from_iter(command.get_subcommands());
+    all.sort_by_key(|inner| inner.get_display_order());
+    all.into_iter()
+        .filter(|inner| !inner.is_hide_set() && inner.get_name() != "help")
 }
 
 fn path(command: &Command) -> &str {

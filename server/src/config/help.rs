@@ -3,7 +3,7 @@
 use raftkv_cli::HelpLayout;
 
 const ETCD_FLAGS: &str = "config-file name data-dir listen-client-urls advertise-client-urls listen-peer-urls \
-                          initial-advertise-peer-urls initial-cluster initial-cluster-state";
+                          initial-advertise-peer-urls initial-cluster";
 
 /// Help of the program under its own name.
 pub(super) const NODE: HelpLayout = HelpLayout {
@@ -54,7 +54,7 @@ mod tests {
             let (short, long) = (help(&format!("{command} -h")), help(&format!("{command} --help")));
             assert!(short.contains(common) && !short.contains(rare), "{short}");
             assert!(
-                short.lines().count() <= 30 && short.contains(" --help"),
+                short.lines().count() <= 30 && short.contains("--help shows"),
                 "{short}"
             );
             assert!(long.contains(common) && long.contains(rare), "{long}");

@@ -27,7 +27,7 @@ such as RAFTKV_DATA_DIR. A flag overrides a variable, and a variable overrides t
 /// Flag of `server recover`; see [`Invocation::salvage`].
 const SALVAGE_FLAG: &str = "salvage";
 const SALVAGE_HELP: &str = "\
-If files are damaged or missing, save all readable keys and give up the others and the history. The old files and \
+Accept damaged or missing files: save all readable keys, and give up the others and the history. The old files and \
 the list of lost keys are kept in DIR/damaged-ID. It needs disk space for a second copy of the data";
 
 /// Subcommands that use no data directory and no port.

@@ -32,7 +32,7 @@ fn a_summary_has_one_line_for_each_common_flag() {
         help("p copy -h").trim_end(),
         "Copy keys\n\nUsage: p copy [OPTIONS]\n\n\
          Options:\n  --from <from>  Source. It is read once. It is read once\n\n\
-         Details, all flags and the global options: p copy --help"
+         --help shows the details, all flags and the global options."
     );
     assert!(help("p get -h").contains("  --limit <limit>  Keys [default: 7]\n"));
     assert!(help("p -h").contains("Commands:\n  Keys   get\n  Other  copy\n"));

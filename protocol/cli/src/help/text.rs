@@ -4,7 +4,7 @@
 pub(super) const WIDTH: usize = 100;
 
 /// Places at which a text can end, the best first.
-const ENDS: [&[&str]; 3] = [&[". "], &["; ", ": ", ", such as ", " ("], &[", "]];
+const ENDS: [&[&str]; 4] = [&[". "], &["; "], &[": ", ", such as ", " ("], &[", "]];
 
 /// A name, its text, and a note that follows if the line has room for it.
 pub(super) type Row = (String, String, Option<String>);

@@ -30,7 +30,7 @@ fn the_short_help_is_a_summary_and_the_long_one_is_complete() {
         let (short, long) = (help("-h"), help("--help"));
         assert!(short.lines().count() <= 30, "{short}");
         assert!(short.contains(common) && !short.contains(rare), "{short}");
-        assert!(short.ends_with(&format!("{command} --help\n")), "{short}");
+        assert!(short.contains("--help shows the details"), "{short}");
         assert!(long.contains(common) && long.contains(rare), "{long}");
     }
 }

@@ -37,7 +37,7 @@ Exit codes: 0 success, 2 the command line is wrong, 3 a store or a cell failed, 
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct CompareArguments {
-    /// Cells to measure, in this order; see below
+    /// Cells to measure, in this order; the end of --help lists them
     #[arg(long, value_name = "CELL,...", value_delimiter = ',', default_value = MATRIX)]
     matrix: Vec<Cell>,
     /// Number of rounds over all cells; results are medians

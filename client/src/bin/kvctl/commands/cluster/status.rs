@@ -28,7 +28,8 @@ const NARROW_COLUMNS: usize = 80;
 /// Asks every endpoint, and every member that they report, for its own status.
 #[derive(Args, Debug)]
 pub(crate) struct Status {
-    /// Wait up to this time, such as 30s, until there is a leader and all members are ready, without a backlog; else exit with 3
+    /// Wait up to this time until the cluster is ready, such as 30s; else exit with 3. It needs a leader, and all
+    /// members ready, without a backlog
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
     /// Ask every second and print the status when it has changed, until interrupted

@@ -55,7 +55,7 @@ enum Action {
         access: PermissionKind,
         #[command(flatten)]
         keys: Keys,
-        /// Do not ask or warn about a key that ends in /, or a key or prefix with * or a comma
+        /// Do not ask or warn about a probable typing error: a key that ends in /, or a key or prefix with * or a comma
         #[arg(long)]
         force: bool,
     },
