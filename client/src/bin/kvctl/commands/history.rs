@@ -22,7 +22,8 @@ pub(crate) use undo::Undo;
 /// Show the changes of a key or a prefix
 ///
 /// Prints each change, newest first: its revision, time (UTC), author and lease, and the lines that it removed
-/// (-) and added (+). Authors are recorded in clusters with --access. History is kept for one hour by default.
+/// (-) and added (+). Authors are recorded if authentication is enabled. History is kept for one hour
+/// by default.
 ///
 /// Example: kvctl history app/config --limit 5
 #[derive(Args, Debug)]

@@ -80,7 +80,7 @@ impl LoginOptions {
         let (stored, file) = (variable(PASSWORD_VARIABLE), variable(PASSWORD_FILE_VARIABLE));
         let can_split = self.login_user.is_some() || (stored.is_none() && file.is_none());
         let password = match (&self.password_file, user.split_once(':'), stored, file) {
-            (Some(path), ..) => first_line(path, Purpose::Login)?,
+            (Some(path), ..) => first_line(path)?,
             (None, Some((name, password)), ..) if can_split => {
                 warn_about(password, "after the name of the user");
                 return Ok((name.to_owned(), password.to_owned()));
@@ -89,7 +89,7 @@ impl LoginOptions {
                 warn_about(&password, &format!("in {PASSWORD_VARIABLE}"));
                 password
             }
-            (None, _, None, Some(path)) => first_line(Path::new(&path), Purpose::Login)?,
+            (None, _, None, Some(path)) => first_line(Path::new(&path))?,
             (None, _, None, None) => ask(&format!("Password of {}", escaped(user.as_bytes())))?,
         };
         Ok((user, password))
@@ -130,7 +130,7 @@ impl NewPassword {
     pub(crate) fn read(&self, user: &str) -> Result<Option<String>, Trouble> {
         let password = match &self.new_password_file {
             _ if self.no_password => return Ok(None),
-            Some(path) => first_line(path, Purpose::New)?,
+            Some(path) => read_password(path, Purpose::New)?,
             None if io::stdin().is_terminal() => {
                 let password = ask(&format!("New password of {}", escaped(user.as_bytes())))?;
                 if ask("The same again")? != password {
@@ -139,7 +139,7 @@ impl NewPassword {
                 warn_about(&password, "that was typed");
                 password
             }
-            None => first_line(Path::new("-"), Purpose::New)?,
+            None => read_password(Path::new("-"), Purpose::New)?,
         };
         match password.len() {
             0 => Err(Trouble::Usage(
@@ -184,8 +184,13 @@ enum Purpose {
     New,
 }
 
+/// Reads a password that exists already.
+fn first_line(path: &Path) -> Result<String, Trouble> {
+    read_password(path, Purpose::Login)
+}
+
 /// Reads a line of a file, or of standard input for `-`. The rest of standard input stays available.
-fn first_line(path: &Path, purpose: Purpose) -> Result<String, Trouble> {
+fn read_password(path: &Path, purpose: Purpose) -> Result<String, Trouble> {
     let is_input = path == Path::new("-");
     let (name, line) = match is_input {
         true => (Path::new("standard input"), line_of(io::stdin().lock())),

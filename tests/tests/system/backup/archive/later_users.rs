@@ -11,7 +11,14 @@ fn an_extract_names_later_removals_and_a_restore_names_what_it_holds() -> Outcom
         archive.kvctl.run_with_input(&words, input.as_bytes())
     };
     let run_all = |lines: &str| lines.split("; ").for_each(|line| drop(ok(kvctl(line, "secret"))));
-    let mark = || -> Outcome<Revision> { Ok(Revision(ok(kvctl("set mark 1", "")).trim().parse()?)) };
+    let mark = || -> Outcome<Revision> {
+        Ok(Revision(
+            ok(kvctl("set mark 1", ""))
+                .trim()
+                .trim_start_matches("revision ")
+                .parse()?,
+        ))
+    };
     run_all(
         "role add r; user add alice --role r; user add bob --no-password; user add carol --no-password; \
          token issue alice --name ci; token issue alice --name kept; token issue carol --name again",

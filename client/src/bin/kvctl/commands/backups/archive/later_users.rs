@@ -27,9 +27,9 @@ pub(super) struct Users {
     tokens: Vec<StoredToken>,
 }
 
-/// Decodes the first fields of a row.
+/// Decodes the first fields of a row, which follow its format version.
 fn fields<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
-    postcard::from_bytes(value.strip_prefix(&[1])?).ok()
+    postcard::from_bytes(value.get(1..)?).ok()
 }
 
 impl Users {

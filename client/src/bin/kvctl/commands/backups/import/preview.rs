@@ -1,14 +1,7 @@
 //! `kvctl import --dry-run`: compares records with the cluster, and prints the keys that would change.
-//!
-//! The cluster compares the values, so the memory does not depend on the values that it has.
 
-use std::time::Duration;
-
-use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use raftkv_client::{
-    Branch, Check, Client, Error, KeySpan, Lifetime, OpResult, Operation, Relation, Shape, Transaction,
-};
+use raftkv_client::{Client, Error, KeySpan, Lifetime, Shape};
 use serde_json::{Map, json};
 
 use super::record::Record;
@@ -17,8 +10,8 @@ use crate::outcome::Trouble;
 use crate::output::escape::{escaped, json_text};
 use crate::output::{self, Format, Printed, Reader};
 
-/// Number of times to live that are requested at the same time.
-const READS_AT_ONCE: usize = 64;
+/// Number of keys that are read at the same time. It bounds the memory for their values.
+const READS_AT_ONCE: usize = 32;
 
 const JSON_START: &str = r#"{"dry_run":true,"changes":["#;
 
@@ -54,58 +47,40 @@ impl Change {
     }
 }
 
-/// Returns the effect of each record, with reads only.
+/// Returns the effect of each record. A transaction could compare them all at once, but it would enter the log.
 pub(super) async fn compare(
     client: &Client,
     records: &[Record],
     if_absent: bool,
 ) -> Result<Vec<Change>, Error> {
-    let read = |record: &Record| {
-        let get = Operation::get(record.key.clone()).shape(Shape::KeysOnly);
-        let is_same = Check::value(record.key.clone(), Relation::Equal, record.value.clone());
-        Operation::nested(
-            &Transaction::new()
-                .when([is_same])
-                .then([get.clone()])
-                .otherwise([get]),
-        )
-    };
-    let found = client
-        .transact(Transaction::new().then(records.iter().map(read)))
-        .await?;
-    let change = async |(record, result): (&Record, OpResult)| {
-        let stored = match &result {
-            OpResult::Txn { branch, results } => match &results[..] {
-                [OpResult::Got { kvs, .. }] => kvs.first().map(|kv| (*branch, kv.record.lease)),
-                _ => None,
-            },
-            _ => None,
-        };
-        Ok(match stored {
-            None => Change::New,
-            Some(_) if if_absent => Change::Skipped,
-            Some((Branch::Otherwise, _)) => Change::Value,
-            // A time to live starts again with the import.
-            Some((_, lease)) if lease != record.lease || record.ttl.is_some() => Change::Lifetime,
-            Some((_, None)) if time_to_live(client, &record.key).await?.is_some() => Change::Lifetime,
-            Some(_) => Change::Unchanged,
-        })
-    };
-    let changes = stream::iter(records.iter().zip(found.results)).map(|pair| change(pair));
+    let changes = stream::iter(records).map(|record| change(client, record, if_absent));
     changes.buffered(READS_AT_ONCE).try_collect().await
 }
 
-async fn time_to_live(client: &Client, key: &Bytes) -> Result<Option<Duration>, Error> {
-    let range = client.range(KeySpan::one(key)).shape(Shape::KeysOnly);
-    let found = range
+async fn change(client: &Client, record: &Record, if_absent: bool) -> Result<Change, Error> {
+    let shape = if if_absent {
+        Shape::KeysOnly
+    } else {
+        Shape::Records
+    };
+    let mut found = client
+        .range(KeySpan::one(&record.key))
+        .shape(shape)
         .with_lifetimes()
-        .stream()
-        .next_with_lifetime()
-        .await
-        .transpose()?;
-    Ok(match found {
-        Some((_, Lifetime::Remaining(remaining))) => Some(remaining),
-        _ => None,
+        .stream();
+    let Some((stored, lifetime)) = found.next_with_lifetime().await.transpose()? else {
+        return Ok(Change::New);
+    };
+    // An import ends a time to live, or starts it again.
+    let has_ttl = record.ttl.is_some() || matches!(lifetime, Lifetime::Remaining(_));
+    Ok(if if_absent {
+        Change::Skipped
+    } else if stored.record.value != record.value {
+        Change::Value
+    } else if has_ttl || stored.record.lease != record.lease {
+        Change::Lifetime
+    } else {
+        Change::Unchanged
     })
 }
 
