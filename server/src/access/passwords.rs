@@ -295,7 +295,7 @@ fn matches_file(path: &Path, password: &[u8]) -> io::Result<bool> {
     let is_right = matches(text) || matches(content.trim_ascii());
     match password_doubt(&String::from_utf8_lossy(text)) {
         Some(doubt) if is_right => {
-            tracing::warn!(file = %path.display(), "the temporary password of root {doubt}, and is used exactly as it is");
+            tracing::warn!(file = %path.display(), "the temporary password of root {doubt}");
             Ok(true)
         }
         Some(doubt) => Err(io::Error::other(format!(

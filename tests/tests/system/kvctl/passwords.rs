@@ -66,6 +66,8 @@ fn no_addition_becomes_a_part_of_a_password_in_silence() {
         assert_eq!(printed.stderr, "");
         ok(printed);
     }
+    let empty = run("whoami --user b --password-file FILE", "\nPassword\n");
+    assert!(empty.stderr.contains("the password is empty"), "{empty:?}");
     let refused = run("whoami --token-file FILE", "# of b\nrkv_0123\n");
     assert!(
         refused.code == Some(2) && refused.stderr.contains("without a comment"),

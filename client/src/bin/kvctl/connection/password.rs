@@ -202,6 +202,9 @@ fn read_password(path: &Path, purpose: Purpose) -> Result<String, Trouble> {
     })?;
     let name = escaped(name.as_os_str().as_encoded_bytes());
     warn_about(&password, &format!("in {name}"));
+    if password.is_empty() && purpose == Purpose::Login {
+        eprintln!("kvctl: warning: the first line of {name} is empty, so the password is empty");
+    }
     // After the password of a login, standard input can have the input of the command.
     let is_shared = is_input && purpose == Purpose::Login && !password.starts_with('#');
     if has_more && !is_shared {

@@ -2,6 +2,29 @@
 
 use super::*;
 
+#[track_caller]
+fn assert_restore_names_the_users(cluster: &Cluster, file: &str, id: &str, time: &str) {
+    let notice = ok(restore(cluster.directory(), file, &["--id", id]));
+    for part in [
+        &format!("The state is that of {time}"),
+        "  users: alice, bob, carol\n  tokens: again (of carol), ci (of alice), kept (of alice)\n",
+        "Passwords and roles are those of that time",
+        "kvctl token revoke NAME",
+    ] {
+        assert!(notice.contains(part), "{part}: {notice}");
+    }
+}
+
+fn damage_newest_segment(archive: &Archive) -> Outcome {
+    let files = fs::read_dir(format!("{}/changes", archive.url))?.flatten();
+    let segments = files.filter(|file| file.file_name().len() == 12);
+    fs::write(
+        segments.map(|file| file.path()).max().ok_or("no file")?,
+        "damaged",
+    )?;
+    Ok(())
+}
+
 #[test]
 fn an_extract_names_later_removals_and_a_restore_names_what_it_holds() -> Outcome {
     let cluster = start_nodes(1);
@@ -36,14 +59,8 @@ fn an_extract_names_later_removals_and_a_restore_names_what_it_holds() -> Outcom
     );
     archive.wait_for(mark()?);
 
-    let line = [
-        "archive",
-        "extract",
-        &archive.url,
-        &archive.file,
-        "--revision",
-        &noon.to_string(),
-    ];
+    let revision = format!("--revision={noon}");
+    let line = ["archive", "extract", &archive.url, &archive.file, &revision];
     let expected = "again in the new cluster:\n  kvctl token revoke again\n  kvctl token revoke ci\n  \
                     kvctl user passwd alice\n  kvctl user revoke alice r\n  kvctl user delete bob\nkvctl: extracted";
     let extracted = archive.kvctl.run(&line);
@@ -51,25 +68,21 @@ fn an_extract_names_later_removals_and_a_restore_names_what_it_holds() -> Outcom
     let (_, point) = extracted.stderr.split_once(" as of ").ok_or("no point")?;
     let (time, _) = point.split_once(' ').ok_or("no time")?;
 
-    for (file, id, time) in [(&archive.file, "r1", time), (&backup, "r2", &time[..2])] {
-        let notice = ok(restore(cluster.directory(), file, &["--id", id]));
-        for part in [
-            &format!("The state is that of {time}"),
-            "  users: alice, bob, carol\n  tokens: again (of carol), ci (of alice), kept (of alice)\n",
-            "Passwords and roles are those of that time",
-            "kvctl token revoke NAME",
-        ] {
-            assert!(notice.contains(part), "{part}: {notice}");
-        }
-    }
+    assert_restore_names_the_users(&cluster, &archive.file, "r1", time);
+    assert_restore_names_the_users(&cluster, &backup, "r2", &time[..2]);
 
     drop(archiver);
-    let files = fs::read_dir(format!("{}/changes", archive.url))?.flatten();
-    let segments = files.filter(|file| file.file_name().len() == 12);
-    fs::write(
-        segments.map(|file| file.path()).max().ok_or("no file")?,
-        "damaged",
-    )?;
+    run_all("role delete r; auth setup");
+    let archiver = archive.start(&["--user=root:secret"]);
+    wait_for("the archive has the users", Deadline::after(PATIENCE), || {
+        let printed = archive.kvctl.run(&line);
+        let has_all = printed
+            .stderr
+            .contains("  kvctl role delete r\n  kvctl auth setup ");
+        has_all.then_some(()).ok_or(printed.stderr)
+    });
+    drop(archiver);
+    damage_newest_segment(&archive)?;
     let extracted = archive.kvctl.run(&line);
     assert!(
         extracted.stderr.contains("later files are unusable"),
