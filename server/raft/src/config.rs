@@ -63,7 +63,7 @@ impl Default for Config {
             max_inflight_appends: 64,
             max_inflight_bytes: 16 << 20,
             max_uncommitted_bytes: 64 << 20,
-            tail_bytes: 32 << 20,
+            tail_bytes: 16 << 20,
             max_apply_bytes: 4 << 20,
             max_pending_reads: 4096,
             leader_leases: LeaderLeases::Off,

@@ -167,12 +167,12 @@ pub enum AskClients {
 pub struct StorageFlags {
     /// Memory for writes that are not flushed to disk yet, in MiB. More memory means less CPU time for each
     /// write, but also more log to replay after a crash: up to a third more than this value, if the same keys
-    /// are written again and again.
+    /// are written again and again. The default shrinks to a half for large values, and an idle node frees it.
     #[arg(long, value_name = "MIB", default_value_t = 192, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub overlay_mib: u64,
 
     /// Memory for records read from disk, in MiB. Indexes of the data on disk use up to twice as much in
-    /// addition.
+    /// addition. With the default, an idle node frees the records.
     #[arg(long, value_name = "MIB", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub cache_mib: u64,
 

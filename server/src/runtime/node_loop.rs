@@ -220,7 +220,7 @@ impl NodeLoop {
         self.effects = effects;
         if let Some(store) = self.node.store() {
             let (_, active) = store.memtables_bytes();
-            self.store.set_pressure(active, store.config().memtable_bytes());
+            self.store.set_pressure(active, store.budget().memtable_bytes());
         }
         self.report_repairs(now);
         self.look_whether_ready(now);

@@ -21,7 +21,7 @@ use crate::error::ServerError;
 use crate::log::LogConfig;
 use crate::native::{self, ListenerContext};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent};
-use crate::replica::{DataLoss, Event, HistoryDefaults, Node, NodeConfig, WarningKind};
+use crate::replica::{DataLoss, Event, HistoryDefaults, MemoryDefaults, Node, NodeConfig, WarningKind};
 use crate::runtime::{
     Calls, Clients, Inbox, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, SlowLog, WatchRegistry,
 };
@@ -39,6 +39,7 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct NodeSetup {
     pub(super) node: NodeConfig,
     pub(super) history_defaults: HistoryDefaults,
+    pub(super) memory_defaults: MemoryDefaults,
     pub(super) may_repair: bool,
     pub(super) loss: Option<DataLoss>,
     pub(super) identity: Identity,
@@ -131,6 +132,7 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
     }
     let mut node = Node::new(setup.node, storage.restored, seed()?, clock.now())?;
     node.set_history_defaults(setup.history_defaults);
+    node.set_memory_defaults(setup.memory_defaults);
     node.set_repair(setup.may_repair);
     setup.loss.into_iter().for_each(|loss| node.set_loss(loss));
     storage.given_up.report_to(&mut node);

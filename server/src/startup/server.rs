@@ -25,7 +25,7 @@ use crate::http::{self, HttpPort, HttpServer, HttpSettings, HttpSocket, Served};
 use crate::logging::flush_logging;
 use crate::native;
 use crate::queues::{EventQueue, LoopEvent};
-use crate::replica::{DataLoss, HistoryDefaults, NodeConfig};
+use crate::replica::{DataLoss, HistoryDefaults, MemoryDefaults, NodeConfig};
 use crate::runtime::{MemoryBudget, NodeHandle, Stop, reply_batch};
 use crate::transport::{FileBudget, Identity, PortTls, open_files};
 use crate::workers::LogListener;
@@ -145,6 +145,7 @@ impl Server {
             node: node_config(config, more, &identity),
             urls: more.urls(&identity, &tls),
             history_defaults: more.history_defaults,
+            memory_defaults: more.memory_defaults,
             may_repair: more.repair.is_on(),
             loss,
             identity,
@@ -278,6 +279,7 @@ pub(crate) struct MoreFlags {
     limits: LimitFlags,
     pub(crate) repair: RepairFlags,
     history_defaults: HistoryDefaults,
+    memory_defaults: MemoryDefaults,
     pub(crate) endpoints: Endpoints,
     /// Peer URLs for the member list; empty: they follow from the announced address.
     peer_urls: Vec<String>,
@@ -299,6 +301,7 @@ impl MoreFlags {
             limits: invocation.limits,
             repair: invocation.repair,
             history_defaults: history_defaults(&invocation.settings),
+            memory_defaults: memory_defaults(&invocation.settings),
             endpoints: Endpoints::from_flags(&invocation.flags, &config.name)?,
             peer_urls: etcd.map(|etcd| etcd.peer_urls.clone()).unwrap_or_default(),
             keeps_address: etcd.is_some_and(|etcd| etcd.keeps_address),
@@ -384,6 +387,13 @@ fn history_defaults(settings: &Settings) -> HistoryDefaults {
     defaults.events = !settings.is_set("history-events");
     defaults.bytes = !settings.is_set("history-mib");
     defaults.max_files = open_files::for_history();
+    defaults
+}
+
+fn memory_defaults(settings: &Settings) -> MemoryDefaults {
+    let mut defaults = MemoryDefaults::default();
+    defaults.memtables = !settings.is_set("overlay-mib");
+    defaults.cache = !settings.is_set("cache-mib");
     defaults
 }
 

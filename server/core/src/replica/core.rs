@@ -23,7 +23,8 @@ use super::peers::may_grow;
 use super::restoring::Restoring;
 use super::space::Space;
 use super::{
-    Effect, HistoryDefaults, NodeConfig, Quarantine, ReceivedState, Restored, RestoredState, SnapshotNumber,
+    Effect, HistoryDefaults, MemoryDefaults, NodeConfig, Quarantine, ReceivedState, Restored, RestoredState,
+    SnapshotNumber,
 };
 use crate::store::{PageNumber, Store, StoreNumber};
 
@@ -45,6 +46,7 @@ pub(super) struct Core {
     pub(super) clock: LogClock,
     pub(super) space: Space,
     pub(super) history_defaults: HistoryDefaults,
+    pub(super) memory_defaults: MemoryDefaults,
     /// See [`Node::set_repair`](super::Node::set_repair).
     pub(super) may_repair: bool,
     /// Whether the store is unusable, until `state_repair.rs` has replaced it.
@@ -125,6 +127,7 @@ impl Core {
             clock: LogClock::restored(log.log_times),
             space: Space::new(config.retention.reserve_bytes),
             history_defaults: HistoryDefaults::default(),
+            memory_defaults: MemoryDefaults::default(),
             may_repair: true,
             is_damaged: false,
             quarantine: quarantine.filter(|_| !mutant("quarantine_forgotten_at_restart")),
@@ -194,6 +197,12 @@ impl Core {
         self.store = Store::over_base(&received.flush_metadata, received.tables, self.config.store);
         self.store_number = received.store;
         self.members = members;
+        self.set_memory_defaults(self.memory_defaults);
+    }
+
+    pub(super) fn set_memory_defaults(&mut self, defaults: MemoryDefaults) {
+        self.memory_defaults = defaults;
+        self.store.set_flexible_budget(defaults.memtables);
     }
 
     /// Maximum age of the store: it contains everything that was acknowledged earlier. `None`: unproven.

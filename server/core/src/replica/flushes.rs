@@ -215,7 +215,7 @@ impl FlushCycle {
             return false;
         }
         let (_, active) = core.store.memtables_bytes();
-        let is_full = !self.is_idle() && active >= core.config.store.memtable_bytes();
+        let is_full = !self.is_idle() && active >= core.store.budget().memtable_bytes();
         is_full || (self.takes_too_much_away(core) && !gives_history_up(entry))
     }
 
@@ -246,7 +246,7 @@ impl FlushCycle {
             return;
         }
         let (_, active) = core.store.memtables_bytes();
-        let is_due = active >= self.in_turn(core, core.config.store.freeze_bytes())
+        let is_due = active >= self.in_turn(core, core.store.budget().freeze_bytes())
             || self.log_bytes >= self.in_turn(core, core.config.retention.freeze_log_bytes)
             || self.log_writes >= self.in_turn(core, core.config.retention.freeze_log_writes)
             || now >= self.next_freeze(core)

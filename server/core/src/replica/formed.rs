@@ -45,6 +45,7 @@ use super::core::Core;
 use super::flushes::FlushCycle;
 use super::forwarding::Forwards;
 use super::giving_up::GivingUp;
+use super::idle::Idle;
 use super::integrity::Integrity;
 use super::lookups::Lookups;
 use super::node::Asked;
@@ -84,6 +85,7 @@ pub(super) struct Formed {
     watches: Watches,
     integrity: Integrity,
     flushes: FlushCycle,
+    idle: Idle,
     pub(super) giving_up: GivingUp,
     attention: Attention,
     releasing: Releasing,
@@ -118,6 +120,7 @@ impl Formed {
             watches: Watches::default(),
             integrity: Integrity::new(now, &core.config.scrub),
             flushes: FlushCycle::new(&core, base, now),
+            idle: Idle::new(&core),
             giving_up: GivingUp::default(),
             attention: Attention::starting(now),
             releasing: Releasing::default(),
@@ -223,6 +226,7 @@ impl Formed {
 
     fn freeze_if_due(&mut self, now: Time, out: &mut Outbox) {
         let wanted = self.backups.wanted_flush().max(self.giving_up.wanted_flush());
+        let wanted = wanted.max(self.idle.wanted_flush());
         self.flushes.freeze_if_due(&mut self.core, now, wanted, out);
     }
 
@@ -233,7 +237,10 @@ impl Formed {
 
     /// Frees flushed memtables while memory is over its limit.
     fn release_flushed(&mut self, out: &mut Outbox) {
-        let released = self.core.store.release();
+        let released = match self.idle.frees_memtables(&self.core) {
+            true => self.core.store.release_while_idle(),
+            false => self.core.store.release(),
+        };
         if !released.is_empty() {
             mark("flushed memtable released");
             self.ranges.release_kept_states(out);
@@ -416,6 +423,7 @@ impl Formed {
             self.carry_out(now, ready, out);
         }
         self.serve_reads(now, out);
+        self.idle.poll(&mut self.core, now);
         self.release_flushed(out);
         self.freeze_if_due(now, out);
         self.flushes.flush_sealed(&self.core, now, out);
@@ -458,6 +466,7 @@ impl Formed {
             .min(self.delays.next_deadline())
             .min(self.reads.next_deadline(&self.core))
             .min(self.flushes.next_deadline(&self.core))
+            .min(self.idle.next_deadline())
             .min(self.giving_up.next_deadline())
             .min(self.integrity.next_deadline(&self.core))
     }

@@ -103,6 +103,7 @@
 //!
 //! Storage
 //! flushes.rs         the flush cycle: freeze, sync, flush, cut the log, trim history
+//! idle.rs            the memory that an idle node returns
 //! commit_writes.rs   the commit index, stored without entries
 //! history_age.rs     history trimmed because of its age
 //! history_limits.rs  how much history the leader keeps
@@ -148,6 +149,7 @@ mod giving_up;
 mod history_age;
 mod history_limits;
 mod history_read;
+mod idle;
 mod integrity;
 mod kept_states;
 mod last_trim;
@@ -190,6 +192,7 @@ pub use event::{
     Effect, Event, ForwardOutcome, Hop, LookupNumber, PartTaken, ReceivedState, SnapshotNumber, Token,
 };
 pub use history_limits::HistoryDefaults;
+pub use idle::MemoryDefaults;
 pub use integrity::{CompletePass, Finding, Hashes, Quarantine, ScrubConfig, ScrubStatus};
 pub use log_event::{LogEvent, Trouble};
 pub use node::Node;

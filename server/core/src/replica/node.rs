@@ -14,6 +14,7 @@ use super::bootstrap::Bootstrapped;
 use super::bootstrapping::Bootstrapping;
 use super::formed::Formed;
 use super::history_limits::HistoryDefaults;
+use super::idle::MemoryDefaults;
 use super::outbox::{Outbox, Ticket};
 use super::peers::{ignored_flags, may_grow, not_named};
 use super::rejoin::{DataLoss, Progress};
@@ -38,6 +39,7 @@ pub struct Node {
     /// See [`Node::advertise`].
     urls: Urls,
     history_defaults: HistoryDefaults,
+    memory_defaults: MemoryDefaults,
     /// See [`Node::warn`].
     reported: Reported,
     /// See [`Node::set_repair`].
@@ -138,6 +140,7 @@ impl Node {
             wall_origin_us: None,
             urls: Urls::default(),
             history_defaults: HistoryDefaults::default(),
+            memory_defaults: MemoryDefaults::default(),
             reported: Reported::default(),
             may_repair: true,
             rejoin: None,
@@ -150,6 +153,14 @@ impl Node {
         self.history_defaults = defaults;
         if let Phase::Formed(formed) = &mut self.phase {
             formed.core.history_defaults = defaults;
+        }
+    }
+
+    /// Tells the node which budgets of memory are defaults, and can shrink for large values and while it is idle.
+    pub fn set_memory_defaults(&mut self, defaults: MemoryDefaults) {
+        self.memory_defaults = defaults;
+        if let Phase::Formed(formed) = &mut self.phase {
+            formed.core.set_memory_defaults(defaults);
         }
     }
 
@@ -687,6 +698,7 @@ impl Node {
             formed.core.clock.set_wall_origin(origin_us);
         }
         formed.core.history_defaults = self.history_defaults;
+        formed.core.set_memory_defaults(self.memory_defaults);
         formed.core.may_repair = self.may_repair;
         formed.core.admitted_as = bootstrapped.admitted_as;
         formed.core.urls = self.urls.clone();

@@ -321,7 +321,7 @@ impl Writes {
         refuse_without_space(core, &mut batch, out);
         let (_, active) = core.store.memtables_bytes();
         let filled = if flush.is_some() { active } else { 0 };
-        let limit = core.config.store.memtable_bytes();
+        let limit = core.store.budget().memtable_bytes();
         self.throttle.observe(now, core.store.memtable(), active);
         let allowance = self
             .throttle

@@ -31,6 +31,8 @@ impl Compressor {
             self.left -= 1;
             return None;
         }
+        #[cfg(test)]
+        COMPRESSIONS.set(COMPRESSIONS.get() + 1);
         let most = block::get_maximum_output_size(value.len());
         if self.buffer.len() < most {
             self.buffer.resize(most, 0);
@@ -44,6 +46,37 @@ impl Compressor {
         self.pause = (2 * self.pause + 1).min(MOST_SKIPPED);
         None
     }
+}
+
+/// The compressed form of `prefix` followed by a value, made from that of the value alone.
+///
+/// A block begins with literals, and its matches count backwards from their own position. So the prefix only
+/// lengthens the first literals.
+pub(super) fn with_prefix(prefix: &[u8], compressed: &[u8]) -> Vec<u8> {
+    // The high half of a token is the number of literals. From 15 on it continues in bytes, up to one below 255.
+    let (token, mut rest) = compressed.split_first().expect("a block is not empty");
+    let mut literals = usize::from(token >> 4);
+    if literals == 15 {
+        let full = rest.iter().take_while(|byte| **byte == 255).count();
+        literals += full * 255 + usize::from(rest[full]);
+        rest = &rest[full + 1..];
+    }
+    literals += prefix.len();
+    let mut block = Vec::with_capacity(2 + literals / 255 + prefix.len() + rest.len());
+    block.push((literals.min(15) as u8) << 4 | token & 15);
+    if let Some(more) = literals.checked_sub(15) {
+        block.resize(1 + more / 255, 255);
+        block.push((more % 255) as u8);
+    }
+    block.extend_from_slice(prefix);
+    block.extend_from_slice(rest);
+    block
+}
+
+#[cfg(test)]
+thread_local! {
+    /// Number of values that this thread has passed to LZ4.
+    pub(super) static COMPRESSIONS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
 /// Restores a value of `length` bytes.
@@ -76,6 +109,21 @@ mod tests {
         assert!(decompress(compressed, text.len() + 1).is_err());
         assert!(decompress(compressed, usize::MAX).is_err());
         assert_eq!(compressor.compress(b""), None);
+    }
+
+    #[test]
+    fn a_prefix_of_any_length_joins_any_number_of_literals() {
+        let mut random = vec![0; 600];
+        fastrand::Rng::with_seed(1).fill(&mut random);
+        for literals in (0..20).chain(265..275).chain(520..530) {
+            let value = [&random[..literals], &[7; 1000]].concat();
+            let compressed = Compressor::default().compress(&value).unwrap().to_vec();
+            for prefix in (0..20).chain(245..275).map(|length| &random[600 - length..]) {
+                let joined = with_prefix(prefix, &compressed);
+                let found = decompress(&joined, prefix.len() + value.len()).unwrap();
+                assert_eq!(found, [prefix, &value].concat());
+            }
+        }
     }
 
     #[test]

@@ -161,6 +161,12 @@ impl Log {
         self.tail.evict(limit, applied.min(self.persisted()));
     }
 
+    /// Like [`Log::evict`] with a limit of 0, and frees the places of the entries too.
+    pub(crate) fn evict_all(&mut self, applied: Index) {
+        self.evict(0, applied);
+        self.tail.shrink_to_fit();
+    }
+
     /// Last entry that is durable here.
     pub(crate) fn persisted(&self) -> Index {
         self.durability.persisted()

@@ -64,6 +64,10 @@ impl Tail {
         }
     }
 
+    pub(super) fn shrink_to_fit(&mut self) {
+        self.entries.shrink_to_fit();
+    }
+
     /// Starts the log after `base`.
     pub(super) fn compact(&mut self, base: Index) {
         while self.first <= base {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftkv_core::replica::{RetentionConfig, ScrubConfig};
+use raftkv_core::replica::{MemoryDefaults, RetentionConfig, ScrubConfig};
 use raftkv_core::store::StoreConfig;
 use raftkv_core::store::history::HistoryLimits;
 use raftkv_core::watch::HubSettings;
@@ -130,6 +130,9 @@ pub struct StorePlan {
     pub cache_bytes: u64,
     pub freeze_log_bytes: u64,
     pub freeze_age_us: u64,
+    /// Whether the budgets of memtables and cache shrink for large values and in an idle node.
+    #[serde(default)]
+    pub has_default_memory: bool,
     pub log_tail_bytes: u64,
     pub log_tail_entries: u64,
     pub history_age_us: u64,
@@ -156,6 +159,7 @@ impl Default for StorePlan {
             cache_bytes: 1 << 20,
             freeze_log_bytes: 96 << 20,
             freeze_age_us: 3_600_000_000,
+            has_default_memory: false,
             log_tail_bytes: 64 << 20,
             log_tail_entries: 1_000_000,
             history_age_us: u64::MAX,
@@ -179,6 +183,14 @@ impl StorePlan {
             memtables_bytes: self.memtables_bytes,
             cache_bytes: self.cache_bytes,
         }
+    }
+
+    /// Returns the budgets that can shrink.
+    #[must_use]
+    pub fn memory_defaults(&self) -> MemoryDefaults {
+        let mut defaults = MemoryDefaults::default();
+        (defaults.memtables, defaults.cache) = (self.has_default_memory, self.has_default_memory);
+        defaults
     }
 
     /// Returns the configuration of the replica.

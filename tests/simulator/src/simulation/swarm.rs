@@ -274,6 +274,7 @@ fn draw_store(plan: &mut Plan, rng: &mut Rng) {
     }
     if rng.bool() {
         store.freeze_age_us = log_uniform(rng, 5_000, 5_000_000);
+        store.has_default_memory = store.freeze_age_us.is_multiple_of(3);
     }
     store.log_tail_bytes = log_uniform(rng, 1, 50_000);
     store.log_tail_entries = log_uniform(rng, 1, 500);

@@ -29,6 +29,7 @@ impl Formed {
             );
             return;
         }
+        self.idle.note_request();
         let Asked { ticket, request } = asked;
         match request {
             Request::Member(_) | Request::Roster(_) | Request::RaiseClusterVersion

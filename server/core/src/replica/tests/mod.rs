@@ -14,6 +14,7 @@ mod forced;
 mod histories;
 mod joining;
 mod members;
+mod memory;
 mod past_by_age;
 #[cfg(all(feature = "simulation", debug_assertions))]
 mod planted;

@@ -83,6 +83,8 @@ const EVENTS_SPAN_US: u64 = 100_000;
 #[derive(Debug)]
 pub struct Store {
     pub(super) config: StoreConfig,
+    /// Whether large values lower the budget of the memtables (`budget.rs`).
+    pub(super) has_flexible_budget: bool,
     pub(in crate::store) rules: &'static Rules,
     pub(in crate::store) memtables: Memtables,
     pub(super) cache: Cache,
@@ -133,6 +135,7 @@ impl Store {
             memtables: Memtables::over(None),
             cache: Cache::with_capacity(config.cache_bytes),
             config,
+            has_flexible_budget: false,
             gathered: Gathered::default(),
             tables: Tables::default(),
             next: first,
@@ -528,23 +531,6 @@ impl Store {
     /// Records that the memtable `number` was flushed.
     pub fn flushed_up_to(&mut self, number: MemtableNumber) {
         self.memtables.flushed_up_to(number);
-    }
-
-    /// Drops flushed memtables while the memtables exceed their memory budget. Returns them, so that the
-    /// caller can free their memory where this does not delay other work.
-    pub fn release(&mut self) -> Vec<Arc<ImmutableMemtable>> {
-        // The changes to the tables count towards the budget as well.
-        let left = self
-            .config
-            .memtables_bytes
-            .saturating_sub(self.tables.changed_bytes());
-        let released = self.memtables.release(left);
-        if !released.is_empty() {
-            // An earlier entry may have overwritten a preloaded record; the newer one could be in a dropped
-            // memtable.
-            self.gathered.clear();
-        }
-        released
     }
 }
 

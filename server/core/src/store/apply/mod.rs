@@ -15,9 +15,11 @@
 //! needs.rs    keys and ranges that a command depends on
 //! ranges.rs   content of the ranges that a transaction depends on
 //! lookup.rs   lookup in memory, and the keys to read from the LSM store
+//! budget.rs   memory of the memtables and the cache
 //! readers.rs  snapshot views, and answers from the tables
 //! ```
 
+mod budget;
 mod execute;
 mod expiry;
 pub(super) mod lookup;

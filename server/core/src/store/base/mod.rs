@@ -75,6 +75,9 @@ pub type RowAndTombstoneIter =
 /// Receives a key with the size of its value in the tables, or with `None` for a tombstone.
 pub type KeyVisitor<'v> = &'v mut dyn FnMut(&[u8], Option<usize>) -> ControlFlow<()>;
 
+/// Returns a block of LZ4 with the content of a large value's row, if it has one at hand.
+pub type CompressedRows<'c> = &'c mut dyn FnMut(&Bytes) -> Option<Vec<u8>>;
+
 /// An LSM store. All clones share the same data.
 pub trait Base: Clone + Send + Sync + 'static {
     /// A fixed version of the store.
@@ -94,6 +97,18 @@ pub trait Base: Clone + Send + Sync + 'static {
     /// # Errors
     /// An error in `rows`, or a failure of the engine.
     fn ingest(&self, rows: &mut dyn Iterator<Item = Result<Row, StoreError>>) -> Result<(), StoreError>;
+
+    /// Like [`Base::ingest`], but need not compress the large values that `compressed` knows.
+    ///
+    /// # Errors
+    /// Same as [`Base::ingest`].
+    fn ingest_reusing(
+        &self,
+        rows: &mut dyn Iterator<Item = Result<Row, StoreError>>,
+        _compressed: CompressedRows<'_>,
+    ) -> Result<(), StoreError> {
+        self.ingest(rows)
+    }
 
     /// Excludes other callers until the result is dropped. A writer whose rows depend on a view holds it from
     /// before that view until after its ingest.

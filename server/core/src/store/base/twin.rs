@@ -17,7 +17,7 @@ use super::lsm::collecting::{Copies, Space};
 use super::lsm::separating::Separated;
 use super::lsm::value_files::{FILE_STATES, ValueDirectory};
 use super::lsm::version::{ValueFiles, Version};
-use super::{Base, BaseView, Collection, Row, RowAndTombstoneIter};
+use super::{Base, BaseView, Collection, CompressedRows, Row, RowAndTombstoneIter};
 use crate::disk::SimulatedDisk;
 use crate::disk::simulated::steps::{self, Step};
 use crate::store::error::StoreError;
@@ -283,13 +283,21 @@ impl Base for TwinBase {
     }
 
     fn ingest(&self, rows: &mut dyn Iterator<Item = Result<Row, StoreError>>) -> Result<(), StoreError> {
+        self.ingest_reusing(rows, &mut |_| None)
+    }
+
+    fn ingest_reusing(
+        &self,
+        rows: &mut dyn Iterator<Item = Result<Row, StoreError>>,
+        compressed: CompressedRows<'_>,
+    ) -> Result<(), StoreError> {
         let _one = steps::lock(&self.ingesting);
         let mut fail_after = self.state().fail_after.take();
         let (held, directory) = self.newest();
         // The lock of the state is not held while rows are requested, because the iterator may read from a view of
         // this store.
         let mut ingested: Vec<Row> = Vec::new();
-        for row in Separated::new(rows, &directory, held) {
+        for row in Separated::new(rows, compressed, &directory, held) {
             fail_if_due(fail_after)?;
             self.step()?;
             fail_after = fail_after.map(|left| left - 1);

@@ -21,8 +21,9 @@ use raftkv_raft::simulation::{mark, mutant};
 
 use crate::disk::Disk;
 use crate::store::base::{Base, BaseView, Row};
+use crate::store::compression::with_prefix;
 use crate::store::error::StoreError;
-use crate::store::history::ImageWriter;
+use crate::store::history::{CompressedValues, ImageWriter};
 use crate::store::memory::held_rows::HeldRow;
 use crate::store::memory::layer::SortedRows;
 use crate::store::memory::memtables::ImmutableMemtable;
@@ -32,7 +33,7 @@ use crate::store::records::key::Key;
 use crate::store::records::reading::record_of_row;
 use crate::store::records::record::{LazyRecord, SlotRef};
 use crate::store::records::rows;
-use crate::store::values::Separation;
+use crate::store::values::{Separation, record_of_value_row};
 
 /// Number of keys in the first lookup. Large enough to start a walk through the tables of the LSM store
 /// (`base/lsm/ascending.rs`) instead of single lookups.
@@ -72,6 +73,7 @@ pub fn flush_memtable<B: Base, D: Disk>(
         value: Some(immutable.flush_metadata().encode()),
     };
     let history = images.history();
+    let mut compressed = images.take_compressed_values();
     let _alone = base.lock_for_update();
     let view = base.view()?;
     let summary = summary_row(immutable, &view)?;
@@ -96,10 +98,17 @@ pub fn flush_memtable<B: Base, D: Disk>(
     if mutant("flush_split_in_two") {
         split_in_two(base, &mut flushed)?;
     } else {
-        base.ingest(&mut flushed)?;
+        base.ingest_reusing(&mut flushed, &mut |row| compressed_row(row, &mut compressed))?;
     }
     history.note_ingested(immutable.number());
     Ok(flushed.report)
+}
+
+/// The compressed form of the row of a large value, if history has compressed that value.
+fn compressed_row(row: &Bytes, compressed: &mut CompressedValues) -> Option<Vec<u8>> {
+    let (key, record) = record_of_value_row(row.clone()).ok()?;
+    let value = compressed.take(&key, record.mod_revision)?;
+    Some(with_prefix(&row[..row.len() - record.value.len()], &value))
 }
 
 /// Adds `row` to ascending rows at its place.

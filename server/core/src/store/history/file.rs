@@ -7,6 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 use raftkv_protocol::Revision;
 use raftkv_raft::simulation::mutant;
 
+use super::bookmarks::Bookmarks;
 use super::format::{
     BLOCK_HEADER_BYTES, Bad, BlockHeader, ENTRY_HEADER_BYTES, Entry, FOOTER_BYTES, FORMAT_VERSION, Footer,
     HEADER_BYTES, PAGE_BYTES, PAGE_ENTRIES, STRIDE_BYTES, Span, Stride, check_header,
@@ -129,6 +130,7 @@ pub(super) struct Sealed<F> {
     pub(super) footer: Footer,
     pub(super) strides: Vec<Stride>,
     first_hashes: Vec<u32>,
+    pub(super) bookmarks: Bookmarks,
 }
 
 impl<F: DiskFile> Sealed<F> {
@@ -185,6 +187,7 @@ impl<F: DiskFile> Sealed<F> {
             footer,
             strides,
             first_hashes,
+            bookmarks: Bookmarks::default(),
         })
     }
 
@@ -224,6 +227,7 @@ impl<F: DiskFile> Sealed<F> {
             footer,
             strides,
             first_hashes,
+            bookmarks: Bookmarks::default(),
         })
     }
 

@@ -7,6 +7,7 @@ use bytes::{Buf, Bytes};
 use raftkv_protocol::Revision;
 use raftkv_raft::simulation::{mark, mutant};
 
+use super::compressing::CompressedValues;
 use super::file::{Scan, Sealed};
 use super::format::{BLOCK_HEADER_BYTES, Bad, BlockHeader, Entry, Span, Stride, key_hash, short};
 use super::handle::begin_after;
@@ -88,6 +89,11 @@ impl<D: Disk> ImageWriter<D> {
     #[must_use]
     pub fn oldest_kept(&self) -> Revision {
         self.shared.read(|kept| kept.oldest_kept)
+    }
+
+    /// Takes the values of the memtable that were compressed for its events.
+    pub(in crate::store) fn take_compressed_values(&self) -> CompressedValues {
+        std::mem::take(&mut self.memtable.compressed_values())
     }
 
     /// Adds the state of `key` in the LSM store; `first_revision` is the memtable's first change of the key.
@@ -238,6 +244,14 @@ pub(super) fn decode_image(record: Bytes) -> Result<Option<LazyRecord>, &'static
         Slot::Live(stored) => Ok(Some(stored)),
         Slot::Deleted(_) => Err("a before-image is a tombstone"),
     }
+}
+
+/// A copy that does not keep a block of before-images in memory.
+pub(super) fn owned(record: LazyRecord) -> LazyRecord {
+    record.map(|value| match value {
+        Value::Inline(value) => Value::Inline(Bytes::copy_from_slice(&value)),
+        apart @ Value::Apart(_) => apart,
+    })
 }
 
 /// State of a key before a memtable changed it.

@@ -2,13 +2,13 @@
 //! before-images.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 use raftkv_protocol::Revision;
 use raftkv_raft::simulation::mark;
 
 use super::buffer::EventBlock;
-use super::compressing::compressed;
+use super::compressing::{CompressedValues, compressed};
 use super::file::{Blocks, Scan, Sealed, stride_before};
 use super::format::{EVENT_STRIDE_BYTES, Entry, HEADER_BYTES, Span, Stride};
 use super::index::{Pointer, Runs, newest};
@@ -59,6 +59,7 @@ pub(super) struct MemtableHistory<F> {
     pub(super) number: MemtableNumber,
     events: RwLock<Events<F>>,
     images: OnceLock<Arc<Sealed<F>>>,
+    compressed: Mutex<CompressedValues>,
 }
 
 impl<F: DiskFile> MemtableHistory<F> {
@@ -84,6 +85,7 @@ impl<F: DiskFile> MemtableHistory<F> {
             number,
             events: RwLock::new(Events::Open(Box::new(open))),
             images: OnceLock::new(),
+            compressed: Mutex::default(),
         }
     }
 
@@ -94,6 +96,7 @@ impl<F: DiskFile> MemtableHistory<F> {
             number: events.blocks.id.memtable,
             events: RwLock::new(Events::Sealed(Arc::new(events))),
             images: OnceLock::from(Arc::new(images)),
+            compressed: Mutex::default(),
         }
     }
 
@@ -104,6 +107,11 @@ impl<F: DiskFile> MemtableHistory<F> {
 
     fn change<T>(&self, change: impl FnOnce(&mut Events<F>) -> T) -> T {
         change(&mut self.events.write().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The compressed values of the written events. The flush takes them.
+    pub(super) fn compressed_values(&self) -> MutexGuard<'_, CompressedValues> {
+        self.compressed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn file_id(&self, content: Content) -> FileId {
@@ -234,7 +242,8 @@ impl<F: DiskFile> MemtableHistory<F> {
                 let placed = Placed {
                     offset: stream.end(),
                     pending_bytes: block.size_bytes(),
-                    block: compressed(&block, &mut compressor).map_or(block, Arc::new),
+                    block: compressed(&block, &mut compressor, &mut self.compressed_values())
+                        .map_or(block, Arc::new),
                 };
                 stream.push(&placed.block.bytes);
                 placed

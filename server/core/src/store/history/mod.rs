@@ -33,6 +33,7 @@
 //!
 //! # Memory
 //! - Events that wait to be written.
+//! - For unflushed memtables the compressed form of their large values, up to 20 MiB each.
 //! - For unsealed memtables 8 bytes for each event (the index; twice as much while it is merged).
 //! - For sealed ones 4 bytes for every 511 entries, and 16 for each 64 KiB of events or 32 KiB of
 //!   before-images: about 1 MiB for each GiB.
@@ -54,6 +55,7 @@
 //! memtable.rs    history of one memtable
 //! compressing.rs compression of large values in events
 //! images.rs      ImageWriter, and iteration over before-images
+//! bookmarks.rs   where listings continue in a file of before-images
 //! file.rs        one file: blocks, sealing, reading
 //! stream.rs      sequential writes to a file
 //! index.rs       index of a key's entries
@@ -71,6 +73,7 @@
 //! error.rs       errors of historical reads
 //! ```
 
+mod bookmarks;
 mod buffer;
 mod changes;
 mod compressing;
@@ -101,6 +104,7 @@ mod view;
 pub use buffer::{EventBlock, EventBuffer, MAX_REPLACED_BYTES, Replaced};
 pub use changes::Origin;
 pub(super) use changes::SortedKeys;
+pub(super) use compressing::CompressedValues;
 pub use damage::HistoryRepair;
 pub use error::HistoryError;
 pub use events::{Event, Events};

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use raftkv_protocol::{Record, Revision};
 use raftkv_raft::simulation::mark;
 
+use super::bookmarks::BookmarkedImages;
 use super::error::HistoryError;
 use super::handle::History;
-use super::images::{Image, Images};
+use super::images::{Image, owned};
 use super::range::{Direction, KeyRange};
 use super::view::HistoryView;
 use crate::disk::{Disk, DiskFile};
@@ -140,7 +141,7 @@ impl<F: DiskFile, L: Layers> Past<F, L> {
         direction: Direction,
     ) -> Result<PastRange<'_, F, L>, HistoryError> {
         self.check(at)?;
-        let changed = self.view.images_after(at, range, direction)?;
+        let changed = self.view.images_after(at, range, direction);
         Ok(PastRange {
             past: self,
             at,
@@ -195,14 +196,6 @@ impl<F: DiskFile, L: Layers> Past<F, L> {
     }
 }
 
-/// A copy that does not keep a block of before-images in memory.
-fn owned(record: LazyRecord) -> LazyRecord {
-    record.map(|value| match value {
-        Value::Inline(value) => Value::Inline(Bytes::copy_from_slice(&value)),
-        apart @ Value::Apart(_) => apart,
-    })
-}
-
 fn record(stored: &Stored) -> Record {
     stored.record().expect("the lineage was resolved")
 }
@@ -219,7 +212,7 @@ pub struct PastRange<'a, F: DiskFile, L> {
     direction: Direction,
     current: KnownKeys<'a>,
     /// Before-images of each memtable, oldest memtable first.
-    changed: Vec<Peekable<Images<F>>>,
+    changed: Vec<Peekable<BookmarkedImages<F>>>,
 }
 
 impl<F: DiskFile, L: Layers> PastRange<'_, F, L> {

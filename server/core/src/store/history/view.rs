@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_protocol::Revision;
 
+use super::bookmarks::BookmarkedImages;
 use super::error::HistoryError;
 use super::events::Events;
 use super::file::Sealed;
 use super::format::Bad;
-use super::images::{Images, decode_image};
+use super::images::decode_image;
 use super::index::newest;
 use super::memtable::MemtableHistory;
 use super::names::Content;
@@ -301,10 +302,10 @@ impl<F: DiskFile> HistoryView<F> {
         at: Revision,
         range: &KeyRange,
         direction: Direction,
-    ) -> Result<Vec<Images<F>>, StoreError> {
+    ) -> Vec<BookmarkedImages<F>> {
         let kept = self.changed_after(at).iter().take_while(|g| !g.is_given_up());
         kept.map_while(|memtable| memtable.images())
-            .map(|images| Images::new(images.clone(), range.clone(), direction))
+            .map(|images| BookmarkedImages::new(images.clone(), range.clone(), direction))
             .collect()
     }
 }

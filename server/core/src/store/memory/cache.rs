@@ -47,6 +47,11 @@ impl Cache {
         self.records.insert(key, record);
     }
 
+    /// Memory use of the entries, in bytes.
+    pub(in crate::store) fn size_bytes(&self) -> u64 {
+        self.records.weight()
+    }
+
     /// Removes the entry of a key and returns it.
     pub(in crate::store) fn take(&mut self, key: &[u8]) -> Option<Option<Stored>> {
         if self.records.is_empty() {

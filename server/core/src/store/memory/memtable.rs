@@ -19,6 +19,9 @@ use crate::store::records::record::{Lineage, MemtableNumber, Slot, Stored};
 /// the index and in a sorted run, and the header of the value's allocation.
 pub(super) const ENTRY_OVERHEAD_BYTES: u64 = 176;
 
+/// The bytes of a value beyond this number are its bulk. Lower in tests, which have small values.
+const SMALL_VALUE_BYTES: usize = if cfg!(test) { 32 } else { 512 };
+
 /// The newest state of a key in a memtable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Held {
@@ -41,6 +44,7 @@ pub(in crate::store) struct Memtable {
     hasher: KeyHasher,
     runs: Arc<Runs>,
     size_bytes: u64,
+    bulk_bytes: u64,
 }
 
 impl Memtable {
@@ -56,6 +60,7 @@ impl Memtable {
             hasher,
             runs: Arc::default(),
             size_bytes: 0,
+            bulk_bytes: 0,
         }
     }
 
@@ -71,6 +76,18 @@ impl Memtable {
     /// Approximate memory use, in bytes.
     pub(in crate::store) fn size_bytes(&self) -> u64 {
         self.size_bytes
+    }
+
+    /// Part of the memory use that is the bulk of large values, in bytes.
+    pub(super) fn bulk_bytes(&self) -> u64 {
+        self.bulk_bytes
+    }
+
+    /// Counts a value of `new` bytes in the place of one of `old` bytes.
+    fn count_value(&mut self, old: usize, new: usize) {
+        let bulk = |bytes: usize| bytes.saturating_sub(SMALL_VALUE_BYTES) as u64;
+        self.size_bytes = self.size_bytes + new as u64 - old as u64;
+        self.bulk_bytes = self.bulk_bytes + bulk(new) - bulk(old);
     }
 
     /// Snapshot of the current content for readers; takes constant time.
@@ -97,7 +114,7 @@ impl Memtable {
         };
         let old_bytes = old_value.len();
         held.slot = Slot::Live(put.stored(lineage, written_over(old_value, put.value)));
-        self.size_bytes = self.size_bytes + put.value.len() as u64 - old_bytes as u64;
+        self.count_value(old_bytes, put.value.len());
         Some(lineage)
     }
 
@@ -116,7 +133,7 @@ impl Memtable {
             Some(held) => {
                 let old_bytes = held.slot.live().map_or(0, |old| old.value.len());
                 held.slot = Slot::Deleted(revision);
-                self.size_bytes -= old_bytes as u64;
+                self.count_value(old_bytes, 0);
             }
             None => self.insert(key, Slot::Deleted(revision), revision),
         }
@@ -155,7 +172,8 @@ impl Memtable {
 
     fn insert(&mut self, key: &[u8], slot: Slot, first_revision: Revision) {
         let value_bytes = slot.live().map_or(0, |stored| stored.value.len());
-        self.size_bytes += (key.len() + value_bytes) as u64 + ENTRY_OVERHEAD_BYTES;
+        self.size_bytes += key.len() as u64 + ENTRY_OVERHEAD_BYTES;
+        self.count_value(0, value_bytes);
         let hash = self.hasher.hash(key);
         let place = Place {
             hash,

@@ -203,6 +203,12 @@ impl Memtables {
         immutable + self.active.size_bytes()
     }
 
+    /// Part of the memory that is the bulk of large values, in bytes.
+    pub(in crate::store) fn bulk_bytes(&self) -> u64 {
+        let immutable = self.immutable.iter().map(|immutable| &immutable.memtable);
+        immutable.chain([&self.active]).map(Memtable::bulk_bytes).sum()
+    }
+
     /// Part of the memory that belongs to leases, sessions and idempotency keys, in bytes.
     pub(in crate::store) fn table_bytes(&self) -> u64 {
         self.immutable

@@ -7,6 +7,7 @@ mod empty;
 mod given_up;
 mod history_pages;
 mod interrupted;
+mod large_values;
 mod leases;
 mod memory;
 mod model;

@@ -192,7 +192,7 @@ fn trim<B: Base>(applier: &mut Applier<B>, earlier: u64) {
     applier.history().trim(applier.store.oldest_kept()).unwrap();
 }
 
-fn flush<B: Base>(applier: &mut Applier<B>) {
+pub(super) fn flush<B: Base>(applier: &mut Applier<B>) {
     applier.freeze();
     applier.flush_memtable();
 }
@@ -371,7 +371,7 @@ fn the_migration_continues_after_a_crash_at_any_row() {
 }
 
 /// Number of bytes that this thread has read from files (`rchar`) or written to them (`wchar`).
-fn thread_bytes(name: &str) -> u64 {
+pub(super) fn thread_bytes(name: &str) -> u64 {
     let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
     let value = counters
         .lines()

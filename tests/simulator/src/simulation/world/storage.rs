@@ -389,12 +389,14 @@ impl World {
         self.observer.history_found(slot, &store.1, lost_before);
         let plan = &self.scenario.plan;
         let config = node_config(plan, &self.machines, slot);
+        let memory_defaults = plan.store.memory_defaults();
         let seed = seed_of(plan.seed, Stream::Node, (slot as u64) << 32 | u64::from(life));
         let machine = &mut self.machines[slot];
         let local = machine.clock.local(self.now);
         match Node::new(config, restored, seed, local) {
             Ok(mut node) => {
                 machine.report_loss(&mut node);
+                node.set_memory_defaults(memory_defaults);
                 // Each machine's wall clock is correct at the start of its process, and then drifts with its
                 // own clock.
                 let origin_us = WORLD_BEGINS_US + self.now - local.0;

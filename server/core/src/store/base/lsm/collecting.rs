@@ -100,20 +100,34 @@ fn live_values(
     held: &impl Version,
     files: &[(u64, &FileState)],
 ) -> Result<Vec<(Bytes, Pointer)>, StoreError> {
-    let mut live = Vec::new();
-    for (number, state) in files {
-        let before = live.len();
-        for row in held.pointers(&state.first, &key_after(&state.last)) {
+    let mut found: BTreeMap<u64, u64> = files.iter().map(|(number, _)| (*number, 0)).collect();
+    let mut spans: Vec<_> = files
+        .iter()
+        .map(|(_, state)| (&state.first, &state.last))
+        .collect();
+    spans.sort_unstable();
+    // Files of earlier collections can each span most keys, so no row is read twice.
+    let (mut live, mut read_to) = (Vec::new(), Bytes::new());
+    for (first, last) in spans {
+        if *last < read_to {
+            continue;
+        }
+        let from = read_to.max(first.clone());
+        read_to = key_after(last);
+        for row in held.pointers(&from, &read_to) {
             let (key, pointer) = row?;
-            if pointer.file == *number {
+            if let Some(count) = found.get_mut(&pointer.file) {
+                *count += 1;
                 live.push((Bytes::copy_from_slice(&key), pointer));
             }
         }
-        if (live.len() - before) as u64 != state.live_values {
-            return Err(inconsistent("a file has other values than its state shows"));
-        }
     }
-    live.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+    if files
+        .iter()
+        .any(|(number, state)| found[number] != state.live_values)
+    {
+        return Err(inconsistent("a file has other values than its state shows"));
+    }
     Ok(live)
 }
 

@@ -24,7 +24,7 @@ use super::value_files::ValueDirectory;
 use super::value_folder::RealFolder;
 use super::version::Version;
 use super::view::{Held, LsmView};
-use crate::store::base::{Base, Row};
+use crate::store::base::{Base, CompressedRows, Row};
 use crate::store::error::{StoreError, UNREADABLE, io_error, is_disk_fault};
 
 /// Directory with the engine's tables, below its main directory.
@@ -52,7 +52,8 @@ struct Shared {
     /// The engine's counter, with the sequence number of the next change.
     next_number: SequenceNumberCounter,
     directory: PathBuf,
-    strategy: Arc<Leveled>,
+    strategy: Leveled,
+    table_size_bytes: u64,
     level_zero_tables: usize,
     tables: Arc<tables::Shared>,
     values: Arc<ValueDirectory<RealFolder>>,
@@ -95,7 +96,11 @@ const MOST_RUNS: usize = 250;
 /// number of tables therefore wait, until they are [`WORTH_A_MERGE`] of the tree.
 const MOST_SMALL_TABLES: usize = 12;
 /// See [`MOST_SMALL_TABLES`]; a fraction of the size of all tables.
-const WORTH_A_MERGE: u64 = 8;
+const WORTH_A_MERGE: u64 = 4;
+
+/// A tree whose value files are this many times larger gets tables and levels that are this many times smaller. Its
+/// flushes have few rows, and a level 1 of the usual size would be rewritten for a hundredth of new rows.
+const SMALLER_LEVELS: u64 = 8;
 
 /// Returns whether the disk is full or the quota is used up.
 fn is_full(error: &io::Error) -> bool {
@@ -177,7 +182,6 @@ impl LsmBase {
         );
         let strategy = Leveled::default()
             .with_l0_threshold(config.level_zero_tables)
-            .with_table_target_size(config.table_size_bytes)
             .with_level_ratio_policy(vec![f32::from(config.level_ratio)]);
         let folder = RealFolder {
             parent: directory.to_owned(),
@@ -191,14 +195,15 @@ impl LsmBase {
             index_bytes: config.index_bytes,
         });
         let newest = Held::newest(&tree, &tables, &values, None)?;
-        newest.check_value_files()?;
+        newest.check_value_files_briefly()?;
         values.remove_unused(|number| newest.value_files().contains_key(&number))?;
         Ok(LsmBase {
             shared: Arc::new(Shared {
                 tree,
                 next_number,
                 directory: directory.to_owned(),
-                strategy: Arc::new(strategy),
+                strategy,
+                table_size_bytes: config.table_size_bytes,
                 level_zero_tables: config.level_zero_tables.into(),
                 tables,
                 values,
@@ -348,7 +353,7 @@ impl LsmBase {
         // A newer row replaces older ones below this sequence number. Views keep their own tables, so all
         // older rows can be dropped.
         let below = shared.next_number.get();
-        shared.compact(|tree| tree.compact(shared.strategy.clone(), below))?;
+        shared.compact(|tree| tree.compact(shared.strategy(), below))?;
         // Concurrent ingestions change only level 0; a compaction always changes a lower level.
         if before == shared.lower_levels() {
             return Ok(CompactionStep::Nothing);
@@ -404,13 +409,21 @@ impl Base for LsmBase {
     }
 
     fn ingest(&self, rows: &mut dyn Iterator<Item = Result<Row, StoreError>>) -> Result<(), StoreError> {
+        self.ingest_reusing(rows, &mut |_| None)
+    }
+
+    fn ingest_reusing(
+        &self,
+        rows: &mut dyn Iterator<Item = Result<Row, StoreError>>,
+        compressed: CompressedRows<'_>,
+    ) -> Result<(), StoreError> {
         let shared = &*self.shared;
         shared.commits.check_open()?;
         self.merge_what_waits()?;
         let ingested = {
             let _one = lock(&shared.ingesting);
             let held = shared.current();
-            held.and_then(|held| shared.ingest(&mut Separated::new(rows, &shared.values, held)))
+            held.and_then(|held| shared.ingest(&mut Separated::new(rows, compressed, &shared.values, held)))
         };
         shared.cleaned_up(ingested)
     }
@@ -496,6 +509,16 @@ impl Shared {
         !held.value_files().is_empty()
             && (self.level_zero_tables..MOST_SMALL_TABLES).contains(&waiting)
             && held.waiting_bytes() < held.statistics().bytes / WORTH_A_MERGE
+    }
+
+    /// The strategy for the next compaction; see [`SMALLER_LEVELS`].
+    fn strategy(&self) -> Arc<Leveled> {
+        let held = self.newest();
+        let table_bytes = match held.value_bytes() / SMALLER_LEVELS > held.statistics().bytes {
+            true => self.table_size_bytes.div_ceil(SMALLER_LEVELS),
+            false => self.table_size_bytes,
+        };
+        Arc::new(self.strategy.clone().with_table_target_size(table_bytes))
     }
 
     /// Tables of level 1 and below.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::value_files::{FILE_STATES, FileState, Pointer, ValueDirectory, ValueWriter, inconsistent};
 use super::value_folder::Folder;
 use super::version::Version;
-use crate::store::base::{Row, VALUES};
+use crate::store::base::{CompressedRows, Row, VALUES};
 use crate::store::error::StoreError;
 
 /// Changes of one ingestion to the states of the value files.
@@ -72,6 +72,7 @@ impl<V: Version> FileChanges<V> {
 /// The rows of an ingestion as the tree stores them: pointers replace values, and the states of the files follow.
 pub(in crate::store::base) struct Separated<'r, V: Version> {
     rows: &'r mut dyn Iterator<Item = Result<Row, StoreError>>,
+    compressed: CompressedRows<'r>,
     /// `None` after the last of `rows`.
     values: Option<(ValueWriter<V::Folder>, FileChanges<V>)>,
     states: std::vec::IntoIter<Row>,
@@ -80,11 +81,13 @@ pub(in crate::store::base) struct Separated<'r, V: Version> {
 impl<'r, V: Version> Separated<'r, V> {
     pub(in crate::store::base) fn new(
         rows: &'r mut dyn Iterator<Item = Result<Row, StoreError>>,
+        compressed: CompressedRows<'r>,
         directory: &Arc<ValueDirectory<V::Folder>>,
         held: Arc<V>,
     ) -> Separated<'r, V> {
         Separated {
             rows,
+            compressed,
             values: Some((ValueWriter::new(directory), FileChanges::new(held))),
             states: Vec::new().into_iter(),
         }
@@ -95,7 +98,7 @@ impl<'r, V: Version> Separated<'r, V> {
             && let Some(row) = self.rows.next().transpose()?
         {
             return match row.key.first() {
-                Some(&VALUES) => separate(row, writer, changes).map(Some),
+                Some(&VALUES) => separate(row, self.compressed, writer, changes).map(Some),
                 Some(&FILE_STATES) => Err(StoreError::Engine {
                     action: "ingesting",
                     what: format!("the key space {FILE_STATES} is reserved"),
@@ -113,6 +116,7 @@ impl<'r, V: Version> Separated<'r, V> {
 
 fn separate(
     row: Row,
+    compressed: CompressedRows<'_>,
     writer: &mut ValueWriter<impl Folder>,
     changes: &mut FileChanges<impl Version>,
 ) -> Result<Row, StoreError> {
@@ -120,8 +124,8 @@ fn separate(
     if let Some(old) = changes.pointer_of(&key)? {
         changes.release(old)?;
     }
-    let pointer = value.map(|value| writer.add(&key, &value)).transpose()?;
-    let value = pointer.map(Pointer::encode);
+    let pointer = value.map(|value| writer.add(&key, &value, compressed(&value).as_deref()));
+    let value = pointer.transpose()?.map(Pointer::encode);
     Ok(Row { key, value })
 }
 

@@ -196,12 +196,26 @@ impl<F: Folder> ValueFile<F> {
     fn read_at(&self, offset: u64, length: usize) -> Result<Vec<u8>, StoreError> {
         let mut bytes = vec![0; length];
         let read = self.directory.folder.read_at(self.number, &mut bytes, offset);
-        read.map_err(|error| match error.kind() {
+        read.map_err(|error| self.unreadable(offset, error))?;
+        Ok(bytes)
+    }
+
+    fn unreadable(&self, offset: u64, error: io::Error) -> StoreError {
+        match error.kind() {
             io::ErrorKind::NotFound => self.damaged(0, "it is missing"),
             io::ErrorKind::UnexpectedEof => self.damaged(offset, "it is truncated"),
             _ => io_error("reading", &self.name())(error),
-        })?;
-        Ok(bytes)
+        }
+    }
+
+    /// Checks the length of the file, without reading it.
+    pub(super) fn check_length(&self, state: &FileState) -> Result<(), StoreError> {
+        let last = state.file_bytes() - 1;
+        match self.directory.folder.length(self.number) {
+            Ok(length) if length > last => Ok(()),
+            Ok(_) => Err(self.unreadable(last, io::ErrorKind::UnexpectedEof.into())),
+            Err(error) => Err(self.unreadable(last, error)),
+        }
     }
 
     /// Checks the header and the length of the file.
@@ -209,7 +223,7 @@ impl<F: Folder> ValueFile<F> {
         if self.read_at(0, HEADER_BYTES)? != header(self.number) {
             return Err(self.damaged(0, "the header is wrong"));
         }
-        self.read_at(state.file_bytes() - 1, 1).map(drop)
+        self.check_length(state)
     }
 
     /// Reads and verifies a value in its stored form.
@@ -270,10 +284,16 @@ impl<F: Folder> ValueWriter<F> {
         }
     }
 
-    /// Adds a value, compressed if that saves space.
-    pub(super) fn add(&mut self, key: &Bytes, value: &[u8]) -> Result<Pointer, StoreError> {
+    /// Adds a value, compressed if that saves space. `compressed` is that form, if the caller has it.
+    pub(super) fn add(
+        &mut self,
+        key: &Bytes,
+        value: &[u8],
+        compressed: Option<&[u8]>,
+    ) -> Result<Pointer, StoreError> {
         let mut compressor = std::mem::take(&mut self.compressor);
-        let stored = compressor.compress(value).unwrap_or(value);
+        let compressed = compressed.filter(|compressed| compressed.len() < value.len());
+        let stored = compressed.or_else(|| compressor.compress(value)).unwrap_or(value);
         let added = self.append(key, stored, short(value.len()), crc32c::crc32c(stored));
         self.compressor = compressor;
         added.map_err(writing_failed)

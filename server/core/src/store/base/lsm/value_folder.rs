@@ -30,6 +30,8 @@ pub(in crate::store::base) trait Folder {
     fn sync(&self) -> io::Result<()>;
     /// Fills `buffer` from `offset` on.
     fn read_at(&self, number: u64, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+    /// Length of a file, in bytes.
+    fn length(&self, number: u64) -> io::Result<u64>;
     /// Deletes a file.
     fn remove(&self, number: u64) -> io::Result<()>;
 }
@@ -90,6 +92,10 @@ impl Folder for RealFolder {
 
     fn read_at(&self, number: u64, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.open(number)?.read_exact_at(buffer, offset)
+    }
+
+    fn length(&self, number: u64) -> io::Result<u64> {
+        Ok(fs::metadata(self.path_of(number))?.len())
     }
 
     fn remove(&self, number: u64) -> io::Result<()> {

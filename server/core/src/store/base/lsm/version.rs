@@ -10,6 +10,9 @@ use super::value_folder::Folder;
 use crate::store::base::VALUES;
 use crate::store::error::StoreError;
 
+/// Number of value files whose headers a start reads. A large store has thousands, each a seek away.
+const HEADERS_AT_A_START: usize = 64;
+
 /// A value file with its state in one version.
 type ListedFile<F> = (Arc<ValueFile<F>>, FileState);
 
@@ -95,6 +98,14 @@ pub(in crate::store::base) trait Version {
     fn check_value_files(&self) -> Result<(), StoreError> {
         let mut files = self.value_files().values();
         files.try_for_each(|(file, state)| file.check(state))
+    }
+
+    /// Like [`Version::check_value_files`], but reads only the newest headers. Each value has its own checksum.
+    fn check_value_files_briefly(&self) -> Result<(), StoreError> {
+        let mut files = self.value_files().values().rev();
+        let mut newest = files.by_ref().take(HEADERS_AT_A_START);
+        newest.try_for_each(|(file, state)| file.check(state))?;
+        files.try_for_each(|(file, state)| file.check_length(state))
     }
 
     /// Size of the value files, in bytes.

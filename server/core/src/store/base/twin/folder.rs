@@ -35,6 +35,10 @@ impl Folder for SimulatedDisk {
         self.open(&number.to_string())?.read_exact_at(buffer, offset)
     }
 
+    fn length(&self, number: u64) -> io::Result<u64> {
+        self.open(&number.to_string())?.len()
+    }
+
     fn remove(&self, number: u64) -> io::Result<()> {
         Disk::remove(self, &number.to_string())
     }

@@ -186,7 +186,7 @@ fn read_all(disk: &SimulatedDisk) -> Result<(), StoreError> {
         view.first_image_after(key, Revision(1))?;
     }
     let range = KeyRange::all();
-    for images in view.images_after(Revision(1), &range, crate::store::history::Direction::Ascending)? {
+    for images in view.images_after(Revision(1), &range, crate::store::history::Direction::Ascending) {
         images.collect::<Result<Vec<_>, _>>()?;
     }
     Ok(())

@@ -1,0 +1,78 @@
+//! How much memory do the memtables and the cache get?
+//!
+//! Large memtables make small puts cheap, because a flush passes through the tables once for all its keys. A large
+//! value is written once, to a value file, whatever the size of its memtable. So a flexible budget shrinks with the
+//! share of large values: to a half for the limits of writes, and to a third for flushed memtables, which only serve
+//! reads.
+
+use std::sync::Arc;
+
+use super::machine::Store;
+use crate::store::config::StoreConfig;
+use crate::store::memory::cache::Cache;
+use crate::store::memory::memtables::ImmutableMemtable;
+
+/// An idle store keeps memtables and cache up to this fraction of their budgets.
+const KEPT_WHILE_IDLE: u64 = 48;
+
+impl Store {
+    /// Sets whether large values lower the budget of the memtables.
+    pub(crate) fn set_flexible_budget(&mut self, is_flexible: bool) {
+        self.has_flexible_budget = is_flexible;
+    }
+
+    /// The settings, with the budget that the memtables have at present.
+    #[must_use]
+    pub fn budget(&self) -> StoreConfig {
+        StoreConfig {
+            memtables_bytes: self.memtables_budget(1),
+            ..self.config
+        }
+    }
+
+    /// The budget of the memtables if the bulk of large values is charged `extra` more times, in bytes.
+    fn memtables_budget(&self, extra: u64) -> u64 {
+        let whole = self.config.memtables_bytes;
+        if !self.has_flexible_budget || !self.rules.stores_values_apart {
+            return whole;
+        }
+        let size = self.memtables_bytes().0.max(1);
+        let share_per_mille = self.memtables.bulk_bytes() * 1000 / size;
+        whole.saturating_mul(1000) / (1000 + extra * share_per_mille)
+    }
+
+    /// Drops flushed memtables while the memtables exceed their memory budget. Returns them, so that the
+    /// caller can free their memory where this does not delay other work.
+    pub fn release(&mut self) -> Vec<Arc<ImmutableMemtable>> {
+        self.release_above(self.memtables_budget(2))
+    }
+
+    /// Like [`Store::release`], with the budget of an idle store.
+    pub(crate) fn release_while_idle(&mut self) -> Vec<Arc<ImmutableMemtable>> {
+        self.release_above(self.config.memtables_bytes / KEPT_WHILE_IDLE)
+    }
+
+    fn release_above(&mut self, limit_bytes: u64) -> Vec<Arc<ImmutableMemtable>> {
+        // The changes to the tables count towards the budget as well.
+        let left = limit_bytes.saturating_sub(self.tables.changed_bytes());
+        let released = self.memtables.release(left);
+        if !released.is_empty() {
+            // An earlier entry may have overwritten a preloaded record; the newer one could be in a dropped
+            // memtable.
+            self.gathered.clear();
+        }
+        released
+    }
+
+    /// Returns whether the active memtable is larger than an idle store keeps it.
+    pub(crate) fn is_worth_an_idle_flush(&self) -> bool {
+        self.memtables_bytes().1 > self.config.memtables_bytes / KEPT_WHILE_IDLE
+    }
+
+    /// Empties the cache if it is larger than an idle store keeps it.
+    pub(crate) fn shrink_cache(&mut self) {
+        if self.cache.size_bytes() > self.config.cache_bytes / KEPT_WHILE_IDLE {
+            self.cache = Cache::with_capacity(self.config.cache_bytes);
+        }
+    }
+}
