@@ -514,7 +514,9 @@ impl Shared {
     /// The strategy for the next compaction; see [`SMALLER_LEVELS`].
     fn strategy(&self) -> Arc<Leveled> {
         let held = self.newest();
-        let table_bytes = match held.value_bytes() / SMALLER_LEVELS > held.statistics().bytes {
+        // A small tree is cheap to rewrite, and scans are faster in one level.
+        let suitable = self.table_size_bytes..held.value_bytes() / SMALLER_LEVELS;
+        let table_bytes = match suitable.contains(&held.statistics().bytes) {
             true => self.table_size_bytes.div_ceil(SMALLER_LEVELS),
             false => self.table_size_bytes,
         };
