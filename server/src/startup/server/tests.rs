@@ -47,6 +47,7 @@ fn a_limit_of_history_is_no_default_if_the_operator_gives_the_default_value() {
 #[test]
 fn a_budget_of_memory_is_no_default_if_the_operator_gives_the_default_value() {
     let arguments = ["server", "--overlay-mib", "192"].map(Into::into).into();
-    let defaults = memory_defaults(&Invocation::read(arguments, &[].into()).unwrap().settings);
+    let variables = crate::config::Variables::new();
+    let defaults = memory_defaults(&Invocation::read(arguments, &variables).unwrap().settings);
     assert_eq!([defaults.memtables, defaults.cache], [false, true]);
 }
