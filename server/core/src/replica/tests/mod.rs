@@ -15,6 +15,7 @@ mod histories;
 mod joining;
 mod local_watches;
 mod members;
+mod memory;
 mod past_by_age;
 #[cfg(all(feature = "simulation", debug_assertions))]
 mod planted;
