@@ -48,6 +48,8 @@ archive:
   existingClaim: ""
   keep: 30d
   fullEvery: 1d
+  # Public keys of age-keygen (age1...) to which the archive is encrypted.
+  encryptTo: []
   resources:
     requests: {cpu: 50m, memory: 128Mi}
 
@@ -60,6 +62,8 @@ restore:
   # A time such as "2026-03-01T12:00:00Z", or a revision. Default: the newest state.
   at: ""
   revision: 0
+  # For an encrypted archive: a Secret whose entry `key` is the file of age-keygen. Delete it after the restore.
+  keySecret: ""
 
 networkPolicy:
   enabled: false

@@ -187,6 +187,7 @@ impl Command<'_> {
             | Command::Scrub { .. }
             | Command::OpenSessionAs { .. } => ClusterVersion::V1,
             Command::Auth(change) if change.is_about_limits() => ClusterVersion::V3,
+            Command::Auth(change) if matches!(**change, AuthCommand::RenewKey(_)) => ClusterVersion::V3,
             Command::Auth(_) | Command::Compact { .. } => ClusterVersion::V2,
             Command::Replay(_) => ClusterVersion::V2,
             Command::Once { command, .. } => {

@@ -42,10 +42,10 @@ has_logged() { grep -q "$2" "$work/$1.log"; }
 files() { s3 "backups?list-type=2&prefix=of%2Fraftkv%2F$1" | grep -oP '<Key>\K[^<]*'; }
 is_deleted() { [[ $(files full) == ?* && $(files full) != *"$1"* ]]; }
 
-# extract_is_exact [PREFIX]
+# extract_is_exact [PREFIX [FLAG...]]
 extract_is_exact() {
     eventually is_current
-    prints '*extracted*' kvctl archive extract "$url" "$work/extract" --prefix "${1:-}"
+    prints '*extracted*' kvctl archive extract "$url" "$work/extract" --prefix "${1:-}" "${@:2}"
     prints '*exported*' kvctl export "$work/export" --prefix "${1:-}"
     cmp "$work/extract" "$work/export" || fail "the extract differs from the cluster"
 }
@@ -123,6 +123,19 @@ checksums_are_accepted() {
     stop fifth TERM
 }
 
+a_clear_archive_goes_on_encrypted() {
+    local key=client/tests/backup_keys/old.key
+    start_archiver sixth --encrypt-to "$(grep -o 'age1.*' $key)"
+    eventually has_logged sixth 'full backup of revision'
+    prints 'revision*' kvctl set unreadable-key 1
+    extract_is_exact '' --key-file $key
+    stop sixth TERM
+    prints '*"format":2*' s3 backups/with/checksums/archive.json
+    prints '*clear*from*encrypted*from*' kvctl archive verify "$url" --key-file $key
+    refuses --key-file kvctl archive extract "$url" "$work/extract"
+    refuses 'never continued in clear' kvctl archive run "$url"
+}
+
 wrong_settings_are_named() {
     SSL_CERT_FILE=/dev/null SSL_CERT_DIR=/nonexistent refuses 'no archive' kvctl archive status s3://backups/elsewhere
     refuses NoSuchBucket kvctl archive status s3://missing/raftkv
@@ -134,4 +147,4 @@ start_cluster raftkv 1
 eventually s3 backups --request PUT
 check a_full_backup_is_uploaded_in_parts a_listing_has_several_pages an_outage_and_a_kill_leave_no_gap \
     a_second_archiver_excludes_the_first_and_deletes_old_files a_lost_file_of_changes_is_repaired \
-    checksums_are_accepted wrong_settings_are_named
+    checksums_are_accepted a_clear_archive_goes_on_encrypted wrong_settings_are_named

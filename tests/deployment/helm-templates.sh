@@ -45,6 +45,20 @@ the_certificate_of_cert_manager_fits_the_nodes() {
     prints '*NODE_NAMES, value: raftkv.shop.svc}*secretName: "raftkv-issued"*' pod_template $values
 }
 
+the_archiver_gets_public_keys_and_only_the_restore_the_secret_one() {
+    local old new secret
+    old=$(grep -o 'age1.*' client/tests/backup_keys/old.key) new=$(grep -o 'age1.*' client/tests/backup_keys/new.key)
+    secret=$(tail -n 1 client/tests/backup_keys/old.key)
+    prints "*--full-every=1d, --encrypt-to=$old, --encrypt-to=$new]*" \
+        part archiver "archive.existingClaim=a,archive.encryptTo={$old,$new}"
+    refuses 'only public keys' render "archive.existingClaim=a,archive.encryptTo={$secret}"
+    [[ $(render "archive.existingClaim=a,archive.encryptTo={$secret}" 2>&1) != *"$secret"* ]] || fail "Helm prints the key"
+    # The checks refuse a restore without Kubernetes.
+    cp -r "$chart" "$work/unchecked" && rm "$work/unchecked/templates/checks.yaml"
+    chart=$work/unchecked prints '*/extract/state, --key-file=/key/key]*mountPath: /key,*name: key, secret: {secretName: "k"*' \
+        part restore restore.existingClaim=a,restore.keySecret=k
+}
+
 a_change_of_replicas_restarts_no_pod() { diff <(pod_template replicas=1) <(pod_template replicas=5); }
 
 bad_values_are_refused_with_their_cause() {
@@ -63,6 +77,9 @@ archive.keep=month                                          keep
 archive.url=s3://a                                          archive.url needs credentials
 archive.existingSecret=a                                    archive names no archive
 archive.url=s3://a,archive.existingClaim=b                  archive.url and archive.existingClaim are both set
+archive.encryptTo={age1}                                    archive names no archive
+archive.existingClaim=a,archive.encryptTo=age1              encryptTo
+restore.keySecret=a                                         restore names no archive
 restore.at=10m                                              restore names no archive
 restore.existingClaim=a,restore.at=10m,restore.revision=7   restore.at and restore.revision are both set
 restore.existingClaim=a,archive.existingClaim=a             a restored cluster needs a new archive
@@ -79,4 +96,5 @@ END
 
 check the_chart_is_valid_and_has_the_version_of_the_programs the_alerts_are_those_of_the_manual \
     each_option_changes_the_resources the_certificate_of_cert_manager_fits_the_nodes \
+    the_archiver_gets_public_keys_and_only_the_restore_the_secret_one \
     a_change_of_replicas_restarts_no_pod bad_values_are_refused_with_their_cause

@@ -26,7 +26,7 @@ spec:
         - name: archiver
           {{- include "raftkv.container" . | nindent 10 }}
           command: [kvctl, archive, run, {{ include "raftkv.archiveUrl" $archive }}]
-          args: [--keep={{ $archive.keep }}, --full-every={{ $archive.fullEvery }}]
+          args: [--keep={{ $archive.keep }}, --full-every={{ $archive.fullEvery }}{{ range $archive.encryptTo }}, --encrypt-to={{ . }}{{ end }}]
           env:
             - {name: KVCTL_ENDPOINTS, value: "{{ include "raftkv.clientHost" . }}:7001"}
             {{- include "raftkv.kvctlCertificate" . | nindent 12 }}

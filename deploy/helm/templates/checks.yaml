@@ -24,9 +24,15 @@
 {{- fail (printf "%s.url and %s.existingClaim are both set: remove one" $key $key) }}
 {{- else if and .url (not .existingSecret) (not .serviceAccountName) }}
 {{- fail (printf "%s.url needs credentials: set %[1]s.existingSecret or %[1]s.serviceAccountName" $key) }}
-{{- else if and (not .url) (not .existingClaim) (or .existingSecret .serviceAccountName .at .revision) }}
+{{- else if and (not .url) (not .existingClaim) (or .existingSecret .serviceAccountName .at .revision .encryptTo .keySecret) }}
 {{- fail (printf "%s names no archive: set %[1]s.url or %[1]s.existingClaim" $key) }}
 {{- end }}
+{{- end }}
+{{- end }}
+{{- /* The schema would print a secret key in its error. */}}
+{{- range .Values.archive.encryptTo }}
+{{- if not (regexMatch "^age1[a-z0-9]{58,}$" .) }}
+{{- fail "archive.encryptTo takes only public keys age1..., which `age-keygen -y KEY_FILE` prints" }}
 {{- end }}
 {{- end }}
 {{- if and .Values.restore.at .Values.restore.revision }}
@@ -57,6 +63,7 @@
   (list "archive.existingSecret" "Secret" .Values.archive.existingSecret)
   (list "archive.existingClaim" "PersistentVolumeClaim" .Values.archive.existingClaim)
   (list "restore.existingSecret" "Secret" $restore.existingSecret)
+  (list "restore.keySecret" "Secret" $restore.keySecret "key")
   (list "restore.existingClaim" "PersistentVolumeClaim" $restore.existingClaim)
 }}
 {{- $value := index . 0 }}{{ $kind := index . 1 }}{{ $object := index . 2 }}

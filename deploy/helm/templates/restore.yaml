@@ -43,7 +43,7 @@ spec:
       initContainers:
         - name: extract
           {{- include "raftkv.jobContainer" . | nindent 10 }}
-          command: [kvctl, archive, extract, {{ include "raftkv.archiveUrl" $restore }}, /extract/state]
+          command: [kvctl, archive, extract, {{ include "raftkv.archiveUrl" $restore }}, /extract/state{{ if $restore.keySecret }}, --key-file=/key/key{{ end }}]
           {{- with $restore.at }}
           args: [--at, {{ quote . }}]
           {{- end }}
@@ -51,7 +51,12 @@ spec:
           args: [--revision, {{ int64 . | quote }}]
           {{- end }}
           envFrom: {{ include "raftkv.archiveVariables" $restore }}
-          volumeMounts: [{name: archive, mountPath: /archive, readOnly: true}, {name: extract, mountPath: /extract}]
+          volumeMounts:
+            - {name: archive, mountPath: /archive, readOnly: true}
+            - {name: extract, mountPath: /extract}
+            {{- if $restore.keySecret }}
+            - {name: key, mountPath: /key, readOnly: true}
+            {{- end }}
       containers:
         - name: restore
           {{- include "raftkv.container" . | nindent 10 }}
@@ -61,5 +66,8 @@ spec:
       volumes:
         - {{ include "raftkv.archiveVolume" $restore }}
         - {name: extract, emptyDir: {}}
+        {{- with $restore.keySecret }}
+        - {name: key, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}
         - {name: data, persistentVolumeClaim: {claimName: data-{{ $name }}-0}}
 {{- end }}

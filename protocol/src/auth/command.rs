@@ -174,6 +174,9 @@ pub enum AuthCommand {
     SetLimit(RateLimit),
     /// Removes the rate limit of this scope. Needs cluster version 3.
     RemoveLimit(LimitScope),
+    /// Replaces a key of login tokens that was set before cluster version 3, because backups may have it. That ends
+    /// all login tokens. A newer key stays. Needs cluster version 3.
+    RenewKey(SigningKey),
 }
 
 impl AuthCommand {

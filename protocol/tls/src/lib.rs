@@ -9,6 +9,7 @@
 //! - [`token`]: secrets that identify clients without a certificate.
 //! - [`access_file`]: the syntax of the file that lists permissions and tokens.
 //! - `session`: the part of TLS that needs no socket; received bytes go in, bytes to send come out.
+//! - `encryption` (a feature): backups in the format of `age`.
 //! - `mint` (a feature): creates certificates for clusters without their own certificate authority.
 //!
 //! [`Subject`] has the facts of a certificate from which the server decides who acts as a node.
@@ -16,6 +17,8 @@
 pub mod access_file;
 mod addresses;
 mod authorities;
+#[cfg(feature = "encryption")]
+pub mod encryption;
 mod error;
 mod etcd_rules;
 mod files;

@@ -105,6 +105,7 @@ impl Caller {
         name: &str,
         password: &[u8],
     ) -> Result<Result<Secret, AuthError>, Failure> {
+        self.users.key_renewal.settled().await;
         let applied = self.users.applied();
         let state = applied.state();
         if !state.is_enabled() && !self.credentials.has_rules() {

@@ -179,7 +179,7 @@ impl Login {
     }
 }
 
-fn signing_key() -> Result<SigningKey, Failure> {
+pub(super) fn signing_key() -> Result<SigningKey, Failure> {
     let mut key = [0; 32];
     let failed = |error| {
         Failure::new(

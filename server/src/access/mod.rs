@@ -11,6 +11,7 @@
 //! login/streams.rs   the present rights of a stream, and its end
 //! login_token.rs     signs and checks the tokens of logins by password
 //! login_expiry.rs    decides when those tokens expire
+//! key_renewal.rs     replaces a key of those tokens that backups may have
 //! passwords.rs       hashes and checks passwords
 //! throttle.rs        limits failed logins
 //! nodes.rs           decides which certificates identify nodes
@@ -28,6 +29,7 @@ mod admission;
 pub(crate) mod audit;
 mod caller;
 mod file;
+mod key_renewal;
 mod limiter;
 mod login;
 mod login_expiry;
@@ -51,6 +53,7 @@ use raftkv_tls::token::TokenHash;
 pub(crate) use admission::{Admitted, LeaseCheck};
 pub(crate) use caller::Caller;
 pub use file::{AccessError, AccessFile};
+pub(crate) use key_renewal::renew_login_key;
 pub(crate) use limiter::{Meter, is_rate_limited};
 pub use login::{Certificate, Credentials, Login, LoginError};
 pub(crate) use login_expiry::Periods;

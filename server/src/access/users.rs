@@ -9,6 +9,7 @@ use raftkv_raft::{RoleName, Time};
 use tokio::sync::watch;
 
 use super::audit::{self, MemberRequests};
+use super::key_renewal::KeyRenewal;
 use super::limiter::Limiter;
 use super::login_expiry::LoginExpiry;
 use super::passwords::Passwords;
@@ -41,6 +42,7 @@ pub(crate) struct Users {
     applied: watch::Sender<Arc<Applied>>,
     pub(crate) passwords: Passwords,
     pub(crate) login_expiry: LoginExpiry,
+    pub(super) key_renewal: KeyRenewal,
     /// The load that the clients cause.
     pub(crate) load: LoadMeter,
     pub(crate) member_requests: MemberRequests,
@@ -63,6 +65,14 @@ pub(crate) struct Applied {
 impl Users {
     /// Publishes the state of the node, and returns whether its users are new. Only that wakes the subscribers.
     pub(crate) fn publish(&self, node: &Node, now: Time) -> bool {
+        let is_new = self.publish_edition(node, now);
+        if let Some(store) = node.store() {
+            self.key_renewal.publish(store);
+        }
+        is_new
+    }
+
+    fn publish_edition(&self, node: &Node, now: Time) -> bool {
         if node
             .store()
             .is_some_and(|store| !store.auth().limits().is_empty())

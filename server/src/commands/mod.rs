@@ -23,6 +23,7 @@ mod restore;
 pub use describe::{DescribeError, run_describe};
 pub use etcd::{EtcdError, run_etcd};
 pub use recover::run_salvage;
+pub use restore::run_restore;
 
 use crate::config::{Command, Flags};
 use crate::error::ServerError;
@@ -35,6 +36,6 @@ pub fn run_command(command: &Command, flags: &Flags) -> Result<(), ServerError> 
     match command {
         Command::Dev(dev) => dev::run_dev(dev, &flags.log),
         Command::Recover(recover) => recover::run_recover(recover),
-        Command::Restore(restore) => restore::run_restore(restore),
+        Command::Restore(restore) => run_restore(restore, &[]),
     }
 }

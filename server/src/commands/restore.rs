@@ -10,10 +10,10 @@ mod input;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, BufRead};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use raftkv_protocol::archive::{STATE_MAGIC, StateReader};
-use raftkv_protocol::{ClusterId, Member, NodeId};
+use raftkv_protocol::{ClusterId, Member, NodeId, SigningKey};
 
 use super::etcd_import::{BALLOT, FOUND, Source};
 use super::recover::{random, server_error};
@@ -28,20 +28,20 @@ use crate::startup::etcd_data;
 use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::store::base::LsmBase;
 use crate::store::history::History;
-use crate::store::snapshot::{BackupError, BackupFile, Receiver, load_state};
+use crate::store::snapshot::{BackupError, BackupFile, Receiver, load_state, replace_login_key};
 use crate::store::{StoreNumber, make_current};
 use crate::workers::base_directory;
 
-/// Runs the restore and prints the result.
+/// Runs `server restore` and prints the result. `key_files` have the secret keys for an encrypted file.
 ///
 /// # Errors
 /// When the file is not a complete backup, when the directory is not empty, or when the disk fails.
-pub(super) fn run_restore(flags: &RestoreFlags) -> Result<(), ServerError> {
+pub fn run_restore(flags: &RestoreFlags, key_files: &[PathBuf]) -> Result<(), ServerError> {
     let directory = match &flags.data_dir {
         Some(directory) => directory.clone(),
         None => Config::default_data_dir(&flags.id),
     };
-    let (begun, is_of_etcd) = restore(&flags.file, &flags.id, &directory)?;
+    let (begun, is_of_etcd) = restore((&flags.file, key_files), &flags.id, &directory)?;
     let BegunAnew {
         membership, revision, ..
     } = &begun;
@@ -64,13 +64,17 @@ pub(super) fn run_restore(flags: &RestoreFlags) -> Result<(), ServerError> {
 }
 
 /// Returns the new cluster, and whether the file is a snapshot of etcd.
-fn restore(file: &Path, id: &str, directory: &Path) -> Result<(BegunAnew, bool), ServerError> {
+fn restore(
+    (file, key_files): (&Path, &[PathBuf]),
+    id: &str,
+    directory: &Path,
+) -> Result<(BegunAnew, bool), ServerError> {
     let unreadable = |source| ServerError::Backup {
         file: file.to_owned(),
         source,
     };
     let config = Config::local(id, directory.to_owned());
-    let mut input = input::open(file).map_err(unreadable)?;
+    let mut input = input::open(file, key_files).map_err(unreadable)?;
     if raftkv_etcd_data::is_database(input.fill_buf().map_err(unreadable)?) {
         let (database, hash) = input::seekable(input).map_err(unreadable)?;
         let source = Source::open(file, database)?;
@@ -262,6 +266,10 @@ fn fill_and_begin(
         },
     };
     let (history, backup) = fill(&new)?;
+    // The readers of the file may know its key, and the tokens of the old cluster must end.
+    let mut key = [0; 32];
+    getrandom::fill(&mut key).map_err(ServerError::Randomness)?;
+    replace_login_key(&new.base, SigningKey(key))?;
     make_current(disk, StoreNumber::FIRST)?;
     let begun = recovery::begin_anew(
         (disk, config.log),

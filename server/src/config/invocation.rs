@@ -22,6 +22,10 @@ const CONFIG_HELP: &str = "\
 TOML file with settings, such as data-dir = \"/var/lib/raftkv\". Each flag is also an environment variable, \
 such as RAFTKV_DATA_DIR. A flag overrides a variable, and a variable overrides the file";
 
+/// Flag of `server restore`; see [`Invocation::key_files`].
+const KEY_FILE_FLAG: &str = "key-file";
+const KEY_FILE_HELP: &str = "File of age-keygen with the secret key of an encrypted FILE; can be repeated";
+
 /// Flag of `server recover`; see [`Invocation::salvage`].
 const SALVAGE_FLAG: &str = "salvage";
 const SALVAGE_HELP: &str = "\
@@ -74,6 +78,8 @@ pub struct Invocation {
     pub etcd: Option<EtcdSettings>,
     /// `server recover` may give up damaged data.
     pub salvage: bool,
+    /// Files with the secret keys for `server restore`.
+    pub key_files: Vec<PathBuf>,
 }
 
 impl Invocation {
@@ -110,6 +116,7 @@ impl Invocation {
                 settings,
                 etcd: Some(etcd),
                 salvage: false,
+                key_files: Vec::new(),
             });
         }
         let typed = grammar(program).try_get_matches_from(double_dashes(arguments))?;
@@ -143,6 +150,7 @@ impl Invocation {
             salvage: typed
                 .subcommand_matches("recover")
                 .is_some_and(|recover| recover.get_flag(SALVAGE_FLAG)),
+            key_files: key_files(&typed),
         })
     }
 
@@ -153,6 +161,12 @@ impl Invocation {
     pub fn config(&self) -> Result<Config, ConfigError> {
         Config::with_trust(&self.flags, &self.node_trust)
     }
+}
+
+fn key_files(typed: &clap::ArgMatches) -> Vec<PathBuf> {
+    let restore = typed.subcommand_matches("restore");
+    let files = restore.and_then(|restore| restore.get_many(KEY_FILE_FLAG));
+    files.into_iter().flatten().cloned().collect()
 }
 
 /// All flags and subcommands, for the parser, completions and manual pages.
@@ -168,6 +182,12 @@ pub(crate) fn grammar(program: &'static str) -> clap::Command {
         .long(SALVAGE_FLAG)
         .action(ArgAction::SetTrue)
         .help(SALVAGE_HELP);
+    let key_file = Arg::new(KEY_FILE_FLAG)
+        .long(KEY_FILE_FLAG)
+        .value_name("KEY_FILE")
+        .value_parser(value_parser!(PathBuf))
+        .action(ArgAction::Append)
+        .help(KEY_FILE_HELP);
     let describe = Describe::augment_subcommands(clap::Command::new(program).next_display_order(None));
     let node = all_flags().name(program);
     let examples = node.get_after_help().map(ToString::to_string).unwrap_or_default();
@@ -176,5 +196,6 @@ pub(crate) fn grammar(program: &'static str) -> clap::Command {
         .subcommand(etcd::grammar())
         .subcommands(describe.get_subcommands())
         .mut_subcommand("recover", |recover| recover.arg(salvage))
+        .mut_subcommand("restore", |restore| restore.arg(key_file))
         .mut_subcommand("config", |config| config.arg(file).args(settings::definitions()))
 }

@@ -50,6 +50,12 @@ impl ListenerContext {
             timeout,
         }
     }
+
+    /// The task that replaces an exposed key of login tokens.
+    pub(crate) fn key_renewal(&self) -> impl Future<Output = ()> + use<> {
+        let node = self.node_calls(Client::default(), self.context.bounds.request_timeout);
+        crate::access::renew_login_key(self.context.users.clone(), node)
+    }
 }
 
 /// A new connection.

@@ -204,6 +204,7 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         .collect::<Result<_, _>>();
     let listeners = listeners.map_err(ServerError::Threads)?;
     let state = setup.calls.state.clone();
+    tokio::task::spawn_local(shared.key_renewal());
     tokio::task::spawn_local(native::accept(
         listeners,
         state.tunnels.clone(),

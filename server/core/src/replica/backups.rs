@@ -18,8 +18,8 @@ use super::archiving::other_history;
 use super::core::Core;
 use super::outbox::{Outbox, Ticket};
 use super::reads::{PendingRead, Wanted};
-use super::{Effect, LogEvent, SnapshotNumber};
-use crate::store::snapshot::{Position, backup_title_at, positions_of};
+use super::{Effect, Hop, LogEvent, SnapshotNumber};
+use crate::store::snapshot::{Position, backup_title_at, part_for_client, positions_of};
 
 /// Maximum number of backups at the same time.
 const MOST_BACKUPS: usize = 2;
@@ -267,8 +267,13 @@ impl Backups {
             mark("backup: piece that was asked for twice dropped");
             return true;
         }
-        let piece = part.zip(positions).map(|(part, (_, next))| BackupPiece {
-            bytes: part.clone(),
+        // A member that repairs its state needs the key of login tokens.
+        let part = match backup.asked.as_ref().map(|asked| asked.ticket.hop) {
+            Some(Hop::Last) => part.cloned(),
+            Some(Hop::First) | None => part.and_then(part_for_client),
+        };
+        let piece = part.zip(positions).map(|(bytes, (_, next))| BackupPiece {
+            bytes,
             next: (next != Position::End).then(|| encode_place(snapshot, &next)),
         });
         let is_last = piece.as_ref().is_some_and(|piece| piece.next.is_none());

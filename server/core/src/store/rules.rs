@@ -64,6 +64,8 @@ pub(super) struct Rules {
     pub(super) compresses_events: bool,
     /// True if [`Command::WallTime`] records the wall-clock time. Otherwise the stamp of a tick does.
     pub(super) has_wall_time_command: bool,
+    /// True if no member puts the key of login tokens into backups (`tables/auth/login_key.rs`).
+    pub(super) has_private_keys: bool,
 }
 
 impl Rules {
@@ -94,6 +96,7 @@ impl Rules {
         has_authors_in_events: false,
         compresses_events: false,
         has_wall_time_command: false,
+        has_private_keys: false,
     };
 
     pub(super) const V2: Rules = Rules {
@@ -120,6 +123,7 @@ impl Rules {
     pub(super) const V3: Rules = Rules {
         version: ClusterVersion::V3,
         max_rate_limits: MAX_RATE_LIMITS,
+        has_private_keys: true,
         ..Rules::V2
     };
 

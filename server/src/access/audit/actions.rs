@@ -88,6 +88,7 @@ fn of_users(change: &AuthCommand) -> Action {
     };
     match change {
         AuthCommand::Enable(_) => Action::new("enable authentication"),
+        AuthCommand::RenewKey(_) => Action::new("renew key of login tokens"),
         AuthCommand::Disable => Action::new("disable authentication"),
         AuthCommand::AddUser { name, password } => Action::on("add user", name).with(login(password)),
         AuthCommand::DeleteUser(name) => Action::on("delete user", name),

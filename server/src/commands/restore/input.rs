@@ -3,26 +3,30 @@
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{Context, SHA256};
+use raftkv_tls::encryption::{SecretKeys, Unlocked};
 
-/// A file, and the hash of all that was read from it.
+/// The clear content of a file, and the hash of all that was read from it.
 pub(super) struct Hashed {
-    file: File,
+    content: Unlocked<BufReader<File>>,
+    /// The file itself, if it is clear and no pipe.
+    seekable: Option<File>,
     hash: Context,
 }
 
 impl Read for Hashed {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let length = self.file.read(buffer)?;
+        let length = self.content.read(buffer)?;
         self.hash.update(&buffer[..length]);
         Ok(length)
     }
 }
 
 /// Opens a backup; `-` is standard input.
-pub(super) fn open(path: &Path) -> io::Result<BufReader<Hashed>> {
+pub(super) fn open(path: &Path, key_files: &[PathBuf]) -> io::Result<BufReader<Hashed>> {
+    let keys = SecretKeys::read(key_files).map_err(io::Error::other)?;
     let file = match path == Path::new("-") {
         true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
         false => File::open(path),
@@ -37,8 +41,14 @@ pub(super) fn open(path: &Path) -> io::Result<BufReader<Hashed>> {
     if file.metadata()?.is_dir() {
         return Err(no_file("a directory", path));
     }
+    let content = keys.unlock(BufReader::new(file.try_clone()?))?;
+    let seekable = (file.metadata()?.is_file() && !content.is_encrypted()).then_some(file);
     let hash = Context::new(&SHA256);
-    Ok(BufReader::new(Hashed { file, hash }))
+    Ok(BufReader::new(Hashed {
+        content,
+        seekable,
+        hash,
+    }))
 }
 
 fn no_file(what: &str, path: &Path) -> io::Error {
@@ -56,11 +66,11 @@ pub(super) fn hash(input: &mut BufReader<Hashed>) -> io::Result<u64> {
     Ok(u64::from_le_bytes(*first))
 }
 
-/// The whole input as a file that can be read in any order, and its hash. A pipe is copied to a temporary file.
+/// The whole input as a file that can be read in any order, and its hash. A pipe or an encrypted file is copied to
+/// a temporary file without a name.
 pub(super) fn seekable(mut input: BufReader<Hashed>) -> io::Result<(File, u64)> {
-    if input.get_ref().file.metadata()?.is_file() {
-        let hash = hash(&mut input)?;
-        return Ok((input.into_inner().file, hash));
+    if let Some(file) = input.get_mut().seekable.take() {
+        return Ok((file, hash(&mut input)?));
     }
     let mut copy = tempfile::tempfile()?;
     io::copy(&mut input, &mut copy)?;

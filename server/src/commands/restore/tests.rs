@@ -69,7 +69,7 @@ fn a_backup_is_restored_into_whatever_is_an_empty_directory() {
         "new",
         "new-too/below",
     ] {
-        restore(&file, "r1", &path(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
+        restore((&file, &[]), "r1", &path(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
         let started = start(&path(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert!(started.restored.expect("a log").state.is_some(), "{name}");
     }
@@ -81,7 +81,7 @@ fn two_restores_of_one_backup_begin_two_histories() {
     let (elsewhere, place) = two_directories();
     let file = backup(elsewhere.path());
     let restored = |name: &str| {
-        restore(&file, "r1", &place.path().join(name))
+        restore((&file, &[]), "r1", &place.path().join(name))
             .expect("a whole backup")
             .0
     };
@@ -107,7 +107,7 @@ fn what_is_no_whole_backup_leaves_the_directory_as_it_was() {
     ] {
         fs::write(&file, bytes).expect("room");
         for directory in [&there, &place.path().join("new")] {
-            let refused = restore(&file, "r1", directory).map(|_| ());
+            let refused = restore((&file, &[]), "r1", directory).map(|_| ());
             let refused = refused.expect_err("it is no whole backup").to_string();
             assert!(refused.contains(why), "{refused}");
         }
@@ -124,7 +124,7 @@ fn a_restore_that_was_killed_is_not_started_on_and_can_be_run_again() {
     begin(&disk, place.path()).expect("it is empty");
     fs::create_dir(place.path().join("base-0001")).expect("room");
     fs::write(place.path().join("0001-0000000000000001.events"), "half").expect("room");
-    let second = restore(&file, "r1", place.path()).map(|_| ());
+    let second = restore((&file, &[]), "r1", place.path()).map(|_| ());
     assert!(
         matches!(
             second,
@@ -138,7 +138,7 @@ fn a_restore_that_was_killed_is_not_started_on_and_can_be_run_again() {
         matches!(refused, Err(ServerError::RestoreUnfinished { .. })),
         "{refused:?}"
     );
-    restore(&file, "r1", place.path()).expect("it begins again");
+    restore((&file, &[]), "r1", place.path()).expect("it begins again");
     start(place.path()).expect("a server can start");
 }
 
@@ -147,7 +147,7 @@ fn what_holds_something_is_left_alone() {
     let (elsewhere, place) = two_directories();
     let file = backup(elsewhere.path());
     fs::write(place.path().join("letter"), "dear").expect("room");
-    let refused = restore(&file, "r1", place.path()).map(|_| ());
+    let refused = restore((&file, &[]), "r1", place.path()).map(|_| ());
     assert!(
         matches!(refused, Err(ServerError::RestoreOverData { .. })),
         "{refused:?}"

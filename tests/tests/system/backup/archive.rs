@@ -1,6 +1,7 @@
 //! `kvctl archive` with a directory and real servers. tests/archive/s3.sh covers a real S3 server.
 
 mod buckets;
+mod encrypted;
 mod logged;
 mod mistakes;
 mod mock;
@@ -13,14 +14,15 @@ use std::time::Duration;
 
 use raftkv_client::{Client, KeySpan, KeyValue, Lifetime, Operation, PermissionKind, Revision, Transaction};
 use raftkv_harness::{
-    Binaries, Cluster, Deadline, Kvctl, Node, NodeFlags, PATIENCE, PortBlock, RunningKvctl, eventually, ok,
-    restore, wait_for,
+    Binaries, Cluster, Deadline, Kvctl, Node, NodeFlags, PATIENCE, PortBlock, Printed, RunningKvctl,
+    eventually, ok, restore, wait_for,
 };
 use raftkv_protocol::archive::{StatePart, StateReader};
 use serde_json::Value;
 
 use crate::client::{client, run};
 use crate::start_nodes;
+use encrypted::Key;
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
@@ -32,6 +34,8 @@ struct Archive {
     url: String,
     /// Path of the extracts.
     file: String,
+    /// `None`: the archive is clear.
+    key: Option<Key>,
 }
 
 impl Archive {
@@ -41,7 +45,15 @@ impl Archive {
             kvctl: cluster.kvctl(),
             url: path("archive"),
             file: path("extract"),
+            key: None,
         }
+    }
+
+    /// Runs a command that reads the archive, with its key.
+    fn read(&self, command: &str, flags: &[&str]) -> Printed {
+        let key = Vec::from_iter(self.key.iter().map(|key| key.secret.as_str()));
+        self.kvctl
+            .run(&[&["archive", command, &self.url], flags, &key].concat())
     }
 
     fn start(&self, flags: &[&str]) -> RunningKvctl {
@@ -54,7 +66,8 @@ impl Archive {
             "--timeout",
             "60s",
         ];
-        self.kvctl.start(&[&line, flags].concat())
+        let key = Vec::from_iter(self.key.iter().map(|key| key.public.as_str()));
+        self.kvctl.start(&[&line, flags, &key].concat())
     }
 
     /// Waits until the archive can restore a revision, and returns its status.
@@ -70,9 +83,7 @@ impl Archive {
     }
 
     fn extract(&self, flags: &[&str]) {
-        ok(self
-            .kvctl
-            .run(&[&["archive", "extract", &self.url, &self.file], flags].concat()));
+        ok(self.read("extract", &[&[self.file.as_str()], flags].concat()));
     }
 
     fn keys_at(&self, revision: Revision) -> Outcome<Vec<KeyValue>> {
@@ -147,9 +158,19 @@ async fn write_randomly(client: &Client, rng: &mut fastrand::Rng) -> Outcome {
 
 #[test]
 fn extracts_equal_the_cluster_after_kills_an_outage_and_a_leader_change() -> Outcome {
+    extracts_equal_the_cluster(None)
+}
+
+fn extracts_equal_the_cluster(key: Option<Key>) -> Outcome {
     let seed = std::env::var("ARCHIVE_SEED").map_or(Ok(1), |seed| seed.parse())?;
     let (mut cluster, mut rng) = (start_nodes(3), fastrand::Rng::with_seed(seed));
-    let (client, archive) = (client(&cluster), Archive::of(&cluster));
+    let (client, archive) = (
+        client(&cluster),
+        Archive {
+            key,
+            ..Archive::of(&cluster)
+        },
+    );
     // During the outage this link leads nowhere.
     let disk = cluster.directory().join("disk");
     fs::create_dir(&disk)?;
@@ -183,7 +204,7 @@ fn extracts_equal_the_cluster_after_kills_an_outage_and_a_leader_change() -> Out
     let (newest, keys) = model.pop_last().ok_or("no state")?;
     archive.wait_for(newest);
     drop(archiver);
-    assert!(!ok(archive.kvctl.run(&["archive", "verify", &archive.url])).contains("gap"));
+    assert!(!ok(archive.read("verify", &[])).contains("gap"));
     for (revision, keys) in rng.choose_multiple(&model, 8) {
         assert_eq!(&archive.keys_at(*revision)?, keys, "revision {revision}");
     }
@@ -210,8 +231,15 @@ fn extracts_equal_the_cluster_after_kills_an_outage_and_a_leader_change() -> Out
 
 #[test]
 fn a_restore_has_the_leases_times_to_live_and_users() -> Outcome {
+    restore_has_the_tables(None)
+}
+
+fn restore_has_the_tables(key: Option<Key>) -> Outcome {
     let cluster = start_nodes(1);
-    let archive = Archive::of(&cluster);
+    let archive = Archive {
+        key,
+        ..Archive::of(&cluster)
+    };
     let login = |user: &str, port: u16| {
         let builder = Client::builder().endpoints([format!("127.0.0.1:{port}")]);
         builder.password(user, user).timeout(PATIENCE).build()
@@ -245,15 +273,7 @@ fn a_restore_has_the_leases_times_to_live_and_users() -> Outcome {
     })?;
     archiver.terminate();
     ok(archiver.wait(Deadline::after(PATIENCE)));
-    let log = ok(archive.kvctl.run(&[
-        "archive",
-        "log",
-        &archive.url,
-        "--prefix",
-        "app/",
-        "--since",
-        "1h",
-    ]));
+    let log = ok(archive.read("log", &["--prefix", "app/", "--since", "1h"]));
     let fields: Vec<_> = log.split('\t').collect();
     assert_eq!(
         (fields[0], &fields[2..]),

@@ -2,6 +2,7 @@
 //! history.
 
 mod archive;
+pub(crate) mod login_key;
 mod recover;
 pub(crate) mod restore;
 

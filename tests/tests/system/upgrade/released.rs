@@ -12,6 +12,8 @@ use raftkv_harness::{Cluster, Deadline, Exit, Node, NodeFlags, PortBlock, ok, re
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::backup::login_key::{forge, is_valid, log_in, stored};
+
 /// The commits whose formats are released.
 const RELEASED: [&str; 3] = [FIRST, WITH_AUTHORS, WITH_USERS];
 
@@ -246,6 +248,29 @@ fn users_of_a_released_version_log_in() {
     assert_eq!(ok(run(&format!("{alice} get fruit/001"))), "only in the log\n");
     let refused = run(&format!("{alice} get sold"));
     assert!(refused.stderr.contains("alice may not"), "{refused:?}");
+}
+
+#[test]
+fn the_raise_ends_the_key_of_login_tokens_that_a_released_version_puts_into_backups() {
+    let released = Released::unpack(WITH_USERS);
+    let mut node = released.serve("node");
+    let root = format!("--token={}", released.read("root.token").trim());
+    let alice = |node: &Node| log_in(node, "alice", "password of alice");
+    ok(node.kvctl().run(&["auth", "enable"]));
+    let (token, backup) = (alice(&node), node.kvctl().output(&["backup", "-", &root], b""));
+    assert!(backup.status.success() && forge(&backup.stdout, "alice", &token).is_none());
+    // A backup of version 0.3 has the rows of the LSM store.
+    let forged = forge(&stored(&released.directory.path().join("node")), "alice", &token);
+    let forged = forged.expect("the node has the key");
+    assert!(is_valid(&node, &forged));
+    ok(node.kvctl().run(&["cluster-version", "raise", &root]));
+    let token = alice(&node);
+    assert!(is_valid(&node, &token) && !is_valid(&node, &forged));
+    node.kill9();
+    node.start();
+    node.wait_until_ready(Deadline::seconds(READY_SECONDS));
+    alice(&node);
+    assert!(is_valid(&node, &token), "the key is replaced only once");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 pub(crate) mod archive;
 mod backup;
+mod encryption;
 mod export;
 mod import;
 

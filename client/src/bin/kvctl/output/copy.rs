@@ -5,71 +5,176 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use tempfile::NamedTempFile;
+use raftkv_tls::encryption::{Encrypting, PublicKeys};
+use tempfile::TempPath;
 
 use crate::outcome::Trouble;
 
 /// Copy that is being written.
-pub(crate) enum Copy<'a> {
-    Output(BufWriter<io::Stdout>),
+pub(crate) struct Copy<'a> {
+    /// `None`: standard output.
+    path: Option<&'a Path>,
+    sink: Sink<Destination>,
+}
+
+enum Destination {
+    Output(io::Stdout),
     /// Device or pipe, which a rename would replace.
-    Special {
-        path: &'a Path,
-        file: BufWriter<File>,
-    },
-    /// Temporary file beside the destination; removed when it is dropped unfinished.
-    File {
-        path: &'a Path,
-        file: BufWriter<NamedTempFile>,
-    },
+    Special(File),
+    /// Temporary file beside the destination; removed when it is dropped unfinished. If the system allows it, the
+    /// file has no name, so that it also disappears when the process is killed.
+    File(File, Option<TempPath>),
 }
 
 impl Copy<'_> {
     /// Opens the destination `path`; `-` or `None` means standard output.
     pub(crate) fn open(path: Option<&Path>) -> Result<Copy<'_>, Trouble> {
-        let Some(path) = path.filter(|path| path.as_os_str() != "-") else {
-            return Ok(Copy::Output(BufWriter::new(io::stdout())));
-        };
-        if std::fs::metadata(path).is_ok_and(|there| !there.is_file() && !there.is_dir()) {
-            let file = File::options().write(true).open(path).map_err(trouble(path))?;
-            let file = BufWriter::new(file);
-            return Ok(Copy::Special { path, file });
-        }
-        let mut name = path.file_name().unwrap_or_default().to_owned();
-        name.push(".");
-        // The temporary file is readable by its owner only, because it contains the stored data.
-        let file = tempfile::Builder::new()
-            .prefix(&name)
-            .suffix(".unfinished")
-            .tempfile_in(directory_of(path))
-            .map_err(trouble(path))?;
-        let file = BufWriter::new(file);
-        Ok(Copy::File { path, file })
+        Copy::encrypted(path, None)
+    }
+
+    /// Like [`Copy::open`]. With `keys` the copy is a file of `age`.
+    pub(crate) fn encrypted<'a>(
+        path: Option<&'a Path>,
+        keys: Option<&PublicKeys>,
+    ) -> Result<Copy<'a>, Trouble> {
+        let path = path.filter(|path| path.as_os_str() != "-");
+        let sink = Destination::open(path).and_then(|destination| Sink::new(destination, keys));
+        let sink = sink.map_err(trouble(path))?;
+        Ok(Copy { path, sink })
     }
 
     /// Writes all of `bytes`. A closed pipe is an error, because the copy is incomplete.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), Trouble> {
-        match self {
-            Copy::Output(output) => output.write_all(bytes).map_err(Trouble::Copy),
-            Copy::Special { path, file } => file.write_all(bytes).map_err(trouble(path)),
-            Copy::File { path, file } => file.write_all(bytes).map_err(trouble(path)),
-        }
+        self.sink.write_all(bytes).map_err(trouble(self.path))
     }
 
     /// Completes the copy. A file is synced and then renamed to its final name.
     pub(crate) fn finish(self) -> Result<(), Trouble> {
+        let finished = self
+            .sink
+            .finish()
+            .and_then(|destination| match (destination, self.path) {
+                (Destination::File(file, name), Some(path)) => replace(path, &file, name),
+                (mut other, _) => other.flush(),
+            });
+        finished.map_err(trouble(self.path))
+    }
+}
+
+impl Destination {
+    fn open(path: Option<&Path>) -> io::Result<Destination> {
+        let Some(path) = path else {
+            return Ok(Destination::Output(io::stdout()));
+        };
+        if std::fs::metadata(path).is_ok_and(|there| !there.is_file() && !there.is_dir()) {
+            return File::options().write(true).open(path).map(Destination::Special);
+        }
+        // The temporary file is readable by its owner only, because it contains the stored data.
+        if let Some(file) = nameless::create(directory_of(path)) {
+            return Ok(Destination::File(file, None));
+        }
+        let (file, name) = beside(path, |builder| builder.tempfile_in(directory_of(path)))?.into_parts();
+        Ok(Destination::File(file, Some(name)))
+    }
+}
+
+impl Write for Destination {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
-            Copy::Output(mut output) => output.flush().map_err(Trouble::Copy),
-            Copy::Special { path, mut file } => file.flush().map_err(trouble(path)),
-            Copy::File { path, file } => replace(path, file).map_err(trouble(path)),
+            Destination::Output(output) => output.write(bytes),
+            Destination::Special(file) | Destination::File(file, _) => file.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Destination::Output(output) => output.flush(),
+            Destination::Special(file) | Destination::File(file, _) => file.flush(),
         }
     }
 }
 
-fn replace(path: &Path, file: BufWriter<NamedTempFile>) -> io::Result<()> {
-    let file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
-    file.as_file().sync_all()?;
-    file.persist(path)?;
+/// A buffered writer that may encrypt.
+pub(crate) enum Sink<W: Write> {
+    Clear(BufWriter<W>),
+    Encrypted(Box<Encrypting<W>>),
+}
+
+impl<W: Write> Sink<W> {
+    pub(crate) fn new(output: W, keys: Option<&PublicKeys>) -> io::Result<Sink<W>> {
+        Ok(match keys {
+            Some(keys) => Sink::Encrypted(Box::new(keys.encrypt(output)?)),
+            None => Sink::Clear(BufWriter::with_capacity(64 << 10, output)),
+        })
+    }
+
+    pub(crate) fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Sink::Clear(output) => output.write_all(bytes),
+            Sink::Encrypted(output) => output.write_all(bytes),
+        }
+    }
+
+    pub(crate) fn finish(self) -> io::Result<W> {
+        match self {
+            Sink::Clear(output) => output.into_inner().map_err(io::IntoInnerError::into_error),
+            Sink::Encrypted(output) => output.finish(),
+        }
+    }
+}
+
+#[cfg(target_os = "linux")]
+mod nameless {
+    use std::fs::File;
+    use std::os::fd::AsRawFd;
+    use std::path::{Path, PathBuf};
+
+    use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, open};
+
+    fn in_proc(file: &File) -> PathBuf {
+        format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+    }
+
+    /// Creates a file that can get its name later; `None` if the file system cannot.
+    pub(super) fn create(directory: &Path) -> Option<File> {
+        let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+        let file = open(directory, flags, Mode::RUSR | Mode::WUSR).ok();
+        file.map(File::from).filter(|file| in_proc(file).exists())
+    }
+
+    pub(super) fn link(file: &File, path: &Path) -> std::io::Result<()> {
+        Ok(linkat(CWD, in_proc(file), CWD, path, AtFlags::SYMLINK_FOLLOW)?)
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod nameless {
+    use super::{File, Path, io};
+
+    pub(super) fn create(_: &Path) -> Option<File> {
+        None
+    }
+
+    pub(super) fn link(_: &File, _: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+/// Calls `create` with the pattern of temporary names for `path`.
+fn beside<T>(path: &Path, create: impl FnOnce(&tempfile::Builder<'_, '_>) -> T) -> T {
+    let mut name = path.file_name().unwrap_or_default().to_owned();
+    name.push(".");
+    create(tempfile::Builder::new().prefix(&name).suffix(".unfinished"))
+}
+
+fn replace(path: &Path, file: &File, name: Option<TempPath>) -> io::Result<()> {
+    file.sync_all()?;
+    let link = |name: &Path| nameless::link(file, name);
+    let name = match name {
+        Some(name) => name,
+        None => beside(path, |builder| builder.make_in(directory_of(path), link))?.into_temp_path(),
+    };
+    name.persist(path)?;
     // Only Unix can open a directory to sync it.
     #[cfg(unix)]
     File::open(directory_of(path))?.sync_all()?;
@@ -81,9 +186,11 @@ fn directory_of(path: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
-fn trouble(path: &Path) -> impl FnOnce(io::Error) -> Trouble {
-    let path = path.to_owned();
-    |source| Trouble::WriteFile { path, source }
+fn trouble(path: Option<&Path>) -> impl FnOnce(io::Error) -> Trouble {
+    move |source| match path.map(Path::to_owned) {
+        Some(path) => Trouble::WriteFile { path, source },
+        None => Trouble::Copy(source),
+    }
 }
 
 #[cfg(all(test, unix))]
@@ -110,5 +217,18 @@ mod tests {
         assert_eq!(mode & 0o777, 0o600);
         let files = std::fs::read_dir(directory.path()).expect("a directory").count();
         assert_eq!(files, 1, "nothing unfinished is left");
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_kill_would_leave_no_file() {
+        let directory = tempfile::tempdir_in("/dev/shm").expect("a directory");
+        let path = directory.path().join("monday");
+        let mut copy = Copy::open(Some(&path)).expect("it can be made");
+        copy.push(&vec![1; 100_000]).expect("room");
+        assert_eq!(
+            std::fs::read_dir(directory.path()).expect("a directory").count(),
+            0
+        );
     }
 }

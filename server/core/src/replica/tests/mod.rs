@@ -13,6 +13,7 @@ mod flushes;
 mod forced;
 mod histories;
 mod joining;
+mod login_key;
 mod members;
 mod past_by_age;
 #[cfg(all(feature = "simulation", debug_assertions))]

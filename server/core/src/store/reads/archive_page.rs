@@ -113,7 +113,8 @@ impl ArchiveWanted {
             last_id: self.last_id,
             digests,
             leases: (known.map(|known| known.leases) != Some(digests.leases)).then(|| leases().collect()),
-            users: (known.map(|known| known.users) != Some(digests.users)).then(|| self.users.rows()),
+            users: (known.map(|known| known.users) != Some(digests.users))
+                .then(|| self.users.rows_for_client()),
         }
     }
 }

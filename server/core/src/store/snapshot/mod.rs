@@ -32,6 +32,7 @@
 mod backup;
 mod contents;
 mod difference;
+mod for_client;
 mod intake;
 mod metadata_copy;
 pub(super) mod pointer;
@@ -47,8 +48,10 @@ mod twin;
 
 use raftkv_protocol::backup_file as part;
 
+pub use super::tables::auth::login_key::replace_login_key;
 pub use backup::{BackupError, BackupFile, backup_title, backup_title_at};
 pub use contents::Contents;
+pub(crate) use for_client::part_for_client;
 pub use intake::{Intake, NO_ROOM, Stores};
 pub use metadata_copy::{copy_metadata, metadata_copies};
 pub use part::{Position, positions_of};

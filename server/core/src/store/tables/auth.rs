@@ -7,12 +7,13 @@
 //! 9 3 hash     a token
 //! 9 4          all rate limits
 //! ```
-//! A value is a format version and the item in postcard. `auth/changes.rs` executes the commands, and
-//! `auth/guards.rs` refuses requests whose rights have ended.
+//! A value is a format version and the item in postcard. `auth/changes.rs` executes the commands,
+//! `auth/guards.rs` refuses requests whose rights have ended, and `auth/login_key.rs` keeps the key out of backups.
 
 mod changes;
 mod guards;
 mod limits;
+pub(in crate::store) mod login_key;
 mod losses;
 #[cfg(test)]
 mod tests;
@@ -56,6 +57,9 @@ struct Settings {
     changes: u64,
     /// Present while authentication is enabled.
     key: Option<SigningKey>,
+    /// True if no backup has `key`. The format version of the row stores this.
+    #[serde(skip)]
+    is_key_private: bool,
     public: Vec<Permission>,
     /// Auth revision at which `public` was set.
     public_since: u64,
@@ -130,10 +134,10 @@ impl AuthState {
         self.settings.changes + 1
     }
 
-    /// The key of login tokens; `None`: authentication is disabled.
+    /// The key of login tokens; `None`: authentication is disabled, or the state comes from a backup.
     #[must_use]
     pub fn signing_key(&self) -> Option<&SigningKey> {
-        self.settings.key.as_ref()
+        self.settings.key.as_ref().filter(|_| !self.settings.lacks_key())
     }
 
     /// Keys that all clients may read.
@@ -199,7 +203,7 @@ impl AuthState {
             .map(|(name, role)| row(ROLE, name.as_bytes(), Some(&role)));
         let tokens = self.tokens.iter();
         let tokens = tokens.map(|(hash, token)| row(TOKEN, hash, Some(&**token)));
-        let rows = std::iter::once(row(SETTINGS, &[], settings));
+        let rows = settings.map(Settings::row).into_iter();
         let rows = rows
             .chain(users)
             .chain(roles)
@@ -297,7 +301,7 @@ impl Table for AuthTable {
         };
         let text = || str::from_utf8(name).map_err(|_| "the name of a user or role is not UTF-8");
         match *kind {
-            SETTINGS => self.state.settings = Arc::new(decode(value)?),
+            SETTINGS => self.state.settings = Arc::new(Settings::decode(value)?),
             USER => drop(self.state.set_user(text()?, Some(decode(value)?))),
             ROLE => drop(self.state.set_role(text()?, Some(decode(value)?))),
             TOKEN => {
@@ -343,7 +347,7 @@ impl AuthTable {
                     let bytes = value.as_deref().unwrap_or_default();
                     context.effects.add(kind::AUTH_ROW, state.revision());
                     context.effects.add_bytes(&key);
-                    context.effects.add_bytes(bytes);
+                    context.effects.add_bytes(&login_key::for_digest(&key, bytes));
                     self.changed_bytes += (size_of::<Row>() + key.len() + bytes.len()) as u64;
                     self.changed.insert(key, value);
                 }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! format.rs     names and contents of the files             pure
+//! sealing.rs    encryption of their blocks
 //! recorder.rs   segments for the pages of the cluster       pure
 //! plan.rs       restorable points, choice of files, expiry  pure
 //! cut.rs        changes, leases and users up to a point     pure
@@ -27,6 +28,7 @@ mod log;
 mod plan;
 mod recorder;
 mod run;
+mod sealing;
 mod sorter;
 mod storage;
 #[cfg(test)]
@@ -41,6 +43,7 @@ use clap::{Args, Subcommand};
 use raftkv_client::Revision;
 use raftkv_client::command_line::parse_duration;
 
+use super::encryption::{EncryptTo, KeyFiles};
 use crate::connection::Options;
 use crate::input::times;
 use crate::outcome::{Outcome, Trouble};
@@ -91,6 +94,8 @@ enum Command {
     Verify {
         /// The archive, or a file
         url: String,
+        #[command(flatten)]
+        key_files: KeyFiles,
     },
     /// List archived changes with their times and authors, oldest first
     ///
@@ -116,6 +121,8 @@ struct Run {
     /// Accept a --keep below --full-every, and an unusual directory, without a question
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    encrypt_to: EncryptTo,
 }
 
 #[derive(Args, Debug)]
@@ -136,6 +143,10 @@ struct Extract {
     /// Directory in which the keys and values are sorted. Default: that of FILE, or $TMPDIR for standard output
     #[arg(long, value_name = "DIRECTORY")]
     temp_dir: Option<PathBuf>,
+    #[command(flatten)]
+    key_files: KeyFiles,
+    #[command(flatten)]
+    encrypt_to: EncryptTo,
 }
 
 #[derive(Args, Debug)]
@@ -151,6 +162,8 @@ struct Log {
     /// End at this time, or this long ago
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     until: Option<u64>,
+    #[command(flatten)]
+    key_files: KeyFiles,
 }
 
 impl ArchiveArguments {
@@ -173,7 +186,7 @@ impl ArchiveArguments {
         let (Command::Run(Run { url, .. })
         | Command::Extract(Extract { url, .. })
         | Command::Status { url }
-        | Command::Verify { url }
+        | Command::Verify { url, .. }
         | Command::Log(Log { url, .. })) = &self.command;
         match Location::parse(url)? {
             Location::Bucket { bucket, prefix } => {
@@ -192,8 +205,10 @@ impl ArchiveArguments {
                 self.run_on(&Place::Directory(Directory::new(absolute)), &place, options)
                     .await
             }
-            Location::Directory(path) => match self.command {
-                Command::Verify { .. } => inspect::verify_file(&path, options.output),
+            Location::Directory(path) => match &self.command {
+                Command::Verify { key_files, .. } => {
+                    inspect::verify_file(&path, &key_files.keys()?, options.output)
+                }
                 _ => Err(Trouble::Usage(
                     "the URL names a file, but an archive is a directory",
                 )),
@@ -204,7 +219,9 @@ impl ArchiveArguments {
     async fn run_on(&self, storage: &Place, place: &str, options: &Options) -> Result<(), Trouble> {
         match &self.command {
             Command::Run(run) => {
+                let keys = run.encrypt_to.keys()?;
                 let settings = run::Settings {
+                    keys: keys.as_ref(),
                     interval: run.interval,
                     full_every: run.full_every,
                     keep: match run.keep {
@@ -218,12 +235,16 @@ impl ArchiveArguments {
             }
             Command::Extract(extract) => extract.run(storage).await,
             Command::Status { .. } => inspect::print(&inspect::status(storage).await?, options.output),
-            Command::Verify { .. } => inspect::print(&inspect::verify(storage).await?, options.output),
+            Command::Verify { key_files, .. } => inspect::print(
+                &inspect::verify(storage, &key_files.keys()?).await?,
+                options.output,
+            ),
             Command::Log(log) => {
                 let log = log::Log {
                     prefix: &output::argument_bytes(&log.prefix),
                     times_us: log.since.unwrap_or(0)..=log.until.unwrap_or(u64::MAX),
                     format: options.output,
+                    keys: &log.key_files.keys()?,
                 };
                 if log.times_us.is_empty() {
                     return Err(Trouble::Usage("--since is later than --until: exchange them"));
@@ -238,11 +259,14 @@ impl Extract {
     async fn run(&self, storage: &Place) -> Result<(), Trouble> {
         let prefix = self.prefix.as_deref().map(output::argument_bytes);
         let revision = self.revision.map(|revision| Target::Revision(Revision(revision)));
+        let encrypt_to = self.encrypt_to.keys()?;
         let request = extract::Extract {
             target: self.at.map(Target::Time).or(revision).unwrap_or(Target::Newest),
             prefix: prefix.as_deref(),
             file: &self.file,
             temporary: &self.temporary(),
+            keys: &self.key_files.keys()?,
+            encrypt_to: encrypt_to.as_ref(),
         };
         let extracted = request.run(storage).await?;
         let (keys, point) = (output::number_of_keys(extracted.keys), extracted.point);

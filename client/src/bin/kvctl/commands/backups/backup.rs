@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::HumanBytes;
 
+use super::encryption::EncryptTo;
 use crate::connection::Options;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::copy::Copy;
@@ -28,10 +29,13 @@ pub(crate) struct Backup {
     /// Take what the node has, also without a majority. The backup can lack acknowledged writes
     #[arg(long)]
     pub(crate) stale: bool,
+    #[command(flatten)]
+    encrypt_to: EncryptTo,
 }
 
 impl Backup {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+        let keys = self.encrypt_to.keys()?;
         let client = options.client_with_time(LEAST_TIMEOUT)?;
         let waiting = progress::activity("the server prepares the backup");
         let backup = match self.stale {
@@ -40,7 +44,7 @@ impl Backup {
         };
         waiting.finish_and_clear();
         // The file is created only when there is data to write.
-        let mut copy = Copy::open(Some(&self.file))?;
+        let mut copy = Copy::encrypted(Some(&self.file), keys.as_ref())?;
         let size_bytes = copy_pieces(backup, &mut copy).await?;
         copy.finish()?;
         eprintln!("kvctl: a backup of {}", HumanBytes(size_bytes));

@@ -7,7 +7,7 @@ use raftkv_protocol::{
     ROOT, SigningKey, StoredToken,
 };
 
-use super::{AuthState, Rows, SETTINGS, Settings, StoredLimit, Token, User, row};
+use super::{AuthState, Rows, Settings, StoredLimit, Token, User};
 use crate::store::base::Row;
 use crate::store::tables::context::Context;
 
@@ -69,7 +69,13 @@ impl Draft<'_> {
             AuthCommand::Enable(key) => self.enable(key),
             AuthCommand::Disable => {
                 if self.state.is_enabled() {
-                    self.change_settings(|settings| settings.key = None);
+                    self.change_settings(|settings| (settings.key, settings.is_key_private) = (None, false));
+                }
+                Ok(())
+            }
+            AuthCommand::RenewKey(key) => {
+                if self.state.has_exposed_key() {
+                    self.set_key(key);
                 }
                 Ok(())
             }
@@ -124,9 +130,14 @@ impl Draft<'_> {
             return Err(AuthError::RootRoleMissing);
         }
         if !self.state.is_enabled() {
-            self.change_settings(|settings| settings.key = Some(key.clone()));
+            self.set_key(key);
         }
         Ok(())
+    }
+
+    fn set_key(&mut self, key: &SigningKey) {
+        let new = (Some(key.clone()), self.context.rules.has_private_keys);
+        self.change_settings(|settings| (settings.key, settings.is_key_private) = new);
     }
 
     fn add_user(&mut self, name: &str, password: &Password) -> Done {
@@ -379,7 +390,7 @@ impl Draft<'_> {
     fn change_settings(&mut self, change: impl FnOnce(&mut Settings)) {
         let settings = Arc::make_mut(&mut self.state.settings);
         change(settings);
-        let Row { key, value } = row(SETTINGS, &[], Some(&*settings));
+        let Row { key, value } = settings.row();
         self.rows.insert(key, value);
     }
 }

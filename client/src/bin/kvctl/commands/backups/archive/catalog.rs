@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use raftkv_tls::encryption::Locked;
+
 use super::error::{ArchiveError, damage_in, failed};
 use super::files::{read_header, read_identity, read_trailer};
 use super::format::{Folder, Header, Name, Trailer};
@@ -41,6 +43,8 @@ pub(super) struct Catalog {
     /// The highest number of a file; 0 if there is none.
     pub(super) newest: u64,
     pub(super) problems: Problems,
+    /// The files that a check could not decrypt.
+    pub(super) locked: BTreeMap<Name, Locked>,
 }
 
 impl Catalog {
@@ -64,6 +68,7 @@ impl Catalog {
             segments,
             chains: Vec::new(),
             problems,
+            locked: BTreeMap::new(),
         };
         catalog.note_missing(start);
         for backup in catalog
@@ -72,10 +77,16 @@ impl Catalog {
             .into_iter()
             .filter(|backup| backup.number >= start)
         {
-            let last = catalog.last_after(storage, &backup).await?;
-            catalog
-                .chains
-                .extend(last.and_then(|last| Chain::new(backup, last)));
+            let Some(last) = catalog.last_after(storage, &backup).await? else {
+                continue;
+            };
+            if catalog.is_foreign(storage, &backup, &last).await? {
+                catalog.backups.retain(|other| *other != backup);
+                let name = Folder::Full.file(backup.number);
+                catalog.problems.0.insert(name, "it belongs to another archive");
+            } else {
+                catalog.chains.extend(Chain::new(backup, last));
+            }
         }
         if let Some(first) = files.first() {
             // Retention deletes older files, also while they are being read.
@@ -152,6 +163,21 @@ impl Catalog {
                 return Ok(last);
             }
         }
+    }
+
+    /// Returns whether a backup fits neither its first nor its `last` segment. If it fits one, the other one is wrong.
+    async fn is_foreign(
+        &self,
+        storage: &impl Storage,
+        backup: &Trailer,
+        last: &Header,
+    ) -> Result<bool, Trouble> {
+        let fits = backup.seal.map(|seal| seal.series) == last.seal.map(|seal| seal.series);
+        let Some(first) = self.unbroken_from(backup.number).first().filter(|_| !fits) else {
+            return Ok(false);
+        };
+        let first = Problems::default().note(read_header(storage, *first).await)?;
+        Ok(first.is_some_and(|first| first.seal != backup.seal))
     }
 
     /// Selects the chain for a target.

@@ -11,6 +11,7 @@ use raftkv_protocol::{ClusterVersion, LeaseId, Revision};
 
 use super::format::{Sample, Segment};
 use super::plan::{Chain, Point, Target};
+use super::sealing::Seal;
 
 /// Time to live of a lease that began and ended between two samples, in milliseconds.
 pub(super) const UNSEEN_LEASE_MS: u64 = 60_000;
@@ -20,7 +21,9 @@ pub(super) const UNSEEN_LEASE_MS: u64 = 60_000;
 pub(super) struct Cut {
     target: Target,
     source: Source,
-    /// Revision of the full backup.
+    /// Span, seal and revision of the full backup.
+    span: u64,
+    seal: Option<Seal>,
     base: Revision,
     /// The highest revision that can belong to the state.
     limit: Revision,
@@ -45,6 +48,8 @@ impl Cut {
         Cut {
             target,
             source: chain.backup.source,
+            span: chain.backup.span,
+            seal: chain.backup.seal,
             base: chain.backup.revision,
             limit: match target {
                 Target::Revision(revision) => revision,
@@ -67,7 +72,8 @@ impl Cut {
     pub(super) fn take(&mut self, segment: Segment) -> Result<Vec<ArchivedChange>, &'static str> {
         let (header, mut changes, sample) = (segment.header, segment.body.changes, segment.body.sample);
         let is_first = self.moment.is_none();
-        if header.source != self.source
+        if (header.source, header.span) != (self.source, self.span)
+            || is_first && header.seal != self.seal
             || is_first && !sample.as_ref().is_some_and(|sample| sample.is_complete)
         {
             return Err("it does not belong to the full backup");

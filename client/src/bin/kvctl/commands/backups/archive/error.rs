@@ -4,10 +4,12 @@ use std::io;
 use std::path::PathBuf;
 
 use raftkv_protocol::archive::Source;
+use raftkv_tls::encryption::Locked;
 use thiserror::Error;
 
 use super::format::Name;
 use super::plan::Unusable;
+use super::sealing::Refusal;
 use crate::outcome::{Exit, Trouble};
 
 /// Advice for an archive without a usable point.
@@ -31,6 +33,21 @@ pub(crate) enum ArchiveError {
     NoArchive,
     #[error("{name} is unusable: {reason}")]
     Damaged { name: Name, reason: &'static str },
+    #[error("{name} cannot be read: {reason}")]
+    Locked { name: Name, reason: Locked },
+    #[error("{} cannot be read: {reason}", path.display())]
+    LockedFile { path: PathBuf, reason: Locked },
+    #[error("{count} files were checked only by their checksums, such as {name}: {reason}")]
+    Unchecked {
+        count: usize,
+        name: Name,
+        reason: Locked,
+    },
+    #[error(
+        "the archive is encrypted, and is never continued in clear: give its public key in --encrypt-to, or use a new \
+         URL"
+    )]
+    Encrypted,
     #[error("{} is unusable: {source}", path.display())]
     DamagedFile { path: PathBuf, source: io::Error },
     #[error("the archive has missing or damaged files; the restorable times above do not need them")]
@@ -73,6 +90,7 @@ impl ArchiveError {
         matches!(
             self,
             ArchiveError::NewerFormat
+                | ArchiveError::Encrypted
                 | ArchiveError::OtherCluster { .. }
                 | ArchiveError::Rewound(_)
                 | ArchiveError::NoConditionalWrites
@@ -88,7 +106,12 @@ impl ArchiveError {
 impl From<ArchiveError> for Trouble {
     fn from(error: ArchiveError) -> Trouble {
         let exit = match error {
-            ArchiveError::Location(_) | ArchiveError::NoArchive => Exit::Usage,
+            ArchiveError::Location(_)
+            | ArchiveError::NoArchive
+            | ArchiveError::Encrypted
+            | ArchiveError::Locked { .. }
+            | ArchiveError::LockedFile { .. }
+            | ArchiveError::Unchecked { .. } => Exit::Usage,
             ArchiveError::Storage { .. } | ArchiveError::Temporary { .. } => Exit::Unavailable,
             _ => Exit::ConditionFailed,
         };
@@ -102,6 +125,22 @@ pub(super) fn damage_in<T>(read: &Result<T, Trouble>) -> Option<(Name, &'static 
     match read.as_ref().err()?.specific()? {
         ArchiveError::Damaged { name, reason } => Some((*name, reason)),
         _ => None,
+    }
+}
+
+/// The file and the reason, if a read lacks the key of a file.
+pub(super) fn lock_in<T>(read: &Result<T, Trouble>) -> Option<(Name, Locked)> {
+    match read.as_ref().err()?.specific()? {
+        ArchiveError::Locked { name, reason } => Some((*name, *reason)),
+        _ => None,
+    }
+}
+
+/// Converts the reason why a block is not read.
+pub(super) fn refused(name: Name) -> impl Fn(Refusal) -> Trouble {
+    move |refusal| match refusal {
+        Refusal::Damaged(reason) => damaged(name)(reason),
+        Refusal::Locked(reason) => ArchiveError::Locked { name, reason }.into(),
     }
 }
 

@@ -7,12 +7,13 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 use raftkv_client::{KeyValue, Lifetime};
 use raftkv_protocol::archive::{StatePart, StateRecord};
+use raftkv_tls::encryption::{PublicKeys, SecretKeys};
 
 use super::catalog::{Catalog, Problems};
 use super::cut::Cut;
-use super::error::{ArchiveError, damage_in, damaged};
+use super::error::{ArchiveError, damage_in, damaged, lock_in};
 use super::files::{Records, Segments};
-use super::format::Folder;
+use super::format::{Folder, Trailer};
 use super::plan::{Chain, Point, Target};
 use super::sorter::{Effect, Sorter};
 use super::storage::{Listed, Storage};
@@ -33,6 +34,8 @@ pub(super) struct Extract<'a> {
     pub(super) prefix: Option<&'a [u8]>,
     pub(super) file: &'a Path,
     pub(super) temporary: &'a Path,
+    pub(super) keys: &'a SecretKeys,
+    pub(super) encrypt_to: Option<&'a PublicKeys>,
 }
 
 /// A state that was written.
@@ -48,6 +51,7 @@ impl Extract<'_> {
     /// Writes the state. After each damaged file it looks for other files that have the state.
     pub(super) async fn run(&self, storage: &impl Storage) -> Result<Extracted, Trouble> {
         let (mut problems, mut near) = (Problems::default(), Some(self.target));
+        let mut locked = None;
         loop {
             let shown = progress::activity("listing the archive");
             let catalog = Catalog::open(storage, near, problems.clone()).await?;
@@ -55,12 +59,25 @@ impl Extract<'_> {
             let chain = match catalog.choose(self.target) {
                 Ok(chain) => chain,
                 Err(_) if near.take().is_some() => continue,
-                Err(unusable) => return Err(ArchiveError::Unusable(unusable).into()),
+                Err(unusable) => return Err(locked.unwrap_or(ArchiveError::Unusable(unusable)).into()),
             };
             let files = catalog.unbroken_from(chain.backup.number);
             let files = &files[..files.partition_point(|file| file.number <= chain.last.number)];
-            let mut sorter = Sorter::new(self.temporary);
-            let cut = self.read(storage, (&chain, files), &mut sorter).await;
+            let mut stored = catalog.backups.iter().copied();
+            let stored = stored.find(|backup| backup.number == chain.backup.number);
+            let is_secret = !self.keys.is_empty() || self.encrypt_to.is_some();
+            let mut sorter = Sorter::new(self.temporary, is_secret);
+            let sources = (stored.unwrap_or(chain.backup), files);
+            let cut = self.read(storage, (&chain, sources), &mut sorter).await;
+            // The revision of a full backup can be older than its keys. No other target has files with older keys.
+            if let Some((name, reason)) = lock_in(&cut)
+                && name == Folder::Full.file(chain.backup.number)
+                && self.target == Target::Revision(chain.backup.revision)
+            {
+                locked.get_or_insert(ArchiveError::Locked { name, reason });
+                problems.0.insert(name, "it is encrypted");
+                continue;
+            }
             match damage_in(&cut) {
                 Some((name, reason)) => {
                     eprintln!("kvctl: {name} is unusable: {reason}");
@@ -75,7 +92,7 @@ impl Extract<'_> {
     async fn read(
         &self,
         storage: &impl Storage,
-        (chain, files): (&Chain, &[Listed]),
+        (chain, (backup, files)): (&Chain, (Trailer, &[Listed])),
         sorter: &mut Sorter,
     ) -> Result<Cut, Trouble> {
         let backup_bytes = chain.backup.size_bytes;
@@ -88,17 +105,20 @@ impl Extract<'_> {
             true => sorter.push(effect).map_err(|error| self.temporary_failed(error)),
             false => Ok(()),
         };
-        let mut records = Records::new(storage, chain.backup);
+        let mut records = Records::new(storage, backup, self.keys);
         while let Some(block) = records.next().await? {
             block.into_iter().map(Effect::from).try_for_each(&mut push)?;
             bar.set_position(records.read_bytes);
         }
         drop(records);
-        let (mut cut, mut segments) = (Cut::new(chain, self.target), Segments::new(storage, files));
+        let (mut cut, mut segments) = (
+            Cut::new(chain, self.target),
+            Segments::new(storage, files, self.keys),
+        );
         while !cut.is_done()
             && let Some(segment) = segments.next().await
         {
-            if damage_in(&segment).is_some() && cut.has_state() {
+            if (damage_in(&segment).is_some() || lock_in(&segment).is_some()) && cut.has_state() {
                 break;
             }
             let segment = segment?;
@@ -111,7 +131,11 @@ impl Extract<'_> {
     }
 
     fn write(&self, cut: Cut, sorter: Sorter) -> Result<Extracted, Trouble> {
-        let mut output = Output::new(Copy::open(Some(self.file))?, cut, self.prefix)?;
+        let mut output = Output::new(
+            Copy::encrypted(Some(self.file), self.encrypt_to)?,
+            cut,
+            self.prefix,
+        )?;
         for effect in sorter.finish().map_err(|error| self.temporary_failed(error))? {
             if let Some(state) = effect
                 .map_err(|error| self.temporary_failed(error))?

@@ -6,11 +6,15 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use raftkv_protocol::archive::{Source, StateRecord};
+use raftkv_protocol::archive::StateRecord;
+use raftkv_tls::encryption::SecretKeys;
 
 use super::catalog::MISSING;
-use super::error::{ArchiveError, damaged, failed};
-use super::format::{self, Folder, Header, Identity, Name, Segment, TRAILER_BYTES, TRUNCATED, Trailer};
+use super::error::{ArchiveError, damaged, failed, refused};
+use super::format::{
+    self, Claim, Folder, Header, Identity, Name, SEAL_BYTES, Segment, TRAILER_BYTES, TRUNCATED, Trailer,
+};
+use super::sealing::{Place, Refusal};
 use super::storage::{Listed, PART_BYTES, Storage};
 use crate::outcome::Trouble;
 
@@ -30,14 +34,14 @@ async fn read(storage: &impl Storage, name: Name, range: Range<u64>) -> Result<B
         })
 }
 
-/// The history that the archive belongs to; `None` if `archive.json` does not exist.
-pub(super) async fn read_identity(storage: &impl Storage) -> Result<Option<Source>, Trouble> {
+/// The content of `archive.json`; `None` if it does not exist.
+pub(super) async fn read_identity(storage: &impl Storage) -> Result<Option<Claim>, Trouble> {
     let bytes = match storage.read(Name::Identity, 0..4096).await {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         bytes => bytes.map_err(failed("read", Name::Identity))?,
     };
     match Identity::decode(&bytes) {
-        Some(Identity::Of(source)) => Ok(Some(source)),
+        Some(Identity::Of(claim)) => Ok(Some(claim)),
         Some(Identity::Newer) => Err(ArchiveError::NewerFormat.into()),
         None => Err(damaged(Name::Identity)(
             "its content is invalid; delete it, and kvctl archive run writes it",
@@ -56,7 +60,7 @@ pub(super) async fn read_trailer(storage: &impl Storage, file: Listed) -> Result
     let end = read(
         storage,
         name,
-        file.size_bytes.saturating_sub(TRAILER_BYTES)..file.size_bytes,
+        file.size_bytes.saturating_sub(SEAL_BYTES + TRAILER_BYTES)..file.size_bytes,
     )
     .await?;
     Trailer::decode(end, (file.number, file.size_bytes)).map_err(damaged(name))
@@ -65,6 +69,7 @@ pub(super) async fn read_trailer(storage: &impl Storage, file: Listed) -> Result
 /// Reader of segments in order. It continues after a damaged one.
 pub(super) struct Segments<'a, S> {
     storage: &'a S,
+    keys: &'a SecretKeys,
     files: &'a [Listed],
     fetched: VecDeque<(Listed, Result<Bytes, Trouble>)>,
     last: Option<Header>,
@@ -73,9 +78,10 @@ pub(super) struct Segments<'a, S> {
 }
 
 impl<'a, S: Storage> Segments<'a, S> {
-    pub(super) fn new(storage: &'a S, files: &'a [Listed]) -> Segments<'a, S> {
+    pub(super) fn new(storage: &'a S, files: &'a [Listed], keys: &'a SecretKeys) -> Segments<'a, S> {
         Segments {
             storage,
+            keys,
             files,
             fetched: VecDeque::new(),
             last: None,
@@ -90,16 +96,19 @@ impl<'a, S: Storage> Segments<'a, S> {
         let (file, bytes) = self.fetched.pop_front()?;
         self.read_bytes += file.size_bytes;
         let name = Folder::Changes.file(file.number);
-        Some(bytes.and_then(|bytes| self.check(bytes, file.number).map_err(damaged(name))))
+        Some(bytes.and_then(|bytes| self.check(bytes, file.number).map_err(refused(name))))
     }
 
-    fn check(&mut self, bytes: Bytes, number: u64) -> Result<Segment, &'static str> {
-        let segment = Segment::decode(bytes, number)?;
+    fn check(&mut self, mut bytes: Bytes, number: u64) -> Result<Segment, Refusal> {
+        let header = Header::decode(&mut bytes, number)?;
         if let Some(last) = self.last.filter(|last| last.number + 1 == number) {
-            segment.header.check_after(&last)?;
+            header.check_after(&last)?;
         }
-        self.last = Some(segment.header);
-        Ok(segment)
+        let segment = Segment::decode(header, bytes, self.keys);
+        if !matches!(segment, Err(Refusal::Damaged(_))) {
+            self.last = Some(header);
+        }
+        segment
     }
 
     async fn fetch(&mut self) {
@@ -135,6 +144,8 @@ impl<'a, S: Storage> Segments<'a, S> {
 /// Reader of the records of a full backup.
 pub(super) struct Records<'a, S> {
     storage: &'a S,
+    keys: &'a SecretKeys,
+    /// The trailer as it is stored.
     backup: Trailer,
     /// The fetched bytes before `read_bytes` that were not used yet.
     buffer: Bytes,
@@ -142,9 +153,10 @@ pub(super) struct Records<'a, S> {
 }
 
 impl<'a, S: Storage> Records<'a, S> {
-    pub(super) fn new(storage: &'a S, backup: Trailer) -> Records<'a, S> {
+    pub(super) fn new(storage: &'a S, backup: Trailer, keys: &'a SecretKeys) -> Records<'a, S> {
         Records {
             storage,
+            keys,
             backup,
             buffer: Bytes::new(),
             read_bytes: 0,
@@ -153,18 +165,35 @@ impl<'a, S: Storage> Records<'a, S> {
 
     /// The records of the next block; `None` after the last one.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<StateRecord>>, Trouble> {
-        let damaged = damaged(Folder::Full.file(self.backup.number));
+        let (backup, name) = (self.backup, Folder::Full.file(self.backup.number));
+        let damaged = damaged(name);
         if self.read_bytes == 0 {
             self.fill(format::START_BYTES).await?;
-            format::take_backup_start(&mut self.buffer).map_err(&damaged)?;
+            format::take_backup_start(&mut self.buffer, &backup).map_err(&damaged)?;
         }
-        if self.buffer.is_empty() && self.read_bytes == self.backup.size_bytes {
-            return Ok(None);
+        let offset = self.offset();
+        if offset == backup.end_of_blocks() {
+            // An encrypted backup has blocks, because the last one proves its end.
+            let is_cut = backup.seal.is_some() && offset == format::START_BYTES as u64;
+            return if is_cut { Err(damaged(TRUNCATED)) } else { Ok(None) };
         }
         self.fill(format::BLOCK_BYTES).await?;
         self.fill(format::block_size(&self.buffer).map_err(&damaged)?)
             .await?;
-        format::take_records(&mut self.buffer).map(Some).map_err(damaged)
+        let block = format::take_block(&mut self.buffer).map_err(damaged)?;
+        let place = Place::Records(backup.seal, backup.number, offset);
+        let records = match backup.seal.map(|_| self.keys) {
+            Some(keys) if self.offset() == backup.end_of_blocks() => {
+                Place::end(&backup, offset).open(&block, keys).map(|_| None)
+            }
+            keys => format::records_in(block, (place, keys)).map(Some),
+        };
+        records.map_err(refused(name))
+    }
+
+    /// The offset of the next block.
+    fn offset(&self) -> u64 {
+        self.read_bytes - self.buffer.len() as u64
     }
 
     /// Fetches bytes until the buffer has this many, or the file ends.
@@ -173,7 +202,7 @@ impl<'a, S: Storage> Records<'a, S> {
             return Ok(());
         }
         let end = self.read_bytes + (wanted - self.buffer.len()).max(PART_BYTES / 2) as u64;
-        let range = self.read_bytes..end.min(self.backup.size_bytes);
+        let range = self.read_bytes..end.min(self.backup.end_of_blocks());
         let more = read(self.storage, Folder::Full.file(self.backup.number), range).await?;
         self.read_bytes += more.len() as u64;
         self.buffer = [&self.buffer[..], &more[..]].concat().into();

@@ -9,6 +9,10 @@
 //! Numbers in files are little-endian, structures are in postcard, and the compression is LZ4. The records of a full
 //! backup are in no particular order, and do not depend on the formats of the server's files.
 //!
+//! Encrypted files have version 2. Their headers and trailers stay clear, and have a [`Seal`]; each other block is
+//! encrypted after its compression (`sealing.rs`). Two more blocks precede the trailer: an empty encrypted one, and
+//! the seal.
+//!
 //! Segments are numbered from 1 and never replaced. The name depends only on the number, so of two archivers only
 //! one can create the next segment. A full backup has the number of the segment that was written right before it
 //! began. That segment has all leases and users, and the later ones have all changes after the backup.
@@ -19,11 +23,15 @@ use bytes::{Buf, BufMut, Bytes};
 use raftkv_protocol::archive::{ArchivedChange, ChangeCursor, Moment, Source, StateRecord};
 use raftkv_protocol::block::{self, BlockError, BlockFormat};
 use raftkv_protocol::{ClusterId, ClusterVersion, HistoryEpoch, LeaseId, Revision};
+use raftkv_tls::encryption::{PublicKeys, SecretKeys};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::sealing::{Place, Refusal, Seal};
+
 const VERSION: u8 = 1;
+const ENCRYPTED_VERSION: u8 = 2;
 const SEGMENT_MAGIC: &[u8; 8] = b"raftkvAC";
 const BACKUP_MAGIC: &[u8; 8] = b"raftkvAF";
 
@@ -35,6 +43,10 @@ pub(super) const BLOCK_BYTES: usize = block::HEADER_BYTES;
 pub(super) const HEADER_BYTES: u64 = 256;
 /// Size of the last block of a full backup, in bytes.
 pub(super) const TRAILER_BYTES: u64 = BLOCK_BYTES as u64 + 7 * 8;
+/// Size of the block before the trailer of an encrypted backup, in bytes.
+pub(super) const SEAL_BYTES: u64 = BLOCK_BYTES as u64 + 3 * 8;
+/// Bit of the stored span that marks the trailer of an encrypted backup.
+const HAS_SEAL: u64 = 1 << 63;
 /// Upper bound of the data of a block, in bytes.
 const LONGEST_BLOCK_BYTES: u32 = 96 << 20;
 const BLOCKS: BlockFormat = BlockFormat::counting_data(LONGEST_BLOCK_BYTES);
@@ -88,26 +100,40 @@ pub(super) fn number_in(name: &str) -> Option<u64> {
 /// Content of `archive.json`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Identity {
-    Of(Source),
+    Of(Claim),
     Newer,
 }
 
+/// The history of an archive, and whether its new files must be encrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Claim {
+    pub(super) source: Source,
+    pub(super) is_encrypted: bool,
+}
+
+fn version(is_encrypted: bool) -> u8 {
+    if is_encrypted { ENCRYPTED_VERSION } else { VERSION }
+}
+
 impl Identity {
-    pub(super) fn encode(source: Source) -> Bytes {
+    pub(super) fn encode(Claim { source, is_encrypted }: Claim) -> Bytes {
         let (cluster, epoch) = (source.cluster.to_string(), source.epoch.0);
-        let document = json!({ "format": VERSION, "cluster": cluster, "epoch": epoch });
+        let document = json!({ "format": version(is_encrypted), "cluster": cluster, "epoch": epoch });
         format!("{document}\n").into()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Identity> {
         let document: Value = serde_json::from_slice(bytes).ok()?;
-        if document["format"].as_u64()? > VERSION.into() {
+        let format = document["format"].as_u64()?;
+        if format > ENCRYPTED_VERSION.into() {
             return Some(Identity::Newer);
         }
-        Some(Identity::Of(Source {
+        let source = Source {
             cluster: ClusterId(u64::from_str_radix(document["cluster"].as_str()?, 16).ok()?),
             epoch: HistoryEpoch(document["epoch"].as_u64()?),
-        }))
+        };
+        let is_encrypted = format == u64::from(ENCRYPTED_VERSION);
+        Some(Identity::Of(Claim { source, is_encrypted }))
     }
 }
 
@@ -125,13 +151,27 @@ pub(super) struct Header {
     pub(super) through: ChangeCursor,
     /// Time up to which all changes are in the archive, in microseconds since 1970. A whole millisecond.
     pub(super) time_us: u64,
+    /// Present if the body is encrypted. It follows the other fields then.
+    #[serde(skip)]
+    pub(super) seal: Option<Seal>,
 }
 
 impl Header {
+    fn encode(&self) -> Vec<u8> {
+        self.seal
+            .map_or_else(|| encode(self), |seal| encode(&(self, seal)))
+    }
+
     /// Decodes the start of a segment.
     pub(super) fn decode(bytes: &mut Bytes, number: u64) -> Result<Header, &'static str> {
-        take_start(bytes, SEGMENT_MAGIC)?;
-        let header: Header = decode(&take_block(bytes)?)?;
+        let is_encrypted = take_start(bytes, SEGMENT_MAGIC)?;
+        let block = take_block(bytes)?;
+        let (mut header, rest): (Header, _) = postcard::take_from_bytes(&block).map_err(|_| INVALID)?;
+        header.seal = match (is_encrypted, rest) {
+            (true, seal) => Some(decode(seal)?),
+            (false, []) => None,
+            (false, _) => return Err(INVALID),
+        };
         match header.number == number {
             true => Ok(header),
             false => Err("it was written under another name"),
@@ -141,7 +181,14 @@ impl Header {
     /// Checks that this segment can follow the one with the number before.
     pub(super) fn check_after(&self, before: &Header) -> Result<(), &'static str> {
         let continues = self.span == before.span && self.after == before.through;
-        match self.source == before.source && (continues || self.span == self.number) {
+        let is_sealed_alike = match self.seal {
+            None => before.seal.is_none(),
+            Some(seal) => {
+                let before = before.seal.filter(|_| continues);
+                seal == Seal::after(before, seal.keys, (self.number, seal.series))
+            }
+        };
+        match self.source == before.source && is_sealed_alike && (continues || self.span == self.number) {
             true => Ok(()),
             false => Err("it does not continue the file before it"),
         }
@@ -179,20 +226,24 @@ pub(super) struct Segment {
 }
 
 impl Segment {
-    pub(super) fn encode(&self) -> Bytes {
-        let mut file = [&SEGMENT_MAGIC[..], &[VERSION]].concat();
-        put_block(&mut file, &encode(&self.header));
-        put_compressed(&mut file, &encode(&self.body));
+    /// `keys` are those of the seal.
+    pub(super) fn encode(&self, keys: Option<&PublicKeys>) -> Bytes {
+        let mut file = [&SEGMENT_MAGIC[..], &[version(keys.is_some())]].concat();
+        let header = self.header.encode();
+        put_block(&mut file, &header);
+        put_compressed(&mut file, &encode(&self.body), (Place::Body(&header), keys));
         file.into()
     }
 
-    pub(super) fn decode(mut bytes: Bytes, number: u64) -> Result<Segment, &'static str> {
-        let header = Header::decode(&mut bytes, number)?;
-        let body = decode(&take_compressed(&mut bytes)?)?;
-        match bytes.is_empty() {
-            true => Ok(Segment { header, body }),
-            false => Err("extra data follows its end"),
+    /// Decodes the bytes that follow the header.
+    pub(super) fn decode(header: Header, mut bytes: Bytes, keys: &SecretKeys) -> Result<Segment, Refusal> {
+        let block = take_block(&mut bytes)?;
+        if !bytes.is_empty() {
+            return Err("extra data follows its end".into());
         }
+        let keys = header.seal.map(|_| keys);
+        let body = decode(&decompress(block, (Place::Body(&header.encode()), keys))?)?;
+        Ok(Segment { header, body })
     }
 }
 
@@ -208,15 +259,31 @@ pub(super) struct Trailer {
     pub(super) time_us: u64,
     /// Size of the file before the trailer.
     pub(super) size_bytes: u64,
+    /// That of the segment with the same number.
+    pub(super) seal: Option<Seal>,
 }
 
 impl Trailer {
-    pub(super) fn put(&self, file: &mut Vec<u8>) {
+    /// Appends the end of the file to its last bytes, which end at `size_bytes`. `keys` are those of the seal.
+    pub(super) fn put(&mut self, file: &mut Vec<u8>, keys: Option<&PublicKeys>) {
+        let (mut cluster, mut span, before) = (self.source.cluster.0, self.span, file.len());
+        if let Some((seal, keys)) = self.seal.zip(keys) {
+            put_block(file, &Place::end(self, self.size_bytes).seal(&[], keys));
+            put_block(
+                file,
+                [seal.series, seal.keys, seal.since]
+                    .map(u64::to_le_bytes)
+                    .as_flattened(),
+            );
+            // Version 0.3 sees another cluster, so it writes no clear files, even if `archive.json` is lost.
+            (cluster, span) = (!cluster, span | HAS_SEAL);
+        }
+        self.size_bytes += (file.len() - before) as u64;
         let numbers = [
-            self.source.cluster.0,
+            cluster,
             self.source.epoch.0,
             self.number,
-            self.span,
+            span,
             self.revision.0,
             self.time_us,
             self.size_bytes,
@@ -224,11 +291,18 @@ impl Trailer {
         put_block(file, numbers.map(u64::to_le_bytes).as_flattened());
     }
 
-    /// Decodes the end of the file with this number and size.
+    /// The offset at which the blocks of records and the encrypted last block end.
+    pub(super) fn end_of_blocks(&self) -> u64 {
+        self.size_bytes - self.seal.map_or(0, |_| SEAL_BYTES)
+    }
+
+    /// Decodes the end of the file with this number and size. It has room for a seal, unless the file is shorter.
     pub(super) fn decode(mut end: Bytes, (number, size_bytes): (u64, u64)) -> Result<Trailer, &'static str> {
-        let mut block = take_block(&mut end).map_err(|_| "its end is damaged or missing")?;
+        const BROKEN: &str = "its end is damaged or missing";
+        let mut before = end.split_to(end.len().saturating_sub(TRAILER_BYTES as usize));
+        let mut block = take_block(&mut end).map_err(|_| BROKEN)?;
         let mut next = || block.try_get_u64_le().map_err(|_| INVALID);
-        let trailer = Trailer {
+        let mut trailer = Trailer {
             source: Source {
                 cluster: ClusterId(next()?),
                 epoch: HistoryEpoch(next()?),
@@ -238,7 +312,15 @@ impl Trailer {
             revision: Revision(next()?),
             time_us: next()?,
             size_bytes: next()?,
+            seal: None,
         };
+        if trailer.span & HAS_SEAL != 0 {
+            let mut block = take_block(&mut before).map_err(|_| BROKEN)?;
+            let mut next = || block.try_get_u64_le().map_err(|_| INVALID);
+            let (series, keys, since) = (next()?, next()?, next()?);
+            trailer.seal = Some(Seal { series, keys, since });
+            (trailer.source.cluster.0, trailer.span) = (!trailer.source.cluster.0, trailer.span ^ HAS_SEAL);
+        }
         match trailer.number == number && size_bytes.checked_sub(TRAILER_BYTES) == Some(trailer.size_bytes) {
             true => Ok(trailer),
             false => Err("it was written with another name or size"),
@@ -247,23 +329,28 @@ impl Trailer {
 }
 
 /// The first bytes of a full backup.
-pub(super) fn backup_start() -> Vec<u8> {
-    [&BACKUP_MAGIC[..], &[VERSION]].concat()
+pub(super) fn backup_start(is_encrypted: bool) -> Vec<u8> {
+    [&BACKUP_MAGIC[..], &[version(is_encrypted)]].concat()
 }
 
-pub(super) fn take_backup_start(bytes: &mut Bytes) -> Result<(), &'static str> {
-    take_start(bytes, BACKUP_MAGIC)
+pub(super) fn take_backup_start(bytes: &mut Bytes, backup: &Trailer) -> Result<(), &'static str> {
+    match take_start(bytes, BACKUP_MAGIC)? == backup.seal.is_some() {
+        true => Ok(()),
+        false => Err(INVALID),
+    }
 }
 
-fn take_start(bytes: &mut Bytes, magic: &[u8; 8]) -> Result<(), &'static str> {
+/// Returns whether the file is encrypted.
+fn take_start(bytes: &mut Bytes, magic: &[u8; 8]) -> Result<bool, &'static str> {
     match bytes.split_to(START_BYTES.min(bytes.len())).strip_prefix(magic) {
-        Some([VERSION]) => Ok(()),
+        Some([VERSION]) => Ok(false),
+        Some([ENCRYPTED_VERSION]) => Ok(true),
         Some([_]) => Err("a newer version of raftkv wrote it, or it is damaged"),
         _ => Err("its first bytes are wrong"),
     }
 }
 
-fn put_block(file: &mut Vec<u8>, data: &[u8]) {
+pub(super) fn put_block(file: &mut Vec<u8>, data: &[u8]) {
     file.put_slice(&BLOCKS.header(data).expect("a block is far below 4 GiB"));
     file.put_slice(data);
 }
@@ -273,7 +360,7 @@ pub(super) fn block_size(start: &[u8]) -> Result<usize, &'static str> {
     BLOCKS.size(start).map_err(reason)
 }
 
-fn take_block(bytes: &mut Bytes) -> Result<Bytes, &'static str> {
+pub(super) fn take_block(bytes: &mut Bytes) -> Result<Bytes, &'static str> {
     BLOCKS.take(bytes).map_err(reason)
 }
 
@@ -285,25 +372,36 @@ fn reason(error: BlockError) -> &'static str {
     }
 }
 
+/// The place of a block, and the keys if it is encrypted.
+type Sealed<'a, K> = (Place<'a>, Option<&'a K>);
+
 /// Appends a block of a full backup.
-pub(super) fn put_records(file: &mut Vec<u8>, records: &[StateRecord]) {
-    put_compressed(file, &encode(&records));
+pub(super) fn put_records(file: &mut Vec<u8>, records: &[StateRecord], sealed: Sealed<'_, PublicKeys>) {
+    put_compressed(file, &encode(&records), sealed);
 }
 
-pub(super) fn take_records(bytes: &mut Bytes) -> Result<Vec<StateRecord>, &'static str> {
-    decode(&take_compressed(bytes)?)
+/// Decodes the data of a block of a full backup.
+pub(super) fn records_in(block: Bytes, sealed: Sealed<'_, SecretKeys>) -> Result<Vec<StateRecord>, Refusal> {
+    Ok(decode(&decompress(block, sealed)?)?)
 }
 
-fn put_compressed(file: &mut Vec<u8>, data: &[u8]) {
-    put_block(file, &lz4_flex::block::compress_prepend_size(data));
+fn put_compressed(file: &mut Vec<u8>, data: &[u8], (place, keys): Sealed<'_, PublicKeys>) {
+    let data = lz4_flex::block::compress_prepend_size(data);
+    match keys {
+        Some(keys) => put_block(file, &place.seal(&data, keys)),
+        None => put_block(file, &data),
+    }
 }
 
-fn take_compressed(bytes: &mut Bytes) -> Result<Bytes, &'static str> {
-    let block = take_block(bytes)?;
+fn decompress(block: Bytes, (place, keys): Sealed<'_, SecretKeys>) -> Result<Bytes, Refusal> {
+    let block = match keys {
+        Some(keys) => place.open(&block, keys)?,
+        None => block,
+    };
     // The size of the data precedes it in the same form as that of a block.
     block_size(&block)?;
     let data = lz4_flex::block::decompress_size_prepended(&block);
-    data.map(Bytes::from).map_err(|_| INVALID)
+    data.map(Bytes::from).map_err(|_| INVALID.into())
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {

@@ -1,5 +1,6 @@
 //! `kvctl archive status` and `verify`
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
@@ -8,11 +9,13 @@ use indicatif::HumanBytes;
 use raftkv_protocol::archive::{STATE_MAGIC, StatePart, StateReader};
 use raftkv_protocol::backup_file::{RecordReader, Title, expect_end, invalid, read_part};
 use raftkv_protocol::{Revision, format_utc};
+use raftkv_tls::encryption::{Locked, SecretKeys};
 use serde_json::{Value, json};
 
 use super::catalog::{Catalog, Problems};
-use super::error::ArchiveError;
+use super::error::{ArchiveError, lock_in};
 use super::files::{Records, Segments};
+use super::format::Name;
 use super::plan::{Point, intervals};
 use super::storage::Storage;
 use crate::outcome::Trouble;
@@ -25,25 +28,56 @@ pub(super) async fn status(storage: &impl Storage) -> Result<Catalog, Trouble> {
 }
 
 /// Reads and checks every file. Returns the catalog without the unusable ones.
-pub(super) async fn verify(storage: &impl Storage) -> Result<Catalog, Trouble> {
+pub(super) async fn verify(storage: &impl Storage, keys: &SecretKeys) -> Result<Catalog, Trouble> {
     let catalog = status(storage).await?;
     let bar = progress::task("checking", size_bytes(&catalog));
     let mut problems = catalog.problems.clone();
-    let mut segments = Segments::new(storage, &catalog.segments);
+    let (mut segments, mut locked) = (Segments::new(storage, &catalog.segments, keys), BTreeMap::new());
     while let Some(segment) = segments.next().await {
-        problems.note(segment)?;
+        problems.note(unless_locked(segment.map(drop), (), &mut locked))?;
         bar.set_position(segments.read_bytes);
     }
     for backup in &catalog.backups {
-        let (mut records, before) = (Records::new(storage, *backup), bar.position());
-        while let Some(Some(_)) = problems.note(records.next().await)? {
+        let (mut records, before) = (Records::new(storage, *backup, keys), bar.position());
+        while let Some(Some(_)) =
+            problems.note(unless_locked(records.next().await, Some(Vec::new()), &mut locked))?
+        {
             bar.set_position(before + records.read_bytes);
         }
     }
     bar.finish_and_clear();
-    match problems == catalog.problems {
-        true => Ok(catalog),
-        false => Catalog::open(storage, None, problems).await,
+    let catalog = match problems == catalog.problems {
+        true => catalog,
+        false => Catalog::open(storage, None, problems).await?,
+    };
+    Ok(Catalog { locked, ..catalog })
+}
+
+/// Notes a block whose checksum is right and whose key is missing, and returns `empty` for it.
+fn unless_locked<T>(
+    read: Result<T, Trouble>,
+    empty: T,
+    locked: &mut BTreeMap<Name, Locked>,
+) -> Result<T, Trouble> {
+    let lock = lock_in(&read);
+    locked.extend(lock);
+    lock.map_or(read, |_| Ok(empty))
+}
+
+/// The first full backup of each set of keys, with the id of the set. Empty if no full backup is encrypted.
+fn key_periods(catalog: &Catalog) -> Vec<(Option<String>, Point)> {
+    let periods = catalog.backups.iter();
+    let periods = periods.map(|backup| {
+        (
+            backup.seal.map(|seal| format!("{:016x}", seal.keys)),
+            backup.point(),
+        )
+    });
+    let mut periods = Vec::from_iter(periods);
+    periods.dedup_by(|next, first| next.0 == first.0);
+    match periods.as_slice() {
+        [(None, _)] => Vec::new(),
+        _ => periods,
     }
 }
 
@@ -68,7 +102,13 @@ pub(super) fn verdict(catalog: &Catalog) -> Result<(), ArchiveError> {
         (false, false) => Err(ArchiveError::HasProblems),
         (false, true) => Err(ArchiveError::NothingLeft),
         (true, true) => Err(ArchiveError::NothingRestorable),
-        (true, false) => Ok(()),
+        (true, false) => catalog
+            .locked
+            .first_key_value()
+            .map_or(Ok(()), |(&name, &reason)| {
+                let count = catalog.locked.len();
+                Err(ArchiveError::Unchecked { count, name, reason })
+            }),
     }
 }
 
@@ -93,6 +133,10 @@ fn text(catalog: &Catalog) -> String {
         lines.push(format!("restorable  {from} to {to}"));
     }
     lines.extend(ends_in_gap(catalog).then(|| "gap         until the next full backup".to_owned()));
+    lines.extend(key_periods(catalog).into_iter().map(|(keys, from)| match keys {
+        Some(keys) => format!("encrypted   from {from}, key set {keys}"),
+        None => format!("clear       from {from}"),
+    }));
     if let Some(last) = catalog.backups.last() {
         lines.push(format!(
             "last full   {}, {}",
@@ -113,7 +157,7 @@ fn text(catalog: &Catalog) -> String {
 fn document(catalog: &Catalog) -> Value {
     let point = |point: Point| json!({ "time": format_utc(point.time_us), "revision": point.revision.0 });
     let restorable = intervals(&catalog.chains).into_iter();
-    let problems = catalog.problems.0.iter();
+    let (problems, periods) = (catalog.problems.0.iter(), key_periods(catalog).into_iter());
     let source = catalog.backups.last().map(|backup| backup.source);
     json!({
         "cluster_id": source.map(|source| source.cluster.to_string()),
@@ -121,6 +165,7 @@ fn document(catalog: &Catalog) -> Value {
         "restorable": Vec::from_iter(restorable.map(|(from, to)| json!({ "from": point(from), "to": point(to) }))),
         "ends_in_gap": ends_in_gap(catalog),
         "full_backups": Vec::from_iter(catalog.backups.iter().map(|backup| point(backup.point()))),
+        "encryption": Vec::from_iter(periods.map(|(keys, from)| json!({ "from": point(from), "key_set": keys }))),
         "change_files": catalog.segments.len(),
         "bytes": size_bytes(catalog),
         "unusable": Vec::from_iter(problems.map(|(name, reason)| json!({ "file": name.to_string(), "reason": reason }))),
@@ -128,22 +173,27 @@ fn document(catalog: &Catalog) -> Value {
 }
 
 /// Checks a file of `kvctl backup` or `kvctl archive extract`, and prints its revision.
-pub(super) fn verify_file(path: &Path, format: Format) -> Result<(), Trouble> {
+pub(super) fn verify_file(path: &Path, keys: &SecretKeys, format: Format) -> Result<(), Trouble> {
     let unreadable = |source| Trouble::ReadLines {
         path: path.to_owned(),
         source,
     };
     let file = File::open(path).map_err(unreadable)?;
     let bar = progress::task("checking", file.metadata().map_err(unreadable)?.len());
-    let mut file = BufReader::new(bar.wrap_read(file));
-    let checked = match file.fill_buf().map_err(unreadable)?.starts_with(STATE_MAGIC) {
-        true => check_state(file),
-        false => check_backup(file),
-    };
+    let checked = keys
+        .unlock(BufReader::new(bar.wrap_read(file)))
+        .and_then(|content| {
+            let mut file = BufReader::new(content);
+            match file.fill_buf()?.starts_with(STATE_MAGIC) {
+                true => check_state(file),
+                false => check_backup(file),
+            }
+        });
     bar.finish_and_clear();
-    let (revision, keys) = checked.map_err(|source| ArchiveError::DamagedFile {
-        path: path.to_owned(),
-        source,
+    let path = path.to_owned();
+    let (revision, keys) = checked.map_err(|source| match Locked::of(&source) {
+        Some(reason) => ArchiveError::LockedFile { path, reason },
+        None => ArchiveError::DamagedFile { path, source },
     })?;
     output::write(&match format {
         Format::Json => output::document(&json!({ "revision": revision.0, "keys": keys })),

@@ -4,10 +4,11 @@ use std::ops::RangeInclusive;
 
 use raftkv_protocol::archive::ArchivedChange;
 use raftkv_protocol::format_utc;
+use raftkv_tls::encryption::SecretKeys;
 use serde_json::{Map, json};
 
 use super::catalog::{Catalog, MISSING, Problems};
-use super::error::ArchiveError;
+use super::error::{ArchiveError, lock_in};
 use super::files::Segments;
 use super::format::{Folder, Header};
 use super::plan::Target;
@@ -26,6 +27,7 @@ pub(super) struct Log<'a> {
     /// Times in microseconds since 1970.
     pub(super) times_us: RangeInclusive<u64>,
     pub(super) format: Format,
+    pub(super) keys: &'a SecretKeys,
 }
 
 impl Log<'_> {
@@ -34,12 +36,16 @@ impl Log<'_> {
     pub(super) async fn run(&self, storage: &impl Storage) -> Result<(), Trouble> {
         let near = Target::Time(self.times_us.start().saturating_sub(1));
         let catalog = Catalog::open(storage, Some(near), Problems::default()).await?;
-        let mut segments = Segments::new(storage, &catalog.segments);
+        let mut segments = Segments::new(storage, &catalog.segments, self.keys);
         let (mut printed, mut table) = (Printed::default(), Table::new(&COLUMNS));
         let (mut problems, mut last) = (Problems::default(), None::<Header>);
         while last.is_none_or(|last| last.time_us <= *self.times_us.end())
             && let Some(segment) = segments.next().await
         {
+            if lock_in(&segment).is_some() {
+                printed.push(&table.take_rows());
+                printed.write()?;
+            }
             let Some(segment) = problems.note(segment)? else {
                 continue;
             };

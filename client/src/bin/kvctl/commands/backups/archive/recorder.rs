@@ -6,6 +6,7 @@ use raftkv_protocol::archive::{
 use raftkv_protocol::{ClusterVersion, LeaseId};
 
 use super::format::{Body, Header, Sample, Segment};
+use super::sealing::Seal;
 
 /// Size of the changes at which a segment ends, in bytes. Lower in tests, which have few changes.
 const SEGMENT_BYTES: usize = if cfg!(test) { 1000 } else { 8 << 20 };
@@ -16,6 +17,8 @@ const SEGMENT_BYTES: usize = if cfg!(test) { 1000 } else { 8 << 20 };
 pub(super) struct Recorder {
     source: Source,
     writer: u64,
+    /// The id of the keys to which the segments are encrypted.
+    keys: Option<u64>,
     /// Time after which an empty segment shows that nothing has changed, in microseconds.
     heartbeat_us: u64,
     number: u64,
@@ -42,10 +45,12 @@ impl Recorder {
         (source, writer): (Source, u64),
         (number, last): (u64, Option<Header>),
         heartbeat_us: u64,
+        keys: Option<u64>,
     ) -> Recorder {
         Recorder {
             source,
             writer,
+            keys,
             heartbeat_us,
             number,
             last,
@@ -131,6 +136,7 @@ impl Recorder {
             None => self.changes.last()?.moment.time_us.saturating_sub(1),
         };
         let through = self.cursor?;
+        let before = self.last.and_then(|last| last.seal);
         let header = Header {
             source: self.source,
             writer: self.writer,
@@ -139,6 +145,9 @@ impl Recorder {
             after: self.last.map_or(through, |last| last.through),
             through,
             time_us: time_us - time_us % 1000,
+            seal: self
+                .keys
+                .map(|keys| Seal::after(before, keys, (self.number, self.writer))),
         };
         (self.number, self.last, self.bytes) = (self.number + 1, Some(header), 0);
         let changes = std::mem::take(&mut self.changes);

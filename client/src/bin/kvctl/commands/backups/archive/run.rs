@@ -17,6 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_client::{Error, ErrorCode};
 use raftkv_protocol::archive::{ChangesRequest, Source};
+use raftkv_tls::encryption::PublicKeys;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -24,7 +25,7 @@ use super::catalog::list;
 use super::cluster::Cluster;
 use super::error::{ArchiveError, failed};
 use super::files::{read_header, read_identity};
-use super::format::{Folder, Header, Identity, Name, Segment, Trailer};
+use super::format::{Claim, Folder, Header, Identity, Name, Segment, Trailer};
 use super::recorder::Recorder;
 use super::storage::Storage;
 use crate::outcome::Trouble;
@@ -45,10 +46,11 @@ const STOP_TIME: Duration = Duration::from_secs(5);
 
 /// The flags of `kvctl archive run`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Settings {
+pub(super) struct Settings<'a> {
     pub(super) interval: Duration,
     pub(super) full_every: Duration,
     pub(super) keep: Option<Duration>,
+    pub(super) keys: Option<&'a PublicKeys>,
 }
 
 /// A request for a segment that reaches the present.
@@ -61,7 +63,7 @@ struct Demand {
 pub(super) struct Archiver<'a, S, C> {
     storage: &'a S,
     cluster: &'a C,
-    settings: Settings,
+    settings: Settings<'a>,
     source: Source,
     /// The last segment that this archiver has stored since it took over.
     written: watch::Sender<Option<Header>>,
@@ -81,7 +83,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
     /// Archives until `stop` is ready. Only failures at the start and final ones end it earlier.
     pub(super) async fn run(
         (storage, cluster): (&'a S, &'a C),
-        settings: Settings,
+        settings: Settings<'a>,
         stop: impl Future<Output = ()>,
     ) -> Result<(), Trouble> {
         let page = cluster.changes(ChangesRequest::default()).await?;
@@ -147,10 +149,42 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         }
     }
 
+    /// The content of `archive.json` for this archiver.
+    fn own_claim(&self) -> Claim {
+        Claim {
+            source: self.source,
+            is_encrypted: self.settings.keys.is_some(),
+        }
+    }
+
+    /// Checks that this archiver may continue after a file.
+    fn check_claim(&self, archived: Claim) -> Result<(), Trouble> {
+        self.check_source(archived.source)?;
+        match archived.is_encrypted && self.settings.keys.is_none() {
+            true => Err(ArchiveError::Encrypted.into()),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks the content of `archive.json`. Marks a clear archive as encrypted, which ends archivers without keys.
+    async fn adopt(&self, archived: Claim) -> Result<(), Trouble> {
+        self.check_claim(archived)?;
+        if archived != self.own_claim() {
+            let replaced = self
+                .storage
+                .replace(Name::Identity, Identity::encode(self.own_claim()));
+            replaced.await.map_err(failed("write", Name::Identity))?;
+            say(
+                "the archive is encrypted from here on; its older files stay clear until --keep deletes them",
+            );
+        }
+        Ok(())
+    }
+
     /// Checks that the archive is new or belongs to this cluster, and finds its end.
     async fn resume(&self) -> Result<Recorder, Trouble> {
         if let Some(archived) = read_identity(self.storage).await? {
-            self.check_source(archived)?;
+            self.check_claim(archived)?;
         }
         let mut catalog = self.newest_files().await?;
         let last = match catalog.segments.last() {
@@ -159,9 +193,11 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
             }
             _ => None,
         };
-        let sources = catalog.backups.iter().map(|backup| backup.source);
-        let mut sources = sources.chain(last.map(|last| last.source));
-        sources.try_for_each(|archived| self.check_source(archived))?;
+        let files = catalog.backups.iter().map(|backup| (backup.source, backup.seal));
+        for (source, seal) in files.chain(last.map(|last| (last.source, last.seal))) {
+            let is_encrypted = seal.is_some();
+            self.check_claim(Claim { source, is_encrypted })?;
+        }
         self.claim().await?;
         for (name, reason) in &catalog.problems.0 {
             say(&format!("{name} is unusable: {reason}"));
@@ -173,7 +209,12 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         }
         let heartbeat_us = microseconds(self.settings.interval * HEARTBEAT_INTERVALS);
         let (writer, next) = ((self.source, fastrand::u64(..)), (catalog.newest + 1, last));
-        Ok(Recorder::new(writer, next, heartbeat_us))
+        Ok(Recorder::new(
+            writer,
+            next,
+            heartbeat_us,
+            self.settings.keys.map(PublicKeys::id),
+        ))
     }
 
     /// Creates `archive.json`. A second attempt must fail, which shows that the storage can exclude other writers.
@@ -182,14 +223,14 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         for _ in 0..CLAIM_ATTEMPTS {
             match self
                 .storage
-                .create(Name::Identity, Identity::encode(self.source))
+                .create(Name::Identity, Identity::encode(self.own_claim()))
                 .await
             {
                 Ok(()) if is_created => return Err(ArchiveError::NoConditionalWrites.into()),
                 Ok(()) => is_created = true,
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                     match read_identity(self.storage).await? {
-                        Some(archived) => return self.check_source(archived),
+                        Some(archived) => return self.adopt(archived).await,
                         // S3 also reports a conflict with a request that is still running, and that can fail.
                         None => sleep(self.settings.interval.min(LONGEST_PAUSE)).await,
                     }
@@ -266,15 +307,21 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
     }
 
     async fn store(&self, segment: Option<Segment>) -> Result<(), Trouble> {
-        let Some((header, bytes)) = segment.map(|segment| (segment.header, segment.encode())) else {
+        let Some((header, bytes)) =
+            segment.map(|segment| (segment.header, segment.encode(self.settings.keys)))
+        else {
             return Ok(());
         };
         let name = Folder::Changes.file(header.number);
         self.persist(async || self.create(name, &bytes).await).await?;
         if self.written.borrow().is_none() {
             let (cluster, revision) = (self.source.cluster, header.after.revision);
+            let keys = header
+                .seal
+                .map(|seal| format!(", encrypted to the key set {:016x}", seal.keys));
+            let keys = keys.unwrap_or_default();
             say(&format!(
-                "archiving the changes of cluster {cluster} after revision {revision}"
+                "archiving the changes of cluster {cluster} after revision {revision}{keys}"
             ));
             if let Err(error) = self.storage.tidy().await {
                 say(&format!(

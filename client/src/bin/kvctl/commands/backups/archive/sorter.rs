@@ -7,13 +7,16 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use raftkv_protocol::archive::{ArchivedChange, StateRecord};
 use raftkv_protocol::{LeaseId, Record, Revision};
+use raftkv_tls::encryption::{PublicKeys, SecretKeys, Unlocked};
 use serde::{Deserialize, Serialize};
+
+use crate::output::copy::Sink;
 
 /// Memory for unsorted changes, in bytes. This and the next limit are lower in tests, which have few changes.
 const MEMORY_BYTES: usize = if cfg!(test) { 1500 } else { 48 << 20 };
@@ -120,6 +123,9 @@ impl Effect {
 #[derive(Debug)]
 pub(super) struct Sorter {
     directory: PathBuf,
+    /// The keys of the runs, if those are encrypted. They exist only in memory.
+    public: Option<PublicKeys>,
+    secret: SecretKeys,
     memory: BTreeMap<Bytes, (Option<Put>, Bytes)>,
     memory_bytes: usize,
     /// The runs with their levels, oldest first. Levels do not rise.
@@ -127,8 +133,11 @@ pub(super) struct Sorter {
 }
 
 impl Sorter {
-    pub(super) fn new(directory: &Path) -> Sorter {
+    pub(super) fn new(directory: &Path, encrypts: bool) -> Sorter {
+        let (public, secret) = encrypts.then(SecretKeys::temporary).unzip();
         Sorter {
+            public,
+            secret: secret.unwrap_or_default(),
             directory: directory.to_owned(),
             memory: BTreeMap::new(),
             memory_bytes: 0,
@@ -161,7 +170,7 @@ impl Sorter {
         if !self.memory.is_empty() {
             self.spill()?;
         }
-        Merged::of(self.runs)
+        Merged::of(self.runs, &self.secret)
     }
 
     fn spill(&mut self) -> io::Result<()> {
@@ -173,7 +182,7 @@ impl Sorter {
         while let Some(first) = self.runs.len().checked_sub(RUNS_AT_ONCE)
             && self.runs[first].0 == level
         {
-            let merged = Merged::of(self.runs.split_off(first))?;
+            let merged = Merged::of(self.runs.split_off(first), &self.secret)?;
             level += 1;
             self.runs.push((level, self.write_run(merged)?));
         }
@@ -182,7 +191,7 @@ impl Sorter {
 
     /// Writes each effect as the length of its [`Head`], the head and the value.
     fn write_run(&self, effects: impl Iterator<Item = io::Result<Effect>>) -> io::Result<File> {
-        let mut run = BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile_in(&self.directory)?);
+        let mut run = Sink::new(tempfile::tempfile_in(&self.directory)?, self.public.as_ref())?;
         for effect in effects {
             let Effect { key, put, value } = effect?;
             let head: Head = (key, put, value.len() as u32);
@@ -191,7 +200,7 @@ impl Sorter {
             run.write_all(&head)?;
             run.write_all(&value)?;
         }
-        let mut run = run.into_inner().map_err(io::IntoInnerError::into_error)?;
+        let mut run = run.finish()?;
         run.rewind().map(|()| run)
     }
 }
@@ -199,20 +208,26 @@ impl Sorter {
 /// Key, record and length of the value of an effect in a run.
 type Head = (Bytes, Option<Put>, u32);
 
+/// Reader of a run.
+type Run = BufReader<Unlocked<BufReader<File>>>;
+
 /// Iterator over the effects of several runs, in key order.
 #[derive(Debug)]
 pub(super) struct Merged {
     /// The runs, oldest first, each with the rest of its last head. The value is read next.
-    runs: Vec<(BufReader<File>, Option<Put>, u32)>,
+    runs: Vec<(Run, Option<Put>, u32)>,
     /// The next key of each run, with the position of the run.
     keys: BinaryHeap<Reverse<(Bytes, usize)>>,
 }
 
 impl Merged {
-    fn of(runs: Vec<(u32, File)>) -> io::Result<Merged> {
-        let open = |(_, file)| (BufReader::with_capacity(BUFFER_BYTES, file), None, 0);
+    fn of(runs: Vec<(u32, File)>, keys: &SecretKeys) -> io::Result<Merged> {
+        let open = |(_, file)| {
+            let content = keys.unlock(BufReader::new(file))?;
+            Ok((BufReader::with_capacity(BUFFER_BYTES, content), None, 0))
+        };
         let mut merged = Merged {
-            runs: runs.into_iter().map(open).collect(),
+            runs: runs.into_iter().map(open).collect::<io::Result<_>>()?,
             keys: BinaryHeap::new(),
         };
         (0..merged.runs.len()).try_for_each(|run| merged.read_head(run))?;
@@ -248,7 +263,7 @@ impl Merged {
                 let value = read_bytes(file, *value_bytes)?;
                 return self.read_head(run).map(|()| Some(Effect { key, put, value }));
             }
-            file.seek_relative((*value_bytes).into())?;
+            io::copy(&mut file.by_ref().take((*value_bytes).into()), &mut io::sink())?;
             self.read_head(run)?;
             older = Some(put);
         }
@@ -267,4 +282,27 @@ impl Iterator for Merged {
 fn read_bytes(file: &mut impl Read, length: u32) -> io::Result<Bytes> {
     let mut bytes = vec![0; length as usize];
     file.read_exact(&mut bytes).map(|()| bytes.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_runs_of_a_secret_state_have_no_clear_data() {
+        for encrypts in [false, true] {
+            let mut sorter = Sorter::new(&std::env::temp_dir(), encrypts);
+            let (key, value) = ("hidden key".into(), vec![0; MEMORY_BYTES].into());
+            sorter
+                .push(Effect {
+                    key,
+                    put: None,
+                    value,
+                })
+                .unwrap();
+            let mut run = Vec::new();
+            sorter.runs[0].1.read_to_end(&mut run).unwrap();
+            assert_eq!(String::from_utf8_lossy(&run).contains("hidden key"), !encrypts);
+        }
+    }
 }

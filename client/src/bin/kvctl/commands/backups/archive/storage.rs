@@ -51,6 +51,9 @@ pub(super) trait Storage {
     /// Creates a file; `AlreadyExists` if the name is taken.
     async fn create(&self, name: Name, bytes: Bytes) -> io::Result<()>;
 
+    /// Creates or replaces a file.
+    async fn replace(&self, name: Name, bytes: Bytes) -> io::Result<()>;
+
     /// Begins a file that is written in parts.
     async fn upload(&self, name: Name) -> io::Result<Self::Upload>;
 

@@ -1,6 +1,7 @@
 //! The archiver and the extract against a model, under faults. `ARCHIVE_SEEDS=1000` searches longer.
 
 mod damage;
+mod encrypted;
 mod fixture;
 mod losses;
 mod world;
@@ -28,10 +29,11 @@ use crate::outcome::Trouble;
 use world::{Keys, LEASE_MS, Memory, START_US, World};
 
 /// The model's clock advances by 1 ms with each change and each page.
-const SETTINGS: Settings = Settings {
+const SETTINGS: Settings<'static> = Settings {
     interval: Duration::from_millis(1),
     full_every: Duration::from_millis(40),
     keep: None,
+    keys: None,
 };
 
 /// The content of a state file.
@@ -55,6 +57,8 @@ async fn extract_file(
         prefix,
         file: &directory.path().join("state"),
         temporary: directory.path(),
+        keys: &encrypted::secret_keys(),
+        encrypt_to: None,
     };
     let outcome = extract.run(storage).await;
     let files = std::fs::read_dir(directory.path()).expect("a directory").count();
@@ -146,8 +150,17 @@ async fn catalog(storage: &Memory) -> Catalog {
         .expect("no faults")
 }
 
+async fn verify(storage: &impl Storage) -> Result<Catalog, Trouble> {
+    inspect::verify(storage, &encrypted::secret_keys()).await
+}
+
 /// Runs an archiver until it fails.
-async fn archive(storage: &Memory, world: &World, settings: Settings) -> Trouble {
+async fn archive(storage: &Memory, world: &World, settings: Settings<'_>) -> Trouble {
+    let keys = encrypted::public_keys();
+    let settings = Settings {
+        keys: keys.as_ref(),
+        ..settings
+    };
     let outcome = Archiver::run((storage, world), settings, pending()).await;
     outcome.expect_err("nothing stops it")
 }
@@ -232,7 +245,7 @@ async fn extracts_equal_the_model_after_kills_lost_answers_gaps_and_second_write
         world.faults.percent.set(0);
         during(&storage, &world, caught_up(&storage, &world)).await;
 
-        let verified = inspect::verify(&storage).await.expect("an archive");
+        let verified = verify(&storage).await.expect("an archive");
         assert_eq!(verified.problems, Problems::default());
         assert_eq!(check(&storage, &world, Target::Newest).await, None);
         let intervals = intervals(&verified.chains);
@@ -427,7 +440,13 @@ async fn a_stop_archives_the_last_changes() {
         caught_up(&storage, &world).await;
         world.model.borrow_mut().write();
     };
-    let stopped = Archiver::run((&storage, &world), Settings { interval, ..SETTINGS }, stop).await;
+    let keys = encrypted::public_keys();
+    let settings = Settings {
+        interval,
+        keys: keys.as_ref(),
+        ..SETTINGS
+    };
+    let stopped = Archiver::run((&storage, &world), settings, stop).await;
     stopped.expect("no failure");
     assert_eq!(check(&storage, &world, Target::Newest).await, None);
 }

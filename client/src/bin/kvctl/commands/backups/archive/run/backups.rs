@@ -15,6 +15,7 @@ use crate::commands::backups::archive::catalog::expire;
 use crate::commands::backups::archive::cluster::Cluster;
 use crate::commands::backups::archive::error::{ArchiveError, failed};
 use crate::commands::backups::archive::format::{self, Folder, Header, Name, Trailer};
+use crate::commands::backups::archive::sealing::Place;
 use crate::commands::backups::archive::storage::{PART_BYTES, Storage, Upload};
 use crate::outcome::Trouble;
 use crate::output::progress;
@@ -37,7 +38,9 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
             };
             let every_us = microseconds(self.settings.full_every);
             let is_recent = |backup: Trailer| {
-                backup.span == last.span && backup.time_us.abs_diff(last.time_us) < every_us
+                // After a change of the keys, the new ones alone must restore the newest state.
+                (backup.span, backup.seal) == (last.span, last.seal)
+                    && backup.time_us.abs_diff(last.time_us) < every_us
             };
             if !self.backup.get().is_some_and(is_recent) {
                 match self.take_backup().await {
@@ -86,25 +89,29 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
         let mut file = Parts {
             name: Folder::Full.file(first.number),
             upload,
-            buffer: format::backup_start(),
+            buffer: format::backup_start(first.seal.is_some()),
             sent_bytes: 0,
         };
-        let (revision, reached) =
-            try_join(self.copy_rows(backup, &mut file), self.demand(false).map(Ok)).await?;
+        let (revision, reached) = try_join(
+            self.copy_rows(backup, first, &mut file),
+            self.demand(false).map(Ok),
+        )
+        .await?;
         if reached.span != first.span
             || !(first.through.revision..=reached.through.revision).contains(&revision)
         {
             return Err(ArchiveError::Backup("the archived changes do not reach it").into());
         }
-        let trailer = Trailer {
+        let mut trailer = Trailer {
             source: self.source,
             number: first.number,
             span: first.span,
             revision,
             time_us: reached.time_us,
-            size_bytes: file.sent_bytes + file.buffer.len() as u64,
+            size_bytes: file.size_bytes(),
+            seal: first.seal,
         };
-        trailer.put(&mut file.buffer);
+        trailer.put(&mut file.buffer, self.settings.keys);
         file.send_from(1).await?;
         let needed = first.number..self.last_number().unwrap_or(reached.number) + 1;
         if let Some(name) = self
@@ -121,6 +128,7 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
     async fn copy_rows(
         &self,
         mut backup: C::Backup,
+        first: &Header,
         file: &mut Parts<'_, S::Upload>,
     ) -> Result<Revision, Trouble> {
         let bar = progress::bytes();
@@ -135,7 +143,8 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
             bar.inc(part.len() as u64);
             let records = reader.read(part).map_err(ArchiveError::Backup)?;
             if !records.is_empty() {
-                format::put_records(&mut file.buffer, &records);
+                let place = Place::Records(first.seal, first.number, file.size_bytes());
+                format::put_records(&mut file.buffer, &records, (place, self.settings.keys));
             }
             tokio::select! {
                 sent = file.send_from(PART_BYTES) => sent?,
@@ -176,6 +185,10 @@ struct Parts<'a, U> {
 }
 
 impl<U: Upload> Parts<'_, U> {
+    fn size_bytes(&self) -> u64 {
+        self.sent_bytes + self.buffer.len() as u64
+    }
+
     /// Uploads parts while the buffer has at least this many bytes.
     async fn send_from(&mut self, least_bytes: usize) -> Result<(), Trouble> {
         while self.buffer.len() >= least_bytes {

@@ -135,7 +135,7 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
 
     async fn check_identity(&self) -> Result<(), Trouble> {
         match Problems::default().note(read_identity(self.storage).await)? {
-            Some(Some(archived)) => self.check_source(archived),
+            Some(Some(archived)) => self.adopt(archived).await,
             // A damaged file does not prevent a restore.
             None => Ok(()),
             Some(None) => {
@@ -145,7 +145,7 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
                 ));
                 match self
                     .storage
-                    .create(Name::Identity, Identity::encode(self.source))
+                    .create(Name::Identity, Identity::encode(self.own_claim()))
                     .await
                 {
                     // The next check reads it.

@@ -135,6 +135,29 @@ impl Bucket {
         self.builder.borrow().clone()
     }
 
+    async fn put(&self, name: Name, bytes: Bytes, mode: PutMode) -> io::Result<()> {
+        let path = self.path(&name);
+        let put = async |store: &AmazonS3| {
+            let put = store.put_opts(&path, bytes.clone().into(), mode.clone().into());
+            put.await.map(drop).map_err(converted)
+        };
+        let refusal = match put(&self.store()).await {
+            Err(error) if error.to_string().contains("400 Bad Request") => error,
+            outcome => return outcome,
+        };
+        // Object Lock requires a checksum. It is not sent from the start, because other servers refuse it.
+        let builder = self.builder().with_checksum_algorithm(Checksum::SHA256);
+        let store = builder.clone().build().map_err(converted)?;
+        match put(&store).await {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(refusal),
+            outcome => {
+                self.builder.replace(builder);
+                self.store.replace(store);
+                outcome
+            }
+        }
+    }
+
     /// Deletes up to 1000 files.
     async fn delete_with(&self, store: &AmazonS3, folder: Folder, numbers: &[u64]) -> Result<(), Error> {
         let paths = numbers.iter().map(|number| Ok(self.path(&folder.file(*number))));
@@ -159,26 +182,11 @@ impl Storage for Bucket {
     type Upload = Box<dyn MultipartUpload>;
 
     async fn create(&self, name: Name, bytes: Bytes) -> io::Result<()> {
-        let path = self.path(&name);
-        let put = async |store: &AmazonS3| {
-            let put = store.put_opts(&path, bytes.clone().into(), PutMode::Create.into());
-            put.await.map(drop).map_err(converted)
-        };
-        let refusal = match put(&self.store()).await {
-            Err(error) if error.to_string().contains("400 Bad Request") => error,
-            outcome => return outcome,
-        };
-        // Object Lock requires a checksum. It is not sent from the start, because other servers refuse it.
-        let builder = self.builder().with_checksum_algorithm(Checksum::SHA256);
-        let store = builder.clone().build().map_err(converted)?;
-        match put(&store).await {
-            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(refusal),
-            outcome => {
-                self.builder.replace(builder);
-                self.store.replace(store);
-                outcome
-            }
-        }
+        self.put(name, bytes, PutMode::Create).await
+    }
+
+    async fn replace(&self, name: Name, bytes: Bytes) -> io::Result<()> {
+        self.put(name, bytes, PutMode::Overwrite).await
     }
 
     async fn upload(&self, name: Name) -> io::Result<Self::Upload> {

@@ -89,6 +89,17 @@ impl Storage for Directory {
         file.complete().await
     }
 
+    async fn replace(&self, name: Name, bytes: Bytes) -> io::Result<()> {
+        let mut unfinished = self.upload(name).await?;
+        unfinished.push(bytes).await?;
+        let (file, path) = (unfinished.take()?, unfinished.path);
+        blocking(move || {
+            file.persist(&path)?;
+            sync_directory(path.parent().unwrap_or(&path))
+        })
+        .await
+    }
+
     async fn upload(&self, name: Name) -> io::Result<Unfinished> {
         let folder = self.root.join(UNFINISHED);
         let file = blocking(move || NamedTempFile::new_in(folder)).await?;

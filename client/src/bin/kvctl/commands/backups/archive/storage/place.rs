@@ -46,6 +46,13 @@ impl Storage for Place {
         }
     }
 
+    async fn replace(&self, name: Name, bytes: Bytes) -> io::Result<()> {
+        match self {
+            Place::Directory(directory) => directory.replace(name, bytes).await,
+            Place::Bucket(bucket) => bucket.replace(name, bytes).await,
+        }
+    }
+
     async fn upload(&self, name: Name) -> io::Result<PlaceUpload> {
         match self {
             Place::Directory(directory) => directory.upload(name).await.map(PlaceUpload::Directory),

@@ -33,7 +33,7 @@ fn damage(storage: &Memory, name: Name, rng: &mut Rng) {
 }
 
 #[tokio::test]
-async fn verify_names_each_damaged_file_and_no_extract_is_wrong() {
+pub(super) async fn verify_names_each_damaged_file_and_no_extract_is_wrong() {
     let ((storage, world), mut rng) = (archived(1).await, Rng::with_seed(1));
     let intact = storage.files.borrow().clone();
     let first = catalog(&storage).await.backups[0].number;
@@ -41,7 +41,7 @@ async fn verify_names_each_damaged_file_and_no_extract_is_wrong() {
     let mut refused = 0;
     for name in intact.range(Folder::Changes.file(first)..).map(|(name, _)| *name) {
         damage(&storage, name, &mut rng);
-        let verified = inspect::verify(&storage).await.expect("an archive");
+        let verified = verify(&storage).await.expect("an archive");
         assert_eq!(Vec::from_iter(verified.problems.0.into_keys()), [name]);
         for target in [
             Target::Newest,
@@ -58,7 +58,7 @@ async fn verify_names_each_damaged_file_and_no_extract_is_wrong() {
 }
 
 #[tokio::test]
-async fn an_older_full_backup_replaces_a_damaged_one() {
+pub(super) async fn an_older_full_backup_replaces_a_damaged_one() {
     let (storage, world) = archived(2).await;
     let name = Folder::Full.file(catalog(&storage).await.backups.last().expect("a backup").number);
     let mut file = storage.files.borrow()[&name].to_vec();
@@ -68,7 +68,7 @@ async fn an_older_full_backup_replaces_a_damaged_one() {
 }
 
 #[tokio::test]
-async fn an_archive_without_a_usable_full_backup_is_reported_as_lost() {
+pub(super) async fn an_archive_without_a_usable_full_backup_is_reported_as_lost() {
     let (storage, world) = archived(2).await;
     for backup in catalog(&storage).await.backups {
         let name = Folder::Full.file(backup.number);
@@ -76,7 +76,7 @@ async fn an_archive_without_a_usable_full_backup_is_reported_as_lost() {
         file[20] ^= 1;
         storage.files.borrow_mut().insert(name, file.into());
     }
-    let verified = inspect::verify(&storage).await.expect("an archive");
+    let verified = verify(&storage).await.expect("an archive");
     let verdict = inspect::verdict(&verified).expect_err("it is damaged");
     assert!(verdict.to_string().starts_with("nothing can be restored"));
     let unusable = check(&storage, &world, Target::Newest).await;
@@ -85,7 +85,7 @@ async fn an_archive_without_a_usable_full_backup_is_reported_as_lost() {
 }
 
 #[tokio::test]
-async fn an_archiver_takes_a_full_backup_after_a_damaged_last_segment() {
+pub(super) async fn an_archiver_takes_a_full_backup_after_a_damaged_last_segment() {
     let (storage, world) = archived(3).await;
     let name = Folder::Changes.file(catalog(&storage).await.newest);
     storage.files.borrow_mut().insert(name, "damaged".into());

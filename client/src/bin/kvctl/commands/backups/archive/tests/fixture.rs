@@ -15,7 +15,7 @@ fn fixture() -> Directory {
 
 #[tokio::test]
 async fn an_archive_of_format_1_is_read() {
-    let verified = inspect::verify(&fixture()).await.expect("an archive");
+    let verified = verify(&fixture()).await.expect("an archive");
     assert_eq!(verified.problems, Problems::default());
     let short = |state: &State| {
         let records = state

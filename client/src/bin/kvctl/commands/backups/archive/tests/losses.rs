@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::*;
-use crate::commands::backups::archive::format::{Identity, Name};
+use crate::commands::backups::archive::format::{Claim, Identity, Name};
 use crate::commands::backups::archive::storage::PAGE_FILES;
 
 /// Runs an archiver that takes no regular full backup after its first one.
@@ -69,7 +69,7 @@ async fn lose_files(storage: &Memory, kind: u64, rng: &mut Rng) {
 }
 
 #[tokio::test]
-async fn the_report_follows_each_loss_and_a_full_backup_repairs_it() {
+pub(super) async fn the_report_follows_each_loss_and_a_full_backup_repairs_it() {
     let seeds = std::env::var("ARCHIVE_SEEDS").map_or(7, |seeds| seeds.parse().expect("a number"));
     for seed in 0..seeds {
         eprintln!("seed {seed}");
@@ -106,7 +106,7 @@ async fn the_report_follows_each_loss_and_a_full_backup_repairs_it() {
 }
 
 #[tokio::test]
-async fn the_checks_of_a_long_archive_list_single_pages_and_cause_no_backup() {
+pub(super) async fn the_checks_of_a_long_archive_list_single_pages_and_cause_no_backup() {
     let (storage, world) = (Memory::new(1), World::new(1));
     let work = async {
         caught_up(&storage, &world).await;
@@ -123,7 +123,7 @@ async fn the_checks_of_a_long_archive_list_single_pages_and_cause_no_backup() {
 }
 
 #[tokio::test]
-async fn a_backup_whose_segments_are_lost_is_not_completed() {
+pub(super) async fn a_backup_whose_segments_are_lost_is_not_completed() {
     let (storage, world) = (Memory::new(2), World::new(2));
     world.holds_backups.set(true);
     let work = async {
@@ -141,7 +141,7 @@ async fn a_backup_whose_segments_are_lost_is_not_completed() {
 }
 
 #[tokio::test]
-async fn the_report_stands_still_while_the_files_cannot_be_checked() {
+pub(super) async fn the_report_stands_still_while_the_files_cannot_be_checked() {
     let (storage, world) = (Memory::new(3), World::new(3));
     let work = async {
         caught_up(&storage, &world).await;
@@ -157,11 +157,14 @@ async fn the_report_stands_still_while_the_files_cannot_be_checked() {
 }
 
 #[tokio::test]
-async fn an_emptied_archive_that_another_cluster_has_claimed_ends_the_archiver() {
+pub(super) async fn an_emptied_archive_that_another_cluster_has_claimed_ends_the_archiver() {
     let (storage, world) = (Memory::new(4), World::new(4));
     let claimed = async {
         caught_up(&storage, &world).await;
-        let identity = Identity::encode(World::new(5).model.borrow().source);
+        let identity = Identity::encode(Claim {
+            source: World::new(5).model.borrow().source,
+            is_encrypted: false,
+        });
         storage.files.replace([(Name::Identity, identity)].into());
     };
     let both = async { tokio::join!(archive(&storage, &world, SETTINGS), claimed) };

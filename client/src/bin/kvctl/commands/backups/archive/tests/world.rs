@@ -96,6 +96,12 @@ impl Storage for Memory {
         self.step().await
     }
 
+    async fn replace(&self, name: Name, bytes: Bytes) -> io::Result<()> {
+        self.step().await?;
+        self.files.borrow_mut().insert(name, bytes);
+        self.step().await
+    }
+
     async fn upload(&self, name: Name) -> io::Result<Self::Upload> {
         Ok((self.clone(), name, Vec::new()))
     }

@@ -1,0 +1,133 @@
+//! Encrypted archives and backups. tests/archive/age.sh checks them with the programs of `age`.
+
+use std::path::Path;
+
+use super::*;
+
+/// A pair of keys, as flags.
+pub(super) struct Key {
+    pub(super) public: String,
+    pub(super) secret: String,
+    content: String,
+}
+
+impl Key {
+    fn named(name: &str) -> Outcome<Key> {
+        let file = format!(
+            "{}/../client/tests/backup_keys/{name}.key",
+            env!("CARGO_MANIFEST_DIR")
+        );
+        let content = fs::read_to_string(&file)?;
+        let public = content.split_whitespace().find(|word| word.starts_with("age1"));
+        Ok(Key {
+            public: format!("--encrypt-to={}", public.ok_or("no public key")?),
+            secret: format!("--key-file={file}"),
+            content,
+        })
+    }
+}
+
+#[track_caller]
+fn assert_refused(printed: &Printed, code: i32, text: &str) {
+    assert!(
+        printed.code == Some(code) && printed.stderr.contains(text),
+        "{printed:?}"
+    );
+}
+
+/// The names and contents of all files.
+fn everything_in(path: &Path) -> String {
+    let content = match fs::read_dir(path) {
+        Ok(entries) => entries
+            .flatten()
+            .map(|entry| everything_in(&entry.path()))
+            .collect(),
+        Err(_) => String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned(),
+    };
+    format!("{} {content}", path.display())
+}
+
+#[test]
+fn extracts_equal_the_cluster_after_kills_an_outage_and_a_leader_change() -> Outcome {
+    extracts_equal_the_cluster(Some(Key::named("old")?))
+}
+
+#[test]
+fn a_restore_has_the_leases_times_to_live_and_users() -> Outcome {
+    restore_has_the_tables(Some(Key::named("old")?))
+}
+
+#[test]
+fn no_file_is_readable_and_each_reader_names_the_missing_key() -> Outcome {
+    let cluster = start_nodes(1);
+    let (old, new, mut archive) = (Key::named("old")?, Key::named("new")?, Archive::of(&cluster));
+    let kvctl = cluster.kvctl();
+    ok(kvctl.run(&["set", "first-key", "Value0ne"]));
+    ok(kvctl.run_with_input(&["user", "add", "Margarethe"], b"secret\n"));
+    let secrets = ["first-key", "Value0ne", "Margarethe", "$2b$"];
+    let mut revision = 2;
+    for (name, flags) in [("clear", &[][..]), ("encrypted", &[&*old.public])] {
+        archive.url = cluster.directory().join(name).display().to_string();
+        let archiver = archive.start(flags);
+        archive.wait_for(Revision(revision));
+        ok(kvctl.run(&["set", "first-key", "Value0ne"]));
+        revision += 1;
+        archive.wait_for(Revision(revision));
+        drop(archiver);
+        ok(kvctl.run(&[&["backup", &archive.file], flags].concat()));
+        for path in [&archive.url, &archive.file] {
+            let content = everything_in(Path::new(path));
+            assert_eq!(
+                secrets.map(|secret| content.contains(secret)),
+                [flags.is_empty(); 4],
+                "{path}"
+            );
+        }
+    }
+    assert!(ok(archive.read("status", &[])).contains("encrypted   from"));
+    assert_refused(&archive.read("run", &[]), 2, "never continued in clear");
+    let restore = |flags: &[&str]| {
+        restore(
+            cluster.directory(),
+            &archive.file,
+            &[&["--id=r0"], flags].concat(),
+        )
+    };
+    for (keys, cause) in [(&[][..], "is encrypted: "), (&[&*new.secret], "another key")] {
+        for refused in [
+            archive.read("extract", &[&["-"], keys].concat()),
+            archive.read("verify", keys),
+            archive.read("log", keys),
+            kvctl.run(&[&["archive", "verify", &archive.file], keys].concat()),
+            restore(keys),
+        ] {
+            let names_flag = refused.stderr.contains("--key-file") && refused.stderr.contains(cause);
+            assert!(refused.code != Some(0) && names_flag, "{refused:?}");
+        }
+    }
+    let secret = old.content.lines().last().ok_or("no key")?;
+    for refused in [
+        kvctl.run(&["backup", "-", "--encrypt-to", secret]),
+        archive.read("run", &["--encrypt-to", &old.content]),
+        archive.read("log", &["--key-file", secret]),
+        restore(&["--key-file", secret]),
+    ] {
+        assert!(
+            refused.stderr.contains("has a secret key") && !refused.stderr.contains(secret),
+            "{refused:?}"
+        );
+    }
+
+    // The extract changes the key, and is never clear.
+    archive.extract(&[&old.secret, &new.public]);
+    assert!(!everything_in(Path::new(&archive.file)).contains("first-key"));
+    let verify = || kvctl.run(&["archive", "verify", &archive.file, &old.secret, &new.secret]);
+    assert!(ok(verify()).contains("1 keys at revision 4"));
+    let file = fs::read(&archive.file)?;
+    fs::write(&archive.file, &file[..file.len() - 1])?;
+    assert_refused(&verify(), 4, "damaged or truncated");
+    assert!(restore(&[&new.secret]).stderr.contains("damaged or truncated"));
+    fs::write(&archive.file, file)?;
+    ok(restore(&[&new.secret]));
+    Ok(())
+}
