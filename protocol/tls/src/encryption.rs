@@ -18,6 +18,8 @@ use thiserror::Error;
 const MAGIC: &[u8] = b"age-encryption.org/";
 const ARMOR: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 const SECRET_PREFIX: &str = "AGE-SECRET-KEY-";
+/// A placeholder for a public key. It has no secret key, and `age` panics on it.
+const ZERO_KEY: &str = "age1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq5cu47z";
 /// Maximum size of a key file, in bytes.
 const LONGEST_KEY_FILE: u64 = 1 << 20;
 
@@ -70,7 +72,9 @@ impl PublicKeys {
             } else if let Ok(key) = text.parse::<pq::Recipient>() {
                 post_quantum += 1;
                 keys.push(Box::new(key));
-            } else if let Ok(key) = text.parse::<x25519::Recipient>() {
+            } else if let Ok(key) = text.parse::<x25519::Recipient>()
+                && text != ZERO_KEY
+            {
                 keys.push(Box::new(key));
             } else {
                 return Err(no_public_key(text, (number, arguments.len())));

@@ -84,6 +84,7 @@ fn wrong_keys_are_explained_and_not_repeated() {
         ),
         (public_key(&secret[15..]).unwrap_err().0, "no key of age-keygen"),
         (public_key(&public[..60]).unwrap_err().0, "mistyped"),
+        (public_key(ZERO_KEY).unwrap_err().0, "mistyped"),
         (public_key("").unwrap_err().0, "is empty"),
         (public_key("Cargo.toml").unwrap_err().0, "names a file"),
         (public_key(&new).unwrap_err().0, "only one kind"),
