@@ -105,18 +105,6 @@ fn no_file_is_readable_and_each_reader_names_the_missing_key() -> Outcome {
             assert!(refused.code != Some(0) && names_flag, "{refused:?}");
         }
     }
-    let secret = old.content.lines().last().ok_or("no key")?;
-    for refused in [
-        kvctl.run(&["backup", "-", "--encrypt-to", secret]),
-        archive.read("run", &["--encrypt-to", &old.content]),
-        archive.read("log", &["--key-file", secret]),
-        restore(&["--key-file", secret]),
-    ] {
-        assert!(
-            refused.stderr.contains("has a secret key") && !refused.stderr.contains(secret),
-            "{refused:?}"
-        );
-    }
 
     // The extract changes the key, and is never clear.
     archive.extract(&[&old.secret, &new.public]);
@@ -129,5 +117,25 @@ fn no_file_is_readable_and_each_reader_names_the_missing_key() -> Outcome {
     assert!(restore(&[&new.secret]).stderr.contains("damaged or truncated"));
     fs::write(&archive.file, file)?;
     ok(restore(&[&new.secret]));
+    Ok(())
+}
+
+#[test]
+fn a_secret_key_in_the_wrong_place_is_not_printed() -> Outcome {
+    let (key, directory, ports) = (Key::named("old")?, tempfile::tempdir()?, PortBlock::take()?);
+    let (kvctl, url) = (
+        Kvctl::new(&[ports.port(0)]),
+        directory.path().display().to_string(),
+    );
+    let secret = key.content.lines().last().ok_or("no key")?;
+    for refused in [
+        kvctl.run(&["backup", "-", "--encrypt-to", secret]),
+        kvctl.run(&["archive", "run", &url, "--encrypt-to", &key.content]),
+        kvctl.run(&["archive", "log", &url, "--key-file", secret]),
+        restore(directory.path(), "-", &["--id=r0", "--key-file", secret]),
+    ] {
+        let is_named = refused.stderr.contains("has a secret key");
+        assert!(is_named && !refused.stderr.contains(secret), "{refused:?}");
+    }
     Ok(())
 }
