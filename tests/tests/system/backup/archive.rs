@@ -2,6 +2,7 @@
 
 mod buckets;
 mod encrypted;
+mod later_users;
 mod logged;
 mod mistakes;
 mod mock;

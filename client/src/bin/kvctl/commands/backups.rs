@@ -3,7 +3,7 @@
 pub(crate) mod archive;
 mod backup;
 mod encryption;
-mod export;
+pub(crate) mod export;
 mod import;
 
 pub(crate) use archive::ArchiveArguments;
