@@ -99,6 +99,7 @@ fn no_file_is_readable_and_each_reader_names_the_missing_key() -> Outcome {
             archive.read("verify", keys),
             archive.read("log", keys),
             kvctl.run(&[&["archive", "verify", &archive.file], keys].concat()),
+            kvctl.run(&[&["import", &archive.file], keys].concat()),
             restore(keys),
         ] {
             let names_flag = refused.stderr.contains("--key-file") && refused.stderr.contains(cause);
@@ -117,6 +118,8 @@ fn no_file_is_readable_and_each_reader_names_the_missing_key() -> Outcome {
     assert!(restore(&[&new.secret]).stderr.contains("damaged or truncated"));
     fs::write(&archive.file, file)?;
     ok(restore(&[&new.secret]));
+    archive.extract(&["--prefix=first", &old.secret, &new.public]);
+    ok(kvctl.run(&["import", "--require-complete", &archive.file, &new.secret]));
     Ok(())
 }
 

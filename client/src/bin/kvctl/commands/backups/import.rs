@@ -9,7 +9,7 @@ mod source;
 mod writer;
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, BufReader, IsTerminal, Read};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -22,6 +22,7 @@ use self::input::{Input, READ_AHEAD};
 use self::objects::Unreadable;
 use self::source::Source;
 use self::writer::{Counts, Writer};
+use super::encryption::KeyFiles;
 use crate::connection::Options;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::{self, Format, progress};
@@ -59,6 +60,8 @@ pub(crate) struct Import {
     /// Exit with code 2 if records or the end of the input are missing. The other records are still imported
     #[arg(long)]
     require_complete: bool,
+    #[command(flatten)]
+    key_files: KeyFiles,
 }
 
 impl Import {
@@ -134,7 +137,13 @@ impl Import {
             .map(|()| decoder))
     }
 
+    /// Opens the clear content of the input.
     fn open(&self) -> Result<Box<dyn Read + Send>, Trouble> {
+        let content = self.key_files.keys()?.unlock(BufReader::new(self.open_file()?));
+        Ok(Box::new(content.map_err(|source| self.read_trouble(source))?))
+    }
+
+    fn open_file(&self) -> Result<Box<dyn Read + Send>, Trouble> {
         match &self.file {
             Some(path) if path.as_os_str() != "-" => {
                 let file = File::open(path).map_err(|source| self.read_trouble(source))?;

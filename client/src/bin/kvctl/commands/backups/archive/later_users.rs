@@ -196,7 +196,8 @@ pub(super) async fn report(
     }
     if newest.is_partial {
         eprintln!(
-            "kvctl: warning: changes of users after {until} are unknown, because later files are unusable or need another key"
+            "kvctl: warning: changes of users after {until} are unknown, because later files are unusable or need \
+             another key"
         );
     }
 }
