@@ -193,7 +193,7 @@ fn too_long() -> AuthError {
     ))
 }
 
-fn signing_key() -> Result<SigningKey, Failure> {
+pub(super) fn signing_key() -> Result<SigningKey, Failure> {
     let mut key = [0; 32];
     let failed = |error| {
         Failure::new(

@@ -2,6 +2,7 @@
 
 pub(crate) mod archive;
 mod backup;
+mod encryption;
 pub(crate) mod export;
 mod import;
 

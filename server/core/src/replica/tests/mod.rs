@@ -14,6 +14,7 @@ mod forced;
 mod histories;
 mod joining;
 mod local_watches;
+mod login_key;
 mod members;
 mod memory;
 mod past_by_age;

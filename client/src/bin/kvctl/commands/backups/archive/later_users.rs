@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftkv_protocol::{Password, Permission, SigningKey, StoredToken, format_utc};
+use raftkv_tls::encryption::SecretKeys;
 use serde::de::DeserializeOwned;
 
 use super::files::Segments;
@@ -128,10 +129,10 @@ struct Newest {
 }
 
 /// Reads the segments from the newest back to the last that has users, or to `point`.
-async fn newest(storage: &impl Storage, files: &[Listed], point: Point) -> Newest {
+async fn newest(storage: &impl Storage, (files, keys): (&[Listed], &SecretKeys), point: Point) -> Newest {
     let (mut newest, mut follower) = (Newest::default(), None);
     for step in files.rchunks(STEP_FILES) {
-        let (mut segments, mut read) = (Segments::new(storage, step), Vec::new());
+        let (mut segments, mut read) = (Segments::new(storage, step, keys), Vec::new());
         while let Some(segment) = segments.next().await {
             let segment = segment.ok();
             read.push(segment.map(|segment| {
@@ -170,7 +171,12 @@ async fn newest(storage: &impl Storage, files: &[Listed], point: Point) -> Newes
 }
 
 /// Prints the changes after the state with these `users`. The extract is complete, so a failure is only a warning.
-pub(super) async fn report(storage: &impl Storage, files: &[Listed], point: Point, users: &Users) {
+pub(super) async fn report(
+    storage: &impl Storage,
+    files: (&[Listed], &SecretKeys),
+    point: Point,
+    users: &Users,
+) {
     let shown = progress::activity("looking for later changes of users");
     let newest = newest(storage, files, point).await;
     shown.finish_and_clear();
@@ -190,7 +196,8 @@ pub(super) async fn report(storage: &impl Storage, files: &[Listed], point: Poin
     }
     if newest.is_partial {
         eprintln!(
-            "kvctl: warning: changes of users after {until} are unknown, because later files are unusable"
+            "kvctl: warning: changes of users after {until} are unknown, because later files are unusable or need \
+             another key"
         );
     }
 }
