@@ -4,10 +4,15 @@
 source "$(dirname "$0")/../tests/etcd/lib/common.sh"
 profile=dist
 
+if [[ -z ${RAFTKV_BIN_DIR:-} && ${1:-} != floods ]]; then
+    cargo build --profile "$profile" --quiet --package raftkv-client --bin kvbench --features etcd
+fi
 need_raftkv
 need_etcd
 need_go
 CGO_ENABLED=0 go build -o "$work/loads" ./bench/loads
 ulimit -n "$(ulimit -Hn)"
 echo "etcd $etcd_version, $(nproc) cores, load average $(cut -d' ' -f1 /proc/loadavg)"
-"$work/loads" -raftkv "$RAFTKV_BIN_DIR" -etcd "$etcd_bin" -work "$work" "$@"
+mode=()
+if [ "${1:-}" = floods ]; then mode=(floods) && shift; fi
+"$work/loads" "${mode[@]}" -raftkv "$RAFTKV_BIN_DIR" -etcd "$etcd_bin" -work "$work" "$@"

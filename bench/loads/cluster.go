@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"math"
 	"net"
 	"net/http"
 	"os"
@@ -37,15 +38,23 @@ type node struct {
 	name, client, peer string
 	command            []string
 	process            *exec.Cmd
+	// The address at which the other nodes reach this one: that of the link, if there is one.
+	advertised string
+	link       *link
 }
 
 // A cluster is a set of nodes with a client of their leader.
 type cluster struct {
 	*clientv3.Client
-	store  store
-	nodes  []*node
-	leader *node
-	pods   *resource
+	store   store
+	nodes   []*node
+	leader  *node
+	pods    *resource
+	setup   *setup
+	starter starter
+	// The end of the previous load.
+	idleSince     time.Time
+	hasNativeKeys bool
 }
 
 // The ports lie below those of outgoing connections, of which the loads open thousands.
@@ -62,32 +71,46 @@ func freeAddress() string {
 	}
 }
 
-func newNode(store store, number int) *node {
+func newNode(store store, number int, setup *setup) *node {
 	n := &node{name: fmt.Sprintf("%s-%d", store, number), client: freeAddress(), peer: freeAddress()}
+	n.advertised = n.peer
+	if setup.roundTrip > 0 {
+		n.link = newLink(n.peer, setup.roundTrip)
+		n.advertised = n.link.Addr().String()
+	}
+	// The default of both stores is 1 s.
+	election := int(math.Max(1000, 5*ms(setup.roundTrip)))
 	if store == raftkv {
-		n.command = []string{filepath.Join(*raftkvBin, "server"), "--id", n.name, "--http", n.client, "--listen", n.peer}
+		n.command = []string{filepath.Join(*raftkvBin, "server"), "--id", n.name, "--http", n.client, "--listen", n.peer,
+			"--advertise", n.advertised, "--election-timeout-ms", fmt.Sprint(election),
+			// The time for a request grows with the election timeout, as in etcd.
+			"--request-timeout-ms", fmt.Sprint(3000 + 2*election)}
 	} else {
 		n.command = []string{filepath.Join(*etcdBin, "etcd"), "--name", n.name, "--log-level", "error",
 			"--listen-client-urls", "http://" + n.client, "--advertise-client-urls", "http://" + n.client,
-			"--listen-peer-urls", "http://" + n.peer, "--initial-advertise-peer-urls", "http://" + n.peer,
+			"--listen-peer-urls", "http://" + n.peer, "--initial-advertise-peer-urls", "http://" + n.advertised,
+			"--election-timeout", fmt.Sprint(election), "--heartbeat-interval", fmt.Sprint(election / 10),
 			"--quota-backend-bytes", fmt.Sprint(int64(64) << 30)}
 	}
 	n.command = append(n.command, "--data-dir", inWork(n.name))
 	return n
 }
 
-func startCluster(store store, size int) *cluster {
-	c := &cluster{store: store}
-	for number := 1; number <= size; number++ {
-		c.nodes = append(c.nodes, newNode(store, number))
+func startCluster(store store, setup *setup) *cluster {
+	c := &cluster{store: store, setup: setup, starter: (*exec.Cmd).Start}
+	if setup.sync > 0 {
+		c.starter = delaying(setup.sync, unix.SYS_FSYNC, unix.SYS_FDATASYNC)
+	}
+	for number := 1; number <= setup.nodes; number++ {
+		c.nodes = append(c.nodes, newNode(store, number, setup))
 	}
 	for _, n := range c.nodes {
 		var peers []string
 		for _, other := range c.nodes {
 			if store == etcd {
-				peers = append(peers, other.name+"=http://"+other.peer)
+				peers = append(peers, other.name+"=http://"+other.advertised)
 			} else if other != n {
-				peers = append(peers, other.name+"="+other.peer)
+				peers = append(peers, other.name+"="+other.advertised)
 			}
 		}
 		if store == etcd {
@@ -100,10 +123,10 @@ func startCluster(store store, size int) *cluster {
 	return c
 }
 
-// start runs each node as the last argument of the wrapper, and returns when the leader answers a read.
-func (c *cluster) start(wrapper ...string) {
+// start returns when the leader answers a read.
+func (c *cluster) start() {
 	for _, n := range c.nodes {
-		n.start(wrapper)
+		n.start(c.starter)
 	}
 	for _, n := range c.nodes {
 		n.waitFor("/health", `"true"`)
@@ -125,15 +148,18 @@ func (c *cluster) kill() {
 }
 
 func (c *cluster) remove() {
-	c.kill()
+	_ = c.Close()
 	for _, n := range c.nodes {
-		check(os.RemoveAll(inWork(n.name)))
+		n.remove()
 	}
 }
 
 // empty replaces the nodes by new ones, whose memory no earlier load has grown.
 func (c *cluster) empty() {
-	c.remove()
+	c.kill()
+	for _, n := range c.nodes {
+		check(os.RemoveAll(inWork(n.name)))
+	}
 	c.start()
 }
 
@@ -146,14 +172,13 @@ func (c *cluster) follower() *node {
 
 func (c *cluster) revision() int64 { return must(c.Get(ctx, "/none")).Header.Revision }
 
-func (n *node) start(wrapper []string) {
+func (n *node) start(start starter) {
 	output := must(os.OpenFile(inWork(n.name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600))
 	defer output.Close()
-	command := append(append([]string{}, wrapper...), n.command...)
-	n.process = exec.Command(command[0], command[1:]...)
+	n.process = exec.Command(n.command[0], n.command[1:]...)
 	n.process.Stderr = output
 	n.process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	check(n.process.Start())
+	check(start(n.process))
 	if *cgroup != "" {
 		check(os.WriteFile(filepath.Join(*cgroup, "cgroup.procs"), []byte(strconv.Itoa(n.process.Process.Pid)), 0))
 	}
@@ -163,6 +188,14 @@ func (n *node) kill() {
 	// The process may have ended before, and its status is never a success.
 	_ = n.process.Process.Kill()
 	_ = n.process.Wait()
+}
+
+func (n *node) remove() {
+	n.kill()
+	if n.link != nil {
+		check(n.link.Close())
+	}
+	check(os.RemoveAll(inWork(n.name)))
 }
 
 func (n *node) waitFor(path, text string) {

@@ -88,7 +88,7 @@ func floodsUsage() {
 
 // endure runs the flood on a new cluster, because a store can stay busy long after one.
 func (f flood) endure(store store) *verdict {
-	c := startCluster(store, *nodeCount)
+	c := startCluster(store, &setup{nodes: *nodeCount})
 	defer c.remove()
 	f.prepare(c)
 	v := &verdict{}

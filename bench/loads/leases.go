@@ -8,16 +8,19 @@ import (
 	pb "go.etcd.io/etcd/etcdserver/etcdserverpb"
 )
 
-func leases(c *cluster) {
-	const streams, perSecond = 200, 2000
+func idleLease(c *cluster) {
 	c.empty()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	must(c.Grant(ctx, 3600))
 	m := c.measure("one idle lease of an hour", func(*cost) { time.Sleep(time.Duration(scaled(20)) * time.Second) })
 	m.report("syncs per minute", m.syncs/m.wall.Minutes())
+}
 
-	ids := make([]int64, scaled(10000))
+func leases(c *cluster) {
+	const streams, perSecond, clients = 200, 2000, 100
+	c.empty()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	ids := make([]int64, streams*scaled(25))
 	prepare(len(ids), func(i int) error {
 		ids[i] = int64(must(c.Grant(ctx, 600)).ID)
 		return nil
@@ -36,7 +39,7 @@ func leases(c *cluster) {
 		}
 		return err
 	}
-	m = c.measure("2,000 renewals per second on 200 streams", func(m *cost) {
+	m := c.measure("2,000 renewals per second on 200 streams", func(m *cost) {
 		began := time.Now()
 		new(series).each(len(ids), streams, func(i int) error {
 			time.Sleep(time.Until(began.Add(time.Duration(i) * time.Second / perSecond)))
@@ -44,7 +47,14 @@ func leases(c *cluster) {
 			return nil
 		})
 	})
+	headline(m.report("syncs per second", m.syncs/m.wall.Seconds()))
+	headline(m.report("median latency, ms", quantile(m.calls.latencies, 0.5)))
+	m.reportCPU()
+
+	m = c.measureCalls("renewals of 100 clients in a closed loop", scaled(60000), clients, func(i int) error {
+		return renew(i % clients)
+	})
+	headline(m.reportRate())
 	m.report("syncs per second", m.syncs/m.wall.Seconds())
-	m.report("median latency, ms", quantile(m.calls.latencies, 0.5))
 	m.reportCPU()
 }

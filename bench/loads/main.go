@@ -9,8 +9,12 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"regexp"
+	"runtime/debug"
+	"syscall"
+	"time"
 )
 
 var (
@@ -18,7 +22,14 @@ var (
 	etcdBin   = flag.String("etcd", "", "directory with the program etcd; empty: only raftkv")
 	work      = flag.String("work", "", "empty directory for data and logs")
 	rounds    = flag.Int("rounds", 3, "repetitions of each load")
-	objects   = flag.Int("objects", 200000, "number of pods, 2 to 6 KB each")
+	objects   = flag.Int("objects", 200000, "number of pods")
+	minBytes  = flag.Int("min-bytes", 2000, "size of the smallest pods, at least 2000")
+	maxBytes  = flag.Int("max-bytes", 6000, "size of the largest pods, at most 1000000")
+	summary   = flag.Bool("summary", false, "print only the table of the README, and by default run only its loads")
+	kvbench   = flag.String("kvbench", "", "the program kvbench, with the feature etcd; default: in the directory of -raftkv")
+	roundTrip = flag.Duration("round-trip", 30*time.Millisecond, "delay of the links of distance and large-put")
+	syncDelay = flag.Duration("sync", 2*time.Millisecond, "time that distance adds to each sync")
+	idleTime  = flag.Duration("idle", 30*time.Second, "length of the load idle")
 	scale     = flag.Float64("scale", 1, "factor for the numbers of calls, watches and connections")
 	cgroup    = flag.String("cgroup", "", "directory of a control group for the servers, to limit their memory")
 	threads   = flag.Bool("threads", false, "also print the CPU time of each thread of raftkv")
@@ -30,39 +41,65 @@ type setup struct {
 	nodes int
 	// Makes the values of the pods; nil for an empty store.
 	value func(bytes int) string
+	// Divisor of -objects.
+	fewer int
+	// Delays between the nodes, and before each sync.
+	roundTrip, sync time.Duration
 }
 
 var (
-	withManifests = &setup{1, manifest}
-	withRandom    = &setup{1, randomBytes}
-	oneNode       = &setup{1, nil}
-	threeNodes    = &setup{3, nil}
+	withManifests = &setup{nodes: 1, value: manifest, fewer: 1}
+	withRandom    = &setup{nodes: 1, value: randomBytes, fewer: 4}
+	oneNode       = &setup{nodes: 1}
+	threeNodes    = &setup{nodes: 3}
+	// The flags give its delays.
+	threeZones = &setup{nodes: 3}
+	farApart   = &setup{nodes: 3, roundTrip: 900 * time.Millisecond}
+)
+
+type traits int
+
+const (
+	inSummary traits = 1 << iota
+	// A second round would have nothing to do.
+	oneRound
 )
 
 type load struct {
-	name  string
-	setup *setup
-	run   func(*cluster)
-	help  string
+	name   string
+	setup  *setup
+	traits traits
+	run    func(*cluster)
+	help   string
 }
 
 var loads = []load{
-	{"count", withManifests, count, "count_only, limit=1 and a first page of all pods"},
-	{"update", withManifests, update, "update transactions on random pods"},
-	{"get", withManifests, get, "reads of random pods"},
-	{"first-pages", withManifests, firstPages, "small lists beside 1 and 40 clients that read first pages"},
-	{"list", withManifests, list, "all pods in pages during updates, at the latest and at a past revision"},
-	{"unpaged", withManifests, unpaged, "gets beside a list of 20,000 pods in one response"},
-	{"watch", withManifests, watch, "updates with a watch that asks for prev_kv, and catching up with them"},
-	{"restart", withManifests, restart, "kill -9, and the time to the first read"},
-	{"slow-disk", withManifests, slowDisk, "updates of cold pods with 1 ms for each read; raftkv only, needs strace"},
-	{"member", withManifests, member, "a new member receives all data; raftkv only"},
-	{"update-random", withRandom, updateRandom, "update transactions with incompressible values"},
-	{"fan-out", oneNode, fanOut, "200 updates for 500 and 3,000 watches of one prefix"},
-	{"connections", oneNode, connections, "20,000 connections with one watch each"},
-	{"leases", oneNode, leases, "2,000 renewals per second on 200 streams; one idle lease"},
-	{"new-watches", threeNodes, newWatches, "3,000 new watches on a follower, at once and one after another"},
-	{"calls", threeNodes, calls, "puts, gets and update transactions of 256 bytes by 1,000 clients"},
+	{"update", withManifests, inSummary, update, "update transactions on random pods"},
+	{"idle", withManifests, inSummary | oneRound, idle, "memory some time after the previous load"},
+	{"count", withManifests, inSummary, count, "count_only, limit=1 and a first page of all pods"},
+	{"get", withManifests, 0, get, "reads of random pods"},
+	{"first-pages", withManifests, inSummary, firstPages, "small lists beside 1 and 40 clients that read first pages"},
+	{"list", withManifests, inSummary, list, "all pods in pages during updates"},
+	{"list-past", withManifests, 0, listPast, "the same at a past revision"},
+	{"unpaged", withManifests, inSummary, unpaged, "gets beside a list of 20,000 pods in one response"},
+	{"watch", withManifests, 0, watch, "updates with a watch that asks for prev_kv, and catching up with them"},
+	{"compact", withManifests, inSummary | oneRound, compact, "compaction of all history, and the size on disk after it"},
+	{"restart", withManifests, inSummary, restart, "kill -9, and the time to the first read"},
+	{"slow-disk", withManifests, 0, slowDisk, "updates of cold pods with 1 ms for each read; raftkv only"},
+	{"backup", withManifests, 0, backup, "a backup during updates; its bytes are counted and not stored"},
+	{"member", withManifests, 0, member, "a new member receives all data during updates; raftkv only"},
+	{"update-random", withRandom, inSummary, updateRandom, "updates of a quarter of the pods, with incompressible values"},
+	{"read-txn", oneNode, inSummary, readTxn, "transactions that read 50 keys"},
+	{"large-put", oneNode, inSummary, largePut, "puts of 1 MB from a distant client"},
+	{"fan-out", oneNode, inSummary, fanOut, "200 updates for 500 and 3,000 watches of one prefix"},
+	{"connections", oneNode, 0, connections, "20,000 connections with one watch each"},
+	{"idle-lease", oneNode, 0, idleLease, "syncs for one idle lease"},
+	{"leases", oneNode, inSummary, leases, "2,000 renewals per second on 200 streams; 100 clients in a closed loop"},
+	{"native", threeNodes, inSummary, native, "puts and gets of kvbench with 256 clients, in the protocol of each store"},
+	{"new-watches", threeNodes, inSummary, newWatches, "3,000 new watches on a follower, at once and one after another"},
+	{"calls", threeNodes, inSummary, calls, "puts, gets and update transactions of 256 bytes by 1,000 clients"},
+	{"distance", threeZones, inSummary, distance, "gets and puts of 64 callers with pauses, over slow links and syncs"},
+	{"far", farApart, inSummary, farFollower, "a put at a follower with 900 ms between the nodes"},
 }
 
 func main() {
@@ -72,10 +109,18 @@ func main() {
 	}
 	flag.Usage = usage
 	flag.Parse()
-	chosen := choose("load", loads, flag.Args(), usage)
-	if *work == "" || *raftkvBin+*etcdBin == "" || *objects < 100 || *rounds < 1 || *scale <= 0 {
+	if *work == "" || *raftkvBin+*etcdBin == "" || *objects < 100 || *rounds < 1 || *scale <= 0 ||
+		*minBytes < 2000 || *maxBytes < *minBytes || *maxBytes > mb || *roundTrip < 0 || *syncDelay < 0 {
 		usage()
 	}
+	if *kvbench == "" {
+		*kvbench = filepath.Join(*raftkvBin, "kvbench")
+	}
+	threeZones.roundTrip, threeZones.sync = *roundTrip, *syncDelay
+	// The client shares the cores with the servers.
+	debug.SetGCPercent(400)
+	go printTableOnSignal()
+	chosen := chooseLoads()
 	for len(chosen) > 0 {
 		same := 1
 		for same < len(chosen) && chosen[same].setup == chosen[0].setup {
@@ -88,6 +133,28 @@ func main() {
 	if failedCalls > 0 {
 		log.Fatalf("%d calls to raftkv failed", failedCalls)
 	}
+}
+
+func chooseLoads() (chosen []load) {
+	for _, l := range choose("load", loads, flag.Args(), usage) {
+		if *summary && flag.NArg() == 0 && l.traits&inSummary == 0 {
+			continue
+		}
+		if l.name == "native" {
+			checkKvbench()
+		}
+		chosen = append(chosen, l)
+	}
+	return chosen
+}
+
+// printTableOnSignal keeps the figures of a run that is cut short.
+func printTableOnSignal() {
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
+	<-signals
+	printTable()
+	os.Exit(130)
 }
 
 func (l load) label() string { return l.name }
@@ -117,22 +184,34 @@ func runTogether(same []load) {
 	var clusters []*cluster
 	for _, store := range []store{raftkv, etcd} {
 		if store.directory() != "" {
-			c := startCluster(store, same[0].setup.nodes)
+			c := startCluster(store, same[0].setup)
 			defer c.remove()
-			if value := same[0].setup.value; value != nil {
-				fill(c, value, same[0].setup == withManifests)
+			if c.setup.value != nil {
+				fill(c)
 			}
 			clusters = append(clusters, c)
 		}
 	}
 	for _, load := range same {
-		for round := 1; round <= *rounds; round++ {
+		for round := 1; round == 1 || round <= *rounds && load.traits&oneRound == 0; round++ {
 			for _, c := range clusters {
-				log.Printf("%s, round %d of %d: %s", load.name, round, *rounds, c.store)
-				load.run(c)
+				log.Printf("%s, round %d: %s", load.name, round, c.store)
+				load.attempt(c)
+				c.logSizes()
 			}
 		}
 	}
+}
+
+// attempt counts the end of a load by an error as a failed call, so that the other loads still run.
+func (l load) attempt(c *cluster) {
+	defer func() {
+		if failure := recover(); failure != nil {
+			c.reportFailures(l.name, 1, failure)
+		}
+		c.idleSince = time.Now()
+	}()
+	l.run(c)
 }
 
 func usage() {

@@ -24,7 +24,7 @@ type series struct {
 	failure   error
 }
 
-func (s *series) time(call func() error) {
+func (s *series) time(call func() error) error {
 	began := time.Now()
 	err := call()
 	took := time.Since(began)
@@ -34,6 +34,7 @@ func (s *series) time(call func() error) {
 	if err != nil {
 		s.failures, s.failure = s.failures+1, err
 	}
+	return err
 }
 
 // each makes the calls 0 to n-1. Client c makes those with i % clients == c, in order.
@@ -150,13 +151,7 @@ func (c *cluster) measure(name string, body func(*cost)) *cost {
 	m.read += c.sum(io, "read_bytes:")
 	m.syncs += syncs()
 	for _, s := range []*series{&m.calls, &m.beside} {
-		if s.failures > 0 {
-			log.Printf("%s, %s: %d calls failed: %v", name, c.store, s.failures, s.failure)
-			m.report("FAILED calls", float64(s.failures))
-			if c.store == raftkv {
-				failedCalls += s.failures
-			}
-		}
+		c.reportFailures(name, s.failures, s.failure)
 	}
 	return m
 }
@@ -171,26 +166,52 @@ func (m *cost) each(amount float64) float64 {
 	return amount / math.Max(1, float64(len(m.calls.latencies)))
 }
 
-func (m *cost) reportRate() { m.report("per second", float64(len(m.calls.latencies))/m.wall.Seconds()) }
+func (m *cost) reportRate() string {
+	return m.report("per second", float64(len(m.calls.latencies))/m.wall.Seconds())
+}
 
-func (m *cost) reportCPU() { m.report("CPU for each, µs", m.each(ms(m.cpu)*1e3)) }
+func (m *cost) reportCPU() string { return m.report("CPU for each, µs", m.each(ms(m.cpu)*1e3)) }
 
 var (
 	failedCalls int
-	rows        []string
-	figures     = map[string]map[store][]float64{}
+	// A signal prints the table while a load runs.
+	tableLock sync.Mutex
+	rows      []string
+	figures   = map[string]map[store][]float64{}
+	headlines = map[string]bool{}
 )
 
-func (m *cost) report(figure string, value float64) {
-	m.cluster.report(m.name+": "+figure, value)
+func (m *cost) report(figure string, value float64) (row string) {
+	return m.cluster.report(m.name+": "+figure, value)
 }
 
-func (c *cluster) report(row string, value float64) {
+func (c *cluster) report(row string, value float64) string {
+	tableLock.Lock()
+	defer tableLock.Unlock()
 	if figures[row] == nil {
 		rows, figures[row] = append(rows, row), map[store][]float64{}
 	}
 	figures[row][c.store] = append(figures[row][c.store], value)
 	log.Printf("  %s: %s", row, format(value))
+	return row
+}
+
+// headline adds a row to the table of -summary.
+func headline(row string) {
+	tableLock.Lock()
+	defer tableLock.Unlock()
+	headlines[row] = true
+}
+
+func (c *cluster) reportFailures(name string, count int, cause any) {
+	if count == 0 {
+		return
+	}
+	log.Printf("%s, %s: %d calls failed: %v", name, c.store, count, cause)
+	headline(c.report(name+": FAILED calls", float64(count)))
+	if c.store == raftkv {
+		failedCalls += count
+	}
 }
 
 func format(value float64) string {
@@ -201,8 +222,14 @@ func format(value float64) string {
 }
 
 func printTable() {
-	fmt.Printf("| median of %d, %s pods | raftkv | etcd | ratio |\n|---|---|---|---|\n", *rounds, grouped(*objects))
+	tableLock.Lock()
+	defer tableLock.Unlock()
+	fmt.Printf("| median of %d, %s pods of %s to %s KB | raftkv | etcd | ratio |\n|---|---|---|---|\n",
+		*rounds, grouped(*objects), format(float64(*minBytes)/kb), format(float64(*maxBytes)/kb))
 	for _, row := range rows {
+		if *summary && !headlines[row] {
+			continue
+		}
 		var cells [3]string
 		var medians [2]float64
 		for i, store := range []store{raftkv, etcd} {

@@ -14,15 +14,19 @@ const (
 	namespaceSize = 20
 )
 
+func xorshift(state uint64) uint64 {
+	state ^= state << 13
+	state ^= state >> 7
+	return state ^ state<<17
+}
+
 func randomBytes(n int) string {
 	bytes := make([]byte, n)
 	// The global source has a lock, so it only supplies the seed of a xorshift generator.
 	state := rand.Uint64() | 1
 	for i := range bytes {
 		if i%8 == 0 {
-			state ^= state << 13
-			state ^= state >> 7
-			state ^= state << 17
+			state = xorshift(state)
 		}
 		bytes[i] = byte(state >> (i % 8 * 8))
 	}
@@ -80,6 +84,10 @@ func (r *resource) writeBy(client *clientv3.Client, i int) error {
 		}
 		known = found[0].ModRevision
 	}
+}
+
+func (r *resource) putBy(client *clientv3.Client, i int) error {
+	return errorOf(client.Put(ctx, r.key(i), r.value()))
 }
 
 func (r *resource) readBy(client *clientv3.Client, i int) error {

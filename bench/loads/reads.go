@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"log"
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
@@ -31,11 +32,11 @@ func (c *cluster) counting(option clientv3.OpOption) func(int) error {
 }
 
 func count(c *cluster) {
-	measure := func(name string, option clientv3.OpOption) {
-		m := c.measureCalls(name, 10, 1, c.counting(option))
-		m.report("CPU for each, ms", m.each(ms(m.cpu)))
+	measure := func(name string, option clientv3.OpOption) string {
+		m := c.measureCalls(name, 5, 1, c.counting(option))
+		return m.report("CPU for each, ms", m.each(ms(m.cpu)))
 	}
-	measure("count", clientv3.WithCountOnly())
+	headline(measure("count", clientv3.WithCountOnly()))
 	measure("limit=1", clientv3.WithLimit(1))
 	measure("first page", clientv3.WithLimit(pageSize))
 }
@@ -50,7 +51,7 @@ func firstPages(c *cluster) {
 			})()
 			m.calls.each(n, clients, c.counting(clientv3.WithLimit(pageSize)))
 		})
-		m.report("a small list beside, median, ms", quantile(m.beside.latencies, 0.5))
+		headline(m.report("a small list beside, median, ms", quantile(m.beside.latencies, 0.5)))
 		return m
 	}
 	measure("first pages of 1 client", 10, 1)
@@ -61,7 +62,12 @@ func firstPages(c *cluster) {
 // pages lists all pods at a revision (0: the latest) as kube-apiserver does, and checks each count.
 func (c *cluster) pages(revision int64) error {
 	end := clientv3.WithRange(clientv3.GetPrefixRangeEnd(podPrefix))
+	shown := time.Now()
 	for from, left := podPrefix, *objects; left > 0; {
+		if time.Since(shown) > 10*time.Second {
+			log.Printf("  %s pods are left", grouped(left))
+			shown = time.Now()
+		}
 		page, err := c.Get(ctx, from, end, clientv3.WithLimit(pageSize), clientv3.WithRev(revision))
 		if err != nil {
 			return err
@@ -77,18 +83,44 @@ func (c *cluster) pages(revision int64) error {
 	return nil
 }
 
-func list(c *cluster) {
-	measure := func(name string, revision int64) {
-		m := c.measure(name, func(m *cost) {
-			defer m.beside.repeat(20*time.Millisecond, c.pods.writeAny)()
-			m.calls.time(func() error { return c.pages(revision) })
-		})
-		m.report("time, s", m.wall.Seconds())
-	}
-	measure("list in pages of 500", 0)
+func measureList(c *cluster, name string, revision int64) string {
+	m := c.measure(name, func(m *cost) {
+		defer m.beside.repeat(20*time.Millisecond, c.pods.writeAny)()
+		m.calls.time(func() error { return c.pages(revision) })
+	})
+	return m.report("time, s", m.wall.Seconds())
+}
+
+func list(c *cluster) { headline(measureList(c, "list in pages of 500", 0)) }
+
+func listPast(c *cluster) {
 	past := c.revision()
 	prepare(scaled(10000), c.pods.writeAny)
-	measure("list at a past revision", past)
+	measureList(c, "list at a past revision", past)
+}
+
+func readTxn(c *cluster) {
+	const keysEach = 50
+	keys := c.newResource("read", 20*keysEach, 256)
+	prepare(len(keys.revisions), keys.write)
+	m := c.measureCalls("read-only Txn of 50 keys", scaled(3000), 16, func(int) error {
+		var gets [keysEach]clientv3.Op
+		for i := range gets {
+			gets[i] = clientv3.OpGet(keys.key(keys.any()))
+		}
+		response, err := c.Txn(ctx).Then(gets[:]...).Commit()
+		if err != nil {
+			return err
+		}
+		for i, got := range response.Responses {
+			if len(got.GetResponseRange().Kvs) != 1 {
+				return fmt.Errorf("%s is lost", gets[i].KeyBytes())
+			}
+		}
+		return nil
+	})
+	m.reportRate()
+	headline(m.reportCPU())
 }
 
 func unpaged(c *cluster) {
@@ -102,6 +134,6 @@ func unpaged(c *cluster) {
 		defer m.beside.repeat(2*time.Millisecond, func(int) error { return errorOf(other.Get(ctx, "/none")) })()
 		m.calls.time(func() error { return errorOf(c.Get(ctx, podPrefix, end)) })
 	})
-	m.report("time, ms", ms(m.wall))
+	headline(m.report("time, ms", ms(m.wall)))
 	m.report("slowest get beside, ms", quantile(m.beside.latencies, 1))
 }

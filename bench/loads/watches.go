@@ -55,7 +55,7 @@ func watch(c *cluster) {
 
 func fanOut(c *cluster) {
 	const updates = 200
-	measure := func(watches, streams int, name string) {
+	measure := func(watches, streams int, name string) (cpu, memory string) {
 		c.empty()
 		routes, done := c.newResource("routes", updates, podBytes), make([]<-chan error, watches)
 		for i := range done {
@@ -67,12 +67,15 @@ func fanOut(c *cluster) {
 			prepare(updates, routes.write)
 			m.calls.each(watches, 1, func(i int) error { return <-done[i] })
 		})
-		m.report("CPU, ms", ms(m.cpu))
-		m.report("memory, MB", m.memory/mb)
+		return m.report("CPU, ms", ms(m.cpu)), m.report("memory, MB", m.memory/mb)
 	}
-	measure(scaled(500), 1, "one stream")
-	measure(scaled(3000), 1, "one stream")
-	measure(scaled(3000), scaled(3000), "a stream each")
+	if !*summary {
+		measure(scaled(500), 1, "one stream")
+		measure(scaled(3000), 1, "one stream")
+	}
+	cpu, memory := measure(scaled(3000), scaled(3000), "a stream each")
+	headline(cpu)
+	headline(memory)
 }
 
 // openWatches sends requests for n watches on a new stream without waiting, and receives their confirmations.
@@ -103,7 +106,7 @@ func newWatches(c *cluster) {
 	defer cancel()
 	name := grouped(n) + " new watches on a follower, "
 	m := c.measureCalls(name+"at once", 1, 1, func(int) error { return openWatches(ctx, client, n) })
-	m.report("time, ms", ms(m.wall))
+	headline(m.report("time, ms", ms(m.wall)))
 	m = c.measureCalls(name+"one after another", n, 1, func(i int) error {
 		response := <-client.Watch(ctx, fmt.Sprint("/watched/", i), clientv3.WithCreatedNotify())
 		if !response.Created {
@@ -111,7 +114,7 @@ func newWatches(c *cluster) {
 		}
 		return nil
 	})
-	m.report("time, ms", ms(m.wall))
+	headline(m.report("time, ms", ms(m.wall)))
 }
 
 // connections opens fewer than 20,000 if the limit of open files requires it.

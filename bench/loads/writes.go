@@ -3,81 +3,96 @@ package main
 import (
 	"log"
 	"math/rand"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
+	"golang.org/x/sys/unix"
 )
 
-func fill(c *cluster, value func(bytes int) string, isReported bool) {
-	log.Printf("creating %s pods: %s", grouped(*objects), c.store)
-	pod := func() string { return value(podBytes/2 + rand.Intn(podBytes)) }
-	c.pods = &resource{c, podPrefix, pod, make([]atomic.Int64, *objects)}
-	m := c.measureCalls("create (one round)", *objects, writers, c.pods.write)
-	check(m.calls.failure)
-	if isReported {
-		m.reportRate()
-		m.reportCPU()
+// fill creates the pods in transactions of up to 100 pods and 1 MB.
+func fill(c *cluster) {
+	n, batch := *objects/c.setup.fewer, 100
+	if most := mb / *maxBytes; most < batch {
+		batch = most
 	}
+	log.Printf("creating %s pods: %s", grouped(n), c.store)
+	var created, bytes atomic.Int64
+	pod := func() string { return c.setup.value(*minBytes + rand.Intn(*maxBytes-*minBytes+1)) }
+	c.pods = &resource{c, podPrefix, pod, make([]atomic.Int64, n)}
+	create := func(first int) error {
+		var puts []clientv3.Op
+		for i := first; i < first+batch && i < n; i++ {
+			puts = append(puts, clientv3.OpPut(c.pods.key(i), pod()))
+		}
+		response, err := c.Txn(ctx).Then(puts...).Commit()
+		if err != nil {
+			return err
+		}
+		for i, put := range puts {
+			c.pods.revisions[first+i].Store(response.Header.Revision)
+			bytes.Add(int64(len(put.ValueBytes())))
+		}
+		created.Add(int64(len(puts)))
+		return nil
+	}
+	defer everyTenSeconds(func() {
+		log.Printf("  %s pods, %s MB on disk", grouped(int(created.Load())), format(c.leader.diskBytes()/mb))
+	})()
+	m := c.measure("creation in batches (one round)", func(m *cost) {
+		new(series).each((n+batch-1)/batch, 8, func(i int) error {
+			// A failed batch counts and is repeated, because the later loads need all pods.
+			for attempt := 1; m.calls.time(func() error { return create(i * batch) }) != nil; attempt++ {
+				if attempt == 60 {
+					log.Fatalf("%s takes no more pods, see %s", c.store, inWork(c.leader.name+".log"))
+				}
+				time.Sleep(time.Second)
+			}
+			return nil
+		})
+	})
+	if c.setup == withManifests {
+		m.report("values, MB", float64(bytes.Load())/mb)
+		m.report("time, s", m.wall.Seconds())
+		m.report("memory, MB", m.memory/mb)
+		m.report("size on disk after it, MB", c.leader.diskBytes()/mb)
+	}
+	c.logSizes()
+	c.idleSince = time.Now()
 }
 
 // Three rounds replace each of 200,000 pods more than once on average, so they pay for compactions too.
-func measureUpdates(c *cluster, name string) {
-	m := c.measureCalls(name, scaled(80000), writers, c.pods.writeAny)
-	m.reportRate()
-	m.reportCPU()
-	m.report("written for each, KB", m.each(m.written)/kb)
-	m.report("memory, MB", m.memory/mb)
+func measureUpdates(c *cluster, name string) (rate, cpu, written, memory string) {
+	m := c.measureCalls(name, scaled(70000/c.setup.fewer), writers, c.pods.writeAny)
+	return m.reportRate(), m.reportCPU(),
+		m.report("written for each, KB", m.each(m.written)/kb), m.report("memory, MB", m.memory/mb)
 }
 
-func update(c *cluster) { measureUpdates(c, "update") }
+func update(c *cluster) {
+	rate, cpu, _, memory := measureUpdates(c, "update")
+	headline(rate)
+	headline(cpu)
+	headline(memory)
+}
 
-func updateRandom(c *cluster) { measureUpdates(c, "update, random bytes") }
-
-func restart(c *cluster) {
-	c.kill()
-	began := time.Now()
-	c.start()
-	c.report("first read after kill -9, ms", ms(time.Since(began)))
+func updateRandom(c *cluster) {
+	_, _, written, _ := measureUpdates(c, "update, random bytes")
+	headline(written)
 }
 
 // slowDisk models a network disk without a page cache. etcd maps its file, so the delay would not reach it.
 func slowDisk(c *cluster) {
-	if _, err := exec.LookPath("strace"); err != nil || c.store != raftkv {
-		return
-	}
-	c.kill()
-	c.start("strace", "--daemonize", "--follow-forks", "--seccomp-bpf", "--output", os.DevNull,
-		"--trace", "pread64", "--inject", "pread64:delay_enter=1000")
-	c.measureCalls("update with 1 ms for each read", scaled(10000), writers, c.pods.writeAny).reportRate()
-	c.kill()
-	c.start()
-}
-
-func member(c *cluster) {
 	if c.store != raftkv {
 		return
 	}
-	kvctl := func(arguments ...string) {
-		command := exec.Command(filepath.Join(*raftkvBin, "kvctl"), "--endpoints", c.leader.peer)
-		command.Args, command.Stderr = append(command.Args, arguments...), os.Stderr
-		check(command.Run())
+	restartWith := func(starter starter) {
+		c.kill()
+		c.starter = starter
+		c.start()
 	}
-	joiner := newNode(raftkv, 2)
-	joiner.command = append(joiner.command, "--join", c.leader.peer)
-	joiner.start(nil)
-	joiner.waitFor("/status", joiner.name)
-	c.settle()
-	began := time.Now()
-	kvctl("member", "add", joiner.name)
-	joiner.waitFor("/health", `"true"`)
-	c.report("a new member serves after, s", time.Since(began).Seconds())
-	kvctl("member", "remove", joiner.name)
-	joiner.kill()
-	check(os.RemoveAll(inWork(joiner.name)))
+	defer restartWith(c.starter)
+	restartWith(delaying(time.Millisecond, unix.SYS_PREAD64))
+	c.measureCalls("update with 1 ms for each read", scaled(10000), writers, c.pods.writeAny).reportRate()
 }
 
 // calls also reports the rate at which the node thread of the leader would be busy all the time.
@@ -97,13 +112,13 @@ func calls(c *cluster) {
 	}{
 		{"update transaction", keys.writeBy},
 		{"get", keys.readBy},
-		{"put", func(client *clientv3.Client, i int) error { return errorOf(client.Put(ctx, keys.key(i), keys.value())) }},
+		{"put", keys.putBy},
 	} {
-		m := c.measureCalls("three nodes, 256 bytes, "+kind.name, scaled(100000), clients, func(i int) error {
+		m := c.measureCalls("three nodes, 256 bytes, gRPC with 1,000 clients, "+kind.name, scaled(40000), clients, func(i int) error {
 			return kind.call(all[i%connections], i%len(keys.revisions))
 		})
 		m.reportRate()
-		m.reportCPU()
+		headline(m.reportCPU())
 		if busy := m.threads["node"]; busy > 0 {
 			m.report("ceiling per second (calculated)", 1/m.each(busy.Seconds()))
 		}
