@@ -60,7 +60,7 @@ impl Default for Config {
             reset_campaign_jitter: Duration::from_millis(20),
             max_append_entries: 4096,
             max_append_bytes: 1 << 20,
-            max_inflight_appends: 64,
+            max_inflight_appends: 1024,
             max_inflight_bytes: 16 << 20,
             max_uncommitted_bytes: 64 << 20,
             tail_bytes: 32 << 20,

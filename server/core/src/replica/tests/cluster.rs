@@ -17,11 +17,13 @@ use crate::store::history::HistoryStatistics;
 use crate::store::snapshot::{Position, Source};
 
 mod disk;
+mod distant;
 mod pages;
 mod requests;
 mod restores;
 
 use self::disk::Disk;
+pub(super) use self::distant::Distant;
 pub(super) use self::requests::{address, code, config, delete, found, get, name, put, put_if, put_with_ttl};
 
 struct Machine {

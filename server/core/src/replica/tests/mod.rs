@@ -35,4 +35,5 @@ mod ticks;
 mod translate;
 mod ttl;
 mod txn_ranges;
+mod write_round_trips;
 mod writes;

@@ -18,7 +18,12 @@ impl Leader {
             match progress.state() {
                 State::Probe(probe) if probe.outstanding.is_some() => {}
                 State::Probe(_) => send_probe(shared, *peer, progress),
-                State::Replicate(_) => fill_window(shared, *peer, progress),
+                State::Replicate(_) => {
+                    fill_window(shared, *peer, progress);
+                    if progress.sent_commit < self.awaited_commit {
+                        send_commit(shared, *peer, progress);
+                    }
+                }
                 State::Snapshot(_) => {}
             }
         }
@@ -32,16 +37,11 @@ impl Leader {
 
     /// Schedules a heartbeat for the commit index. Under load the next entries carry it; after the last ones,
     /// the periodic heartbeat would be much later.
-    fn arrange_commit_notice(&mut self, shared: &mut Shared, now: Time) {
+    fn arrange_commit_notice(&mut self, shared: &Shared, now: Time) {
         let is_lagging = |progress: &Progress| {
             let holds = progress.matched().map(|matched| matched.min(shared.commit()));
             progress.sent_commit < holds
         };
-        let is_waiting =
-            |progress: &Progress| progress.sent_commit < self.awaited_commit && is_lagging(progress);
-        if self.peers.values().any(is_waiting) {
-            return self.start_round(shared, now);
-        }
         self.commit_notice_due = match self.peers.values().any(is_lagging) {
             true => self
                 .commit_notice_due
@@ -238,6 +238,16 @@ fn fill_window(shared: &mut Shared, peer: NodeId, progress: &mut Progress) {
             Some(batch) => send_entries(shared, peer, progress, batch),
             None => return fetch_for(shared, peer, progress),
         }
+    }
+}
+
+/// Sends an empty append if the peer was sent entries that have been committed since. Unlike a heartbeat (R21), it
+/// need not wait for the peer's acknowledgement: the peer verifies its log by `prev`.
+fn send_commit(shared: &mut Shared, peer: NodeId, progress: &mut Progress) {
+    let sent = progress.next().previous().expect("next is past the first index");
+    if progress.sent_commit < Some(sent.min(shared.commit())) {
+        let prev = shared.log.id_at(sent).expect("what was sent is in the log");
+        send_append(shared, peer, progress, prev, Vec::new());
     }
 }
 
