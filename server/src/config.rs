@@ -195,6 +195,29 @@ impl Default for Bounds {
     }
 }
 
+/// The time limits between nodes grow with the election timeout.
+impl Bounds {
+    /// The longest round trip with which a leader can be elected: the election timeout, but at least a second.
+    fn slowest_round_trip(&self) -> Duration {
+        self.node_silence / 2
+    }
+
+    /// Time limit for a connection to a node: the handshakes of TCP, of TLS and of the protocol.
+    pub(crate) fn dial_timeout(&self) -> Duration {
+        self.slowest_round_trip() * 3
+    }
+
+    /// Time limit for a connection to a node and one answer, on which this node depends.
+    pub(crate) fn question_timeout(&self) -> Duration {
+        self.dial_timeout() + self.slowest_round_trip()
+    }
+
+    /// Like [`Bounds::question_timeout`] for a report to a waiting operator, which can omit a member.
+    pub(crate) fn survey_timeout(&self) -> Duration {
+        self.slowest_round_trip() * 3 / 2
+    }
+}
+
 impl Config {
     /// Path of the file of `--access`.
     pub(crate) fn access_file(&self) -> Option<&Path> {
@@ -284,12 +307,13 @@ impl Config {
         }
         let own = Address::from(advertise.as_ref().unwrap_or(&listen));
         let election_timeout = Duration::from_millis(flags.election_timeout_ms);
-        let bounds = Bounds {
+        let mut bounds = Bounds {
             request_timeout: Duration::from_millis(flags.request_timeout_ms),
             node_silence: LEAST_NODE_SILENCE.max(election_timeout * 2),
             leader_wait: leader_wait(election_timeout),
             ..Bounds::default()
         };
+        bounds.handshake_timeout = bounds.handshake_timeout.max(bounds.dial_timeout());
         let retention = retention(&flags.storage);
         Ok(Config {
             peers: peers::parse(&flags.peers, &name, &own)?,

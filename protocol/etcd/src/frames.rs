@@ -81,6 +81,13 @@ impl Frames {
         self.received.is_empty()
     }
 
+    /// Size of the next message with its prefix; `None`: the prefix is not complete yet.
+    #[must_use]
+    pub fn announced_len(&self) -> Option<usize> {
+        let [_, length @ ..] = self.received.first_chunk::<PREFIX_BYTES>()?;
+        Some(PREFIX_BYTES.saturating_add(u32::from_be_bytes(*length) as usize))
+    }
+
     /// Decodes the next message; `None`: it is not complete yet.
     ///
     /// # Errors

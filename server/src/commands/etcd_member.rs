@@ -20,9 +20,6 @@ use crate::transport::{PortTls, Tls, survey};
 const RESOLUTION_PATIENCE: Duration = Duration::from_secs(30);
 const RESOLUTION_PAUSE: Duration = Duration::from_secs(1);
 
-/// Time limit for the answer of a member.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Returns whether two addresses are the same after the resolution of their hosts, for which it waits.
 pub(super) fn are_same(one: &HostPort, other: &HostPort) -> bool {
     let begin = Instant::now();
@@ -63,7 +60,7 @@ pub(super) fn identify(
             address: &own,
             identity: stored.as_ref().map(|(identity, _)| *identity),
         };
-        if let Some((name, address)) = node.ask(members, tls.as_deref())? {
+        if let Some((name, address)) = node.ask(members, tls.as_deref(), config.bounds.question_timeout())? {
             if name != config.name {
                 tracing::warn!(
                     "another member has the name {}, so this one is named {name}",
@@ -105,10 +102,11 @@ impl NewNode<'_> {
         &self,
         members: &[HostPort],
         tls: Option<&Tls>,
+        timeout: Duration,
     ) -> Result<Option<(NodeName, HostPort)>, ServerError> {
         let ask = async |member: &HostPort| {
             let address = Address::from(member);
-            let list = tokio::time::timeout(ANSWER_TIMEOUT, survey::members(&address, tls)).await;
+            let list = tokio::time::timeout(timeout, survey::members(&address, tls)).await;
             let list = list.map_err(drop)?.map_err(drop)?;
             self.place_in(&list).map(|place| (place, list)).ok_or(())
         };

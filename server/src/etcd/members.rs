@@ -1,7 +1,5 @@
 //! The service `Cluster`. A member that was added and has not started is a reservation.
 
-use std::time::Duration;
-
 use raftkv_etcd::messages::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberRequest,
     MemberUpdateRequest,
@@ -15,8 +13,8 @@ use raftkv_protocol::{
 use super::session::{Service, Session};
 use super::{Result, errors, records};
 
-/// Maximum time for which the answer to a change waits until this node lists the result.
-const LISTED_WITHIN: Duration = Duration::from_millis(500);
+/// Part of the request timeout for which the answer to a change waits until this node lists the result.
+const LISTING_DIVISOR: u32 = 10;
 
 pub(super) async fn list(session: &Session, request: MemberListRequest) -> Result<MemberListResponse> {
     session.check_named()?;
@@ -76,7 +74,8 @@ async fn change(session: &Session, change: RosterChange) -> Result<MemberListRes
     tracing::info!(?change, "a client of the etcd API changed the members");
     // Tools list the members next, and some do not ask for a linearizable list. The change is complete in any case.
     if list.members.iter().any(|listed| listed.id.0 == header.node.0) {
-        let _ = tokio::time::timeout(LISTED_WITHIN, session.service.catch_up()).await;
+        let limit = session.service.settings.request_timeout / LISTING_DIVISOR;
+        let _ = tokio::time::timeout(limit, session.service.catch_up()).await;
     }
     Ok(response(&session.service, &header, &list))
 }

@@ -17,7 +17,7 @@ use super::reply::Encoding;
 use super::session::{Session, Settings};
 use super::{Result, errors};
 use crate::metrics::CallCounts;
-use crate::runtime::{Reservation, Transfer};
+use crate::runtime::{Reservation, STREAM_WINDOW_BYTES, Transfer};
 
 /// Size by which a received message can exceed `--max-request-bytes`, as in etcd.
 const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
@@ -47,6 +47,25 @@ impl RequestBody {
         let is_http2 = request.version() == Version::HTTP_2;
         request.map(|body| RequestBody::Http(body::Body::new(body, is_http2)))
     }
+
+    /// The most that can arrive in the memory of the node without being read.
+    fn arriving(&self) -> Option<u64> {
+        match self {
+            RequestBody::Http(body) => body.arriving(),
+            RequestBody::Socket(_) => None,
+        }
+    }
+
+    async fn data(&mut self, calls: &CallCounts) -> Result<Option<Bytes>> {
+        let data = match self {
+            RequestBody::Http(body) => {
+                let frame = body.frame().await.transpose().map_err(|_| incomplete())?;
+                frame.map(|frame| frame.into_data().unwrap_or_default())
+            }
+            RequestBody::Socket(messages) => messages.recv().await,
+        };
+        Ok(data.inspect(|data| calls.received(data.len())))
+    }
 }
 
 /// Reads the body of a refused call of the gateway, because an unread one ends its connection. An open body has no
@@ -64,7 +83,6 @@ pub(super) struct Unread {
     body: RequestBody,
     encoding: Encoding,
     inflater: Inflater,
-    is_http2: bool,
     calls: CallCounts,
     held: Reservation,
 }
@@ -82,7 +100,6 @@ impl Unread {
                 is_used: gzip::is_used(request.headers()),
                 max_bytes: max_message_bytes(&session.service.settings),
             },
-            is_http2: request.version() == Version::HTTP_2,
             calls: session.service.calls.clone(),
             held: session.service.memory.request(client),
             body: request.into_body(),
@@ -92,19 +109,34 @@ impl Unread {
     /// Makes room for the bytes that were received so far.
     async fn hold(&mut self, session: &Session, bytes: usize) -> Result<()> {
         check_permitted(session, bytes)?;
-        let resized = self.held.resize_body(bytes, self.is_http2).await;
+        let resized = self.held.resize_body(bytes, self.body.arriving()).await;
         resized.map_err(|_| errors::TOO_MANY_REQUESTS)
     }
 
-    async fn data(&mut self) -> Result<Option<Bytes>> {
-        let data = match &mut self.body {
-            RequestBody::Http(body) => {
-                let frame = body.frame().await.transpose().map_err(|_| incomplete())?;
-                frame.map(|frame| frame.into_data().unwrap_or_default())
+    /// Waits for room for the only message of a call, which has `total` bytes, at most a window. The rest of it is
+    /// read meanwhile. That shows a client that sends more, so the call need not count for a whole window.
+    async fn hold_announced(&mut self, session: &Session, frames: &mut Frames, total: usize) -> Result<()> {
+        check_permitted(session, total)?;
+        let read_rest = async {
+            while frames.len() <= total {
+                match self.body.data(&self.calls).await? {
+                    Some(data) => frames.push(&data),
+                    None => std::future::pending().await,
+                }
             }
-            RequestBody::Socket(messages) => messages.recv().await,
+            Err(not_one())
         };
-        Ok(data.inspect(|data| self.calls.received(data.len())))
+        tokio::select! {
+            biased;
+            resized = self.held.resize_body(total, Some(total as u64)) => resized.map_err(|_| errors::TOO_MANY_REQUESTS)?,
+            failed = read_rest => return failed,
+        }
+        self.held.set(frames.len());
+        Ok(())
+    }
+
+    async fn data(&mut self) -> Result<Option<Bytes>> {
+        self.body.data(&self.calls).await
     }
 
     /// Reads the whole body of a gateway call, or the first message of its WebSocket.
@@ -154,7 +186,16 @@ impl Unread {
                 None if frames.is_empty() => return Err(not_one()),
                 None => return Err(incomplete()),
             }
-            self.hold(session, frames.len()).await?;
+            check_permitted(session, frames.len())?;
+            if !self.held.try_resize(frames.len()) {
+                let can_read_on = is_only && self.body.arriving().is_some();
+                match frames.announced_len() {
+                    Some(total) if can_read_on && total <= STREAM_WINDOW_BYTES as usize => {
+                        Box::pin(self.hold_announced(session, &mut frames, total)).await?;
+                    }
+                    _ => self.hold(session, frames.len()).await?,
+                }
+            }
             if let Some(message) = frames.pop_payload()? {
                 break message;
             }

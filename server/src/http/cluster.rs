@@ -16,16 +16,24 @@ use super::documents::{Cluster, ClusterMember, Nullable};
 use super::query::Query;
 use crate::transport::survey;
 
-/// Time limit of each request to another member.
-const MEMBER_TIMEOUT: Duration = Duration::from_millis(1500);
-
 /// Time for which a survey is reused.
 const MAX_AGE: Duration = Duration::from_millis(500);
 
 /// The latest survey. All clients share it and only one runs at a time, so that the number of connections to
 /// other members does not grow with the number of clients.
-#[derive(Debug, Default)]
-pub(super) struct LatestSurvey(Mutex<Option<Survey>>);
+#[derive(Debug)]
+pub(super) struct LatestSurvey {
+    latest: Mutex<Option<Survey>>,
+    /// Time limit of each request to another member.
+    timeout: Duration,
+}
+
+impl LatestSurvey {
+    pub(super) fn new(timeout: Duration) -> LatestSurvey {
+        let latest = Mutex::default();
+        LatestSurvey { latest, timeout }
+    }
+}
 
 /// The reports of all members.
 #[derive(Debug)]
@@ -46,7 +54,7 @@ struct Report {
 /// `GET /v1/cluster`
 pub(super) async fn read(Extension(api): Shared, uri: Uri) -> Outcome {
     Query::parse(uri.query(), &[])?;
-    let mut latest = api.survey.0.lock().await;
+    let mut latest = api.survey.latest.lock().await;
     // This also checks the rights of the client.
     let (header, own) = api.status().await?;
     let survey = match latest.take().filter(|survey| survey.is_current(&own)) {
@@ -111,9 +119,15 @@ impl Api {
 
     async fn report_of(&self, member: &Member, own: &Status) -> Report {
         let tls = self.tls.nodes.as_deref();
-        let status = in_time(survey::status(member, own.cluster, tls)).await;
+        let status = in_time(self.survey.timeout, survey::status(member, own.cluster, tls)).await;
         let metrics = match &status {
-            Ok(_) => in_time(survey::metrics(member, self.tls.clients.as_deref())).await,
+            Ok(_) => {
+                in_time(
+                    self.survey.timeout,
+                    survey::metrics(member, self.tls.clients.as_deref()),
+                )
+                .await
+            }
             Err(reason) => Err(reason.clone()),
         };
         let member = member.clone();
@@ -125,9 +139,9 @@ impl Api {
     }
 }
 
-async fn in_time<T>(request: impl Future<Output = io::Result<T>>) -> Result<T, String> {
-    match tokio::time::timeout(MEMBER_TIMEOUT, request).await {
+async fn in_time<T>(timeout: Duration, request: impl Future<Output = io::Result<T>>) -> Result<T, String> {
+    match tokio::time::timeout(timeout, request).await {
         Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer within {MEMBER_TIMEOUT:?}")),
+        Err(_) => Err(format!("no answer within {timeout:?}")),
     }
 }

@@ -66,7 +66,8 @@ impl Meter {
         let arrival = Arc::new(Mutex::new(Arrival {
             held: self.memory.request(&self.client),
             most_bytes: self.request_bytes,
-            is_http2: request.version() == Version::HTTP_2,
+            length: (request.version() == Version::HTTP_2)
+                .then(|| request.body().size_hint().upper().unwrap_or(u64::MAX)),
             outcome: Ok(()),
         }));
         let request = request.map(|body| {
@@ -96,7 +97,8 @@ pub(super) fn is_uncounted(size: &SizeHint) -> bool {
 struct Arrival {
     held: Reservation,
     most_bytes: usize,
-    is_http2: bool,
+    /// The largest possible size of a body that arrives over HTTP/2. The crate `h2` enforces `Content-Length`.
+    length: Option<u64>,
     outcome: Result<(), Crowded>,
 }
 
@@ -106,7 +108,8 @@ impl Arrival {
         match data {
             Some(data) => {
                 let bytes = self.most_bytes.min(self.held.bytes() + data.len());
-                self.outcome = self.held.resize_body(bytes, self.is_http2).await;
+                let arriving = self.length.map(|length| length.saturating_sub(bytes as u64));
+                self.outcome = self.held.resize_body(bytes, arriving).await;
             }
             None => self.held.depend_on(None),
         }

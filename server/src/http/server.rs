@@ -14,6 +14,7 @@ use raftkv_protocol::Limits;
 
 use super::api::Api;
 use super::calls::Served;
+use super::cluster::LatestSurvey;
 use super::connection::Connection;
 use super::connection_limit::{ConnectionLimit, Slot};
 use super::counts::Counts;
@@ -24,7 +25,7 @@ use super::tls::Transport;
 use crate::access::AccessFile;
 use crate::config::{EtcdPorts, LimitFlags};
 use crate::permits::Permits;
-use crate::runtime::{MAX_WAITING_STREAMS, MemoryBudget, NodeHandle, ReplyBatches, Stop};
+use crate::runtime::{MemoryBudget, NodeHandle, ReplyBatches, STREAM_WINDOW_BYTES, Stop, WAITING_BYTES};
 use crate::transport::{FileBudget, PortTls, Tls, Trust, credentials};
 
 /// Connections above the limit of a port: health checks are answered on them, other requests are refused as
@@ -35,12 +36,9 @@ pub(crate) const SPARE_CONNECTIONS: usize = 64;
 /// and some use a stream for each watch.
 const MAX_STREAMS: u32 = 10_000;
 
-/// Unread bytes of one HTTP/2 request. A request that waits for memory has them outside of the budget.
-const STREAM_WINDOW_BYTES: u32 = 128 << 10;
-
 /// Unread bytes of one connection. Waiting requests must not use them up, or the requests that they wait for could
 /// not finish. `h2` also derives its limit of unread frames from this size.
-const CONNECTION_WINDOW_BYTES: u32 = 2 * MAX_WAITING_STREAMS * STREAM_WINDOW_BYTES;
+const CONNECTION_WINDOW_BYTES: u32 = 2 * WAITING_BYTES;
 
 /// Interval of the search for connections that have been idle too long.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,6 +59,8 @@ pub(crate) struct HttpSettings {
     pub(crate) limits: Limits,
     pub(crate) flags: LimitFlags,
     pub(crate) request_timeout: Duration,
+    /// Time limit of a question to another member.
+    pub(crate) survey_timeout: Duration,
     /// Time-out of a request's body: the request is refused if it is not complete by then.
     pub(crate) body_timeout: Duration,
     pub(crate) undo_plans: Arc<super::UndoPlans>,
@@ -127,7 +127,7 @@ impl HttpServer {
             body_timeout: settings.body_timeout,
             counts: Counts::default(),
             undo_plans: settings.undo_plans,
-            survey: Arc::default(),
+            survey: Arc::new(LatestSurvey::new(settings.survey_timeout)),
             tls: settings.tls,
             access: settings.access.clone(),
             // A quarter of the connections is reserved for requests that end.

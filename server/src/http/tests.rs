@@ -99,6 +99,7 @@ impl Rote {
             // Only requests to the node's thread itself have this timeout: this node never sends its
             // statistics.
             request_timeout: Duration::from_millis(200),
+            survey_timeout: Duration::from_millis(200),
             body_timeout: Duration::from_millis(200),
             undo_plans: super::UndoPlans::new(std::env::temp_dir(), 0),
             tls: Default::default(),
@@ -440,6 +441,7 @@ fn a_write_whose_answer_is_lost_is_unknown() {
         memory: crate::runtime::MemoryBudget::default(),
         limits: Limits::default(),
         request_timeout: Duration::from_secs(5),
+        survey_timeout: Duration::from_secs(5),
         body_timeout: Duration::from_secs(5),
         undo_plans: super::UndoPlans::new(std::env::temp_dir(), 0),
         tls: Default::default(),

@@ -24,14 +24,20 @@ use ledger::{Claim, Ledger};
 use slow::CHECK_INTERVAL;
 
 use crate::client::ClientKey;
-use crate::permits::Permits;
+use crate::shares::Shares;
 use crate::sync::{Mutex, MutexGuard, Notify};
 
 /// Size up to which a message is not counted. The state of its call takes about as much.
 pub(crate) const UNCOUNTED_BYTES: usize = 4 << 10;
 
-/// Limit of the HTTP/2 requests that wait for room, without its reserve. Each has a window of unread data in memory.
-pub(crate) const MAX_WAITING_STREAMS: u32 = 512;
+/// Unread bytes of one HTTP/2 request. A value of 1 MiB with its key arrives without waiting for a round trip.
+pub(crate) const STREAM_WINDOW_BYTES: u32 = (1 << 20) + (64 << 10);
+
+/// Limit of the data of HTTP/2 requests that wait for room, without its reserve. It is outside of the budget.
+pub(crate) const WAITING_BYTES: u32 = 64 << 20;
+
+/// Size for which a waiting request counts at least, so that their number has a limit too.
+const LEAST_WAITING_BYTES: u32 = WAITING_BYTES / 512;
 
 /// Memory of the records of a page.
 pub(crate) fn page_bytes(page: &RangePage) -> usize {
@@ -51,19 +57,10 @@ struct Account {
     owner: ClientKey,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Ledgers {
     halves: [Mutex<Ledger>; 2],
-    waiting_streams: Permits,
-}
-
-impl Default for Ledgers {
-    fn default() -> Ledgers {
-        Ledgers {
-            halves: Default::default(),
-            waiting_streams: Permits::new(MAX_WAITING_STREAMS as usize),
-        }
-    }
+    waiting_bodies: Mutex<Shares<ClientKey>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -100,6 +97,39 @@ impl MemoryBudget {
         let ledger = &self.0.ledgers.halves[half as usize];
         ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    fn waiting_bodies(&self) -> MutexGuard<'_, Shares<ClientKey>> {
+        let shares = &self.0.ledgers.waiting_bodies;
+        shares.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A part of [`WAITING_BYTES`], until it is dropped.
+struct WaitingBody {
+    budget: MemoryBudget,
+    bytes: u64,
+}
+
+impl WaitingBody {
+    fn new(budget: &MemoryBudget, arriving: u64) -> Result<WaitingBody, Crowded> {
+        let bytes = arriving.clamp(LEAST_WAITING_BYTES.into(), STREAM_WINDOW_BYTES.into());
+        if !budget
+            .waiting_bodies()
+            .try_add(&budget.0.owner, bytes, WAITING_BYTES.into())
+        {
+            return Err(Crowded);
+        }
+        let budget = budget.clone();
+        Ok(WaitingBody { budget, bytes })
+    }
+}
+
+impl Drop for WaitingBody {
+    fn drop(&mut self) {
+        self.budget
+            .waiting_bodies()
+            .remove(&self.budget.0.owner, self.bytes);
+    }
 }
 
 /// The progress of a client's connection, shared by its clones.
@@ -133,7 +163,7 @@ impl Transfer {
     }
 }
 
-/// [`MAX_WAITING_STREAMS`] requests are already waiting.
+/// Other requests have used up [`WAITING_BYTES`].
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("too many large requests are arriving at this node; the request was not processed, try again later")]
 pub(crate) struct Crowded;
@@ -215,7 +245,8 @@ impl Reservation {
         self.ledger().is_exceeded()
     }
 
-    fn try_resize(&mut self, bytes: usize) -> bool {
+    /// Changes the size if that needs no wait.
+    pub(crate) fn try_resize(&mut self, bytes: usize) -> bool {
         self.claim(bytes, Claim::InTurn)
     }
 
@@ -235,17 +266,17 @@ impl Reservation {
         }
     }
 
-    /// Like [`Reservation::resize`] for the body of an HTTP request.
-    pub(crate) async fn resize_body(&mut self, bytes: usize, is_http2: bool) -> Result<(), Crowded> {
+    /// Like [`Reservation::resize`] for the body of an HTTP request. `arriving` is the most that its client can
+    /// send during the wait; `None`: further bytes stay in the socket, as with HTTP/1.
+    pub(crate) async fn resize_body(&mut self, bytes: usize, arriving: Option<u64>) -> Result<(), Crowded> {
         match self.try_resize(bytes) {
             true => Ok(()),
-            false => Box::pin(self.wait_for_body(bytes, is_http2)).await,
+            false => Box::pin(self.wait_for_body(bytes, arriving)).await,
         }
     }
 
-    async fn wait_for_body(&mut self, bytes: usize, is_http2: bool) -> Result<(), Crowded> {
-        let streams = &self.budget.0.ledgers.waiting_streams;
-        let place = is_http2.then(|| streams.try_acquire(self.owner().clone()).ok_or(Crowded));
+    async fn wait_for_body(&mut self, bytes: usize, arriving: Option<u64>) -> Result<(), Crowded> {
+        let place = arriving.map(|arriving| WaitingBody::new(&self.budget, arriving));
         let _place = place.transpose()?;
         self.wait(bytes, Claim::InTurn).await;
         Ok(())
@@ -345,6 +376,20 @@ mod tests {
     use std::sync::atomic::AtomicUsize;
 
     use super::*;
+
+    #[test]
+    fn waiting_bodies_count_by_their_size_from_128_kib_to_a_window() {
+        let budget = MemoryBudget::default();
+        let take_all = |number, arriving| {
+            let budget = budget.for_client(ClientKey::Address([192, 0, 2, number].into()));
+            std::iter::from_fn(|| WaitingBody::new(&budget, arriving).ok()).collect::<Vec<_>>()
+        };
+        for (arriving, places) in [(0, (512, 64)), (256 << 10, (256, 32)), (u64::MAX, (60, 7))] {
+            let (first, second) = (take_all(0, arriving), take_all(1, arriving));
+            assert_eq!((first.len(), second.len()), places);
+            assert!(budget.waiting_bodies().total() <= 80 << 20);
+        }
+    }
 
     #[test]
     fn in_any_order_large_responses_keep_to_the_budget_and_all_finish() {

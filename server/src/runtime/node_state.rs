@@ -68,8 +68,13 @@ pub(crate) struct NodeState {
 }
 
 impl NodeState {
-    /// Publishes the term of the known leader, and the numbers of the store.
-    pub(super) fn publish(&self, leader_term: Option<Term>, leader_wait: Duration, store: Option<&Store>) {
+    /// Publishes the term of the known leader, and the numbers of the store. Returns whether the leader has changed.
+    pub(super) fn publish(
+        &self,
+        leader_term: Option<Term>,
+        leader_wait: Duration,
+        store: Option<&Store>,
+    ) -> bool {
         if let Some(store) = store {
             self.compacted.store(store.compacted().0, Ordering::Release);
             self.oldest_revision
@@ -87,7 +92,7 @@ impl NodeState {
                 },
             };
             std::mem::replace(leader, new) != new
-        });
+        })
     }
 
     pub(super) fn publish_member_id(&self, id: MemberId) {

@@ -132,6 +132,7 @@ impl Server {
             limits,
             flags: more.limits,
             request_timeout: config.bounds.request_timeout,
+            survey_timeout: config.bounds.survey_timeout(),
             body_timeout: config.bounds.http_body_timeout,
             undo_plans: crate::http::UndoPlans::new(config.data_dir.clone(), config.retention.reserve_bytes),
             tls: tls.clone(),

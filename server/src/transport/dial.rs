@@ -15,26 +15,8 @@ use super::socket;
 use super::tls::Trust;
 use crate::metrics::PeerTraffic;
 
-/// Timeouts of one attempt to connect.
-#[derive(Clone, Copy, Debug)]
-struct Patience {
-    /// Limit for the resolver's first answer. A later answer is used by the next attempt.
-    name: Duration,
-    /// Limit for connection and handshake together, over all addresses.
-    connection: Duration,
-}
-
-/// Timeouts for connections to peers; a running one answers much faster.
-const PEER: Patience = Patience {
-    name: RESOLUTION_TIMEOUT,
-    connection: Duration::from_secs(2),
-};
-
-/// Timeouts for connections to the leader, for which clients wait.
-const FORWARDER: Patience = Patience {
-    name: Duration::from_millis(500),
-    connection: Duration::from_millis(500),
-};
+/// Limit for the resolver's first answer while clients wait. A later answer is used by the next attempt.
+const URGENT_RESOLUTION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Interval between log lines about refusals, which repeat every other second.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -73,20 +55,21 @@ impl Dialer {
     }
 
     pub(super) async fn dial_peer(&self, address: &Address) -> Result<Dialled, HandshakeError> {
-        self.dial(address, Speaker::Peer, PEER).await
+        self.dial(address, Speaker::Peer, RESOLUTION_TIMEOUT).await
     }
 
     pub(super) async fn dial_forwarder(&self, address: &Address) -> Result<Dialled, HandshakeError> {
-        self.dial(address, Speaker::Forwarder, FORWARDER).await
+        self.dial(address, Speaker::Forwarder, URGENT_RESOLUTION_TIMEOUT)
+            .await
     }
 
     async fn dial(
         &self,
         address: &Address,
         speaker: Speaker,
-        patience: Patience,
+        resolution_timeout: Duration,
     ) -> Result<Dialled, HandshakeError> {
-        let addresses = self.names.addresses(address, patience.name).await;
+        let addresses = self.names.addresses(address, resolution_timeout).await;
         let addresses = addresses.map_err(HandshakeError::Name)?;
         let connect = async {
             // Only the TCP connections compete. If two of them sent a handshake, the end of the slower one
@@ -108,7 +91,7 @@ impl Dialer {
                 features: welcome.features,
             })
         };
-        tokio::time::timeout(patience.connection, connect)
+        tokio::time::timeout(self.context.bounds.dial_timeout(), connect)
             .await
             .unwrap_or(Err(HandshakeError::TooSlow))
     }

@@ -74,6 +74,14 @@ impl ForwardLinks {
         }
     }
 
+    /// Returns the requests that wait for a connection, because the leader has changed. An attempt to reach a
+    /// silent machine lasts longer than the election of another leader.
+    pub(crate) fn recall(&self) {
+        for link in self.links.borrow().values() {
+            link.return_waiting();
+        }
+    }
+
     fn link(&self, to: &Address) -> Rc<ForwardLink> {
         let mut links = self.links.borrow_mut();
         let make = || {
@@ -164,12 +172,16 @@ impl ForwardLink {
                 Ok(dialled) => self.serve(dialled, clock).await,
                 Err(error) => {
                     dialer.log_failure(&self.address, &error);
-                    let waiting = std::mem::take(&mut self.state.borrow_mut().waiting);
-                    for forward in waiting {
-                        self.report(forward.token, ForwardOutcome::NotSent);
-                    }
+                    self.return_waiting();
                 }
             }
+        }
+    }
+
+    fn return_waiting(&self) {
+        let waiting = std::mem::take(&mut self.state.borrow_mut().waiting);
+        for forward in waiting {
+            self.report(forward.token, ForwardOutcome::NotSent);
         }
     }
 

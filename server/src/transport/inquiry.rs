@@ -14,7 +14,6 @@ use crate::access::Standing;
 
 /// Minimum interval between inquiries. With their time limit, it bounds the connections that they open.
 const INTERVAL: Duration = Duration::from_secs(1);
-const TIME_LIMIT: Duration = Duration::from_secs(3);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Times of the last inquiry and of the last warning.
@@ -48,7 +47,7 @@ pub(crate) fn inquire(context: &Rc<NodeContext>, subject: &Subject) {
 
 async fn ask(context: &NodeContext, tls: &Tls, address: &Address) {
     let asking = survey::status_at(address, context.cluster(), Some(tls));
-    if let Ok(Ok((_, status))) = tokio::time::timeout(TIME_LIMIT, asking).await {
+    if let Ok(Ok((_, status))) = tokio::time::timeout(context.bounds.question_timeout(), asking).await {
         tls.known().note_reported(status.members);
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{NodeContext, handshake, survey};
 
-/// Pause between two rounds, and time limit of an answer.
+/// Pause between two rounds.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Suspends the expiry while a member without it answers. A member that does not answer has no clients either.
@@ -18,7 +18,12 @@ pub(crate) async fn survey_login_expiry(context: Rc<NodeContext>) {
     let expiry = &context.users.login_expiry;
     while expiry.is_set() {
         let others = context.other_members();
-        let ask = |member| timeout(INTERVAL, lets_logins_expire(&context, member));
+        let ask = |member| {
+            timeout(
+                context.bounds.dial_timeout(),
+                lets_logins_expire(&context, member),
+            )
+        };
         let answers = join_all(others.iter().map(ask)).await;
         let without = answers.iter().position(|answer| *answer == Ok(Some(false)));
         match (expiry.suspend(without.is_some()), without) {

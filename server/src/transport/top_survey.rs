@@ -1,7 +1,6 @@
 //! Asks the other members for the load of their clients.
 
 use std::io;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use raftkv_protocol::{
@@ -10,12 +9,9 @@ use raftkv_protocol::{
 
 use super::{NodeContext, handshake, survey};
 
-/// Time that a member has in addition to that of its sample.
-const SPARE_TIME: Duration = Duration::from_secs(2);
-
 /// Returns a sample for each other member. That of a member without an answer only has the reason.
 pub(crate) async fn top_of_others(context: &NodeContext, grouping: Grouping) -> Vec<Top> {
-    let limit = TOP_SAMPLE + SPARE_TIME;
+    let limit = TOP_SAMPLE + context.bounds.survey_timeout();
     let sample = async |member: Member| {
         let reason = match tokio::time::timeout(limit, ask(context, &member, grouping)).await {
             Ok(Ok(top)) => return top,

@@ -18,7 +18,7 @@ use super::writes::WaitingWrite;
 use super::{Effect, ForwardOutcome, Token};
 
 /// Maximum time to wait for answers of a former leader once another node leads: it may be disconnected and
-/// never answer.
+/// never answer. A longer election timeout extends it.
 const FORMER_LEADER_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 
 /// Maximum time for which an answer waits for the local store. A node that lags more still reports the result.
@@ -161,8 +161,8 @@ impl Forwards {
 
     /// Shortens the wait for answers of the former leader, because another node leads. Only writes are sent
     /// often enough for this to matter.
-    pub(super) fn hurry(&mut self, now: Time) {
-        let until = now.after(FORMER_LEADER_ANSWERS_WITHIN);
+    pub(super) fn hurry(&mut self, core: &Core, now: Time) {
+        let until = now.after(FORMER_LEADER_ANSWERS_WITHIN.max(core.config.raft.election_timeout));
         for request in self.sent.values_mut() {
             if let Forwarded::Write(write) = request {
                 write.ticket.deadline = write.ticket.deadline.min(until);

@@ -19,7 +19,7 @@ use super::translate::wire_entry_id;
 use super::{Effect, LogEvent, SnapshotNumber};
 use crate::store::snapshot::Position;
 
-/// Time after which a part without a reply is sent again.
+/// Least time after which a part without a reply is sent again.
 const REPEAT_AFTER: std::time::Duration = std::time::Duration::from_millis(500);
 /// Time without a reply after which a transfer is aborted. The core requests a new one when it hears from the
 /// follower again.
@@ -48,6 +48,11 @@ struct Sending {
     position: Bytes,
     phase: Phase,
     give_up_at: Time,
+}
+
+/// A reply takes longer in a cluster with a long election timeout.
+fn repetition_time(core: &Core, now: Time) -> Time {
+    now.after(REPEAT_AFTER.max(core.config.raft.election_timeout / 2))
 }
 
 /// Snapshots that are being sent.
@@ -179,7 +184,7 @@ impl Sendings {
         sending.phase = Phase::Awaiting {
             position: sending.position.clone(),
             part,
-            repeat_at: now.after(REPEAT_AFTER),
+            repeat_at: repetition_time(core, now),
         };
         self.send_part(core, peer, out);
     }
@@ -335,7 +340,7 @@ impl Sendings {
             } else if let Phase::Awaiting { repeat_at, .. } = &mut sending.phase
                 && now >= *repeat_at
             {
-                *repeat_at = now.after(REPEAT_AFTER);
+                *repeat_at = repetition_time(core, now);
                 repeated.push(*peer);
             }
         }

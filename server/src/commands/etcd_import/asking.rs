@@ -22,7 +22,6 @@ use crate::transport::survey::{self, Greeting};
 use crate::transport::{Tls, handshake};
 
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maximum number of connections that are answered at the same time.
@@ -49,13 +48,19 @@ pub(super) enum Outcome {
 pub(super) struct Asking {
     runtime: Runtime,
     tls: Option<Arc<Tls>>,
+    /// Time limit of a connection, in both directions.
+    timeout: Duration,
 }
 
 impl Asking {
-    pub(super) fn new(tls: Option<Arc<Tls>>) -> Result<Asking, ServerError> {
+    pub(super) fn new(tls: Option<Arc<Tls>>, timeout: Duration) -> Result<Asking, ServerError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(ServerError::Threads)?;
-        Ok(Asking { runtime, tls })
+        Ok(Asking {
+            runtime,
+            tls,
+            timeout,
+        })
     }
 
     /// Asks each member once whether it runs the new cluster. They learn nothing about this one.
@@ -90,6 +95,7 @@ impl Asking {
                 latest,
                 listener.map_err(ServerError::Threads)?,
                 self.tls.clone(),
+                self.timeout,
             ));
             let (mut logged, mut doubts) = (None::<(Instant, Obstacle)>, Vec::new());
             loop {
@@ -125,7 +131,7 @@ impl Asking {
 
     async fn ask_all(&self, meeting: &Meeting) -> Vec<(Address, Answer)> {
         let ask = |address: Address| async move {
-            let greeting = timeout(CONNECTION_TIMEOUT, survey::greet(&address, self.tls.as_deref())).await;
+            let greeting = timeout(self.timeout, survey::greet(&address, self.tls.as_deref())).await;
             let answer = answer_of(greeting.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())));
             (address, answer)
         };
@@ -201,7 +207,12 @@ fn log_wait(obstacle: &Obstacle, answers: &[(Address, Answer)]) {
     systemd::report_progress("waiting for the other members of the etcd cluster");
 }
 
-async fn answer_all(statement: watch::Receiver<Bytes>, listener: TcpListener, tls: Option<Arc<Tls>>) {
+async fn answer_all(
+    statement: watch::Receiver<Bytes>,
+    listener: TcpListener,
+    tls: Option<Arc<Tls>>,
+    limit: Duration,
+) {
     let mut connections = tokio::task::JoinSet::new();
     loop {
         let accepted = listener.accept().await;
@@ -209,7 +220,7 @@ async fn answer_all(statement: watch::Receiver<Bytes>, listener: TcpListener, tl
         match accepted {
             Ok((tcp, _)) if connections.len() < MAX_CONNECTIONS => {
                 let refusal = handshake::refuse_while_importing(tcp, tls.clone(), statement.borrow().clone());
-                connections.spawn(timeout(CONNECTION_TIMEOUT, refusal));
+                connections.spawn(timeout(limit, refusal));
             }
             Ok(_) => {}
             Err(_) => tokio::time::sleep(ASK_INTERVAL).await,

@@ -198,7 +198,7 @@ fn load_and_meet(
     if plan.is_alone() {
         return source.load(new, (member, &roster)).map(Taken::Imported);
     }
-    let asking = Asking::new(tls)?;
+    let asking = Asking::new(tls, new.config.bounds.question_timeout())?;
     // A member that comes late needs no data of its own.
     if let Some((address, revision)) = asking.find_cluster(&plan.view) {
         return Ok(Taken::Elsewhere(address, revision));

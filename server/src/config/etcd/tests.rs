@@ -189,7 +189,7 @@ fn variables_follow_the_rules_of_etcd() {
     let invocation = read(&format!("{line} --election-timeout 9 --election-timeout 5000")).unwrap();
     assert_settings(
         &invocation,
-        "id=a data-dir=a.etcd/raftkv cache-mib=7 election-timeout-ms=5000",
+        "id=a data-dir=a.etcd/raftkv cache-mib=7 election-timeout-ms=5000 request-timeout-ms=15000",
     );
     let warnings = &invocation.settings.warnings;
     assert!(

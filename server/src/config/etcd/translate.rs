@@ -241,6 +241,9 @@ impl Translator {
         if let Some(timeout) = self.take("election-timeout") {
             let milliseconds = self.nearest(&timeout, ELECTION_TIMEOUTS_MS)?;
             self.set("election-timeout-ms", milliseconds, &timeout);
+            if milliseconds > 1000 {
+                self.set_default("request-timeout-ms", 5000 + 2 * milliseconds);
+            }
         }
         let former = self.take("experimental-watch-progress-notify-interval");
         if let Some(value) = self.take("watch-progress-notify-interval").or(former) {

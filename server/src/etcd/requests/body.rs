@@ -36,6 +36,14 @@ impl Body {
         frame
     }
 
+    /// The most that the client can still send over HTTP/2. The crate `h2` enforces `Content-Length`.
+    pub(super) fn arriving(&self) -> Option<u64> {
+        self.is_http2.then(|| match &self.rest {
+            Some(rest) if !rest.is_end_stream() => rest.size_hint().upper().unwrap_or(u64::MAX),
+            _ => 0,
+        })
+    }
+
     pub(super) async fn discard(&mut self, at_most: usize) {
         if let Some(rest) = &mut self.rest {
             discard(rest, at_most).await;

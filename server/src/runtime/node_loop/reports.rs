@@ -87,8 +87,10 @@ impl NodeLoop {
             self.state.superseded.begin();
         }
         self.state.publish_member_id(self.node.member_id());
-        self.state
-            .publish(leader_term, self.context.bounds.leader_wait, self.node.store());
+        let leader_wait = self.context.bounds.leader_wait;
+        if self.state.publish(leader_term, leader_wait, self.node.store()) {
+            self.forwards.recall();
+        }
     }
 
     /// Publishes the applied users, and how far they can be trusted.

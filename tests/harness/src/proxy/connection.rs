@@ -40,6 +40,10 @@ pub(super) async fn carry(mut inbound: TcpStream, destination: Destination, rule
         destination: destination.node,
         rules,
     };
+    let handshake = 2 * way.rules.borrow().distance;
+    if !handshake.is_zero() {
+        tokio::time::sleep(handshake).await;
+    }
     way.clone().until_open(Heading::There).await;
     let Ok(mut outbound) = TcpStream::connect((Ipv4Addr::LOCALHOST, destination.port)).await else {
         return abort(&inbound);
@@ -140,7 +144,8 @@ impl Way {
     }
 
     fn delay(&self, heading: Heading) -> std::time::Duration {
-        self.link(&self.rules.borrow(), heading).delay
+        let rules = self.rules.borrow();
+        self.link(&rules, heading).delay + rules.distance
     }
 }
 

@@ -111,6 +111,11 @@ impl Network {
         self.change(|rules| rules.link_mut(Direction { from, to }).delay = delay);
     }
 
+    /// Adds a round trip time to all connections, also to those with TLS and to the handshake of TCP.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.change(|rules| rules.distance = round_trip / 2);
+    }
+
     /// Resets all connections that carry this direction. New connections are not affected.
     pub fn reset(&self, from: usize, to: usize) {
         self.change(|rules| rules.link_mut(Direction { from, to }).resets += 1);

@@ -47,6 +47,8 @@ impl Direction {
 pub(super) struct Rules {
     nodes: BTreeMap<NodeId, usize>,
     links: BTreeMap<Direction, Link>,
+    /// Further delay of all connections in each direction, also of those whose sender is unknown.
+    pub(super) distance: Duration,
 }
 
 impl Rules {

@@ -50,7 +50,7 @@ fn assert_peak_below(cluster: &Cluster, limit_mib: usize) {
     assert!(peak < limit_mib, "{peak} MiB, expected less than {limit_mib}");
 }
 
-async fn send(port: u16, bytes: &[u8]) -> TcpStream {
+pub(super) async fn send(port: u16, bytes: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port))
         .await
         .expect("the node listens");
@@ -185,10 +185,7 @@ fn large_requests_of_all_ports_wait_for_each_other() {
                 key: "k",
                 value: value.slice(..1_600_000)
             });
-            assert_eq!(
-                etcd.call::<Done>("KV/Put", put).await.unwrap_err().message,
-                "etcdserver: request is too large"
-            );
+            etcd.call::<Done>("KV/Put", put).await.unwrap_err().message
         });
         let others = [
             (node.http_port(), &of_http[..]),
@@ -198,7 +195,12 @@ fn large_requests_of_all_ports_wait_for_each_other() {
         let others = others.into_iter().map(async |(port, request)| {
             expect_text(&mut send(port, request).await, "2097152 bytes").await;
         });
-        tokio::join!(join_all(grpc), join_all(others));
+        let (messages, _) = tokio::join!(join_all(grpc), join_all(others));
+        let count = |text| messages.iter().filter(|message| *message == text).count();
+        // Each waiting request has a full window of unread data, so only 60 can wait.
+        let complete = count("etcdserver: request is too large");
+        assert!(complete >= 60, "{complete}");
+        assert_eq!(count("etcdserver: too many requests"), 300 - complete);
     });
     assert_peak_below(&cluster, 400);
 }

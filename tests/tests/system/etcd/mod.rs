@@ -22,6 +22,7 @@ mod streams;
 mod tools;
 mod txn;
 mod watch;
+mod windows;
 
 use bytes::Bytes;
 use raftkv_etcd::messages::{

@@ -7,6 +7,7 @@
 //! `FAULT_ROUNDS` sets the number of faults of each kind per test (default 3).
 
 mod catch_up;
+mod distance;
 mod kill9;
 mod lateness;
 mod partitions;

@@ -91,7 +91,7 @@ impl Formed {
         self.writes.retry_now();
         self.reads.leader_changed();
         if self.core.raft.leader().is_some() {
-            self.forwards.hurry(now);
+            self.forwards.hurry(&self.core, now);
         }
     }
 
