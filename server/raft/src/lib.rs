@@ -35,7 +35,8 @@
 //!
 //! **Reads.** ReadIndex (thesis 6.4): a leader with a commit in its term confirms its commit index by a round
 //! of heartbeats that was sent after the read arrived; one round confirms all reads that gathered. Any node
-//! may ask for an index, and serves the read from its own state.
+//! may ask for an index, and serves the read from its own state. Its request counts like the answer to a
+//! heartbeat, and a distant node asks the rest of the quorum itself, so a read takes one round trip at each node.
 //!
 //! **Snapshots.** The caller cuts its durable log after a snapshot of its own, and reports that
 //! ([`Raft::compacted`]). A follower whose next entry is gone receives a snapshot instead (thesis 5.1): the
@@ -138,6 +139,7 @@
 //! progress/         replication state of one follower
 //! quorum/           majorities of plain and joint configurations
 //! read.rs           linearizable reads by ReadIndex
+//! read/             pace of reads between distant nodes
 //! lease.rs          reads by leader lease
 //! change.rs         configuration changes
 //! membership.rs     configurations in the log

@@ -122,14 +122,15 @@ pub enum Message {
         /// Copied from the heartbeat.
         round: Round,
     },
-    /// Asks the leader for a read index (thesis 6.4).
+    /// Asks the leader for a read index (thesis 6.4), or another voter for its term (R92).
     ReadIndexRequest {
         /// Identifies the request at the follower.
         id: ReadId,
     },
     /// Answer to a read index request.
     ReadIndexReply {
-        /// Copied from the request.
+        /// Copied from the request. With the highest bit inverted, it marks an index that the receiver has to
+        /// confirm itself (R92).
         id: ReadId,
         /// The read may be served once everything up to here is applied; `None`: the sender does not lead, or
         /// no longer.

@@ -67,6 +67,7 @@ impl Shared {
             .max(restored.applied)
             .max(restored.base.index);
         let forgets = mutant("X03_vote_forgotten_at_restart");
+        let reuses_ids = mutant("X23_read_ids_reused_after_restart");
         Shared {
             id,
             patience: Patience::new(config.election_timeout),
@@ -97,7 +98,7 @@ impl Shared {
             leader_contact: None,
             // An answer to a request of a former process of this node must not be taken for one of this
             // process.
-            next_read_id: rng.u64(..),
+            next_read_id: if reuses_ids { 0 } else { rng.u64(..) },
             promised_until: Time(0),
             rng,
         }

@@ -140,6 +140,42 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "reads are confirmed without a quorum (R68)",
     ),
     (
+        "X23_early_index_needs_no_witness",
+        "a follower takes an early read index for a confirmed one (R92)",
+    ),
+    (
+        "X23_learner_confirms_a_read",
+        "a learner counts like a voter for its own reads (R92)",
+    ),
+    (
+        "X23_one_half_confirms_a_read",
+        "in a joint configuration the new half confirms the read of a follower alone (R92)",
+    ),
+    (
+        "X23_read_ids_reused_after_restart",
+        "a restarted follower takes the answer to a request of its former process (R92)",
+    ),
+    (
+        "X23_request_answered_without_own_term_commit",
+        "a request gets a read index at once before an entry of the term is committed (R92)",
+    ),
+    (
+        "X23_request_of_any_voter_confirms",
+        "the leader and the requesting voter confirm a read although they are no quorum (R92)",
+    ),
+    (
+        "X23_witness_counts_for_later_requests",
+        "the answer of a witness confirms reads that arrived after it was asked (R92)",
+    ),
+    (
+        "X23_witness_of_a_higher_term_counts",
+        "a witness confirms a read although it has left the leader's term (R92)",
+    ),
+    (
+        "X23_witnesses_of_an_older_configuration",
+        "witnesses are counted by a configuration from before the read index (R92)",
+    ),
+    (
         "X24_lease_counted_from_the_ack",
         "a lease starts when its round is answered, not when it was sent (R70)",
     ),

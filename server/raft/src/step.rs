@@ -96,6 +96,12 @@ impl Raft {
                 mark("vote request ignored by stickiness");
                 return false;
             }
+            // A witness confirms nothing in a higher term (R92). It may have lost a campaign that the leader has
+            // not noticed, so reads must not spread its term.
+            Message::ReadIndexReply { .. } if self.leader() != Some(envelope.from) => {
+                mark("witness of a higher term ignored");
+                return mutant("X23_witness_of_a_higher_term_counts");
+            }
             // The sender has seen its whole log acknowledged by this node in its term, but this node never
             // was in that term.
             Message::TimeoutNow => {
@@ -226,7 +232,9 @@ impl Raft {
                 };
                 follower.heartbeat(&mut self.shared, now, from, heartbeat);
             }
-            Message::ReadIndexReply { id, index } => follower.read_answered(&mut self.shared, id, index),
+            Message::ReadIndexReply { id, index } => {
+                follower.read_answered(&mut self.shared, now, from, (id, index))
+            }
             other => unreachable!("not from a leader: {other:?}"),
         }
     }

@@ -20,6 +20,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a confirmed read does not wait until its index is applied (R69)",
     ),
     (
+        "read_joins_a_batch_in_flight",
+        "a read is confirmed by a request that left before it arrived (R68)",
+    ),
+    (
         "forwarded_write_retried_after_lost",
         "a write whose forwarding connection broke is sent again (R76)",
     ),

@@ -1,7 +1,8 @@
 //! Linearizable reads, confirmed by a read index (thesis 6.4). The node itself becomes ready by such a read.
 //!
-//! One batch is confirmed at a time. Reads that arrive in the meantime form the next batch, so that under
-//! load one round of heartbeats confirms many reads.
+//! Reads that arrive while a batch is in flight form the next batch, so that under load one confirmation serves
+//! many reads. Between near nodes, that batch waits for the outcome of the first. Between distant nodes, it leaves
+//! after a part of the round trip (`Raft::read_interval`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,6 +21,9 @@ use super::page_read::PageRead;
 
 /// Time after which an unconfirmed batch is tried again, unless a leader becomes known before that.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Maximum number of batches in flight: twice as many as leave in one round trip.
+const MAX_ASKED_BATCHES: usize = 16;
 
 /// A read that waits for its confirmation.
 #[derive(Debug)]
@@ -83,21 +87,29 @@ impl PendingRead {
 enum Readiness {
     /// The next batch has to fetch the leader's commit index.
     Wanted,
-    /// The batch in progress fetches it.
-    Asked,
+    /// This batch fetches it.
+    Asked(ReadId),
     /// The node has caught up once this index is applied.
     Until(Index),
     CaughtUp,
+}
+
+/// Reads for which one read index was requested.
+#[derive(Debug)]
+struct Batch {
+    id: ReadId,
+    asked_at: Time,
+    reads: Vec<PendingRead>,
 }
 
 /// All reads at this node that wait for a confirmation.
 #[derive(Debug)]
 pub(super) struct Reads {
     gathering: Vec<PendingRead>,
-    asked: Option<(ReadId, Vec<PendingRead>)>,
-    asked_at: Time,
-    /// Confirmed batches, ascending by read index, each with the time at which it was requested.
-    confirmed: VecDeque<(Index, Time, Vec<PendingRead>)>,
+    /// Batches in flight, oldest first. Their outcomes may come in any order.
+    asked: VecDeque<Batch>,
+    /// Confirmed batches, ascending by read index.
+    confirmed: VecDeque<(Index, Batch)>,
     next_id: ReadId,
     retry_at: Time,
     /// Not later than the first timeout of a read.
@@ -111,8 +123,7 @@ impl Reads {
     pub(super) fn new() -> Reads {
         Reads {
             gathering: Vec::new(),
-            asked: None,
-            asked_at: Time(0),
+            asked: VecDeque::new(),
             confirmed: VecDeque::new(),
             next_id: ReadId(1),
             retry_at: Time(0),
@@ -124,7 +135,10 @@ impl Reads {
 
     pub(super) fn push(&mut self, read: PendingRead) {
         self.until = self.until.min(read.ticket.leader_deadline);
-        self.gathering.push(read);
+        match self.asked.back_mut() {
+            Some(batch) if mutant("read_joins_a_batch_in_flight") => batch.reads.push(read),
+            _ => self.gathering.push(read),
+        }
     }
 
     /// Requests confirmation at once, and proves again that this node has caught up, because the leader
@@ -141,59 +155,63 @@ impl Reads {
     /// Time at which a read can time out, or the next batch can be confirmed.
     pub(super) fn next_deadline(&self, core: &Core) -> Time {
         match core.raft.leader() {
-            Some(_) => self.until.min(self.next_question()),
+            Some(_) => self.until.min(self.next_question(core)),
             None => self.until,
         }
     }
 
     /// Time at which the next batch can be requested, if a leader is known.
-    fn next_question(&self) -> Time {
-        if self.has_question() {
-            self.retry_at
-        } else {
-            Time::NEVER
-        }
-    }
-
-    fn has_question(&self) -> bool {
+    fn next_question(&self, core: &Core) -> Time {
         let is_wanted = !self.gathering.is_empty() || self.readiness == Readiness::Wanted;
-        is_wanted && self.asked.is_none()
+        if !is_wanted || self.asked.len() >= MAX_ASKED_BATCHES {
+            return Time::NEVER;
+        }
+        let Some(last) = self.asked.back() else {
+            return self.retry_at;
+        };
+        let interval = core.raft.read_interval();
+        interval.map_or(Time::NEVER, |interval| {
+            last.asked_at.after(interval).max(self.retry_at)
+        })
     }
 
     /// Notes that a read index was requested for the gathered batch.
     fn note_asked(&mut self, now: Time) {
-        self.asked_at = now;
-        let batch = std::mem::replace(&mut self.gathering, std::mem::take(&mut self.spare));
-        self.asked = Some((self.next_id, batch));
-        self.next_id = ReadId(self.next_id.0 + 1);
+        let id = self.next_id;
+        self.next_id = ReadId(id.0 + 1);
+        self.asked.push_back(Batch {
+            id,
+            asked_at: now,
+            reads: std::mem::replace(&mut self.gathering, std::mem::take(&mut self.spare)),
+        });
         if self.readiness == Readiness::Wanted {
-            self.readiness = Readiness::Asked;
+            self.readiness = Readiness::Asked(id);
         }
     }
 
-    /// Removes the batch in progress if it has this id.
-    fn take_asked(&mut self, id: ReadId) -> Option<Vec<PendingRead>> {
-        let (_, batch) = self.asked.take_if(|(asked, _)| *asked == id)?;
-        Some(batch)
+    /// Removes the batch in flight that has this id.
+    fn take_asked(&mut self, id: ReadId) -> Option<Batch> {
+        let place = self.asked.iter().position(|batch| batch.id == id)?;
+        self.asked.remove(place)
     }
 
-    fn note_confirmed(&mut self, index: Index, batch: Vec<PendingRead>) {
-        if self.readiness == Readiness::Asked {
+    fn note_confirmed(&mut self, index: Index, batch: Batch) {
+        if self.readiness == Readiness::Asked(batch.id) {
             self.readiness = Readiness::Until(index);
         }
-        // A later index can only be lower if it comes from another leader. Waiting for the higher one is
-        // always correct.
-        let index = self.confirmed.back().map_or(index, |(last, ..)| index.max(*last));
-        self.confirmed.push_back((index, self.asked_at, batch));
+        // A later index can be lower if it comes from another leader, or was overtaken. Waiting for the higher
+        // one is always correct.
+        let index = self.confirmed.back().map_or(index, |(last, _)| index.max(*last));
+        self.confirmed.push_back((index, batch));
     }
 
     /// Adds the reads of an unconfirmed batch to the next one. They have changed nothing, so this is safe.
-    fn note_dropped(&mut self, now: Time, leader_wait: Duration, batch: Vec<PendingRead>) {
-        if self.readiness == Readiness::Asked {
+    fn note_dropped(&mut self, now: Time, leader_wait: Duration, batch: Batch) {
+        if self.readiness == Readiness::Asked(batch.id) {
             self.readiness = Readiness::Wanted;
         }
         self.retry_at = now.after(RETRY_INTERVAL);
-        for mut read in batch {
+        for mut read in batch.reads {
             read.ticket.start_leader_wait(now, leader_wait);
             self.push(read);
         }
@@ -205,23 +223,22 @@ impl Reads {
         if matches!(self.readiness, Readiness::Until(index) if index <= applied) {
             self.readiness = Readiness::CaughtUp;
         }
-        let (index, asked_at, _) = self.confirmed.front()?;
+        let (index, batch) = self.confirmed.front()?;
         if *index > applied && !mutant("read_served_before_applied") {
             mark("confirmed read waits for apply");
             return None;
         }
-        core.fresh_as_of = core.fresh_as_of.max(Some(*asked_at));
-        self.confirmed.pop_front().map(|(_, _, batch)| batch)
+        core.fresh_as_of = core.fresh_as_of.max(Some(batch.asked_at));
+        self.confirmed.pop_front().map(|(_, batch)| batch.reads)
     }
 
     /// Removes all reads, because they can not be confirmed any more.
     fn take_all(&mut self) -> Vec<Ticket> {
         self.readiness = Readiness::Wanted;
-        let asked = self.asked.take().map(|(_, batch)| batch);
-        let confirmed = std::mem::take(&mut self.confirmed);
-        let confirmed = confirmed.into_iter().map(|(_, _, batch)| batch);
+        let asked = self.asked.drain(..).map(|batch| batch.reads);
+        let confirmed = self.confirmed.drain(..).map(|(_, batch)| batch.reads);
         let gathering = std::mem::take(&mut self.gathering);
-        let batches = asked.into_iter().chain(confirmed).chain([gathering]);
+        let batches = asked.chain(confirmed).chain([gathering]);
         batches.flatten().map(|read| read.ticket).collect()
     }
 
@@ -229,12 +246,12 @@ impl Reads {
     fn take_expired(&mut self, now: Time) -> (Vec<PendingRead>, usize) {
         let mut expiry = Expiry::at(now);
         expiry.scan(&mut self.gathering, |read| read.ticket.leader_deadline);
-        if let Some((_, batch)) = &mut self.asked {
-            expiry.scan(batch, |read| read.ticket.deadline);
+        for batch in &mut self.asked {
+            expiry.scan(&mut batch.reads, |read| read.ticket.deadline);
         }
         let unconfirmed = expiry.expired.len();
-        for (_, _, batch) in &mut self.confirmed {
-            expiry.scan(batch, |read| read.ticket.deadline);
+        for (_, batch) in &mut self.confirmed {
+            expiry.scan(&mut batch.reads, |read| read.ticket.deadline);
         }
         self.until = expiry.until;
         (expiry.expired, unconfirmed)
@@ -242,9 +259,9 @@ impl Reads {
 }
 
 impl Reads {
-    /// Requests a read index for the gathered reads, unless a batch is in progress.
+    /// Requests a read index for the gathered reads, if their batch is due.
     pub(super) fn submit(&mut self, core: &mut Core, now: Time) {
-        if !self.has_question() || now < self.retry_at || core.raft.leader().is_none() {
+        if now < self.next_question(core) || core.raft.leader().is_none() {
             return;
         }
         match core.raft.read(now, self.next_id) {

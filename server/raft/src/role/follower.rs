@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::read::ForwardedReads;
+use crate::read::{ForwardedReads, early_id, is_confirmed_by};
 use crate::shared::Shared;
 use crate::simulation::{mark, mutant};
 use crate::{
@@ -200,7 +200,8 @@ impl Follower {
         self.acknowledge(shared, true);
     }
 
-    /// Requests a read index from the leader.
+    /// Requests a read index from the leader. The witnesses get the same request: a node that does not lead refuses
+    /// it, and so shows its term.
     pub(crate) fn read(&mut self, shared: &mut Shared, now: Time, id: ReadId) -> Result<(), ReadError> {
         let leader = self.leader.ok_or(ReadError::NoLeader)?;
         if self.reads.pending() >= shared.config.max_pending_reads {
@@ -209,24 +210,76 @@ impl Follower {
         let sent_as = shared.fresh_read_id();
         self.reads.sent(id, sent_as, now, &shared.config);
         shared.send(leader, Message::ReadIndexRequest { id: sent_as });
+        if self.reads.wants_witnesses() {
+            let configuration = shared.configurations.committed(shared.commit());
+            let mut witnesses = configuration.members();
+            witnesses.retain(|node| configuration.is_voter(*node) && ![leader, shared.id].contains(node));
+            for witness in witnesses {
+                shared.send(witness, Message::ReadIndexRequest { id: sent_as });
+            }
+        }
         Ok(())
     }
 
-    pub(crate) fn read_answered(&mut self, shared: &mut Shared, sent_as: ReadId, index: Option<Index>) {
-        let Some(id) = self.reads.answered(sent_as) else {
+    pub(crate) fn read_interval(&self) -> Option<Duration> {
+        self.reads.interval()
+    }
+
+    /// Handles an answer of this term: of a witness, or of the leader, with an early index or a final result.
+    pub(crate) fn read_answered(
+        &mut self,
+        shared: &mut Shared,
+        now: Time,
+        from: NodeId,
+        (id, index): (ReadId, Option<Index>),
+    ) {
+        if Some(from) != self.leader {
+            // Unlisted nodes must not fill memory.
+            if shared.configurations.committed(shared.commit()).is_voter(from) {
+                self.reads.note_witness(id, from);
+                self.confirm_by_witnesses(shared, now, id);
+            }
+            return;
+        }
+        // The leader has committed this index: the read need not wait for an append that says so.
+        self.leader_commit = self.leader_commit.max(index);
+        self.advance_commit(shared);
+        match index {
+            Some(index) if self.reads.note_early(early_id(id), index) => {
+                self.confirm_by_witnesses(shared, now, early_id(id));
+            }
+            _ => self.end_read(shared, now, id, index),
+        }
+    }
+
+    /// Confirms the early index of a request, if the leader, this node and the witnesses are a quorum (R92).
+    fn confirm_by_witnesses(&mut self, shared: &mut Shared, now: Time, sent_as: ReadId) {
+        let Some((index, witnesses)) = self.reads.early(sent_as) else {
+            return;
+        };
+        // The entries up to the index may have replaced the voters that this node knows.
+        if shared.commit() < index && !mutant("X23_witnesses_of_an_older_configuration") {
+            mark("early read index beyond the own log");
+            return;
+        }
+        let has_shown = |node| node == shared.id || Some(node) == self.leader || witnesses.contains(&node);
+        if is_confirmed_by(shared.configurations.committed(shared.commit()), has_shown)
+            || mutant("X23_early_index_needs_no_witness")
+        {
+            mark("read confirmed by witnesses");
+            self.end_read(shared, now, sent_as, Some(index));
+        }
+    }
+
+    fn end_read(&mut self, shared: &mut Shared, now: Time, sent_as: ReadId, index: Option<Index>) {
+        let Some(id) = self.reads.answered(sent_as, now) else {
             mark("late answer to a forwarded read dropped");
             return;
         };
-        let outcome = match index {
-            Some(index) => {
-                // The leader has committed this index: the read need not wait for an append that says so.
-                self.leader_commit = self.leader_commit.max(Some(index));
-                self.advance_commit(shared);
-                ReadOutcome::Confirmed { id, index }
-            }
+        shared.read_outcome(match index {
+            Some(index) => ReadOutcome::Confirmed { id, index },
             None => ReadOutcome::Dropped { id },
-        };
-        shared.read_outcome(outcome);
+        });
     }
 
     /// Repeats or drops the read index requests that are due.

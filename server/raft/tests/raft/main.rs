@@ -3,6 +3,7 @@
 //! `scripts`, `random` and `mutants` run whole groups.
 
 mod elections;
+mod follower_reads;
 mod harness;
 mod leases;
 mod membership;

@@ -10,7 +10,9 @@ use std::panic::catch_unwind;
 use raftkv_raft::simulation::{MUTANTS, set_mutant};
 
 use crate::harness::chaos::run;
-use crate::{elections, leases, membership, persistence, reads, replication, snapshots, transfers};
+use crate::{
+    elections, follower_reads, leases, membership, persistence, reads, replication, snapshots, transfers,
+};
 
 const SEEDS: u64 = 1200;
 
@@ -152,6 +154,42 @@ const BY_RULES: &[(&str, fn())] = &[
     (
         "X23_read_without_quorum_round",
         reads::r68_no_read_without_a_quorum,
+    ),
+    (
+        "X23_early_index_needs_no_witness",
+        follower_reads::r92_an_early_index_and_a_quorum_confirm_in_either_order,
+    ),
+    (
+        "X23_learner_confirms_a_read",
+        follower_reads::r92_the_request_of_a_learner_or_stranger_confirms_nothing,
+    ),
+    (
+        "X23_one_half_confirms_a_read",
+        follower_reads::r92_a_request_must_complete_both_halves_of_an_uncommitted_configuration,
+    ),
+    (
+        "X23_read_ids_reused_after_restart",
+        reads::r69_answer_to_a_former_life_is_nothing_to_this_one,
+    ),
+    (
+        "X23_request_answered_without_own_term_commit",
+        follower_reads::r92_a_request_waits_for_the_first_commit_of_the_term,
+    ),
+    (
+        "X23_request_of_any_voter_confirms",
+        follower_reads::r92_two_of_four_or_five_voters_need_a_round,
+    ),
+    (
+        "X23_witness_counts_for_later_requests",
+        follower_reads::r92_a_witness_counts_only_for_the_request_that_it_answers,
+    ),
+    (
+        "X23_witness_of_a_higher_term_counts",
+        follower_reads::r92_a_witness_of_a_higher_term_neither_confirms_nor_disturbs,
+    ),
+    (
+        "X23_witnesses_of_an_older_configuration",
+        follower_reads::r92_witnesses_count_by_a_configuration_that_is_as_new_as_the_index,
     ),
     (
         "X24_lease_counted_from_the_ack",

@@ -127,7 +127,7 @@ fn r69_follower_asks_its_leader_and_repeats_until_any_answer_comes() {
 }
 
 #[test]
-fn r69_answer_to_a_former_life_is_nothing_to_this_one() {
+pub(crate) fn r69_answer_to_a_former_life_is_nothing_to_this_one() {
     let mut follower = Lone::new();
     follower.hear(2, 1, heartbeat(None, 1));
     let before = request(read(&mut follower, 7));

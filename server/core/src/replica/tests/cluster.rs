@@ -58,6 +58,9 @@ pub(super) struct Cluster {
     rng: fastrand::Rng,
     /// Fraction of peer messages that are lost.
     pub(super) loss: f64,
+    /// Time that a peer message takes, and the senders of all of them so far.
+    pub(super) distance: Duration,
+    pub(super) senders: Vec<usize>,
     /// Machines with a released build, which exchanges no messages about versions.
     pub(super) old_builds: Vec<usize>,
     pub(super) history_defaults: crate::replica::HistoryDefaults,
@@ -113,6 +116,8 @@ impl Cluster {
             sequence: 0,
             rng: fastrand::Rng::with_seed(seed),
             loss: 0.0,
+            distance: DELAY,
+            senders: Vec::new(),
             isolated: BTreeSet::new(),
             breaks_forwards: false,
             refuses_forwards: false,
@@ -758,11 +763,12 @@ impl Cluster {
 
     fn send(&mut self, from: usize, to: &Address, message: PeerMessage) {
         let Some(to) = self.machine_at(to) else { return };
+        self.senders.push(from);
         let is_cut = self.isolated.contains(&from) || self.isolated.contains(&to);
         if is_cut || self.rng.f64() < self.loss {
             return;
         }
-        self.deliver_soon(to, Delivery::Event(Event::Peer(message)));
+        self.deliver_after(self.distance, to, Delivery::Event(Event::Peer(message)));
     }
 
     /// Delivers a peer message as if another node had sent it.
@@ -771,9 +777,13 @@ impl Cluster {
     }
 
     fn deliver_soon(&mut self, to: usize, delivery: Delivery) {
+        self.deliver_after(DELAY, to, delivery);
+    }
+
+    fn deliver_after(&mut self, delay: Duration, to: usize, delivery: Delivery) {
         self.sequence += 1;
         self.in_flight
-            .insert((self.now.after(DELAY), self.sequence), (to, delivery));
+            .insert((self.now.after(delay), self.sequence), (to, delivery));
     }
 
     fn machine_at(&self, address: &Address) -> Option<usize> {

@@ -18,6 +18,7 @@ mod past_by_age;
 #[cfg(all(feature = "simulation", debug_assertions))]
 mod planted;
 mod ranges;
+mod read_round_trips;
 mod reads;
 mod rejoins;
 mod relief;

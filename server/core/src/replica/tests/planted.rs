@@ -5,7 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use raftkv_raft::simulation::set_mutant;
 
 use super::{
-    backups, bootstrapping, cluster_version, flushes, forced, reads, rejoins, scrub, starting, ttl, writes,
+    backups, bootstrapping, cluster_version, flushes, forced, read_round_trips, reads, rejoins, scrub,
+    starting, ttl, writes,
 };
 use crate::replica::planted::MUTANTS;
 
@@ -16,6 +17,9 @@ fn catcher(mutant: &str) -> fn() {
         "X26_local_clock_in_apply" => ttl::key_expires_on_all_nodes_without_any_request,
         "X30_timeout_reported_as_failure" => writes::deadline_passed_after_proposing_is_outcome_unknown,
         "read_served_before_applied" => reads::confirmed_read_waits_for_entries_that_are_not_applied_here_yet,
+        "read_joins_a_batch_in_flight" => {
+            read_round_trips::a_read_is_not_confirmed_by_a_batch_that_left_before_it
+        }
         "forwarded_write_retried_after_lost" => {
             writes::forwarded_write_lost_on_the_way_is_unknown_and_never_sent_again
         }

@@ -233,6 +233,7 @@ impl Leader {
     pub(crate) fn next_deadline(&self, shared: &Shared) -> Time {
         self.heartbeat_due
             .min(self.commit_notice_due)
+            .min(self.round_due(shared))
             .min(self.quorum_deadline(shared))
             .min(self.transfer_deadline())
     }

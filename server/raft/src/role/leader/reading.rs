@@ -1,9 +1,11 @@
 //! Heartbeats, and the reads that their answers confirm (thesis 6.4, R68).
 
+use std::time::Duration;
+
 use super::Leader;
-use crate::read::Reader;
+use crate::read::{Reader, early_id, is_confirmed_by};
 use crate::shared::Shared;
-use crate::simulation::{mark, mutant};
+use crate::simulation::{buggify, mark, mutant};
 use crate::{
     Index, Message, NodeId, ReadError, ReadId, ReadOutcome, ReplicationSession, Round, Time, quorum,
 };
@@ -24,13 +26,14 @@ impl Leader {
     /// Sends a heartbeat of a new round to all peers. If an entry of this term is committed, the gathered
     /// reads are attached to the round.
     pub(super) fn start_round(&mut self, shared: &mut Shared, now: Time) {
-        let reuses = mutant("X23_read_round_reused") && self.reads.wants_round() && self.round > Round(0);
+        let reuses =
+            mutant("X23_read_round_reused") && now >= self.reads.round_due() && self.round > Round(0);
         if !reuses {
             self.round = Round(self.round.0 + 1);
             self.lease.round_sent(self.round, now);
         }
         if self.may_confirm(shared) {
-            self.reads.ride(self.round, shared.commit());
+            self.reads.ride(self.round, shared.commit(), now);
         }
         for (peer, progress) in &mut self.peers {
             // Limited to the entries that are known to match there (R21).
@@ -54,9 +57,20 @@ impl Leader {
     /// Starts a round for the gathered reads once all events of a moment are handled, unless enough rounds
     /// are in progress.
     pub(crate) fn start_due_round(&mut self, shared: &mut Shared, now: Time) {
-        if self.reads.wants_round() && self.may_confirm(shared) {
+        if now >= self.round_due(shared) {
             self.start_round(shared, now);
         }
+    }
+
+    pub(super) fn round_due(&self, shared: &Shared) -> Time {
+        match self.may_confirm(shared) {
+            true => self.reads.round_due(),
+            false => Time::NEVER,
+        }
+    }
+
+    pub(crate) fn read_interval(&self) -> Option<Duration> {
+        self.reads.interval()
     }
 
     pub(crate) fn read(&mut self, shared: &Shared, id: ReadId) -> Result<(), ReadError> {
@@ -67,12 +81,29 @@ impl Leader {
         Ok(())
     }
 
+    /// Handles a request of this term. It was sent after its reads arrived, so it confirms them like the answer
+    /// to a heartbeat (R92).
     pub(crate) fn read_for_peer(&mut self, shared: &mut Shared, from: NodeId, id: ReadId) {
+        let knows_commit =
+            self.has_committed_in_term(shared) || mutant("X23_request_answered_without_own_term_commit");
+        let index = Some(shared.commit());
+        let is_confirmed = is_confirmed_by(shared.configuration(), |node| node == shared.id || node == from)
+            || (mutant("X23_request_of_any_voter_confirms") && shared.configuration().is_voter(from));
+        if knows_commit && is_confirmed {
+            mark("read confirmed by its request");
+            shared.send(from, Message::ReadIndexReply { id, index });
+            return;
+        }
         if self.reads.pending() >= shared.config.max_pending_reads {
             mark("read for a peer refused, too many wait");
             shared.send(from, Message::ReadIndexReply { id, index: None });
             return;
         }
+        if knows_commit && (self.reads.interval().is_some() || buggify("early read index")) {
+            let id = early_id(id);
+            shared.send(from, Message::ReadIndexReply { id, index });
+        }
+        // The round is necessary in any case: the peer may reach no witness, or be of an older release.
         self.gather(shared, Reader::Peer(from, id));
     }
 
@@ -116,7 +147,7 @@ impl Leader {
             return;
         };
         self.lease.confirmed(round, now);
-        while let Some((index, readers)) = self.reads.next_confirmed(round) {
+        while let Some((index, readers)) = self.reads.next_confirmed(round, now) {
             for reader in readers {
                 answer(shared, reader, Some(index));
             }

@@ -220,6 +220,7 @@ impl Observer {
         }
         self.check_restored_hard_state(view, restored.hard_state);
         self.check_restored_log(view, restored);
+        self.confirmations.started(view);
         self.note_start(view, restored.hard_state.commit.get());
         let decided = self.decided.len() as u64;
         let node = &mut self.views[view];

@@ -21,6 +21,7 @@ impl Observer {
             self.violate("I27", Some(slot), what);
         }
         let view = self.current[slot];
+        self.check_read_message(view, message);
         let durable_term = self.views[view]
             .durable_hard_state
             .map_or(0, |state| state.term.0);

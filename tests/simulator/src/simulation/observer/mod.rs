@@ -17,6 +17,7 @@
 //! roster.rs     public ids, URLs, reservations
 //! rejoins.rs    replacements without an operator
 //! messages.rs   consensus messages
+//! confirmations.rs  quorums that confirm reads
 //! answers.rs    answers to single-key operations
 //! pages.rs      pages of listings
 //! history.rs    pages of history, and diffs
@@ -31,6 +32,7 @@
 
 mod answers;
 mod archive;
+mod confirmations;
 mod elections;
 mod history;
 mod logs;
@@ -139,6 +141,7 @@ pub(crate) struct Observer {
     model: Model,
     rosters: roster::Rosters,
     rejoins: rejoins::Rejoins,
+    confirmations: confirmations::Confirmations,
     /// Highest revision up to which a flush discarded history for lack of space. Its node may report this,
     /// whatever the cluster agreed to keep.
     past_given_up: u64,
@@ -194,6 +197,7 @@ impl Observer {
             model: Model::new(cluster_version_in),
             rosters: roster::Rosters::default(),
             rejoins: rejoins::Rejoins::default(),
+            confirmations: confirmations::Confirmations::default(),
             past_given_up: 0,
             failed_attempts: HashSet::new(),
             shown_revision: 1,

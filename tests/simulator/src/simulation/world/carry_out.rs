@@ -251,6 +251,7 @@ impl World {
         let Some(process) = self.machines[id.slot].process_of(id.life) else {
             return;
         };
+        self.observer.check_confirmed(id.slot, token, &response);
         match process.waiting.remove(&token) {
             Some(Waiting::Client { client, attempt }) => {
                 self.reply(

@@ -46,6 +46,7 @@ impl World {
         let deadline = local.after(Duration::from_micros(patience_us));
         let id = self.machines[to].process_id()?;
         let token = self.machines[to].process_of(id.life)?.token(waiting);
+        self.observer.is_asked(to, token, &request);
         let event = Event::Request {
             token,
             request,
