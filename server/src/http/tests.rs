@@ -99,7 +99,7 @@ impl Rote {
             // Only requests to the node's thread itself have this timeout: this node never sends its
             // statistics.
             request_timeout: Duration::from_millis(200),
-            survey_timeout: Duration::from_millis(200),
+            survey_timeout: Duration::from_secs(5),
             body_timeout: Duration::from_millis(200),
             undo_plans: super::UndoPlans::new(std::env::temp_dir(), 0),
             tls: Default::default(),

@@ -11,7 +11,7 @@ use super::{NodeContext, handshake, survey};
 
 /// Returns a sample for each other member. That of a member without an answer only has the reason.
 pub(crate) async fn top_of_others(context: &NodeContext, grouping: Grouping) -> Vec<Top> {
-    let limit = TOP_SAMPLE + context.bounds.survey_timeout();
+    let limit = TOP_SAMPLE + context.bounds.node_silence;
     let sample = async |member: Member| {
         let reason = match tokio::time::timeout(limit, ask(context, &member, grouping)).await {
             Ok(Ok(top)) => return top,

@@ -53,7 +53,7 @@ pub(super) const ROWS: &[(&str, Rule)] = &[
     ("listen-peer-urls", Translated("Sets `--listen`. Of two schemes only the advertised one is served")),
     ("initial-advertise-peer-urls", Translated("Sets `--advertise` to the first URL in alphabetical order")),
     ("initial-cluster initial-cluster-state", Translated("Sets `--peers` with the state `new`, and `--join` with `existing`. Ignored once the node is a member")),
-    ("election-timeout", Translated("Sets `--election-timeout-ms` to the nearest value from 300 to 60000")),
+    ("election-timeout", Translated("Sets `--election-timeout-ms` to the nearest value from 300 to 60000. Above 1000, the default of `--request-timeout-ms` becomes 5 s and two election timeouts")),
     ("max-request-bytes", Limit("max-request-bytes", raftkv_protocol::MAX_VALUE_BYTES)),
     ("max-txn-ops", Limit("max-txn-ops", raftkv_etcd::MAX_LIST_ELEMENTS)),
     ("watch-progress-notify-interval experimental-watch-progress-notify-interval", Translated("Sets `--watch-progress-notify-interval`; default 5s")),
