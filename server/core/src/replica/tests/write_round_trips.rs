@@ -115,7 +115,6 @@ fn callers_without_pauses_in_one_zone_share_their_syncs_and_cause_few_messages()
             saturating,
         );
         let (messages, syncs) = distant.counts;
-        println!("{messages} {syncs}");
         assert!(
             f64::from(messages) / 512.0 <= most_messages,
             "{messages} messages"
