@@ -72,7 +72,8 @@ fn a_follower_answers_a_write_as_soon_as_it_has_applied_it() {
 fn a_follower_that_cannot_apply_a_write_reports_its_success_in_time() {
     let mut cluster = Cluster::ready(62);
     let follower = cluster.follower();
-    cluster.stall_disk(follower);
+    // Forwarded requests still pass.
+    cluster.isolate(follower);
     let (asked, timeout) = (cluster.now, Duration::from_millis(40));
     let token = cluster.ask_within(follower, put("k", "v"), timeout);
     assert_eq!(
