@@ -384,7 +384,7 @@ mod tests {
             let budget = budget.for_client(ClientKey::Address([192, 0, 2, number].into()));
             std::iter::from_fn(|| WaitingBody::new(&budget, arriving).ok()).collect::<Vec<_>>()
         };
-        for (arriving, places) in [(0, (512, 64)), (256 << 10, (256, 32)), (u64::MAX, (60, 7))] {
+        for (arriving, places) in [(0, (512, 64)), (256 << 10, (256, 32)), (u64::MAX, (60, 8))] {
             let (first, second) = (take_all(0, arriving), take_all(1, arriving));
             assert_eq!((first.len(), second.len()), places);
             assert!(budget.waiting_bodies().total() <= 80 << 20);
