@@ -112,7 +112,12 @@ func (c *cluster) cpu() (sum time.Duration) {
 
 // settle waits for the end of background work, so that it counts for the load that caused it.
 func (c *cluster) settle() {
-	for attempt := 0; attempt < 300; attempt++ {
+	attempts := 300
+	if c.pods == nil {
+		// A small store has little such work, and heartbeats alone can keep a slow machine above the limit.
+		attempts = 5
+	}
+	for ; attempts > 0; attempts-- {
 		before := c.cpu()
 		time.Sleep(200 * time.Millisecond)
 		if c.cpu()-before < time.Duration(len(c.nodes))*4*time.Millisecond {
