@@ -23,6 +23,7 @@ mod streams;
 mod tools;
 mod txn;
 mod watch;
+mod windows;
 
 use bytes::Bytes;
 use raftkv_etcd::messages::{

@@ -21,6 +21,7 @@ mod past_by_age;
 #[cfg(all(feature = "simulation", debug_assertions))]
 mod planted;
 mod ranges;
+mod read_round_trips;
 mod reads;
 mod rejoins;
 mod relief;
@@ -39,4 +40,5 @@ mod ticks;
 mod translate;
 mod ttl;
 mod txn_ranges;
+mod write_round_trips;
 mod writes;
