@@ -3,6 +3,7 @@
 
 mod floods;
 mod outages;
+mod reads;
 mod rejoins;
 
 use std::path::{Path, PathBuf};
