@@ -127,6 +127,41 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "a reply of an old heartbeat round must arrive after a read, at a deposed leader: one in 1640 seeds",
     ),
     (
+        "read_joins_a_batch_in_flight",
+        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
+        "no quorum must send anything while a request is answered: a saved schedule has that",
+    ),
+    (
+        "X23_early_index_needs_no_witness",
+        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
+        "the other voters must be further away than the leader: a saved schedule has that",
+    ),
+    (
+        "X23_learner_confirms_a_read",
+        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
+        "a learner must read while no other voter sends anything: a saved schedule has that",
+    ),
+    (
+        "X23_one_half_confirms_a_read",
+        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
+        "a read must fall into a joint configuration whose old half is silent: a saved schedule has that",
+    ),
+    (
+        "X23_witness_counts_for_later_requests",
+        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
+        "the answer of a witness must cross the next request: a saved schedule has that",
+    ),
+    (
+        "X23_witness_of_a_higher_term_counts",
+        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
+        "the reader and its leader must both miss an election: a saved schedule has that",
+    ),
+    (
+        "X23_witnesses_of_an_older_configuration",
+        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
+        "the reader must miss a whole change of voters: a saved schedule has that",
+    ),
+    (
         "X24_lease_counted_from_the_ack",
         "leases::r70_a_lease_lasts_from_the_sending_of_the_round_that_a_quorum_answered",
         "a read must fall between the correct and the wrong end of a leader lease, after a write at another leader: one in 2100 seeds",

@@ -16,6 +16,8 @@ const CHANGES: &str = "read_during_changes_of_voters.json";
 fn a_read_without_a_quorum_is_found() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("schedules");
     for (file, mutant) in [
+        (WITNESSES, "read_joins_a_batch_in_flight"),
+        (WITNESSES, "X23_early_index_needs_no_witness"),
         (WITNESSES, "X23_witness_counts_for_later_requests"),
         (WITNESSES, "X23_witness_of_a_higher_term_counts"),
         (CHANGES, "X23_learner_confirms_a_read"),
