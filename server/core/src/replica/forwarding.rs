@@ -16,6 +16,7 @@ use super::outbox::{Outbox, Ticket};
 use super::peers::PendingChange;
 use super::writes::WaitingWrite;
 use super::{Effect, ForwardOutcome, Token};
+use crate::store::AuthState;
 
 /// Maximum time to wait for answers of a former leader once another node leads: it may be disconnected and
 /// never answer. A longer election timeout extends it.
@@ -279,5 +280,5 @@ fn is_urgent(response: &Response) -> bool {
 /// Returns whether nothing was proposed and another node may accept the request.
 fn is_not_leader(response: &Response) -> bool {
     let is_passed_over = |code| matches!(code, ErrorCode::NotLeader | ErrorCode::NotServing);
-    matches!(&response.outcome, Err(failure) if is_passed_over(failure.code))
+    matches!(&response.outcome, Err(failure) if is_passed_over(failure.code) && !AuthState::is_refusal_of_guard(failure))
 }

@@ -22,8 +22,8 @@ impl Login {
         new: Secret,
     ) -> Served {
         let refused = |error| Ok((header, AuthAnswer::Refused(error)));
-        let (name, guard) = match self.grants().map(|grants| grants.guard()) {
-            Some(guard @ Guard::User { name, .. }) => (name.to_string(), guard),
+        let name = match self.grants().map(|grants| grants.guard()) {
+            Some(Guard::User { name, .. }) => name.to_string(),
             Some(Guard::Public { .. } | Guard::Node) => {
                 let message = "only a user can change the own password; log in as that user";
                 let failure = Failure::new(ErrorCode::PermissionDenied, message);
@@ -42,15 +42,7 @@ impl Login {
             .inspect_err(|failure| audit::failed_login(self.caller(), Some(&name), &failure.message))?;
         let password = self.hashed(Some(new)).await?;
         let command = AuthCommand::SetPassword { name, password };
-        let served = self.unrestricted().propose(node, command).await;
-        // A follower forwards a command with an outdated guard again and again, and then reports a missing leader.
-        if served
-            .as_ref()
-            .is_err_and(|failure| failure.code == ErrorCode::NoLeader)
-        {
-            self.caller().users.confirm(guard, None)?;
-        }
-        served
+        self.unrestricted().propose(node, command).await
     }
 
     async fn check_current_password(&self, name: &str, password: &Secret) -> Result<(), Failure> {

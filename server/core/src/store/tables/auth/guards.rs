@@ -9,6 +9,9 @@ use raftkv_raft::Entry;
 use super::{AuthState, User};
 use crate::store::tables::leases::Leases;
 
+const OUTDATED: &str =
+    "the rights of this client changed while the request was under way; it had no effect, retry";
+
 impl AuthState {
     /// The guard for the present rights of a user, who has logged in with the token of this hash, if any.
     /// Without such a user it is the guard for the rights of all clients.
@@ -42,11 +45,15 @@ impl AuthState {
                 self.user(name).is_some_and(is_unchanged) && self.is_same_login(guard)
             }
         };
-        let message =
-            "the rights of this client changed while the request was under way; it had no effect, retry";
         holds
             .then_some(())
-            .ok_or_else(|| Failure::new(ErrorCode::NotServing, message))
+            .ok_or_else(|| Failure::new(ErrorCode::NotServing, OUTDATED))
+    }
+
+    /// Returns whether this is the refusal of [`AuthState::confirm`], also from a released version. Every node
+    /// would give it for the same guard.
+    pub(crate) fn is_refusal_of_guard(failure: &Failure) -> bool {
+        failure.code == ErrorCode::NotServing && failure.message == OUTDATED
     }
 
     /// Returns whether the user of a guard still has the password and the token of that time.
