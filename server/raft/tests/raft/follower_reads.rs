@@ -139,7 +139,10 @@ fn r92_an_early_index_has_another_id_and_the_confirmed_one_follows() {
 fn read(follower: &mut Lone) -> (ReadId, Vec<u64>) {
     let now = follower.now;
     follower.node.reads.clear();
-    follower.raft().read(now, ReadId(7)).unwrap();
+    follower
+        .raft()
+        .read(now, ReadId(7))
+        .expect("the follower knows its leader");
     let sent = follower.sends();
     let Message::ReadIndexRequest { id } = sent[0].message else {
         panic!("a request is sent, got {sent:?}");

@@ -25,7 +25,7 @@ impl CurrentPassword {
     pub(crate) fn read(&self, login: &LoginOptions) -> Result<String, Trouble> {
         let of_login = login.login.get().map(|login| &login.password.0);
         match (&self.current_password_file, of_login) {
-            (Some(path), _) => first_line(path, super::Purpose::Login),
+            (Some(path), _) => first_line(path),
             (None, Some(password)) if !password.starts_with(TOKEN_PREFIX) => Ok(password.clone()),
             (None, _) if io::stderr().is_terminal() => ask("Current password"),
             (None, _) => Err(Trouble::Usage(
