@@ -4,7 +4,7 @@
 # Usage: bench/archive.sh [cpu] [memory]      (settings below and RAFTKV_BIN_DIR can be set in the environment)
 source "$(dirname "$0")/../tests/etcd/lib/common.sh"
 source bench/figures.sh
-profile=dist
+profile=packaged
 patience=900
 
 rounds=${ROUNDS:-3}
@@ -76,7 +76,6 @@ memory() {
     remove_all
 }
 
-[ -n "${RAFTKV_BIN_DIR:-}" ] || cargo build --profile "$profile" --quiet --package raftkv-client --bin kvbench
 [ $# -gt 0 ] || set -- cpu memory
 for part; do
     case $part in

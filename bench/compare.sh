@@ -5,6 +5,6 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 cargo build --profile dist --quiet --package raftkv-server --bin server
-cargo build --profile dist --quiet --package raftkv-client --bin kvbench --features etcd,redis
+cargo build --profile dist --quiet --package raftkv-client --bin kvbench --features redis
 # kvbench stores the data next to its own binary, which is on a disk. /tmp may be in memory.
 exec "${CARGO_TARGET_DIR:-target}/dist/kvbench" compare "$@"

@@ -4,7 +4,7 @@
 # Needs root to mount the disk, a separate file system in memory.
 # Usage: bench/deleted-keys.sh         (settings below and RAFTKV_BIN_DIR can be set in the environment)
 source "$(dirname "$0")/../tests/etcd/lib/common.sh"
-profile=dist
+profile=packaged
 
 disk_mib=${DISK_MIB:-1024}
 reserve_mib=${RESERVE_MIB:-128}

@@ -2,11 +2,8 @@
 # Runs the loads of a large Kubernetes cluster on raftkv and on etcd, and prints medians as a Markdown table.
 # Usage: bench/large-cluster.sh [FLAG...] [LOAD...]        (-help lists both; tests/etcd/README.md has the variables)
 source "$(dirname "$0")/../tests/etcd/lib/common.sh"
-profile=dist
+profile=packaged
 
-if [[ -z ${RAFTKV_BIN_DIR:-} && ${1:-} != floods ]]; then
-    cargo build --profile "$profile" --quiet --package raftkv-client --bin kvbench --features etcd
-fi
 need_raftkv
 need_etcd
 need_go

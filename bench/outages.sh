@@ -10,7 +10,7 @@ etcd=$(command -v "${ETCD:-etcd}") || {
     exit 2
 }
 if [ -z "${SERVER:-}" ]; then
-    cargo build --profile dist --quiet --package raftkv-server --bin server
-    SERVER=$target/dist/server
+    packaging/compile server
+    SERVER=$target/packaged/server
 fi
 exec cargo run --quiet --package raftkv-tests --bin outages -- --server "$SERVER" --etcd "$etcd" --directory "$target" "$@"

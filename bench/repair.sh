@@ -3,14 +3,13 @@
 # of the process until it serves and its peak memory. Fails if the repair takes more than 1.5 times as long.
 # Usage: bench/repair.sh         (settings below and RAFTKV_BIN_DIR can be set in the environment)
 source "$(dirname "$0")/../tests/etcd/lib/common.sh"
-profile=dist
+profile=packaged
 patience=1800
 
 mib=${MIB:-2048} # size of the data; the disk needs about six times as much
 value_bytes=${VALUE_BYTES:-65536}
 read -ra server_flags <<<"${FLAGS:-}" # additional flags of the servers
 
-[ -n "${RAFTKV_BIN_DIR:-}" ] || cargo build --profile "$profile" --quiet --package raftkv-client --bin kvbench
 start_cluster raftkv 3
 kvctl() { "$RAFTKV_BIN_DIR/kvctl" --endpoints "${peer_address[node1]}" "$@"; }
 now_ms() { echo $(($(date +%s%N) / 1000000)); }

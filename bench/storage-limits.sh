@@ -9,7 +9,7 @@
 # `prlimit --data`, which covers only private memory. It also counts memory that is mapped but unused, and ignores the page cache.
 source "$(dirname "$0")/../tests/etcd/lib/common.sh"
 source bench/figures.sh
-profile=dist
+profile=packaged
 
 sizes=${SIZES-"1000000 10000000"} # numbers of keys, one table row each
 limited=${LIMITED:-10000000}       # number of keys in the limited process; 0: no limited run
@@ -17,7 +17,6 @@ limit_mib=${LIMIT_MIB:-1024}
 value_bytes=${VALUE_BYTES:-256}
 read -ra server_flags <<<"${FLAGS:-}" # additional flags of the server
 
-[ -n "${RAFTKV_BIN_DIR:-}" ] || cargo build --profile "$profile" --quiet --package raftkv-client --bin kvbench
 prepare_cluster raftkv 1
 group=
 

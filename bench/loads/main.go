@@ -26,7 +26,7 @@ var (
 	minBytes  = flag.Int("min-bytes", 2000, "size of the smallest pods, at least 2000")
 	maxBytes  = flag.Int("max-bytes", 6000, "size of the largest pods, at most 1000000")
 	summary   = flag.Bool("summary", false, "print only the table of the README, and by default run only its loads")
-	kvbench   = flag.String("kvbench", "", "the program kvbench, with the feature etcd; default: in the directory of -raftkv")
+	kvbench   = flag.String("kvbench", "", "the program kvbench; default: in the directory of -raftkv")
 	roundTrip = flag.Duration("round-trip", 30*time.Millisecond, "delay of the links of distance and large-put")
 	syncDelay = flag.Duration("sync", 2*time.Millisecond, "time that distance adds to each sync")
 	idleTime  = flag.Duration("idle", 30*time.Second, "length of the load idle")

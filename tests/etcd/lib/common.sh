@@ -89,11 +89,14 @@ from_page() {
         in_section && in_block && number == wanted' "docs/$1" | grep . || fail "docs/$1 has no block $3 under $2"
 }
 
-# Benchmarks set the profile `dist`.
+# Benchmarks set the profile `packaged`.
 profile=release
 need_raftkv() {
     if [ -z "${RAFTKV_BIN_DIR:-}" ]; then
-        cargo build --profile "$profile" --quiet --package raftkv-server --bin server --package raftkv-client --bin kvctl
+        case $profile in
+        packaged) packaging/compile ;;
+        *) cargo build --profile "$profile" --quiet --package raftkv-server --bin server --package raftkv-client --bin kvctl ;;
+        esac
         export RAFTKV_BIN_DIR=$target/$profile
     fi
     [ -x "$RAFTKV_BIN_DIR/server" ] || fail "RAFTKV_BIN_DIR has no program 'server': $RAFTKV_BIN_DIR"
