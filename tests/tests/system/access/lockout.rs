@@ -1,10 +1,10 @@
-//! Mistakes with users and TLS do not pass silently, and the recipes of the manual avoid them.
+//! Mistakes with users and TLS do not pass silently.
 
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use raftkv_harness::{Binaries, Cluster, Kvctl, Node, NodeFlags, PortBlock, Printed, eventually, ok, skip};
+use raftkv_harness::{Binaries, Cluster, Kvctl, Printed, eventually, ok, skip};
 use serde_json::{Value, json};
 
 const LOCKOUT: &str = "no administrator has a password or a token";
@@ -158,57 +158,6 @@ fn a_grant_prints_its_keys_and_doubts_patterns_folders_and_lists() {
         assert!(warning.contains(doubt) && warning.contains(flag), "{warning}");
         assert_eq!(warnings(&kvctl, &format!("{line} {flag}")), "");
     }
-}
-
-/// The first shell block after a heading.
-fn recipe<'a>(page: &'a str, heading: &str) -> &'a str {
-    let section = page.split_once(&format!("{heading}\n")).expect("the heading").1;
-    let block = section.split_once("```sh\n").expect("a block").1;
-    block.split_once("```").expect("its end").0
-}
-
-#[test]
-fn the_recipes_for_tls_and_for_users_work_together() {
-    let (directory, ports) = (
-        tempfile::tempdir().expect("a directory"),
-        PortBlock::take().expect("ports"),
-    );
-    let local = |place| format!("127.0.0.1:{}", ports.port(place));
-    let tls = recipe(include_str!("../../../../docs/operating.md"), "## TLS")
-        .replace("10.0.0.1:7001", &local(0))
-        .replace(":8080", &local(1))
-        .replace("10.0.0.1", "127.0.0.1")
-        .replace("\\\n", "");
-    let (certificates, rest) = tls.split_once("\nserver ").expect("a server");
-    let (flags, client) = rest.split_once('\n').expect("a client");
-    let shell = |script: &str| {
-        let mut shell = with_programs("sh", directory.path());
-        shell.env("KVCTL_PASSWORD", "secret");
-        // Each command that sets a password reads it from its own input.
-        let script = format!("kvctl() {{ echo secret | command kvctl \"$@\"; }}\n{script}");
-        let (code, text) = finish(shell.args(["-ec", &script]), "");
-        assert!(code == Some(0) && !text.contains("warning"), "{script}\n{text}");
-        text
-    };
-    shell(certificates);
-    let flags = NodeFlags {
-        name: "node1".to_owned(),
-        arguments: flags.split_whitespace().map(str::to_owned).collect(),
-        native_port: ports.port(0),
-        http_port: ports.port(1),
-    };
-    let mut node = Node::new(flags, directory.path());
-    node.start_with(with_programs("server", directory.path()));
-    eventually("the start", || node.output().contains("ready: "));
-    let page = include_str!("../../../../docs/users.md");
-    let (users, tokens) = (
-        recipe(page, "# Users, roles and tokens"),
-        recipe(page, "## Tokens"),
-    );
-    let text = shell(&format!("{client}{users}{tokens}"));
-    assert!(text.contains("\nblue\n"), "{text}");
-    let has_line = |words: [&str; 2]| text.lines().any(|line| line.split_whitespace().eq(words));
-    assert!(has_line(["name", "alice"]), "{text}");
 }
 
 /// Starts a node on every interface, with TLS and without required certificates. Prints its warnings before and after

@@ -2,12 +2,12 @@
 
 use std::io::Read;
 
-use raftkv_harness::{Cluster, agent};
+use raftkv_harness::{Cluster, agent, ok};
 use ureq::http::Request;
 
 use crate::start_nodes;
 
-/// A `curl` command of a page with its printed answer.
+/// A command of a page with its printed answer.
 struct Example {
     command: String,
     printed: String,
@@ -116,7 +116,11 @@ fn check(page: &str, nodes: usize) {
     let examples = examples(page);
     assert!(examples.len() >= 4, "the page has lost its examples");
     for example in &examples {
-        let reported = answer(&cluster, example);
+        let words = words(&example.command);
+        let reported = match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+            ["kvctl", arguments @ ..] => ok(cluster.kvctl().run(arguments)),
+            _ => answer(&cluster, example),
+        };
         assert_eq!(
             comparable(&reported),
             comparable(&example.printed),

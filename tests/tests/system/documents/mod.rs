@@ -1,6 +1,7 @@
-//! Tests of the text in the repository: the cited rules are documented.
+//! Tests of the text in the repository: examples, links and cited rules.
 
 mod examples;
+mod links;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,26 +13,25 @@ fn workspace() -> &'static Path {
         .expect("this crate is in a workspace")
 }
 
-/// Returns all files with this extension in the crates and `docs`, and those directly in the workspace.
-fn files(extension: &str) -> Vec<PathBuf> {
-    let has_extension = |path: &PathBuf| path.extension().is_some_and(|found| found == extension);
+/// Returns the wanted files of the project's folders, and those directly in the workspace.
+fn files(is_wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
     let entries = |folder: &Path| {
         let entries = fs::read_dir(folder).expect("a folder of the workspace");
         entries.map(|entry| entry.expect("an entry of a folder").path())
     };
-    let mut folders: Vec<PathBuf> = ["protocol", "server", "client", "bench", "tests", "docs"]
-        .map(|name| workspace().join(name))
-        .to_vec();
-    let mut files: Vec<PathBuf> = entries(workspace()).filter(has_extension).collect();
+    let names = ".ci .github bench client deploy docs packaging protocol server tests".split(' ');
+    let mut folders: Vec<PathBuf> = names.map(|name| workspace().join(name)).collect();
+    let mut files: Vec<PathBuf> = entries(workspace()).filter(|path| path.is_file()).collect();
     while let Some(folder) = folders.pop() {
         for path in entries(&folder) {
-            if path.is_dir() {
-                folders.push(path);
-            } else if has_extension(&path) {
+            if !path.is_dir() {
                 files.push(path);
+            } else if !path.ends_with("node_modules") && !path.ends_with("target") {
+                folders.push(path);
             }
         }
     }
+    files.retain(|path| is_wanted(path));
     files
 }
 
@@ -52,7 +52,8 @@ fn rules(text: &str) -> impl Iterator<Item = &str> {
 
 #[test]
 fn the_page_of_rules_has_those_that_the_code_cites() {
-    let texts: Vec<String> = files("rs").iter().map(|path| read(path)).collect();
+    let sources = files(|path| path.extension().is_some_and(|extension| extension == "rs"));
+    let texts: Vec<String> = sources.iter().map(|path| read(path)).collect();
     let cited: BTreeSet<&str> = texts.iter().flat_map(|text| rules(text)).collect();
     let page = read(&workspace().join("docs/rules.md"));
     let explained: BTreeSet<&str> = rules(&page).collect();
