@@ -20,7 +20,7 @@ make_machines() {
     local name number=0
     [ $$ -eq 1 ] || fail "the mounts must be private: run this script without arguments"
     mkdir -p "$work"/{home,etc/{raftkv,default}}
-    cp -a /etc/{alternatives,ld.so.cache} "$work/etc"
+    cp -R /etc/{alternatives,ld.so.cache} "$work/etc"
     printf '%s:x:%d:%d::/:/bin/sh\n' root 0 0 raftkv "$SERVICE_UID" "$SERVICE_UID" >"$work/etc/passwd"
     printf '%s:x:%d:\n' root 0 raftkv "$SERVICE_UID" >"$work/etc/group"
     mount -t tmpfs tmpfs /run
