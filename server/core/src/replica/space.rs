@@ -165,12 +165,20 @@ impl Space {
 
     /// Error message for refused puts.
     pub(super) fn explanation(self) -> String {
+        let condition = match self.room {
+            Room::Low => format!(
+                "puts are accepted again from {} MiB on",
+                self.enough_bytes() >> 20
+            ),
+            Room::Enough | Room::Doubtful => {
+                format!("puts need {WRITTEN_FOR_EACH} times their size beyond the reserve")
+            }
+        };
         format!(
             "the disk has {} MiB left, and {} MiB are kept in reserve; nothing was written. Reads and \
-             deletes still work. Free disk space or delete keys: puts are accepted again from {} MiB on",
+             deletes still work. Free disk space or delete keys: {condition}",
             self.free_bytes.saturating_sub(self.spent_bytes) >> 20,
             self.reserve_bytes >> 20,
-            self.enough_bytes() >> 20
         )
     }
 }
@@ -178,6 +186,20 @@ impl Space {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_refusal_of_a_large_put_names_no_limit_that_is_already_met() {
+        let mut space = Space::new(4 << 20);
+        space.measured(6 << 20);
+        assert!(!space.takes(1 << 20));
+        assert!(
+            space
+                .explanation()
+                .ends_with("puts need 4 times their size beyond the reserve")
+        );
+        space.measured(3 << 20);
+        assert!(space.explanation().ends_with("accepted again from 5 MiB on"));
+    }
 
     #[test]
     fn puts_are_refused_below_the_reserve_and_taken_again_clearly_above_it() {
