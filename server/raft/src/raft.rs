@@ -203,11 +203,6 @@ impl Raft {
         self.shared.evict();
     }
 
-    /// Frees the memory of all entries that are durable and applied. A follower that lacks them causes a [`Fetch`].
-    pub fn release_entries(&mut self) {
-        self.shared.log.evict_all(self.shared.apply.applied());
-    }
-
     /// Takes the entries that a [`Fetch`] requested: at least one, without gaps from `fetch.from` on.
     ///
     /// # Panics

@@ -52,6 +52,12 @@ pub enum SnapshotVerdict {
 }
 
 impl Raft {
+    /// Frees the memory of all entries that are durable and applied. A follower that lacks them causes a
+    /// [`Fetch`](crate::Fetch).
+    pub fn release_entries(&mut self) {
+        self.shared.log.evict_all(self.shared.apply.applied());
+    }
+
     /// Notes that the durable log was cut and starts after `base`, which a durable snapshot covers (R48).
     /// Ignored if the log starts there or later already.
     ///

@@ -69,8 +69,10 @@ fn a_quarantined_leader_that_nobody_can_follow_rests_between_its_attempts() {
     cluster.corrupt(odd);
     // Further entries are applied, so that there are hashes to compare when the difference is found.
     while quarantined(&cluster).is_empty() {
-        cluster.ask(odd, put("k", "v"));
-        cluster.run_for(Duration::from_millis(1));
+        let token = cluster.ask(odd, put("k", "v"));
+        cluster.run_until("an answer or a quarantine", |cluster| {
+            cluster.answer(token).is_some() || !quarantined(cluster).is_empty()
+        });
     }
     for other in [(odd + 1) % 3, (odd + 2) % 3] {
         cluster.kill(other);

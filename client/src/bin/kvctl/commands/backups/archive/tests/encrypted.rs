@@ -78,7 +78,8 @@ fn newest(world: &World) -> Target {
 async fn continue_with(keys: &'static [&'static str], storage: &Memory, world: &World) -> Point {
     KEYS.set(keys);
     let id = public_keys().map(|keys| keys.id());
-    let has_keys = |backup: &Trailer| backup.seal.map(|seal| seal.keys) == id;
+    let former = catalog(storage).await.backups.last().map(|backup| backup.number);
+    let has_keys = |backup: &Trailer| backup.seal.map(|seal| seal.keys) == id && Some(backup.number) > former;
     let work = async {
         while !catalog(storage).await.backups.last().is_some_and(has_keys) {
             caught_up(storage, world).await;
