@@ -153,8 +153,7 @@ impl Watches {
             {
                 self.submit(request, watch)?;
             }
-            let due = self.early.iter().position(|early| self.is_due(early.request));
-            if let Some(received) = due.and_then(|place| self.early.remove(place)) {
+            if let Some(received) = self.take_due() {
                 self.deliver(received)?;
                 continue;
             }
@@ -167,10 +166,7 @@ impl Watches {
             // The rare case is boxed, because this future is created for each response.
             tokio::select! {
                 delivery = self.set.next() => match delivery {
-                    Delivery::Part { first, .. } => match self.is_due(first.request) {
-                        true => self.deliver(first)?,
-                        false => self.early.push_back(first),
-                    },
+                    Delivery::Part { first, .. } => self.deliver_in_order(first)?,
                     Delivery::Progress(header) => return Ok(response(&header, NO_WATCH).into()),
                 },
                 login = self.logins.next() => Box::pin(self.end_forbidden(login)).await?,
@@ -188,6 +184,34 @@ impl Watches {
     /// Returns whether all earlier watches have begun.
     fn is_due(&self, request: RequestId) -> bool {
         self.beginning.front().is_none_or(|first| request <= *first)
+    }
+
+    /// Takes a part that has waited for the beginning of earlier watches.
+    fn take_due(&mut self) -> Option<Received> {
+        let place = self.early.iter().position(|early| self.is_due(early.request))?;
+        self.early.remove(place)
+    }
+
+    fn deliver_in_order(&mut self, received: Received) -> Result<()> {
+        if self.is_due(received.request) {
+            return self.deliver(received);
+        }
+        self.early.push_back(received);
+        Ok(())
+    }
+
+    /// Waits until an announced watch has begun at the node. Only then it can be cancelled.
+    async fn await_beginning(&mut self, request: RequestId) -> Result<()> {
+        while self.beginning.contains(&request) {
+            match self.take_due() {
+                Some(received) => self.deliver(received)?,
+                None => match self.set.next().await {
+                    Delivery::Part { first, .. } => self.deliver_in_order(first)?,
+                    Delivery::Progress(header) => self.unsent.push_back(response(&header, NO_WATCH).into()),
+                },
+            }
+        }
+        Ok(())
     }
 
     /// Adds a watch to the beginning ones. Any other request waits, because its answer could overtake theirs.

@@ -38,20 +38,23 @@ impl Watches {
             .active
             .iter()
             .filter(|(_, watch)| !login.permits(&watch.need));
+        // The `created` responses have to keep their order.
+        let lacks_created = forbidden
+            .clone()
+            .any(|(request, watch)| !watch.is_announced && self.beginning.contains(request));
         let forbidden: Vec<_> = forbidden.map(|(request, watch)| (*request, watch.id)).collect();
         if forbidden.is_empty() {
             return Ok(());
         }
-        // The `created` responses have to keep their order.
-        let is_beginning = forbidden
-            .iter()
-            .any(|(request, _)| self.beginning.contains(request));
-        if forbidden.len() == self.active.len() || login.name().is_none() || is_beginning {
+        if forbidden.len() == self.active.len() || login.name().is_none() || lacks_created {
             return Err(RIGHTS_CHANGED);
         }
         let (header, _) = self.session.service.status().await?;
         for (request, id) in forbidden {
-            self.remove(request);
+            self.await_beginning(request).await?;
+            if self.remove(request).is_none() {
+                continue;
+            }
             self.unsent.retain(|unsent| {
                 let response = &unsent.response;
                 response.watch_id != id || response.created || response.canceled
