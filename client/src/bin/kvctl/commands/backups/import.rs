@@ -111,7 +111,10 @@ impl Import {
         let mut input = Input::new(receiver);
         let mut objects = input.sample().await;
         let listing = match self.format.is_none() && Source::needs_listing(&objects) {
-            true => input.peek_listing().await.map_err(temporary_trouble)?,
+            true => input
+                .peek_listing()
+                .await
+                .map_err(|error| temporary_trouble(&error))?,
             false => None,
         };
         let mut decoder = Decoder::new(self.format, &objects, listing.as_ref());
@@ -128,7 +131,10 @@ impl Import {
                 }
             }
             bar.set_position(writer.progress());
-            input.receive(&mut objects).await.map_err(temporary_trouble)?;
+            input
+                .receive(&mut objects)
+                .await
+                .map_err(|error| temporary_trouble(&error))?;
         }
         writer.send().await?;
         Ok(parser
@@ -165,7 +171,7 @@ impl Import {
     }
 }
 
-fn temporary_trouble(source: io::Error) -> Trouble {
+fn temporary_trouble(source: &io::Error) -> Trouble {
     let advice = "set TMPDIR, or use --format, which needs no temporary file";
     Trouble::WriteFile {
         path: std::env::temp_dir(),
