@@ -412,7 +412,8 @@ async fn run(
     idempotency_key: Option<&[u8]>,
     transaction: Txn<'_>,
 ) -> Result<TxnResult, Error> {
-    let is_read = only_reads(&transaction);
+    // A read can be sent twice. It needs no session, which a client without write permission cannot open.
+    let is_read = transaction.only_reads();
     let command = Command::Txn(transaction);
     let answer = match is_read {
         true => client.execute_read(&command).await?,
@@ -426,13 +427,6 @@ async fn run(
             Applied::Unknown,
         )),
     }
-}
-
-/// Reports whether the transaction only reads. Then it needs no session, which a client without write
-/// permission can not open, and can be sent twice.
-fn only_reads(transaction: &Txn<'_>) -> bool {
-    let mut operations = transaction.then.iter().chain(&transaction.otherwise);
-    operations.all(|operation| matches!(operation, Op::Get { .. }))
 }
 
 /// Wraps an encoded transaction in another one that checks its guards, and reads the keys of

@@ -1,8 +1,8 @@
 //! Users, passwords and replicated tokens through the client library.
 
 use raftkv_client::{
-    AuthError, AuthFailure, Client, ClientBuilder, ErrorCode, KeySpan, LoginMethod, PermissionKind,
-    RuleSource, WatchItem,
+    AuthError, AuthFailure, Client, ClientBuilder, ErrorCode, KeySpan, LoginMethod, OpResult, Operation,
+    PermissionKind, RuleSource, Transaction, WatchItem,
 };
 use raftkv_harness::{Cluster, Deadline, PATIENCE};
 use tokio::time::timeout;
@@ -105,6 +105,29 @@ fn a_revoked_token_loses_its_rights_and_its_watch() -> Outcome {
         assert!(
             matches!(again, Err(AuthFailure::Refused(AuthError::TokenNotFound))),
             "{again:?}"
+        );
+        Ok(())
+    })
+}
+
+#[test]
+fn an_anonymous_client_reads_public_keys_in_a_nested_transaction() -> Outcome {
+    let cluster = start_nodes(1);
+    run(async {
+        let root = builder(&cluster).password("root", "root").build()?;
+        add_users(&root).await?;
+        root.auth().set_public(&[KeySpan::prefix(b"app/")]).await?;
+        root.set("app/a", "1").await?;
+
+        let inner = Transaction::new().then([Operation::get("app/a")]);
+        let outer = Transaction::new().then([Operation::nested(&inner)]);
+        let done = builder(&cluster).build()?.transact(outer).await?;
+        let [OpResult::Txn { results, .. }] = &done.results[..] else {
+            panic!("{done:?}")
+        };
+        assert!(
+            matches!(&results[..], [OpResult::Got { kvs, .. }] if kvs[0].record.value == "1"),
+            "{results:?}"
         );
         Ok(())
     })
