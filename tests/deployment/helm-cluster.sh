@@ -67,7 +67,8 @@ bad_values_fail_before_a_node_exists() {
 
 an_install_gives_tls_and_authentication() {
     install_chart --set replicas=1 >"$work/notes"
-    prints 'raftkv-0 *leader * ready*' kubectl exec raftkv-0 -- kvctl status
+    # kubectl does not keep the order of standard output and standard error.
+    prints '*raftkv-0 *leader * ready*' kubectl exec raftkv-0 -- kvctl status
     prints 'authentication *enabled*' in_pod auth status
     secret raftkv-tls ca.crt >"$work/ca.crt"
     secret raftkv-root password >"$work/password"
@@ -139,7 +140,8 @@ a_deleted_volume_needs_no_command() {
     is_whole 3
 }
 
-is_archived() { kubectl exec deployment/raftkv-archiver -- kvctl archive extract /archive/raftkv /archive/check --revision "$1"; }
+backup_key=client/tests/backup_keys/new.key
+in_archiver() { kubectl exec deployment/raftkv-archiver -- kvctl archive "$1" /archive/raftkv "${@:2}"; }
 
 an_upgrade_applies_options_and_a_new_password() {
     kubectl create --filename - >/dev/null <<END
@@ -148,15 +150,17 @@ an_upgrade_applies_options_and_a_new_password() {
 END
     prints '*created' kubectl create secret generic own-root --from-literal password=second
     upgrade --wait --set archive.existingClaim=backups,networkPolicy.enabled=true \
+        --set "archive.encryptTo={$(grep -o 'age1.*' "$backup_key")}" \
         --set settings.history-seconds=2h,auth.existingSecret=own-root
     is_whole 3
     prints '*--history-seconds=2h*' kubectl logs raftkv-0
     prints '*name *root*' client --user root:second whoami
     refuses 'cannot log in' client --user root --password-file "$work/password" whoami
     stop writer
-    eventually kubectl exec deployment/raftkv-archiver -- kvctl archive status /archive/raftkv
+    eventually in_archiver status
     revision=$(in_pod set mark wanted | grep -oP '\d+')
-    eventually is_archived "$(in_pod set mark later | grep -oP '\d+')"
+    eventually prints "*restorable * to * ($(in_pod set mark later))*" in_archiver status
+    refuses 'it is encrypted' in_archiver extract /archive/check
 }
 
 make_own_certificate() {
@@ -168,8 +172,9 @@ make_own_certificate() {
     prints '*created' kubectl create secret generic own-tls --from-file="$work/"{ca.crt,tls.crt,tls.key}
 }
 
-a_release_starts_from_the_archive_with_own_secrets() {
-    local restore=(--set "restore.existingClaim=backups,restore.revision=$revision")
+a_release_starts_from_the_encrypted_archive_with_own_secrets() {
+    local restore=(--set "restore.existingClaim=backups,restore.revision=$revision,restore.keySecret=backup-key")
+    prints '*created' kubectl create secret generic backup-key --from-file "key=$backup_key"
     prints '*uninstalled' helm uninstall "$release"
     refuses 'a restore needs empty volumes' install_chart "${restore[@]}"
     release=raftkv-copy
@@ -191,4 +196,4 @@ a_release_starts_from_the_archive_with_own_secrets() {
 check bad_values_fail_before_a_node_exists an_install_gives_tls_and_authentication the_notes_connect_an_application \
     upgrades_change_the_voters_and_keep_the_secrets the_cluster_grows_over_old_volumes_and_a_rollback_shrinks_it \
     a_stopping_pod_stays_a_member a_deleted_volume_needs_no_command an_upgrade_applies_options_and_a_new_password \
-    a_release_starts_from_the_archive_with_own_secrets
+    a_release_starts_from_the_encrypted_archive_with_own_secrets

@@ -19,7 +19,7 @@ if [[ -z "${IN_PRIVATE_NETWORK:-}" ]]; then
         mv "$target/partial" "$target/base"
     fi
     cp -au "$(rustc --print sysroot)"/{bin,lib} "$target/base/usr/local"
-    # No component can be added here, so the server is built without training.
+    # No component can be added here. The server is trained only if this Rust has llvm-tools already.
     ln -sf /usr/bin/true "$target/base/usr/local/bin/rustup"
     mkdir -p "$target/base/.cargo"
     (cd "$repository" && cargo vendor --quiet --locked --respect-source-config "$target/base/vendor")
