@@ -51,7 +51,9 @@ impl Program {
     /// Starts the server again after its end, with the same data. Returns the log up to the line with the
     /// ports.
     pub(crate) fn start_again(&mut self) -> String {
-        let mut shell = Command::new("sh");
+        // An ignored SIGHUP is inherited from a test run under `nohup`, and a shell cannot reset it.
+        let mut shell = Command::new("env");
+        shell.args(["--default-signal=HUP", "sh"]);
         shell.args(["-c", &format!("{}; exec \"$0\" \"$@\"", self.before)]);
         shell.arg(&Binaries::get().server);
         self.node.start_with(shell);
