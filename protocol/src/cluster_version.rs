@@ -18,8 +18,10 @@ impl ClusterVersion {
     pub const V2: ClusterVersion = ClusterVersion(2);
     /// The version that adds rate limits.
     pub const V3: ClusterVersion = ClusterVersion(3);
+    /// The version that raftkv 0.5 adds.
+    pub const V4: ClusterVersion = ClusterVersion(4);
     /// The highest version that this build can apply.
-    pub const HIGHEST: ClusterVersion = ClusterVersion::V3;
+    pub const HIGHEST: ClusterVersion = ClusterVersion::V4;
 
     /// Returns whether this build can apply the version.
     #[must_use]

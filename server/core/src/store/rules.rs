@@ -127,6 +127,11 @@ impl Rules {
         ..Rules::V2
     };
 
+    pub(super) const V4: Rules = Rules {
+        version: ClusterVersion::V4,
+        ..Rules::V3
+    };
+
     /// Checks the number and the total length of the keys that the ranges of a transaction delete.
     ///
     /// # Errors
@@ -149,6 +154,7 @@ impl Rules {
             ClusterVersion::V1 => &Rules::V1,
             ClusterVersion::V2 => &Rules::V2,
             ClusterVersion::V3 => &Rules::V3,
+            ClusterVersion::V4 => &Rules::V4,
             _ => {
                 unreachable!("data of the unknown cluster version {version} is refused before it is applied")
             }

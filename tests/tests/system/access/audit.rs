@@ -78,7 +78,7 @@ fn each_change_and_backup_has_one_line_without_secrets() {
         ("root", "grant permission|app|read prefix a/"),
         ("root", "delete user|eve"),
         ("root", "set limit|prefix p|5 calls per second, for 1 ms"),
-        ("root", "raise cluster version|3"),
+        ("root", "raise cluster version|4"),
         ("root", "begin backup"),
         ("root", "begin backup"),
         ("root", "disable authentication"),
