@@ -15,9 +15,23 @@ pub struct Envelope {
     pub message: Message,
 }
 
-/// Number of a leader's confirmation round; never reused within a term (R68).
+/// Number of a leader's confirmation round; never reused, not even in another term (R68, R93).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Round(pub u64);
+
+impl Round {
+    /// A number that no heartbeat has, so an answer with it confirms nothing.
+    pub(crate) const NONE: Round = Round(0);
+
+    /// The number before the first round of `term`.
+    ///
+    /// Followers of 0.4 and older answer a heartbeat of an earlier term with their present term and the old round.
+    /// So each term has its own 2^40 numbers, enough for 100,000 rounds a second during four months. They recur
+    /// after 2^23 terms.
+    pub(crate) fn before_first_of(term: Term) -> Round {
+        Round((term.0 % (1 << 23)) << 40)
+    }
+}
 
 /// Identifies a batch of reads on the node that asked; never reused while that node's process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -115,11 +129,11 @@ pub enum Message {
         /// Confirmation round.
         round: Round,
     },
-    /// Answer to a heartbeat.
+    /// Answer to a heartbeat, and to any message of the leader of an earlier term.
     HeartbeatReply {
-        /// Copied from the heartbeat.
+        /// Copied from the leader's message.
         session: ReplicationSession,
-        /// Copied from the heartbeat.
+        /// Copied from a heartbeat of the envelope's term; 0 for a message of an earlier term.
         round: Round,
     },
     /// Asks the leader for a read index (thesis 6.4), or another voter for its term (R92).

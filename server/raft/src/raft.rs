@@ -51,8 +51,11 @@ impl Raft {
         config.validate()?;
         restored.check()?;
         let mut shared = Shared::new(id, config, restored, seed);
-        if shared.configuration() == &Configuration::of_voters([id]) {
-            // No other node could lead, so there is nothing to wait for.
+        let is_committed = shared.configurations.latest_index() <= shared.commit()
+            || mutant("X24_last_voter_forgets_its_promise");
+        let is_alone = shared.configuration() == &Configuration::of_voters([id]);
+        // The leader that has appended this configuration can hold a lease until it has committed it (R71).
+        if is_alone && (is_committed || !shared.config.leader_leases.are_on()) {
             shared.election_deadline = now;
         } else {
             shared.restart_election_timer(now);

@@ -164,6 +164,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "the leader and the requesting voter confirm a read although they are no quorum (R92)",
     ),
     (
+        "X23_rounds_restart_in_each_term",
+        "an older follower's answer to a heartbeat of an earlier term confirms a read (R93)",
+    ),
+    (
         "X23_witness_counts_for_later_requests",
         "the answer of a witness confirms reads that arrived after it was asked (R92)",
     ),
@@ -174,6 +178,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     (
         "X23_witnesses_of_an_older_configuration",
         "witnesses are counted by a configuration from before the read index (R92)",
+    ),
+    (
+        "X24_last_voter_forgets_its_promise",
+        "a restarted node campaigns at once because an uncommitted configuration lists only itself (R71)",
     ),
     (
         "X24_lease_counted_from_the_ack",

@@ -7,8 +7,8 @@ use crate::apply::Apply;
 use crate::raft::Raft;
 use crate::role::Role;
 use crate::simulation::{mark, mutant};
-use crate::step::{MAX_INDEX, MAX_TERM};
-use crate::{Configuration, EntryId, Message, NodeId, ReplicationSession, StepDown, Term, Time};
+use crate::step::{MAX_INDEX, MAX_TERM, answer_to_former_leader};
+use crate::{Configuration, EntryId, NodeId, ReplicationSession, StepDown, Term, Time};
 
 /// Request to send a snapshot to a peer, because the log no longer holds the next entry for it.
 ///
@@ -141,13 +141,8 @@ impl Raft {
         match offer.term.cmp(&self.shared.term()) {
             Ordering::Less => {
                 mark("snapshot of an older term refused");
-                // The refusal shows this node's term to the sender, once that is durable.
-                let refusal = Message::AppendRefused {
-                    session: offer.session,
-                    refused: offer.last.index,
-                    hint: self.shared.log.base(),
-                };
-                self.shared.send(offer.from, refusal);
+                self.shared
+                    .send(offer.from, answer_to_former_leader(offer.session));
                 return SnapshotVerdict::Refused;
             }
             Ordering::Equal => self.recognise_leader(now, offer.from),

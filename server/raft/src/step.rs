@@ -5,13 +5,24 @@ use std::cmp::Ordering;
 use crate::raft::Raft;
 use crate::role::{Append, Heartbeat, Next, Role};
 use crate::simulation::{mark, mutant};
-use crate::{Campaign, Envelope, Index, Message, NodeId, StepDown, Term, Time, Verdict};
+use crate::{
+    Campaign, Envelope, Index, Message, NodeId, ReplicationSession, Round, StepDown, Term, Time, Verdict,
+};
 
 /// Largest accepted term. No cluster reaches it by elections, and accepting a higher one would leave no room
 /// for the next.
 pub(crate) const MAX_TERM: Term = Term(1 << 62);
 /// Largest accepted index. No log becomes that long.
 pub(crate) const MAX_INDEX: Index = Index::new(1 << 62).expect("not 0");
+
+/// The answer to an append, heartbeat or snapshot of an earlier term. It only shows the present term. Its receiver
+/// may lead again in that term, so it repeats nothing that could pass for the answer to a newer question (R93).
+pub(crate) fn answer_to_former_leader(session: ReplicationSession) -> Message {
+    Message::HeartbeatReply {
+        session,
+        round: Round::NONE,
+    }
+}
 
 impl Raft {
     /// Handles a message.
@@ -48,17 +59,10 @@ impl Raft {
             Message::VoteRequest { .. } => Message::VoteReply {
                 verdict: Verdict::Refused,
             },
-            Message::Append { session, prev, .. } => Message::AppendRefused {
-                session: *session,
-                refused: prev.index,
-                hint: self.shared.log.base(),
-            },
-            Message::Heartbeat { session, round, .. } => {
+            Message::Append { session, .. } => answer_to_former_leader(*session),
+            Message::Heartbeat { session, .. } => {
                 self.shared.patience.heard_former_leader(envelope.from, now);
-                Message::HeartbeatReply {
-                    session: *session,
-                    round: *round,
-                }
+                answer_to_former_leader(*session)
             }
             Message::ReadIndexRequest { id } => Message::ReadIndexReply { id: *id, index: None },
             Message::AppendAccepted { .. } if mutant("X09_ack_of_an_older_term_accepted") => return true,

@@ -40,7 +40,10 @@ impl Candidate {
     }
 
     pub(crate) fn answered(&mut self, shared: &Shared, from: NodeId, verdict: Verdict) -> Next {
-        self.votes.note(shared.configuration(), from, verdict);
+        // A vote is never taken back. A refusal after it answers a request of an earlier term (R93).
+        if verdict == Verdict::Granted {
+            self.votes.note(shared.configuration(), from, verdict);
+        }
         self.next(shared)
     }
 

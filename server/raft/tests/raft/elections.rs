@@ -98,6 +98,16 @@ fn r04_learning_a_term_casts_no_vote() {
 }
 
 #[test]
+fn r93_the_refusal_of_an_earlier_request_takes_no_vote_back() {
+    let mut candidate = Lone::with(Durable::bootstrapped(voters(5)));
+    candidate.campaign_with(&[2, 3]);
+    candidate.hear(2, 2, GRANTED);
+    candidate.hear(2, 2, REFUSED);
+    candidate.hear(3, 2, GRANTED);
+    assert_eq!(candidate.raft().role(), RoleName::Leader);
+}
+
+#[test]
 fn r05_higher_term_deposes_and_is_durable_before_it_is_shown() {
     let mut leader = Lone::leading(Durable::bootstrapped(voters(3)));
     let reply = Message::AppendRefused {

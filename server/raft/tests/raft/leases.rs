@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::harness::lone::{
     Lone, accepted, heartbeat, messages, pre_vote_request, round_answered, vote, vote_request,
 };
-use crate::harness::{Durable, Group, id, index, voters};
+use crate::harness::{Durable, Group, id, index, nodes, voters};
 use raftkv_raft::{
     Campaign, Config, ConfigError, LeaderLease, LeaderLeases, Message, NodeId, RoleName, Term, Time,
     Transition, Verdict,
@@ -159,6 +159,20 @@ pub(crate) fn q07_a_restarted_voter_keeps_its_promise_for_an_election_timeout() 
     voter.wait(1);
     voter.hear(3, 2, vote_request(id(1, 1)));
     assert_eq!(messages(voter.persist()), [GRANTED]);
+}
+
+#[test]
+pub(crate) fn r71_the_last_voter_keeps_its_promise_until_the_others_are_removed() {
+    let joint = voters(2).towards(nodes(&[1]), nodes(&[]));
+    let disk = Durable::bootstrapped(voters(2))
+        .with_configuration(2, joint)
+        .with_configuration(2, voters(1));
+    for (commit, role) in [(2, RoleName::Follower), (3, RoleName::Leader)] {
+        let mut voter = Lone::configured(&config(), disk.clone().committed(commit));
+        voter.wait(299);
+        voter.persist();
+        assert_eq!(voter.raft().role(), role, "with the commit index {commit}");
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Configuration changes: R14, R22, R28, R30, R56 to R64.
 
-use crate::harness::lone::{Lone, accepted, append, messages, round_answered, vote, vote_request};
+use crate::harness::lone::{Lone, accepted, append, messages, round, round_answered, vote, vote_request};
 use crate::harness::{Durable, Group, change, command, entry, id, index, nodes, voters};
 use raftkv_raft::{
     ChangeChecks, ChangeError, Configuration, Message, NodeId, ReplicationSession, RoleName, StepDown,
@@ -202,19 +202,19 @@ fn m12_reads_and_check_quorum_need_the_outgoing_half_too() {
     for node in [4, 5] {
         let answer = Message::HeartbeatReply {
             session: ReplicationSession(index(3)),
-            round: raftkv_raft::Round(1),
+            round: round(1),
         };
         leader.hear(node, 2, answer);
     }
     assert_eq!(leader.node.reads, []);
     leader.hear(2, 2, round_answered(1));
     assert_eq!(leader.node.reads.len(), 1);
-    for round in 2..8 {
+    for number in 2..8 {
         leader.wait(50);
         for node in [4, 5] {
             let answer = Message::HeartbeatReply {
                 session: ReplicationSession(index(3)),
-                round: raftkv_raft::Round(round),
+                round: round(number),
             };
             leader.hear(node, 2, answer);
         }

@@ -180,6 +180,10 @@ const BY_RULES: &[(&str, fn())] = &[
         follower_reads::r92_two_of_four_or_five_voters_need_a_round,
     ),
     (
+        "X23_rounds_restart_in_each_term",
+        reads::r93_a_round_of_an_earlier_term_confirms_nothing,
+    ),
+    (
         "X23_witness_counts_for_later_requests",
         follower_reads::r92_a_witness_counts_only_for_the_request_that_it_answers,
     ),
@@ -190,6 +194,10 @@ const BY_RULES: &[(&str, fn())] = &[
     (
         "X23_witnesses_of_an_older_configuration",
         follower_reads::r92_witnesses_count_by_a_configuration_that_is_as_new_as_the_index,
+    ),
+    (
+        "X24_last_voter_forgets_its_promise",
+        leases::r71_the_last_voter_keeps_its_promise_until_the_others_are_removed,
     ),
     (
         "X24_lease_counted_from_the_ack",

@@ -1,7 +1,9 @@
 //! ReadIndex: R68, R69, and the limits of R78.
 
-use crate::harness::lone::{Lone, accepted, heartbeat, messages, round_answered};
-use crate::harness::{Durable, index, voters};
+use crate::harness::lone::{
+    Lone, accepted, append, heartbeat, messages, no_round_answered, round_answered, session,
+};
+use crate::harness::{Durable, ROUNDS_PER_TERM, id, index, voters};
 use raftkv_raft::{Config, Envelope, Message, NodeId, ReadError, ReadId, ReadOutcome};
 
 fn read(lone: &mut Lone, id: u64) -> Vec<Envelope> {
@@ -21,7 +23,7 @@ fn rounds(sent: Vec<Envelope>) -> Vec<u64> {
     let to_two = sent.into_iter().filter(|envelope| envelope.to == NodeId(2));
     to_two
         .filter_map(|envelope| match envelope.message {
-            Message::Heartbeat { round, .. } => Some(round.0),
+            Message::Heartbeat { round, .. } => Some(round.0 % ROUNDS_PER_TERM),
             _ => None,
         })
         .collect()
@@ -77,6 +79,32 @@ pub(crate) fn r68_no_read_without_a_quorum() {
     );
     leader.wait(1000);
     assert_eq!(leader.node.reads, [ReadOutcome::Dropped { id: ReadId(7) }]);
+}
+
+#[test]
+fn r93_the_answer_to_a_former_leader_repeats_nothing_of_its_question() {
+    let mut follower = Lone::with(Durable::bootstrapped(voters(3)).at_term(4));
+    for question in [heartbeat(None, 1), append(id(7, 2), 1, Vec::new())] {
+        assert_eq!(messages(follower.hear(2, 2, question)), [no_round_answered()]);
+    }
+}
+
+#[test]
+pub(crate) fn r93_a_round_of_an_earlier_term_confirms_nothing() {
+    let mut leader = settled_leader();
+    let old = messages(leader.wait(50));
+    let Some(&Message::Heartbeat { round, .. }) = old.first() else {
+        panic!("a heartbeat is sent, got {old:?}");
+    };
+    leader.restart();
+    leader.elect();
+    leader.hear(2, 3, accepted(3));
+    assert_eq!(rounds(read(&mut leader, 7)), [1]);
+    // A follower of 0.4 answers the old heartbeat in the present term.
+    let session = session();
+    leader.hear(2, 3, Message::HeartbeatReply { session, round });
+    leader.hear(2, 3, no_round_answered());
+    assert_eq!(leader.node.reads, []);
 }
 
 #[test]

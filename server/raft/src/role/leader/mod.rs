@@ -41,7 +41,7 @@ pub(crate) struct Leader {
     commit_notice_due: Time,
     /// Last entry whose commit is sent without that delay.
     awaited_commit: Option<Index>,
-    /// Last confirmation round; never reused in this term.
+    /// Last confirmation round; never reused.
     round: Round,
     reads: ReadRounds,
     /// Size of the entries of this term that are not committed, and of those that are not durable here (R78).
@@ -89,7 +89,10 @@ impl Leader {
             heartbeat_due: now.after(shared.config.heartbeat_interval),
             commit_notice_due: Time::NEVER,
             awaited_commit: None,
-            round: Round(0),
+            round: match mutant("X23_rounds_restart_in_each_term") {
+                true => Round::NONE,
+                false => Round::before_first_of(noop.term),
+            },
             reads: ReadRounds::default(),
             uncommitted_bytes: 0,
             undurable_bytes: 0,

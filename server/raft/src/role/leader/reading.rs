@@ -26,8 +26,9 @@ impl Leader {
     /// Sends a heartbeat of a new round to all peers. If an entry of this term is committed, the gathered
     /// reads are attached to the round.
     pub(super) fn start_round(&mut self, shared: &mut Shared, now: Time) {
-        let reuses =
-            mutant("X23_read_round_reused") && now >= self.reads.round_due() && self.round > Round(0);
+        let reuses = mutant("X23_read_round_reused")
+            && now >= self.reads.round_due()
+            && self.round > Round::before_first_of(shared.term());
         if !reuses {
             self.round = Round(self.round.0 + 1);
             self.lease.round_sent(self.round, now);
@@ -121,7 +122,7 @@ impl Leader {
         from: NodeId,
         (session, round): (ReplicationSession, Round),
     ) {
-        // A round that was never sent is invalid.
+        // A round that was never sent is invalid. One of an earlier term is below all that wait for an answer.
         let is_ours = round <= self.round;
         let silence = self.peers.get(&from).and_then(|progress| progress.silence(now));
         let Some(progress) = self.answering(from, session, now) else {

@@ -7,7 +7,7 @@ use raftkv_raft::{
     ReplicationSession, RoleName, Round, Term, Time, Verdict,
 };
 
-use super::{Durable, Node, change, index, nodes, voters};
+use super::{Durable, Node, ROUNDS_PER_TERM, change, index, nodes, voters};
 
 pub(crate) struct Lone {
     pub(crate) node: Node,
@@ -42,11 +42,16 @@ pub(crate) fn append(prev: EntryId, commit: u64, entries: Vec<Entry>) -> Message
     }
 }
 
-pub(crate) fn heartbeat(commit: Option<u64>, round: u64) -> Message {
+/// The round with this number in term 2, in which a new node leads first.
+pub(crate) fn round(number: u64) -> Round {
+    Round(2 * ROUNDS_PER_TERM + number)
+}
+
+pub(crate) fn heartbeat(commit: Option<u64>, number: u64) -> Message {
     Message::Heartbeat {
         session: session(),
         commit: commit.map(index),
-        round: Round(round),
+        round: round(number),
     }
 }
 
@@ -57,10 +62,18 @@ pub(crate) fn accepted(matched: u64) -> Message {
     }
 }
 
-pub(crate) fn round_answered(round: u64) -> Message {
+pub(crate) fn round_answered(number: u64) -> Message {
     Message::HeartbeatReply {
         session: session(),
-        round: Round(round),
+        round: round(number),
+    }
+}
+
+/// The answer to the leader of an earlier term.
+pub(crate) fn no_round_answered() -> Message {
+    Message::HeartbeatReply {
+        session: session(),
+        round: Round(0),
     }
 }
 

@@ -16,6 +16,9 @@ use raftkv_raft::{
     SendSnapshot, SnapshotOffer, SnapshotVerdict, Stamp, Term, Time, Transition, Write,
 };
 
+/// Size of each term's range of round numbers.
+pub(crate) const ROUNDS_PER_TERM: u64 = 1 << 40;
+
 pub(crate) fn index(number: u64) -> Index {
     Index::new(number).expect("an index is at least 1")
 }

@@ -9,7 +9,7 @@ use raftkv_raft::{
     Proposal, ReadOutcome, RoleName, Time, Transition, Verdict,
 };
 
-use super::{Durable, Group, command, voters};
+use super::{Durable, Group, ROUNDS_PER_TERM, command, voters};
 
 pub(crate) struct Script {
     group: Group,
@@ -437,9 +437,13 @@ fn describe_message(message: &Message) -> String {
         Message::AppendAccepted { matched, .. } => format!("accepted up to {matched}"),
         Message::AppendRefused { refused, hint, .. } => format!("refused at {refused}, hint {hint}"),
         Message::Heartbeat { commit, round, .. } => {
-            format!("heartbeat {}, commit {}", round.0, describe_index(*commit))
+            format!(
+                "heartbeat {}, commit {}",
+                round.0 % ROUNDS_PER_TERM,
+                describe_index(*commit)
+            )
         }
-        Message::HeartbeatReply { round, .. } => format!("heartbeat {} answered", round.0),
+        Message::HeartbeatReply { round, .. } => format!("heartbeat {} answered", round.0 % ROUNDS_PER_TERM),
         Message::ReadIndexRequest { .. } => "read index?".to_owned(),
         Message::ReadIndexReply { index, .. } => format!("read index {}", describe_index(*index)),
         Message::TimeoutNow => "campaign now".to_owned(),
