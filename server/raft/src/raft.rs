@@ -36,8 +36,9 @@ pub struct Raft {
 }
 
 impl Raft {
-    /// Creates a node from its durable state, as a follower without a leader. `seed` drives its election
-    /// time-outs and should differ between nodes and between restarts.
+    /// Creates a node from its durable state, as a follower without a leader. `seed` must be a new random
+    /// number at each start. It drives the election time-outs, and the ids by which the node tells the answers to
+    /// its reads from those to a former process (R93).
     ///
     /// # Errors
     /// When the durable state is inconsistent (R43, R46) or the settings are invalid.

@@ -1,6 +1,6 @@
 //! One test for each rule of the protocol that a single node can keep or break, named after the rule. Tests
 //! of pure parts (terms along a log, quorums, progress) are next to their code.
-//! `scripts`, `random` and `mutants` run whole groups.
+//! `scripts` and `search` run whole groups.
 
 mod elections;
 mod follower_reads;
@@ -9,10 +9,10 @@ mod leases;
 mod membership;
 mod mutants;
 mod persistence;
-mod random;
 mod reads;
 mod replication;
 mod scripts;
+mod search;
 mod snapshots;
 mod tidy;
 mod transfers;

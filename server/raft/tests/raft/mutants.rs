@@ -1,49 +1,14 @@
-//! Tests of the tests: each planted bug must be caught.
-//!
-//! A mutant is given to random simulations of whole groups, or to the test of the rule that it breaks.
-//! `SURVEY=X` lists the first seed that finds each mutant whose name starts with X.
+//! Tests of the tests: the test of a rule must catch the planted bugs that break it. `search/strength.rs` demands
+//! the same of the searches.
 #![cfg(all(feature = "simulation", debug_assertions))]
 
-use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 
-use raftkv_raft::simulation::{MUTANTS, set_mutant};
+use raftkv_raft::simulation::set_mutant;
 
-use crate::harness::chaos::run;
 use crate::{
     elections, follower_reads, leases, membership, persistence, reads, replication, snapshots, transfers,
 };
-
-const SEEDS: u64 = 1200;
-
-/// Mutants that some of the random runs catch.
-const BY_RANDOM_RUNS: &[&str] = &[
-    "X01_old_term_committed_by_counting",
-    "X02_vote_before_sync",
-    "X03_vote_forgotten_at_restart",
-    "X04_log_check_by_index_first",
-    "X04_log_check_skipped",
-    "X06_every_append_truncates",
-    "X07_commit_up_to_own_last",
-    "X08_hint_taken_for_match",
-    "X10_ack_before_durable",
-    "X10_ack_of_duplicate_before_durable",
-    "X11_leader_counts_itself_before_sync",
-    "X12_late_completion_counts_for_new_entries",
-    "X14_configuration_kept_over_truncation",
-    "X14_votes_counted_by_an_older_configuration",
-    "X16_joint_quorum_of_the_new_half",
-    "X16_joint_quorum_of_the_union",
-    "X17_joint_left_before_it_is_committed",
-    "X17_joint_left_by_its_own_leader_alone",
-    "X20_log_reset_counts_before_it_is_durable",
-    "X20_older_snapshot_accepted",
-    "X23_read_without_own_term_commit",
-    "X28_full_window_never_reopened",
-    "X28_next_below_match",
-    "X28_probe_never_left",
-    "X29_proposal_stamped_with_a_newer_term",
-];
 
 /// Mutants that the test of the broken rule catches.
 const BY_RULES: &[(&str, fn())] = &[
@@ -237,30 +202,6 @@ const BY_RULES: &[(&str, fn())] = &[
     ),
 ];
 
-/// First seed that fails with this mutant, if there is one.
-fn seed_that_finds(mutant: &'static str) -> Option<u64> {
-    set_mutant(Some(mutant));
-    let seed = (0..SEEDS).find(|seed| catch_unwind(|| run(*seed, 3 + seed % 2 * 2)).is_err());
-    set_mutant(None);
-    seed
-}
-
-#[test]
-fn random_runs_find_what_they_can() {
-    let survey = std::env::var("SURVEY").ok();
-    for (name, _) in MUTANTS {
-        let is_surveyed = survey.as_ref().is_some_and(|start| name.starts_with(start));
-        if is_surveyed || (survey.is_none() && BY_RANDOM_RUNS.contains(name)) {
-            let seed = seed_that_finds(name);
-            println!("{name}: found by seed {seed:?}");
-            assert!(
-                is_surveyed || seed.is_some(),
-                "{name} survives {SEEDS} random runs"
-            );
-        }
-    }
-}
-
 #[test]
 fn the_test_of_each_rule_finds_its_mutants() {
     for (name, rule) in BY_RULES {
@@ -270,12 +211,4 @@ fn the_test_of_each_rule_finds_its_mutants() {
         set_mutant(None);
         assert!(outcome.is_err(), "{name} is not noticed");
     }
-}
-
-#[test]
-fn every_mutant_has_its_hunter() {
-    let by_rules = BY_RULES.iter().map(|(name, _)| *name);
-    let hunted: BTreeSet<&str> = BY_RANDOM_RUNS.iter().copied().chain(by_rules).collect();
-    let listed: BTreeSet<&str> = MUTANTS.iter().map(|(name, _)| *name).collect();
-    assert_eq!(hunted, listed);
 }

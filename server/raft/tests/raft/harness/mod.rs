@@ -1,9 +1,6 @@
 //! A group of cores in virtual time, with a network and disks that the test controls.
-#![allow(dead_code, reason = "each test binary uses a part")]
 
-pub(crate) mod chaos;
 pub(crate) mod lone;
-pub(crate) mod observer;
 pub(crate) mod script;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -146,6 +143,31 @@ impl Durable {
 
     pub(crate) fn last(&self) -> EntryId {
         self.entries.last().map_or(self.snapshot.last, |entry| entry.id)
+    }
+
+    /// Ids of the base and of all entries.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = EntryId> {
+        std::iter::once(self.snapshot.last).chain(self.entries.iter().map(|entry| entry.id))
+    }
+
+    /// Id of the entry at `index`; `None` below the base and after the end.
+    pub(crate) fn id_at(&self, index: Index) -> Option<EntryId> {
+        let base = self.snapshot.last;
+        match index.get().checked_sub(base.index.next().get()) {
+            Some(place) => Some(self.entries.get(usize::try_from(place).ok()?)?.id),
+            None => (index == base.index).then_some(base),
+        }
+    }
+
+    /// Newest snapshot that a node with this log could send: everything that it has applied.
+    pub(crate) fn snapshot_of(&self, applied: &[Entry]) -> Snapshot {
+        let mut disk = self.clone();
+        if let Some(last) = applied.last()
+            && last.id.index > disk.snapshot.last.index
+        {
+            disk.compact(last.id, applied.to_vec());
+        }
+        disk.snapshot
     }
 
     pub(crate) fn write(&mut self, write: Write) {
@@ -352,17 +374,6 @@ impl Node {
         }
     }
 
-    /// Newest snapshot that this node could send: everything that it has applied.
-    pub(crate) fn snapshot(&self) -> Snapshot {
-        let mut disk = self.disk.clone();
-        if let Some(last) = self.applied.last()
-            && last.id.index > disk.snapshot.last.index
-        {
-            disk.compact(last.id, self.applied.clone());
-        }
-        disk.snapshot
-    }
-
     /// Delivers a complete snapshot.
     pub(crate) fn receive(&mut self, now: Time, offer: SnapshotOffer, snapshot: Snapshot) -> SnapshotVerdict {
         let verdict = self.raft.install(now, offer, snapshot.configuration.clone());
@@ -397,8 +408,6 @@ pub(crate) struct Group {
     pub(crate) transfers: VecDeque<Transfer>,
     /// Accepted snapshots, until they are durable and reported to the sender.
     pub(crate) reports: VecDeque<Transfer>,
-    /// Number of snapshots that were accepted by their receivers.
-    pub(crate) installed: usize,
     /// Whether no node proposes to leave a joint configuration.
     pub(crate) keeps_joint: bool,
     /// Whether snapshots stay on their way while everything else settles.
@@ -430,7 +439,6 @@ impl Group {
             network: VecDeque::new(),
             transfers: VecDeque::new(),
             reports: VecDeque::new(),
-            installed: 0,
             keeps_joint: false,
             holds_transfers: false,
             cut: Vec::new(),
@@ -492,7 +500,7 @@ impl Group {
         for node in self.nodes.values_mut() {
             self.network.extend(node.drain(self.now));
             for asked in std::mem::take(&mut node.wanted) {
-                let snapshot = node.snapshot();
+                let snapshot = node.disk.snapshot_of(&node.applied);
                 let offer = SnapshotOffer {
                     from: node.raft.id(),
                     term: asked.term,
@@ -538,7 +546,6 @@ impl Group {
         let verdict = self
             .node(to)
             .receive(now, transfer.offer, transfer.snapshot.clone());
-        self.installed += usize::from(verdict == SnapshotVerdict::Accepted);
         match verdict {
             SnapshotVerdict::Accepted | SnapshotVerdict::Held => self.reports.push_back(transfer),
             SnapshotVerdict::Refused => self.fail(&transfer),

@@ -407,7 +407,7 @@ fn describe(envelope: &Envelope) -> String {
     )
 }
 
-fn describe_message(message: &Message) -> String {
+pub(crate) fn describe_message(message: &Message) -> String {
     let verdict_name = |verdict: &Verdict| match verdict {
         Verdict::Granted => "granted",
         Verdict::Refused => "refused",
