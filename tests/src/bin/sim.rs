@@ -249,6 +249,9 @@ fn hunt_all(arguments: &Arguments) -> io::Result<bool> {
             ),
         }
     }
+    for name in mutants::BY_THE_RAFT_SEARCH {
+        println!("{name:<48} found by the random search of server/raft");
+    }
     for (name, test, why) in mutants::ELSEWHERE {
         println!("{name:<48} found by {test}: {why}");
     }

@@ -1,4 +1,4 @@
-//! Planted bugs. The simulator must find each of them, or it has a gap.
+//! Planted bugs. A search must find each of them, or it has a gap.
 
 use std::ops::Range;
 
@@ -32,15 +32,34 @@ const OWN: &[(&str, &str)] = &[
     ),
 ];
 
-/// Planted bugs that the simulator need not find. Each has the test that finds it, named mostly after the
-/// rule that it breaks (the tests in `server/raft/tests/raft`; `mutants.rs` there runs each with its
-/// bug, and expects it to fail), and the reason why the simulator does not find it.
+/// Planted bugs that need more elections and late messages than a run of whole nodes has. The random search of
+/// `server/raft` must find them, like the others of that crate.
+pub const BY_THE_RAFT_SEARCH: &[&str] = &[
+    "X04_log_check_by_index_first",
+    "X09_ack_of_another_session_accepted",
+    "X14_configuration_kept_over_truncation",
+    "X14_votes_counted_by_an_older_configuration",
+    "X18_phantom_configuration_kept_over_a_snapshot",
+    "X20_older_snapshot_accepted",
+    "X23_early_index_needs_no_witness",
+    "X23_learner_confirms_a_read",
+    "X23_one_half_confirms_a_read",
+    "X23_read_round_reused",
+    "X23_rounds_restart_in_each_term",
+    "X23_witness_counts_for_later_requests",
+    "X23_witness_of_a_higher_term_counts",
+    "X23_witnesses_of_an_older_configuration",
+    "X24_last_voter_forgets_its_promise",
+    "X24_lease_counted_from_the_ack",
+    "X24_lease_forgotten_at_restart",
+    "X24_lease_kept_over_a_transfer",
+    "X24_no_check_after_the_read",
+    "X27_transfer_flag_ignored",
+    "X29_proposal_stamped_with_a_newer_term",
+];
+
+/// Planted bugs that no search finds. Each has the test that finds it, and the reason.
 pub const ELSEWHERE: &[(&str, &str, &str)] = &[
-    (
-        "X04_log_check_by_index_first",
-        "elections::r03_term_of_the_last_entry_goes_before_length",
-        "a candidate must have the longer log and the older last term: one in 1700 seeds",
-    ),
     (
         "image_of_the_oldest_kept_change_left_out",
         "store::tests::given_up::an_image_that_is_missing_is_seen in the server",
@@ -112,104 +131,14 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "no simulated node starts without --peers and --join after the loss of its disk",
     ),
     (
-        "X09_ack_of_another_session_accepted",
-        "replication::r22_acks_of_another_stay_are_dropped",
-        "needs an identity that is added twice: the replica never admits one again (R63)",
-    ),
-    (
         "X15_change_before_own_term_commit",
         "membership::m01_no_change_before_the_leader_has_committed_in_its_term",
-        "the replica checks permission before it proposes (Formed::may_change)",
-    ),
-    (
-        "X23_read_round_reused",
-        "reads::r68_only_a_round_sent_after_the_read_confirms_it",
-        "a reply of an old heartbeat round must arrive after a read, at a deposed leader: one in 1640 seeds",
+        "joint consensus is safe without this rule, so no answer changes",
     ),
     (
         "read_joins_a_batch_in_flight",
         "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
         "no quorum must send anything while a request is answered: a saved schedule has that",
-    ),
-    (
-        "X23_early_index_needs_no_witness",
-        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
-        "the other voters must be further away than the leader: a saved schedule has that",
-    ),
-    (
-        "X23_learner_confirms_a_read",
-        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
-        "a learner must read while no other voter sends anything: a saved schedule has that",
-    ),
-    (
-        "X23_one_half_confirms_a_read",
-        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
-        "a read must fall into a joint configuration whose old half is silent: a saved schedule has that",
-    ),
-    (
-        "X23_witness_counts_for_later_requests",
-        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
-        "the answer of a witness must cross the next request: a saved schedule has that",
-    ),
-    (
-        "X23_witness_of_a_higher_term_counts",
-        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
-        "the reader and its leader must both miss an election: a saved schedule has that",
-    ),
-    (
-        "X23_witnesses_of_an_older_configuration",
-        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
-        "the reader must miss a whole change of voters: a saved schedule has that",
-    ),
-    (
-        "X24_lease_counted_from_the_ack",
-        "leases::r70_a_lease_lasts_from_the_sending_of_the_round_that_a_quorum_answered",
-        "a read must fall between the correct and the wrong end of a leader lease, after a write at another leader: one in 2100 seeds",
-    ),
-    (
-        "X24_lease_forgotten_at_restart",
-        "leases::q07_a_restarted_voter_keeps_its_promise_for_an_election_timeout",
-        "needs a restart, an election and a read within one leader lease: not reached in 4000 seeds",
-    ),
-    (
-        "X24_no_check_after_the_read",
-        "leases::q06_a_pause_between_check_and_read_is_noticed_after_it",
-        "the pauses of the simulator fall between batches, not within one",
-    ),
-    (
-        "X20_older_snapshot_accepted",
-        "snapshots::s04_snapshot_at_or_below_commit_is_ignored_and_the_commit_acknowledged",
-        "a snapshot must arrive after the log has caught up: three in 2500 seeds",
-    ),
-    (
-        "X14_configuration_kept_over_truncation",
-        "replication::r56_truncation_takes_a_configuration_back",
-        "a truncated change must be followed by another at a lower index: one in 3000 seeds",
-    ),
-    (
-        "X14_votes_counted_by_an_older_configuration",
-        "elections::r13_votes_are_counted_by_the_latest_configuration_committed_or_not",
-        "a vote must fall between two configurations without overlapping majorities: not reached so far",
-    ),
-    (
-        "X18_phantom_configuration_kept_over_a_snapshot",
-        "snapshots::s05_snapshots_configuration_wins_over_one_in_the_log",
-        "a log that a snapshot replaces must contain an uncommitted change: not reached so far",
-    ),
-    (
-        "X24_lease_kept_over_a_transfer",
-        "leases::q08_no_lease_from_the_hand_over_on_even_when_it_is_aborted",
-        "a read must fall between the first write of the next leader and the end of the lease: not reached so far",
-    ),
-    (
-        "X27_transfer_flag_ignored",
-        "transfers::t03_voters_that_hear_a_leader_elect_its_successor",
-        "a failed transfer breaks no invariant here: the leader keeps leading, and a refusal is a valid reply",
-    ),
-    (
-        "X29_proposal_stamped_with_a_newer_term",
-        "the random runs of server/raft/tests/raft/mutants.rs",
-        "needs proposals that queue in the core: the replica checks the role first",
     ),
 ];
 
@@ -220,6 +149,7 @@ pub const MOST_SEEDS: u64 = 4_000;
 #[must_use]
 pub fn all() -> Vec<(&'static str, &'static str)> {
     let mut all = known();
+    all.retain(|(name, _)| !BY_THE_RAFT_SEARCH.contains(name));
     all.retain(|(name, _)| !ELSEWHERE.iter().any(|(elsewhere, ..)| elsewhere == name));
     all
 }
