@@ -329,7 +329,8 @@ impl Formed {
                 }
                 self.core.raft.step(now, envelope);
                 if (self.core.raft.leader(), self.core.raft.term()) == (Some(from), term) {
-                    self.core.clock.leader_heard(term, now);
+                    let timeout = self.core.config.raft.election_timeout;
+                    self.core.clock.leader_heard(term, now, timeout);
                 }
             }
             Err(_) => mark("malformed consensus message dropped"),

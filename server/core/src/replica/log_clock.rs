@@ -144,10 +144,12 @@ impl LogClock {
         self.led_us = 0;
     }
 
-    /// Notes a message of the leader of `term`. Its clock has run since its previous message.
-    pub(super) fn leader_heard(&mut self, term: Term, now: Time) {
+    /// Notes a message of the leader of `term`. Its clock has run since its previous message, unless that is more
+    /// than an election time-out ago: a message after such a silence may have outlived its sender's leadership.
+    pub(super) fn leader_heard(&mut self, term: Term, now: Time, election_timeout: Duration) {
         if let Some((previous_term, previous)) = self.heard.replace((term, now))
             && previous_term == term
+            && now.since(previous) <= election_timeout
         {
             self.led_us += now.0.saturating_sub(previous.max(self.seen_at).0);
         }
@@ -394,6 +396,8 @@ mod tests {
 
     use super::*;
 
+    const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+
     fn index(index: u64) -> Index {
         Index::new(index).expect("not 0")
     }
@@ -463,11 +467,11 @@ mod tests {
     #[test]
     fn a_new_leader_counts_only_the_time_under_former_leaders() {
         let mut clock = LogClock::default();
-        clock.leader_heard(Term(1), Time(5));
+        clock.leader_heard(Term(1), Time(5), ELECTION_TIMEOUT);
         clock.follow(&write(None, 1, 100), Time(10));
-        clock.leader_heard(Term(1), Time(50));
-        clock.leader_heard(Term(2), Time(500));
-        clock.leader_heard(Term(2), Time(502));
+        clock.leader_heard(Term(1), Time(50), ELECTION_TIMEOUT);
+        clock.leader_heard(Term(2), Time(500), ELECTION_TIMEOUT);
+        clock.leader_heard(Term(2), Time(502), ELECTION_TIMEOUT);
         clock.start(Time(1_000));
         assert_eq!(clock.now_us(Time(1_000)), 142);
         clock.stop(Time(1_008));
@@ -485,8 +489,8 @@ mod tests {
         for event in events {
             let mut clock = LogClock::default();
             clock.applied(index(1), 100, Time(10));
-            clock.leader_heard(Term(1), Time(10));
-            clock.leader_heard(Term(1), Time(900));
+            clock.leader_heard(Term(1), Time(10), ELECTION_TIMEOUT);
+            clock.leader_heard(Term(1), Time(900), ELECTION_TIMEOUT);
             event(&mut clock);
             clock.start(Time(1_000));
             assert_eq!(clock.now_us(Time(1_000)), 100);

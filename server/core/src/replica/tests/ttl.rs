@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{Command, Consistency, LeaseId, Lifetime, Op, Previous, Txn};
+use raftkv_protocol::{
+    Command, Consistency, GroupId, LeaseId, Lifetime, Op, PeerMessage, Previous, RaftBody, RaftMessage, Txn,
+};
 
 use crate::store::Looked;
 
@@ -64,6 +66,46 @@ fn time_without_a_leader_does_not_count() {
     );
     cluster.run_for(Duration::from_secs(2));
     assert!((0..3).all(|machine| !is_present(&cluster, machine, "k")));
+}
+
+/// The links stall and the leader fails. They recover much later, and deliver its last heartbeats.
+#[test]
+fn late_heartbeat_does_not_count_the_time_without_a_leader() {
+    let mut cluster = Cluster::ready(7);
+    cluster
+        .call(0, put_with_ttl("k", "v", Some(3000)))
+        .outcome
+        .unwrap();
+    cluster.run_for(Duration::from_millis(1000));
+    let old = cluster.leader().unwrap();
+    let followers = [(old + 1) % 3, (old + 2) % 3];
+    let heartbeats = followers.map(|machine| RaftMessage {
+        cluster: cluster.membership(old).unwrap().cluster,
+        group: GroupId(0),
+        from: cluster.node(old).identity(),
+        to: cluster.node(machine).identity(),
+        term: cluster.node(old).raft().unwrap().term().0,
+        body: RaftBody::Heartbeat {
+            session: 1,
+            commit: None,
+            round: 0,
+        },
+    });
+    (0..3).for_each(|machine| cluster.isolate(machine));
+    cluster.kill(old);
+    cluster.run_for(Duration::from_secs(20));
+    for (machine, heartbeat) in followers.into_iter().zip(heartbeats) {
+        cluster.inject(machine, PeerMessage::Raft(heartbeat));
+        cluster.rejoin(machine);
+    }
+    cluster.run_until("a new leader", |cluster| cluster.leader().is_some());
+    cluster.run_for(Duration::from_secs(1));
+    assert!(
+        is_present(&cluster, followers[0], "k"),
+        "two seconds had been left, one has passed"
+    );
+    cluster.run_for(Duration::from_secs(2));
+    assert!(!is_present(&cluster, followers[0], "k"));
 }
 
 #[test]
