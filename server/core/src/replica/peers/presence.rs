@@ -509,7 +509,8 @@ impl Peers {
             (MembershipStatus::Welcome, Part::Takes) => return core.raft.member_appeared(now),
             // The member that reported the duplicate may know more than the one that sent `Welcome`.
             (MembershipStatus::Welcome, Part::Duplicate { since, .. }) if now.since(*since) < ALIVE => return,
-            (MembershipStatus::Welcome, Part::Removed) | (_, Part::GivenWay { .. }) => return,
+            // A removal is final, so any other reply is late, or comes from a member that lags.
+            (_, Part::Removed | Part::GivenWay { .. }) => return,
             (MembershipStatus::Welcome, Part::Duplicate { .. } | Part::Asks) => Part::Takes,
             (MembershipStatus::Duplicate { address }, _) => Part::Duplicate {
                 address: address.clone(),

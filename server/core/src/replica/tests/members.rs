@@ -609,6 +609,32 @@ fn the_only_voter_goes_on_when_nobody_speaks_of_a_rival_any_more() {
 }
 
 #[test]
+fn late_replies_do_not_undo_a_removal() {
+    let mut cluster = three_and(Vec::new(), 272);
+    let removed = cluster.follower();
+    let leader = cluster.leader().unwrap();
+    assert_eq!(code(&cluster.call(leader, remove(name(removed + 1)))), None);
+    cluster.run_until("it is notified", |cluster| cluster.node(removed).is_removed());
+    cluster.isolate(removed);
+    let duplicate = MembershipStatus::Duplicate { address: address(9) };
+    for membership_status in [duplicate, MembershipStatus::Welcome] {
+        let formed = cluster.node(removed).formed().expect("formed");
+        let reply = MembershipStatusReply {
+            to: cluster.node(removed).identity(),
+            incarnation: formed.core.presences.incarnation(),
+            cluster: formed.core.members.current().cluster,
+            membership_status,
+        };
+        let message = PeerMessage::Membership(MembershipMessage::MembershipStatus(reply));
+        cluster.inject(removed, message);
+        cluster.run_for(Duration::from_secs(6));
+    }
+    let formed = cluster.node(removed).formed().expect("formed");
+    assert!(!formed.core.presences.takes_part());
+    assert!(cluster.node(removed).is_removed());
+}
+
+#[test]
 fn one_becomes_three_and_five_and_three_others_under_writes() {
     let mut configs = vec![config(1, &[])];
     configs.extend((2..=7).map(|number| joiner(number, if number <= 3 { 1 } else { 2 })));
