@@ -61,6 +61,15 @@ impl Addresses {
         Some(Addresses(ordered))
     }
 
+    /// Rotates the order so that `last` comes last, if it is one of the addresses. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ending_with(mut self, last: SocketAddr) -> Addresses {
+        let place = self.0.iter().position(|address| *address == last);
+        self.0.rotate_left(place.map_or(0, |place| place + 1));
+        self
+    }
+
     /// Starts one attempt for each address, 250 ms apart, until the first one succeeds; the others are then
     /// dropped. Each attempt needs its own timeout.
     ///

@@ -11,10 +11,11 @@ use crate::access::Standing;
 use crate::replica::Event;
 use crate::transport::handshake::{self, Incoming};
 use crate::transport::socket::{self, Read};
-use crate::transport::{Tls, inquire};
+use crate::transport::{Tls, inquire, receiver};
 
 /// Serves a connection until the peer closes it or violates the protocol. An event reports a connection that
-/// the peer's process has ended, but not one that this node closed because of a violation.
+/// the peer's process has ended, but not one that this node closed because of a violation. The
+/// connection must have carried a message for this node: a running peer ends one that was meant for another.
 ///
 /// The handshake contains the peer's identity, but the event needs its address. It is known from the
 /// membership, or from the introduction that a node without a cluster sends first. Without a known address no
@@ -34,12 +35,17 @@ pub(super) async fn serve(
     if let Some(address) = shared.context.peer_address(peer) {
         shared.peers.nudge(&address);
     }
-    let ended = read_messages(&stream, incoming, shared).await;
+    let mut is_intended = false;
+    let ended = read_messages(&stream, incoming, shared, &mut is_intended).await;
     let is_gone = match &ended {
         Ok(()) => true,
         Err(error) => socket::is_reset(error),
     };
-    if let Some(address) = shared.context.peer_address(peer).filter(|_| is_gone) {
+    if let Some(address) = shared
+        .context
+        .peer_address(peer)
+        .filter(|_| is_gone && is_intended)
+    {
         shared.local_events.push(Event::PeerReset(address));
     }
     ended
@@ -74,7 +80,12 @@ async fn serve_candidate(
     }
 }
 
-async fn read_messages(stream: &Stream, mut incoming: Incoming, shared: &ListenerContext) -> io::Result<()> {
+async fn read_messages(
+    stream: &Stream,
+    mut incoming: Incoming,
+    shared: &ListenerContext,
+    is_intended: &mut bool,
+) -> io::Result<()> {
     loop {
         while let Some(frame) = incoming.next_frame()? {
             let bytes = frame.len();
@@ -83,6 +94,7 @@ async fn read_messages(stream: &Stream, mut incoming: Incoming, shared: &Listene
                 .peers
                 .traffic()
                 .received(&message, bytes, std::time::Instant::now);
+            *is_intended |= receiver(&message) == Some(shared.context.identity);
             if let Some((identity, address)) = speaker(&message) {
                 shared.context.note_peer(identity, address);
                 // The peer is running, so this node's own connection to it need not wait for its next

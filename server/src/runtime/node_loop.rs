@@ -37,7 +37,7 @@ use crate::error::ServerError;
 use crate::metrics::{EventCounts, Requests, WorkStatistics};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent, WallClock, Work};
 use crate::replica::{Effect, Event, Node, Token};
-use crate::transport::{Forward, ForwardLinks, NodeContext, PeerLinks};
+use crate::transport::{Forward, ForwardLinks, NodeContext, PeerLinks, Probes};
 use crate::workers::{LogWorkers, SnapshotWorkers, StoreWorkers, WatchKey};
 
 /// Time without new requests after which a stopping node ends.
@@ -55,6 +55,7 @@ pub(crate) struct NodeLoop {
     clients: Rc<Clients>,
     peers: Rc<PeerLinks>,
     forwards: ForwardLinks,
+    probes: Probes,
     /// Answers to callers on other threads.
     answers: ReplyBatch,
     state: Arc<NodeState>,
@@ -124,6 +125,7 @@ impl NodeLoop {
             clients: parts.clients,
             peers: parts.peers,
             forwards: parts.forwards,
+            probes: Probes::default(),
             answers: parts.answers,
             state: parts.state,
             log: parts.log,
@@ -227,6 +229,7 @@ impl NodeLoop {
             self.store.set_pressure(active, store.budget().memtable_bytes());
         }
         self.report_repairs(now);
+        self.probe_silent_members(now);
         self.look_whether_ready(now);
         self.answer_refusals(now);
         self.peers.flush();
@@ -234,6 +237,17 @@ impl NodeLoop {
         self.forwards.flush();
         self.flush_answers();
         Ok(())
+    }
+
+    fn probe_silent_members(&mut self, now: Time) {
+        for member in self.probes.take_answered() {
+            if let Some(explanation) = self.node.probe_answered(now, member) {
+                tracing::warn!("{explanation}");
+            }
+        }
+        for (member, address) in self.node.take_probes(now) {
+            self.probes.start(self.context.clone(), member, address);
+        }
     }
 
     fn flush_answers(&mut self) {
@@ -322,8 +336,10 @@ impl NodeLoop {
                 request,
                 deadline,
             } => {
+                let node = self.node.receiver_at(&to);
                 self.forwards.forward(
-                    &to,
+                    to,
+                    node,
                     Forward {
                         token,
                         request,

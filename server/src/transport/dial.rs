@@ -1,13 +1,15 @@
 //! Connects to other nodes.
 
 use std::cell::RefCell;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use raftkv_protocol::{Address, ConnectionContext, Foreign, FrameError, RejectionCode, Speaker};
+use raftkv_protocol::{Address, ConnectionContext, Foreign, FrameError, NodeId, RejectionCode, Speaker};
 use raftkv_tls::{HandshakeError as TlsFailure, RESOLUTION_TIMEOUT, Stream};
 use tokio::net::TcpStream;
 
+use super::arrival::Stray;
 use super::handshake::{self, HandshakeError, Incoming};
 use super::names::Names;
 use super::node_context::NodeContext;
@@ -35,6 +37,9 @@ pub(crate) struct Dialer {
 #[derive(Debug)]
 pub(super) struct Dialled {
     pub(super) stream: Rc<Stream>,
+    /// The node that has answered, and the address to which the name was resolved.
+    pub(super) node: NodeId,
+    pub(super) resolved: SocketAddr,
     pub(super) incoming: Incoming,
     /// Properties that all answers on the connection share.
     pub(super) context: ConnectionContext,
@@ -54,27 +59,41 @@ impl Dialer {
         }
     }
 
+    /// Connects to any node at the address. `arrival.rs` decides whether the connection stays.
     pub(super) async fn dial_peer(&self, address: &Address) -> Result<Dialled, HandshakeError> {
-        self.dial(address, Speaker::Peer, RESOLUTION_TIMEOUT).await
+        self.dial(address, None, Speaker::Peer, RESOLUTION_TIMEOUT).await
     }
 
-    pub(super) async fn dial_forwarder(&self, address: &Address) -> Result<Dialled, HandshakeError> {
-        self.dial(address, Speaker::Forwarder, URGENT_RESOLUTION_TIMEOUT)
+    pub(super) async fn dial_forwarder(
+        &self,
+        address: &Address,
+        intended: Option<NodeId>,
+    ) -> Result<Dialled, HandshakeError> {
+        self.dial(address, intended, Speaker::Forwarder, URGENT_RESOLUTION_TIMEOUT)
             .await
+    }
+
+    /// Notes that a connection has ended because of the node that it reached.
+    pub(super) fn strayed(&self, address: &Address, resolved: SocketAddr, stray: Stray) {
+        self.names.pass_over(address, resolved);
+        self.log_failure(address, &stray.into());
     }
 
     async fn dial(
         &self,
         address: &Address,
+        intended: Option<NodeId>,
         speaker: Speaker,
         resolution_timeout: Duration,
     ) -> Result<Dialled, HandshakeError> {
         let addresses = self.names.addresses(address, resolution_timeout).await;
         let addresses = addresses.map_err(HandshakeError::Name)?;
+        let mut accepted_at = None;
         let connect = async {
             // Only the TCP connections compete. If two of them sent a handshake, the end of the slower one
             // would look to the other node like the death of this one.
             let tcp = addresses.race(TcpStream::connect).await?;
+            let resolved = *accepted_at.insert(tcp.peer_addr()?);
             socket::configure(&tcp)?;
             socket::expect_reader(&tcp, self.context.bounds.node_silence)?;
             let trust = Trust::begin(self.context.tls.as_ref());
@@ -83,17 +102,26 @@ impl Dialer {
                 Some(tls) => tls.dial(tcp, address).await?,
             };
             let (welcome, incoming) = handshake::greet(&stream, &self.context, speaker).await?;
+            let reached = welcome.node;
+            if let Some(intended) = intended.filter(|intended| *intended != reached) {
+                return Err(Stray::OtherNode { intended, reached }.into());
+            }
             Ok(Dialled {
                 stream: Rc::new(stream),
+                node: reached,
+                resolved,
                 incoming,
                 context: ConnectionContext::from(&welcome),
                 trust,
                 features: welcome.features,
             })
         };
-        tokio::time::timeout(self.context.bounds.dial_timeout(), connect)
-            .await
-            .unwrap_or(Err(HandshakeError::TooSlow))
+        let dialled = tokio::time::timeout(self.context.bounds.dial_timeout(), connect).await;
+        let dialled = dialled.unwrap_or(Err(HandshakeError::TooSlow));
+        if let (Err(_), Some(wrong)) = (&dialled, accepted_at) {
+            self.names.pass_over(address, wrong);
+        }
+        dialled
     }
 
     /// Logs a failed attempt. A refusal needs the operator; a node that is down is logged at debug level
@@ -105,6 +133,13 @@ impl Dialer {
                     address,
                     rejection,
                     "another node refuses connections of this node",
+                );
+            }
+            HandshakeError::Stray(stray @ Stray::OtherNode { .. }) => {
+                self.warn(
+                    address,
+                    stray,
+                    "another node answers at the address of a member; resolving its name again",
                 );
             }
             HandshakeError::Name(error) => {

@@ -1,4 +1,4 @@
-//! Forwards requests to the leader: one connection per address with many pending requests, answered in any
+//! Forwards requests to the leader: one connection per receiver with many pending requests, answered in any
 //! order.
 
 use std::cell::RefCell;
@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use raftkv_protocol::{
-    AUTHORS, Address, ConnectionContext, FAIR_SHARES, Request, RequestId, Response, Sender, decode_response,
-    encode_request,
+    AUTHORS, Address, ConnectionContext, FAIR_SHARES, NodeId, Request, RequestId, Response, Sender,
+    decode_response, encode_request,
 };
 use raftkv_raft::Time;
 use raftkv_tls::{Flushed, Stream};
@@ -39,13 +39,16 @@ pub(crate) struct Forward {
     pub(crate) deadline: Time,
 }
 
+/// An address, and the node that has to answer there if it is known.
+type Receiver = (Address, Option<NodeId>);
+
 /// All connections that forward requests.
 #[derive(Debug)]
 pub(crate) struct ForwardLinks {
     dialer: Rc<Dialer>,
     queue: Rc<LocalEvents>,
     clock: Clock,
-    links: RefCell<BTreeMap<Address, Rc<ForwardLink>>>,
+    links: RefCell<BTreeMap<Receiver, Rc<ForwardLink>>>,
     listed: RefCell<Vec<Rc<ForwardLink>>>,
 }
 
@@ -61,8 +64,8 @@ impl ForwardLinks {
     }
 
     /// Forwards a request. The outcome arrives as [`Event::Forwarded`].
-    pub(crate) fn forward(&self, to: &Address, forward: Forward) {
-        let link = self.link(to);
+    pub(crate) fn forward(&self, to: Address, node: Option<NodeId>, forward: Forward) {
+        let link = self.link((to, node));
         if link.push(forward, self.clock.now()) {
             self.listed.borrow_mut().push(link);
         }
@@ -82,20 +85,21 @@ impl ForwardLinks {
         }
     }
 
-    fn link(&self, to: &Address) -> Rc<ForwardLink> {
+    fn link(&self, to: Receiver) -> Rc<ForwardLink> {
         let mut links = self.links.borrow_mut();
-        let make = || {
+        let make = |to: &Receiver| {
             let link = Rc::new(ForwardLink::new(to.clone(), self.queue.clone()));
             tokio::task::spawn_local(link.clone().run(self.dialer.clone(), self.clock));
             link
         };
-        links.entry(to.clone()).or_insert_with(make).clone()
+        links.entry(to).or_insert_with_key(make).clone()
     }
 }
 
 #[derive(Debug)]
 struct ForwardLink {
     address: Address,
+    node: Option<NodeId>,
     queue: Rc<LocalEvents>,
     state: RefCell<State>,
     wanted: Notify,
@@ -118,9 +122,10 @@ struct State {
 }
 
 impl ForwardLink {
-    fn new(address: Address, queue: Rc<LocalEvents>) -> ForwardLink {
+    fn new((address, node): Receiver, queue: Rc<LocalEvents>) -> ForwardLink {
         ForwardLink {
             address,
+            node,
             queue,
             state: RefCell::default(),
             wanted: Notify::new(),
@@ -168,7 +173,7 @@ impl ForwardLink {
                 self.wanted.notified().await;
                 continue;
             }
-            match dialer.dial_forwarder(&self.address).await {
+            match dialer.dial_forwarder(&self.address, self.node).await {
                 Ok(dialled) => self.serve(dialled, clock).await,
                 Err(error) => {
                     dialer.log_failure(&self.address, &error);

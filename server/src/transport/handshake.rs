@@ -16,6 +16,7 @@ use thiserror::Error;
 use tokio::net::TcpStream;
 use tokio_util::codec::Decoder;
 
+use super::arrival::Stray;
 use super::node_context::{NodeContext, Open};
 use super::socket::{Read, ReadBuffer};
 use super::{Tls, inquire};
@@ -44,6 +45,8 @@ pub(crate) enum HandshakeError {
     /// Refusal by either side.
     #[error(transparent)]
     Rejected(#[from] Rejection),
+    #[error(transparent)]
+    Stray(#[from] Stray),
     #[error("the connection was closed before the handshake was complete")]
     Closed,
     #[error("the handshake took too long")]

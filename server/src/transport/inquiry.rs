@@ -46,7 +46,14 @@ pub(crate) fn inquire(context: &Rc<NodeContext>, subject: &Subject) {
 }
 
 async fn ask(context: &NodeContext, tls: &Tls, address: &Address) {
-    let asking = survey::status_at(address, context.cluster(), Some(tls));
+    let mut members = context.other_members().into_iter();
+    let member = members.find(|member| member.address == *address);
+    let asking = survey::status_at(
+        address,
+        member.map(|member| member.identity),
+        context.cluster(),
+        Some(tls),
+    );
     if let Ok(Ok((_, status))) = tokio::time::timeout(context.bounds.question_timeout(), asking).await {
         tls.known().note_reported(status.members);
     }

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use raftkv_protocol::{EXPIRING_LOGINS, HANDSHAKE_BYTES, Hello, Member, Speaker};
+use raftkv_protocol::{EXPIRING_LOGINS, Hello, Member};
 use tokio::time::{sleep, timeout};
 
-use super::{NodeContext, handshake, survey};
+use super::{NodeContext, survey};
 
 /// Pause between two rounds.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -42,15 +42,11 @@ pub(crate) async fn survey_login_expiry(context: Rc<NodeContext>) {
 /// `None`: the member does not answer.
 async fn lets_logins_expire(context: &NodeContext, member: &Member) -> Option<bool> {
     let tls = context.tls.as_deref();
-    let stream = survey::connect(&member.address, tls).await.ok()?;
-    // A port without TLS refuses clients if those of the HTTP port need certificates.
-    let speaker = tls.map_or(Speaker::Forwarder, |_| Speaker::Client);
     let hello = Hello {
         features: EXPIRING_LOGINS,
-        ..Hello::new(speaker, context.cluster(), None)
+        ..Hello::new(survey::visitor(tls), context.cluster(), None)
     };
-    let (welcome, _) = handshake::send_hello(&stream, &hello, HANDSHAKE_BYTES)
-        .await
-        .ok()?;
+    let call = survey::call(&member.address, Some(member.identity), tls, &hello);
+    let welcome = call.await.ok()?.welcome;
     (welcome.node == member.identity).then_some(welcome.features & EXPIRING_LOGINS != 0)
 }

@@ -9,6 +9,9 @@
 //!
 //! The transport never sends a message twice, and keeps none for a peer that can not be reached.
 //!
+//! No connection stays with another node than the intended one. The next attempt resolves the name again, and
+//! prefers its other addresses.
+//!
 //! ```text
 //! All connections                               Outgoing connections
 //! socket.rs        reads and writes             dial.rs, names.rs  connect to an address
@@ -20,12 +23,15 @@
 //! plain_http.rs    answer to misdirected HTTP   survey.rs          status of other members
 //! port_tls.rs      the certificates of each port
 //! self_signed.rs   those of etcd's --auto-tls
+//! arrival.rs       whether a connection has reached the intended node
+//! probes.rs        whether silent members run
 //! login_survey.rs  whether all members let logins expire
 //! top_survey.rs    the load of the other members
 //! exposure.rs      what other machines can do at the ports
 //! tunnels.rs       native connections that arrive at the HTTP port
 //! ```
 
+mod arrival;
 mod backoff;
 mod credentials;
 mod dial;
@@ -41,6 +47,7 @@ mod peer_link;
 mod peer_queue;
 mod plain_http;
 mod port_tls;
+mod probes;
 mod self_signed;
 pub(crate) mod socket;
 pub(crate) mod survey;
@@ -48,6 +55,7 @@ mod tls;
 mod top_survey;
 mod tunnels;
 
+pub(crate) use arrival::receiver;
 pub(crate) use credentials::credentials;
 pub(crate) use dial::Dialer;
 pub(crate) use exposure::{Exposure, Port, Protection};
@@ -59,6 +67,7 @@ pub(crate) use open_files::{FileBudget, FilePermit};
 pub(crate) use peer_link::PeerLinks;
 pub(crate) use plain_http::bad_request;
 pub(crate) use port_tls::PortTls;
+pub(crate) use probes::Probes;
 pub(crate) use tls::{LOOK_INTERVAL, Tls, Trust};
 pub(crate) use top_survey::top_of_others;
 pub(crate) use tunnels::{TUNNEL_PROTOCOL, Tunnel, Tunnels, is_tunnel};

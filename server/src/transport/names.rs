@@ -7,6 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,6 +33,8 @@ pub(super) struct Names {
 struct Name {
     last_good: RefCell<Option<Addresses>>,
     last_failure: RefCell<Option<(io::ErrorKind, String)>>,
+    /// See [`Names::pass_over`].
+    passed_over: Cell<Option<SocketAddr>>,
     is_asked: Cell<bool>,
     answered: Notify,
 }
@@ -75,8 +78,12 @@ impl Names {
             patience
         };
         let is_answered = timeout(patience, answered).await.is_ok();
-        if let Some(addresses) = &*name.last_good.borrow() {
-            return Ok(addresses.clone());
+        if let Some(addresses) = name.last_good.borrow().clone() {
+            return Ok(name
+                .passed_over
+                .get()
+                .into_iter()
+                .fold(addresses, Addresses::ending_with));
         }
         let failure = name.last_failure.borrow().clone().filter(|_| is_answered);
         let late = || {
@@ -87,6 +94,14 @@ impl Names {
         };
         let (kind, message) = failure.unwrap_or_else(late);
         Err(io::Error::new(kind, message))
+    }
+
+    /// Notes that `wrong` has accepted a connection, but is not the node of this name. Later attempts begin with the
+    /// next address, so each one gets its turn.
+    pub(super) fn pass_over(&self, address: &Address, wrong: SocketAddr) {
+        if let Some(name) = self.names.borrow().get(address) {
+            name.passed_over.set(Some(wrong));
+        }
     }
 }
 
@@ -170,6 +185,23 @@ mod tests {
                 names.addresses(&node, PATIENCE).await.expect("the new one"),
                 at(2)
             );
+        });
+    }
+
+    #[test]
+    fn each_address_of_a_name_gets_its_turn() {
+        within_a_runtime(async {
+            let all = [1, 2, 3].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+            let answer = move || Ok(Addresses::new(all.to_vec()).expect("three"));
+            let names = Names::asking(move |_| Box::pin(async move { answer() }));
+            let node = Address::from("node2.example:7000");
+            for expected in [1, 2, 3, 1] {
+                let addresses = names.addresses(&node, PATIENCE).await.expect("an answer");
+                let first = addresses.race(|at| async move { io::Result::Ok(at) }).await;
+                let first = first.expect("every address accepts");
+                assert_eq!(first.port(), expected);
+                names.pass_over(&node, first);
+            }
         });
     }
 

@@ -12,6 +12,7 @@ use raftkv_protocol::{Address, PeerMessage, encode_peer};
 use raftkv_tls::{Flushed, Stream};
 use tokio::sync::Notify;
 
+use super::arrival::{Arrival, Stray};
 use super::backoff::Backoff;
 use super::dial::{Dialer, Dialled};
 use super::handshake;
@@ -30,6 +31,10 @@ const MAX_LINKS: usize = 256;
 /// Minimum duration of a successful connection. A shorter one counts as a failed attempt, so that a peer that
 /// accepts and closes every time is not contacted in a tight loop.
 const PROVEN_AFTER: Duration = Duration::from_secs(1);
+
+/// Interval between the reviews of a connection by its [`Arrival`]. It is also the shortest life of a connection to
+/// another node than the intended one, which therefore needs no further pause.
+const REVIEW_INTERVAL: Duration = PROVEN_AFTER;
 
 /// All outgoing connections to peers.
 #[derive(Debug)]
@@ -130,6 +135,8 @@ struct State {
     queue: PeerQueue,
     unsent: BytesMut,
     stream: Option<Rc<Stream>>,
+    /// Set together with `stream`.
+    arrival: Option<Arrival>,
     /// Protocol features that the other side supports: an older node receives no messages that it does not
     /// know.
     features: u64,
@@ -148,6 +155,7 @@ impl PeerLink {
                 queue: PeerQueue::new(max_unsent_bytes),
                 unsent: BytesMut::new(),
                 stream: None,
+                arrival: None,
                 features: 0,
                 is_listed: false,
                 failed: None,
@@ -204,7 +212,7 @@ impl PeerLink {
             match dialer.dial_peer(&self.address).await {
                 Ok(dialled) => {
                     let since = Instant::now();
-                    self.serve(dialled, &queue).await;
+                    self.serve(dialled, &dialer, &queue).await;
                     if since.elapsed() >= PROVEN_AFTER {
                         backoff.reset();
                     } else {
@@ -231,14 +239,15 @@ impl PeerLink {
         }
     }
 
-    /// Uses an established connection until it ends. If the other process ended it, the node receives an
-    /// event.
-    async fn serve(&self, dialled: Dialled, queue: &LocalEvents) {
+    /// Uses an established connection until it ends. If the intended node's process ended it, the node
+    /// receives an event.
+    async fn serve(&self, dialled: Dialled, dialer: &Dialer, queue: &LocalEvents) {
         tracing::debug!(peer = %self.address, "connected");
         let stream = dialled.stream;
         {
             let state = &mut *self.state.borrow_mut();
             (state.stream, state.features) = (Some(stream.clone()), dialled.features);
+            state.arrival = Some(Arrival::at(dialled.node));
             state.failure = None;
         }
         self.flush();
@@ -246,11 +255,31 @@ impl PeerLink {
             Err(error) = self.write_rest(&stream) => error,
             error = read_nothing(&stream, dialled.incoming.buffer) => error,
             error = dialled.trust.lost(stream.peer_certificates()) => error,
+            stray = self.review() => {
+                dialer.strayed(&self.address, dialled.resolved, stray);
+                io::Error::other(stray)
+            }
         };
+        let is_proven = self
+            .state
+            .borrow()
+            .arrival
+            .as_ref()
+            .is_some_and(Arrival::is_proven);
         self.state.borrow_mut().disconnect();
         tracing::debug!(peer = %self.address, %error, "a connection to a peer ended");
-        if socket::is_reset(&error) {
+        if is_proven && socket::is_reset(&error) {
             queue.push(Event::PeerReset(self.address.clone()));
+        }
+    }
+
+    /// Waits until the connection turns out not to reach the intended node.
+    async fn review(&self) -> Stray {
+        loop {
+            tokio::time::sleep(REVIEW_INTERVAL).await;
+            if let Some(Err(stray)) = self.state.borrow_mut().arrival.as_mut().map(Arrival::review) {
+                return stray;
+            }
         }
     }
 
@@ -286,14 +315,19 @@ impl State {
 
     fn disconnect(&mut self) {
         self.stream = None;
+        self.arrival = None;
         self.failed = None;
         self.unsent = BytesMut::new();
         self.queue.clear();
     }
 
-    /// Appends a message, unless the other side lacks a feature that the message requires.
+    /// Appends a message, unless it is for another node, or the other side lacks a feature that it requires.
     fn encode(&mut self, message: &PeerMessage) {
-        if message.features() & !self.features == 0 {
+        let is_admitted = self
+            .arrival
+            .as_mut()
+            .is_some_and(|arrival| arrival.admits(message));
+        if is_admitted && message.features() & !self.features == 0 {
             let before = self.unsent.len();
             encode_peer(&mut self.unsent, message);
             self.traffic

@@ -4,6 +4,7 @@
 //! which can be disabled or closed to other machines. Both requests work with all released versions.
 
 use std::io;
+use std::sync::{Mutex, PoisonError};
 
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::{
@@ -32,7 +33,7 @@ pub(crate) async fn status(
     cluster: Option<ClusterId>,
     tls: Option<&Tls>,
 ) -> io::Result<Box<Status>> {
-    match status_at(&member.address, cluster, tls).await? {
+    match status_at(&member.address, Some(member.identity), cluster, tls).await? {
         (node, status) if node == member.identity => Ok(status),
         _ => Err(io::Error::other(
             "a node with another data directory has its address",
@@ -40,17 +41,17 @@ pub(crate) async fn status(
     }
 }
 
-/// Returns identity and status of the node at an address.
+/// Returns identity and status of a node at an address, if possible of the `intended` one.
 pub(super) async fn status_at(
     address: &Address,
+    intended: Option<NodeId>,
     cluster: Option<ClusterId>,
     tls: Option<&Tls>,
 ) -> io::Result<(NodeId, Box<Status>)> {
-    let stream = connect(address, tls).await?;
     // Not as a peer: the end of a peer's connection means that its process has ended.
     let hello = Hello::new(Speaker::Client, cluster, None);
-    let greeted = handshake::send_hello(&stream, &hello, MAX_ANSWER_BYTES).await;
-    status_on(&stream, greeted.map_err(io::Error::other)?).await
+    let call = call(address, intended, tls, &hello).await?;
+    Ok((call.welcome.node, call.status().await?))
 }
 
 /// The answer of a node that may be waiting for the import of etcd's data.
@@ -62,17 +63,35 @@ pub(crate) enum Greeting {
 
 /// Asks the node at an address for its status, or for its report. The caller limits the time.
 pub(crate) async fn greet(address: &Address, tls: Option<&Tls>) -> io::Result<Greeting> {
-    let stream = connect(address, tls).await?;
-    let replied = handshake::exchange(&stream, &stranger(tls), MAX_ANSWER_BYTES).await;
-    match replied.map_err(io::Error::other)? {
-        (HandshakeReply::Welcome(welcome), incoming) => {
-            Ok(Greeting::Status(status_on(&stream, (welcome, incoming)).await?.1))
+    let hello = &stranger(tls);
+    let attempt = |tcp| async move {
+        let stream = secure(tcp, address, tls).await?;
+        let replied = handshake::exchange(&stream, hello, MAX_ANSWER_BYTES).await;
+        match replied.map_err(io::Error::other)? {
+            (HandshakeReply::Welcome(welcome), incoming) => Ok(Greeting::Status(
+                Call {
+                    stream,
+                    welcome,
+                    incoming,
+                }
+                .status()
+                .await?,
+            )),
+            (HandshakeReply::Rejection(rejection), mut incoming)
+                if rejection.code == handshake::IMPORTING =>
+            {
+                Ok(Greeting::Importing(next_frame(&stream, &mut incoming).await?))
+            }
+            (HandshakeReply::Rejection(rejection), _) => Err(io::Error::other(rejection)),
         }
-        (HandshakeReply::Rejection(rejection), mut incoming) if rejection.code == handshake::IMPORTING => {
-            Ok(Greeting::Importing(next_frame(&stream, &mut incoming).await?))
-        }
-        (HandshakeReply::Rejection(rejection), _) => Err(io::Error::other(rejection)),
-    }
+    };
+    search(address, attempt, |_| true).await
+}
+
+/// The speaker of a member that only wants the handshake. A port without TLS refuses clients if those of the HTTP
+/// port need certificates.
+pub(super) fn visitor(tls: Option<&Tls>) -> Speaker {
+    tls.map_or(Speaker::Forwarder, |_| Speaker::Client)
 }
 
 /// The hello of a node that is no member yet.
@@ -87,10 +106,9 @@ fn stranger(tls: Option<&Tls>) -> Hello {
 
 /// Returns the members and reservations that the node at an address knows. The caller limits the time.
 pub(crate) async fn members(address: &Address, tls: Option<&Tls>) -> io::Result<MemberList> {
-    let stream = connect(address, tls).await?;
-    let greeted = handshake::send_hello(&stream, &stranger(tls), MAX_ANSWER_BYTES).await;
+    let call = call(address, None, tls, &stranger(tls)).await?;
     let request = Request::Roster(RosterRequest::List.into());
-    match ask_on(&stream, greeted.map_err(io::Error::other)?, &request).await? {
+    match call.ask(&request).await? {
         Answer::Roster(list) => (*list).map_err(io::Error::other),
         _ => Err(io::Error::other("the answer is not a list of members")),
     }
@@ -107,25 +125,53 @@ async fn next_frame(stream: &Stream, incoming: &mut Incoming) -> io::Result<Byte
     }
 }
 
-async fn status_on(stream: &Stream, greeted: (Welcome, Incoming)) -> io::Result<(NodeId, Box<Status>)> {
-    let node = greeted.0.node;
-    match ask_on(stream, greeted, &Request::Status).await? {
-        Answer::Status(status) => Ok((node, status)),
-        _ => Err(io::Error::other("the answer is not a status")),
+/// A connection for one question, after its handshake.
+pub(super) struct Call {
+    stream: Stream,
+    pub(super) welcome: Welcome,
+    incoming: Incoming,
+}
+
+impl Call {
+    async fn status(self) -> io::Result<Box<Status>> {
+        match self.ask(&Request::Status).await? {
+            Answer::Status(status) => Ok(status),
+            _ => Err(io::Error::other("the answer is not a status")),
+        }
+    }
+
+    pub(super) async fn ask(mut self, request: &Request) -> io::Result<Answer> {
+        let mut bytes = BytesMut::new();
+        encode_request(&mut bytes, RequestId(1), STATUS_TIMEOUT_MS, request);
+        self.stream.write_all(&bytes).await?;
+        let frame = next_frame(&self.stream, &mut self.incoming).await?;
+        let (_, response) =
+            decode_response(frame, &ConnectionContext::from(&self.welcome)).map_err(invalid)?;
+        response.outcome.map_err(io::Error::other)
     }
 }
 
-pub(super) async fn ask_on(
-    stream: &Stream,
-    (welcome, mut incoming): (Welcome, Incoming),
-    request: &Request,
-) -> io::Result<Answer> {
-    let mut bytes = BytesMut::new();
-    encode_request(&mut bytes, RequestId(1), STATUS_TIMEOUT_MS, request);
-    stream.write_all(&bytes).await?;
-    let frame = next_frame(stream, &mut incoming).await?;
-    let (_, response) = decode_response(frame, &ConnectionContext::from(&welcome)).map_err(invalid)?;
-    response.outcome.map_err(io::Error::other)
+/// Connects to the `intended` node. If it has none of the addresses of the name, the result can be another node.
+pub(super) async fn call(
+    address: &Address,
+    intended: Option<NodeId>,
+    tls: Option<&Tls>,
+    hello: &Hello,
+) -> io::Result<Call> {
+    let attempt = |tcp| async move {
+        let stream = secure(tcp, address, tls).await?;
+        let greeted = handshake::send_hello(&stream, hello, MAX_ANSWER_BYTES).await;
+        let (welcome, incoming) = greeted.map_err(io::Error::other)?;
+        Ok(Call {
+            stream,
+            welcome,
+            incoming,
+        })
+    };
+    search(address, attempt, |call| {
+        intended.is_none_or(|node| node == call.welcome.node)
+    })
+    .await
 }
 
 /// Returns the metrics of a member in the Prometheus text format. The caller limits the time.
@@ -134,7 +180,15 @@ pub(super) async fn ask_on(
 /// When the member has no HTTP port that this node can reach.
 pub(crate) async fn metrics(member: &Member, tls: Option<&Tls>) -> io::Result<String> {
     let address = http_address(member)?;
-    let tcp = connect_tcp(address).await?;
+    search(address, |tcp| metrics_on(tcp, address, member, tls), |_| true).await
+}
+
+async fn metrics_on(
+    tcp: TcpStream,
+    address: &Address,
+    member: &Member,
+    tls: Option<&Tls>,
+) -> io::Result<String> {
     // The certificate of an HTTP port need not be that of a node.
     let stream = match tls {
         None => Stream::from(tcp),
@@ -180,15 +234,33 @@ fn metrics_in(answer: &str, member: &Member) -> io::Result<String> {
     }
 }
 
-async fn connect_tcp(address: &Address) -> io::Result<TcpStream> {
+/// Resolves a name, and tries its addresses until one has the wanted result. Otherwise it prefers another result to a
+/// failed attempt, and that to a failed connection.
+async fn search<T, F: Future<Output = io::Result<T>>>(
+    address: &Address,
+    attempt: impl Fn(TcpStream) -> F,
+    is_wanted: impl Fn(&T) -> bool,
+) -> io::Result<T> {
     let addresses = Addresses::resolve(&address.0).await?;
-    let tcp = addresses.race(TcpStream::connect).await?;
-    socket::configure(&tcp)?;
-    Ok(tcp)
+    let best = Mutex::new(None);
+    let (attempt, is_wanted, kept) = (&attempt, &is_wanted, &best);
+    let at = |at| async move {
+        let tcp = TcpStream::connect(at).await?;
+        socket::configure(&tcp)?;
+        match attempt(tcp).await {
+            Ok(found) if is_wanted(&found) => Ok(found),
+            other => {
+                let mut best = kept.lock().unwrap_or_else(PoisonError::into_inner);
+                *best = best.take().filter(Result::is_ok).or(Some(other));
+                Err(io::ErrorKind::NotFound.into())
+            }
+        }
+    };
+    let found = addresses.race(at).await;
+    found.or_else(|error| best.into_inner().ok().flatten().unwrap_or(Err(error)))
 }
 
-pub(super) async fn connect(address: &Address, tls: Option<&Tls>) -> io::Result<Stream> {
-    let tcp = connect_tcp(address).await?;
+async fn secure(tcp: TcpStream, address: &Address, tls: Option<&Tls>) -> io::Result<Stream> {
     match tls {
         None => Ok(Stream::from(tcp)),
         Some(tls) => tls.dial(tcp, address).await.map_err(io::Error::other),

@@ -4,10 +4,10 @@ use std::io;
 
 use futures_util::future::join_all;
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthRequest, Grouping, Member, Request, Speaker, TOP, TOP_SAMPLE, Top,
+    Answer, AuthAnswer, AuthRequest, Grouping, Hello, Member, Request, Speaker, TOP, TOP_SAMPLE, Top,
 };
 
-use super::{NodeContext, handshake, survey};
+use super::{NodeContext, survey};
 
 /// Returns a sample for each other member. That of a member without an answer only has the reason.
 pub(crate) async fn top_of_others(context: &NodeContext, grouping: Grouping) -> Vec<Top> {
@@ -26,21 +26,26 @@ pub(crate) async fn top_of_others(context: &NodeContext, grouping: Grouping) -> 
 }
 
 async fn ask(context: &NodeContext, member: &Member, grouping: Grouping) -> io::Result<Top> {
-    let stream = survey::connect(&member.address, context.tls.as_deref()).await?;
-    let greeted = handshake::greet(&stream, context, Speaker::Forwarder).await;
-    let (welcome, incoming) = greeted.map_err(io::Error::other)?;
-    if welcome.node != member.identity {
+    let hello = Hello::new(Speaker::Forwarder, context.cluster(), Some(context.identity));
+    let call = survey::call(
+        &member.address,
+        Some(member.identity),
+        context.tls.as_deref(),
+        &hello,
+    )
+    .await?;
+    if call.welcome.node != member.identity {
         return Err(io::Error::other(
             "a node with another data directory has its address",
         ));
     }
-    if welcome.features & TOP == 0 {
+    if call.welcome.features & TOP == 0 {
         return Err(io::Error::other(
             "its release is too old to count calls; upgrade it",
         ));
     }
     let request = Request::Auth(Box::new(AuthRequest::Top(grouping)));
-    if let Answer::Auth(answer) = survey::ask_on(&stream, (welcome, incoming), &request).await?
+    if let Answer::Auth(answer) = call.ask(&request).await?
         && let AuthAnswer::Top(top) = *answer
     {
         return Ok(*top);

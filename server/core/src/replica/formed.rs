@@ -52,6 +52,7 @@ use super::node::Asked;
 use super::outbox::Outbox;
 use super::peers::Peers;
 use super::ranges::Ranges;
+use super::reachability::Reachability;
 use super::reads::Reads;
 use super::receiving::{NewState, Receiving};
 use super::releasing::Releasing;
@@ -72,6 +73,7 @@ pub(super) struct Formed {
     pub(super) core: Core,
     pub(super) starting: Starting,
     pub(super) repair: StateRepair,
+    pub(super) reachability: Reachability,
     commit_writes: CommitWrites,
     peers: Peers,
     writes: Writes,
@@ -107,6 +109,7 @@ impl Formed {
         Ok(Formed {
             starting: Starting::new(&core, now),
             repair: StateRepair::default(),
+            reachability: Reachability::starting(now),
             commit_writes: CommitWrites::new(&core),
             peers: Peers::new(&core, commit, now),
             writes: Writes::new(),
@@ -476,6 +479,7 @@ impl Formed {
     pub(super) fn status(&self, now: Time) -> Status {
         let mut status = self.with_obstacle(self.core.status(&self.reads));
         self.backlog(now).complete_status(&mut status);
+        self.reachability.complete_status(&self.core, now, &mut status);
         self.receiving.complete_status(&self.core, status)
     }
 

@@ -73,6 +73,7 @@
 //! peers/change_steps.rs  the configuration that each request leads to
 //! peers/follow_ups.rs  automatic membership changes
 //! peers/presence.rs  addresses and incarnations of the members
+//! reachability.rs    members that cannot reach this node
 //! peers/handing_over.rs  planned transfers of leadership
 //! releasing.rs       the end of the hold after an import, when enough members have the data
 //! peers/relief.rs    transfers of leadership because of disk trouble
@@ -166,6 +167,7 @@ mod peers;
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
 mod ranges;
+mod reachability;
 mod reads;
 mod receiving;
 mod rejoin;

@@ -1,5 +1,6 @@
 //! The node: its phases, and acceptance of requests.
 
+mod links;
 mod repairing;
 
 use raftkv_protocol::{

@@ -1,6 +1,7 @@
 //! Tests of changes of members: real processes are added, removed and restarted under a light load, without
 //! any failed request.
 
+mod addresses;
 mod http;
 mod identity;
 mod rejoin;

@@ -142,6 +142,16 @@ impl Presences {
         self.part == Part::Removed
     }
 
+    /// Returns whether the other members send their announcements to this process.
+    pub(in crate::replica) fn expects_announcements(&self) -> bool {
+        matches!(self.part, Part::Takes | Part::Asks)
+    }
+
+    /// Time of a member's last message, unless its process has ended since.
+    pub(in crate::replica) fn last_heard(&self, identity: NodeId) -> Option<Time> {
+        self.seen.get(&identity)?.heard
+    }
+
     pub(super) fn next_telling(&self) -> Time {
         self.next_telling
     }

@@ -307,6 +307,10 @@ impl Cluster {
         self.machines[machine].node.as_ref().expect("the node is up")
     }
 
+    pub(super) fn node_mut(&mut self, machine: usize) -> &mut Node {
+        self.machines[machine].node.as_mut().expect("a running node")
+    }
+
     pub(super) fn is_up(&self, machine: usize) -> bool {
         self.machines[machine].node.is_some()
     }

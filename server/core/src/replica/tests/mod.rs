@@ -21,6 +21,7 @@ mod past_by_age;
 #[cfg(all(feature = "simulation", debug_assertions))]
 mod planted;
 mod ranges;
+mod reachability;
 mod read_round_trips;
 mod reads;
 mod rejoins;
