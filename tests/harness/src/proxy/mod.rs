@@ -88,6 +88,11 @@ impl Network {
         self.change(|rules| rules.link_mut(Direction { from, to }).flow = Flow::Cut);
     }
 
+    /// Restores one direction, which then delivers everything that it has held back.
+    pub fn restore(&self, from: usize, to: usize) {
+        self.change(|rules| rules.link_mut(Direction { from, to }).flow = Flow::Open);
+    }
+
     /// Cuts both directions between this node and all others.
     pub fn isolate(&self, node: usize) {
         self.separate(&[node]);

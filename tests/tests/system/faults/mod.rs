@@ -11,6 +11,7 @@ mod distance;
 mod kill9;
 mod lateness;
 mod partitions;
+pub(crate) mod stalls;
 
 use std::time::Duration;
 

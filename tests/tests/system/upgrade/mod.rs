@@ -5,6 +5,7 @@ mod cluster_version;
 mod limits;
 mod new_cluster;
 mod released;
+mod stalls;
 
 use std::path::PathBuf;
 use std::process::Command;
