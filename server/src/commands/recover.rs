@@ -18,7 +18,7 @@ mod salvage;
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use raftkv_protocol::{ClusterId, NodeId, NodeName, Revision};
+use raftkv_protocol::{ClusterId, NodeId, NodeName, Revision, SigningKey};
 
 use crate::config::{Config, RecoverFlags};
 use crate::data_directory::identity::IdentityError;
@@ -33,7 +33,9 @@ use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::startup::storage::{self, Storage};
 use crate::startup::{damage, etcd_data};
 use crate::store::MemtableNumber;
-use crate::store::base::Base;
+use crate::store::base::{Base, LsmBase};
+use crate::store::history::History;
+use crate::store::snapshot::replace_login_key;
 use crate::workers::StoreFiles;
 
 /// Result of a recovery, for the operator.
@@ -244,8 +246,22 @@ fn begin_anew(
         cluster: mark.cluster,
         identity: mark.identity,
     };
-    let state = (&files.base, &files.history);
-    recovery::begin_anew((disk, config.log), state, name, successor)
+    begin_cluster((config, disk), (&files.base, &files.history), name, successor)
+}
+
+/// Makes a state that of a new cluster. Every restore, import and recovery ends with this step.
+pub(super) fn begin_cluster(
+    (config, disk): (&Config, &RealDisk),
+    (base, history): (&LsmBase, &History<RealDisk>),
+    name: &NodeName,
+    successor: Successor,
+) -> Result<BegunAnew, ServerError> {
+    // A login token names its password by an auth revision, which the new cluster can give to another password. And
+    // the readers of a backup may know its key.
+    let mut key = [0; 32];
+    getrandom::fill(&mut key).map_err(ServerError::Randomness)?;
+    replace_login_key(base, SigningKey(key))?;
+    recovery::begin_anew((disk, config.log), (base, history), name, successor)
         .map_err(|error| server_error(&config.data_dir, error))
 }
 

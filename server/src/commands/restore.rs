@@ -14,23 +14,23 @@ use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
 
 use raftkv_protocol::archive::{STATE_MAGIC, StateReader};
-use raftkv_protocol::{ClusterId, Member, NodeId, SigningKey};
+use raftkv_protocol::{ClusterId, Member, NodeId};
 
 use self::notice::Notice;
 use super::etcd_import::{BALLOT, FOUND, Source};
-use super::recover::{random, server_error};
+use super::recover::{begin_cluster, random};
 use crate::config::{Config, RestoreFlags};
 use crate::data_directory::origin;
 use crate::disk::{LOCK_FILE, RealDisk};
 use crate::error::ServerError;
 use crate::logging::tell;
 use crate::membership::Roster;
-use crate::recovery::{self, BegunAnew, Successor};
+use crate::recovery::{BegunAnew, Successor};
 use crate::startup::etcd_data;
 use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::store::base::LsmBase;
 use crate::store::history::History;
-use crate::store::snapshot::{BackupError, BackupFile, Receiver, load_state, replace_login_key};
+use crate::store::snapshot::{BackupError, BackupFile, Receiver, load_state};
 use crate::store::{StoreNumber, make_current};
 use crate::workers::base_directory;
 
@@ -274,18 +274,8 @@ fn fill_and_begin(
         },
     };
     let (history, backup) = fill(&new)?;
-    // The readers of the file may know its key, and the tokens of the old cluster must end.
-    let mut key = [0; 32];
-    getrandom::fill(&mut key).map_err(ServerError::Randomness)?;
-    replace_login_key(&new.base, SigningKey(key))?;
     make_current(disk, StoreNumber::FIRST)?;
-    let begun = recovery::begin_anew(
-        (disk, config.log),
-        (&new.base, &history),
-        &config.name,
-        new.successor,
-    )
-    .map_err(|error| server_error(directory, error))?;
+    let begun = begin_cluster((config, disk), (&new.base, &history), &config.name, new.successor)?;
     if backup.is_some() {
         origin::store(disk, begun.origin(backup))?;
     }
