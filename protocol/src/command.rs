@@ -1,6 +1,8 @@
 //! Commands of the state machine. The client library or the listener encodes a command once; the same bytes
 //! go into the log and to the followers.
 
+mod new_ids;
+
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -81,7 +83,7 @@ pub enum Command<'a> {
     },
     /// Creates a lease.
     GrantLease {
-        /// Id chosen by the client; `None`: the store chooses an unused one. Ids from
+        /// Id chosen by the client; `None`: the server chooses an unused one. Ids from
         /// [`LeaseId::FIRST_OF_SERVER`] on need cluster version 2.
         id: Option<LeaseId>,
         /// Time to live without renewal, in milliseconds of log time; 1 to [`MAX_TTL_MS`].
@@ -190,6 +192,7 @@ impl Command<'_> {
             Command::Auth(change) if matches!(**change, AuthCommand::RenewKey(_)) => ClusterVersion::V3,
             Command::Auth(_) | Command::Compact { .. } => ClusterVersion::V2,
             Command::Replay(_) => ClusterVersion::V2,
+            Command::Once { command, .. } if new_ids::split(command).0.is_some() => ClusterVersion::V4,
             Command::Once { command, .. } => {
                 decode_command(command).map_or(ClusterVersion::V1, |inner| inner.cluster_version())
             }
@@ -211,6 +214,7 @@ pub struct CheckedCommand {
     effort: Effort,
     only_reads: bool,
     changes_users: bool,
+    lacks_id: bool,
     cluster_version: ClusterVersion,
 }
 
@@ -247,6 +251,10 @@ impl CheckedCommand {
         };
         let (guard, unguarded) = split_guard(&encoded).map_err(invalid)?;
         limits.check_request(unguarded)?;
+        if new_ids::split(unguarded).0.is_some() {
+            let message = "a drawn id must follow an idempotency key";
+            return Err(Failure::new(ErrorCode::BadRequest, message));
+        }
         let command = decode_command(unguarded).map_err(invalid)?;
         check(&command, limits)?;
         let (only_reads, mut cluster_version) =
@@ -257,6 +265,7 @@ impl CheckedCommand {
         let effort = Effort::of(&command);
         Ok(CheckedCommand {
             changes_users: matches!(command, Command::Auth(_)),
+            lacks_id: command.lacks_id(),
             encoded,
             once: None,
             author: None,
@@ -290,6 +299,7 @@ impl CheckedCommand {
             effort: Effort::of(command),
             only_reads: only_reads(command),
             changes_users: matches!(command, Command::Auth(_)),
+            lacks_id: command.lacks_id(),
         }
     }
 
@@ -578,6 +588,12 @@ fn check_once(idempotency_key: &[u8], command: &[u8], limits: &Limits) -> Result
             idempotency_key.len()
         ));
     }
+    // Below cluster version 4, the command runs without its drawn id.
+    if let (Some(_), plain) = new_ids::split(command)
+        && let Ok(plain) = decode_command(plain)
+    {
+        check(&plain, limits)?;
+    }
     match decode_command(command) {
         Ok(_) if is_guarded(command) => refused("a guard must precede the idempotency key".to_owned()),
         Ok(Command::Once { .. }) => {
@@ -603,15 +619,17 @@ pub enum CommandError {
 }
 
 /// Decodes a command from the log, where it was checked before it was proposed. The result borrows from
-/// `encoded`. A [`Guard`] is skipped.
+/// `encoded`. A [`Guard`] is skipped, and an id that a node has drawn becomes part of the command.
 ///
 /// # Errors
 /// If the bytes are not exactly one command of this version.
 pub fn decode_command(encoded: &[u8]) -> Result<Command<'_>, CommandError> {
-    let (command, rest) = postcard::take_from_bytes(split_guard(encoded)?.1)?;
-    match rest.len() {
-        0 => Ok(command),
-        count => Err(CommandError::TrailingBytes { count }),
+    let (drawn, encoded) = new_ids::split(split_guard(encoded)?.1);
+    let (command, rest): (Command<'_>, _) = postcard::take_from_bytes(encoded)?;
+    match (rest.len(), drawn) {
+        (0, None) => Ok(command),
+        (0, Some(id)) => command.with_id(id),
+        (count, _) => Err(CommandError::TrailingBytes { count }),
     }
 }
 

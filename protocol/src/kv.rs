@@ -13,7 +13,7 @@ use crate::{ErrorCode, Failure, Limits, Record, Spans};
 pub struct LeaseId(pub u64);
 
 impl LeaseId {
-    /// First id that the server assigns. At cluster version 1, clients can choose only lower ones.
+    /// First id that the store assigns if no node has drawn one. At cluster version 1, clients can choose only lower ones.
     pub const FIRST_OF_SERVER: LeaseId = LeaseId(1 << 62);
 }
 
@@ -32,13 +32,13 @@ impl std::str::FromStr for LeaseId {
     }
 }
 
-/// Client session id: the index of the log entry that opened the session, or the id chosen by the opener.
-/// Never 0.
+/// Client session id: drawn by a node, chosen by the opener, or else derived from the index of the log entry that
+/// opened the session. Never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionId(pub u64);
 
 impl SessionId {
-    /// Ids that can be chosen when a session is opened; ids assigned by the server are lower.
+    /// Ids that can be chosen when a session is opened; ids assigned by the store are lower.
     pub const CHOSEN: std::ops::Range<u64> = 1 << 61..1 << 62;
 }
 

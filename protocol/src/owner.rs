@@ -9,7 +9,7 @@
 //! Servers create such ids for clients with restricted permissions. Every node can then derive the owner from
 //! the id. A client cannot renew, end or use another owner's lease or session by guessing its id, and cannot
 //! exhaust the ids that all clients share. Ids chosen by the store never have this form: lease ids start at
-//! 2^62, session ids are below 2^61.
+//! 2^62, session ids are below 2^61. The random session id of an unrestricted client has it, with a random owner.
 
 use crate::{LeaseId, SessionId};
 

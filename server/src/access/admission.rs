@@ -2,6 +2,7 @@
 
 mod guards;
 mod leases;
+mod new_ids;
 
 use raftkv_protocol::{
     Author, CheckedCommand, Command, ErrorCode, Failure, Guard, HistorySubject, KeySpan, Keys, LeaseId,
@@ -23,14 +24,19 @@ enum Right {
 }
 
 impl Grants {
-    /// Checks a request. Returns it as the node shall execute it: new leases and sessions get ids that belong
-    /// to the client, and a write gets the name of the client as its author, and its guard.
+    /// Checks a request. Returns it as the node shall execute it: new leases and sessions get random ids, which
+    /// belong to a restricted client, and a write gets the name of the client as its author, and its guard.
     ///
     /// # Errors
     /// `permission_denied`, with the missing permission.
     pub fn admit(&self, request: Request, limits: &Limits) -> Result<Request, Failure> {
+        new_ids::refuse_drawn_id(&request)?;
+        let lacks_id = matches!(&request, Request::Write(command) if command.lacks_id());
         let mut request = self.permitted(request, limits)?;
         if let Request::Write(command) = &mut request {
+            if lacks_id {
+                new_ids::draw(command, self.owner.filter(|_| !self.is_administrator()))?;
+            }
             self.attach_guard(command, limits)?;
         }
         // A node has no name, so a forwarded write keeps its author.
@@ -96,31 +102,26 @@ impl Grants {
         if let Some(once) = checked.once() {
             self.check_session(once.session)?;
         }
-        let own = match decoded(checked.encoded())? {
+        let (idempotency_key, command) = match decoded(checked.encoded())? {
             Command::Once {
                 idempotency_key,
                 command,
-            } => {
-                let inner = decoded(command)?;
-                self.check_command(&inner)?;
-                // Derived from the idempotency key, so that a retry has the same id.
-                let own = self.named(&inner, crc32c::crc32c(idempotency_key));
-                let own = own.map(|own| CheckedCommand::new(&own, limits)).transpose()?;
-                // Clients that may write have a name, and so an owner.
-                let owner = self.owner.ok_or_else(|| self.refusal("write anything"))?;
-                let once = Command::Once {
-                    idempotency_key: &owner.idempotency_key(idempotency_key),
-                    command: own.as_ref().map_or(command, |own| own.encoded()),
-                };
-                Some(CheckedCommand::new(&once, limits)?)
-            }
-            command => {
-                self.check_command(&command)?;
-                let own = self.named(&command, fastrand::u32(..));
-                own.map(|own| CheckedCommand::new(&own, limits)).transpose()?
-            }
+            } => (idempotency_key, command),
+            command => return self.check_command(&command).map(|()| None),
         };
-        Ok(own.map(|own| match checked.once() {
+        let inner = decoded(command)?;
+        self.check_command(&inner)?;
+        // The id for cluster versions that drop the drawn one. A retry must have the same.
+        let own = self.named(&inner, crc32c::crc32c(idempotency_key));
+        let own = own.map(|own| CheckedCommand::new(&own, limits)).transpose()?;
+        // Clients that may write have a name, and so an owner.
+        let owner = self.owner.ok_or_else(|| self.refusal("write anything"))?;
+        let once = Command::Once {
+            idempotency_key: &owner.idempotency_key(idempotency_key),
+            command: own.as_ref().map_or(command, |own| own.encoded()),
+        };
+        let own = CheckedCommand::new(&once, limits)?;
+        Ok(Some(match checked.once() {
             Some(once) => own.within(once),
             None => own,
         }))

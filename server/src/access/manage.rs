@@ -195,14 +195,15 @@ fn too_long() -> AuthError {
 
 pub(super) fn signing_key() -> Result<SigningKey, Failure> {
     let mut key = [0; 32];
-    let failed = |error| {
-        Failure::new(
-            ErrorCode::NotServing,
-            format!("this node has no random numbers: {error}"),
-        )
-    };
-    getrandom::fill(&mut key).map_err(failed)?;
+    getrandom::fill(&mut key).map_err(no_randomness)?;
     Ok(SigningKey(key))
+}
+
+pub(super) fn no_randomness(error: getrandom::Error) -> Failure {
+    Failure::new(
+        ErrorCode::NotServing,
+        format!("this node has no random numbers: {error}"),
+    )
 }
 
 fn unknown() -> Failure {

@@ -268,7 +268,7 @@ impl Reader<'_> {
         );
         let context = &self.shared.context;
         match is_forwardable {
-            true => Ok(request.into()),
+            true => Admitted::unchecked(request),
             false if !context.users.is_enabled() => Admitted::new(None, request, &context.limits),
             false => Err(Failure::new(
                 ErrorCode::PermissionDenied,

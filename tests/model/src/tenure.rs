@@ -196,14 +196,15 @@ impl Model {
         Some(outcome)
     }
 
-    pub(super) fn execute_named(&mut self, name: &[u8], command: &[u8]) -> Option<Outcome> {
+    pub(super) fn execute_named(&mut self, name: &[u8], encoded: &[u8]) -> Option<Outcome> {
+        let command = Command::without_drawn_id(encoded);
         if let Some((_, named)) = self.names.all_now().find(|(_, named)| named.name == name) {
             if named.command == command {
                 return Some(named.outcome.clone());
             }
             return Some(Err(ErrorCode::IdempotencyConflict));
         }
-        let decoded = decode_command(command).expect("it was checked before it was proposed");
+        let decoded = decode_command(encoded).expect("it was checked before it was proposed");
         let outcome = self.execute(&decoded)?;
         let named = Named {
             name: name.to_vec(),

@@ -236,7 +236,7 @@ impl HttpInterface {
             observed.extend(leases.iter().map(|object| body::lease(object, &self.leases)));
             match page["cursor"].as_str() {
                 Some(cursor) => path = format!("/v1/leases?cursor={cursor}"),
-                None => return Ok(Observed::Leases(observed)),
+                None => return Ok(Observed::listed(observed, &self.leases)),
             }
         }
     }

@@ -132,7 +132,7 @@ impl State {
                 loop {
                     let page = client.leases(after).await?;
                     let Some(last) = page.last() else {
-                        break Observed::Leases(observed);
+                        break Observed::listed(observed, &self.leases);
                     };
                     after = last.id;
                     observed.extend(

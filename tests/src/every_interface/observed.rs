@@ -171,6 +171,16 @@ impl Observed {
         Observed::Transacted(result.revision, Branch::of(result.branch, result.results, leases))
     }
 
+    /// A server lists its leases by their random ids. This puts them in the order of their grant.
+    pub(super) fn listed(mut observed: Vec<ObservedLease>, leases: &Leases) -> Observed {
+        assert!(
+            observed.is_sorted_by_key(|lease| leases.id(lease.name)),
+            "{observed:?}"
+        );
+        observed.sort_by_key(|lease| lease.name.0);
+        Observed::Leases(observed)
+    }
+
     /// Converts the answer to a transaction of [`super::ask::set_as_transaction`] into the answer to a set.
     pub(super) fn into_set(self) -> Observed {
         match self {

@@ -17,6 +17,7 @@ use super::super::audit::Entry;
 use super::super::limiter::Charge;
 use super::super::users::barrier;
 use super::guards::refuse_guard;
+use super::new_ids::refuse_drawn_id;
 use super::{Grants, Right, decoded};
 use crate::replica::NO_LEADER_FOR_CHANGE;
 
@@ -127,7 +128,7 @@ impl Admitted {
         limits: &Limits,
     ) -> Result<Admitted, Failure> {
         let grants = match grants {
-            None => return Ok(request.into()),
+            None => return refuse_drawn_id(&request).and_then(|()| Admitted::unchecked(request)),
             Some(grants) if grants.is_administrator() => return Ok(grants.admit(request, limits)?.into()),
             Some(grants) => grants,
         };

@@ -259,7 +259,16 @@ fn what_is_sent_again_under_its_key_is_the_same() {
             idempotency_key,
             command: grant.encoded(),
         });
-        alice().admit(command, &limits).expect("granted")
+        let Ok(Request::Write(mut command)) = alice().admit(command, &limits) else {
+            panic!("it was a write");
+        };
+        // No client can send the drawn id itself.
+        for grants in [Some(alice().into()), None] {
+            let refused = Admitted::new(grants.as_ref(), Request::Write(command.clone()), &limits);
+            assert_eq!(refused.unwrap_err().code, ErrorCode::BadRequest);
+        }
+        command.fit_drawn_id(raftkv_protocol::ClusterVersion::V3);
+        Request::Write(command)
     };
     assert_eq!(once(b"a"), once(b"a"));
     assert_ne!(once(b"a"), once(b"b"));
@@ -340,7 +349,6 @@ fn a_new_lease_gets_another_id_if_the_first_one_is_taken() {
         let next = admitted.check.unwrap().next(Response { header, outcome });
         (id, next.continue_value().unwrap())
     };
-    fastrand::seed(1);
     let admit = |id| {
         let grant = write(&Command::GrantLease { id, ttl_ms: 9 });
         Admitted::new(Some(&alice().into()), grant, &Limits::default()).unwrap()

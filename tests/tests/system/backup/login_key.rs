@@ -77,7 +77,7 @@ pub(crate) fn stored(path: &Path) -> Vec<u8> {
     }
 }
 
-fn etcd_snapshot(node: &Node, token: &str) -> Vec<u8> {
+pub(super) fn etcd_snapshot(node: &Node, token: &str) -> Vec<u8> {
     let (_, answers) = download(node, token, "/v3/maintenance/snapshot", Some(json!({})));
     let blob = |answer: Result<Value, _>| {
         let blob = answer.expect("JSON")["result"]["blob"].take();

@@ -2,6 +2,7 @@
 //! history.
 
 mod archive;
+mod ids;
 pub(crate) mod login_key;
 mod recover;
 pub(crate) mod restore;

@@ -71,7 +71,7 @@ fn every_id_survives_a_crash_and_compares_as_a_signed_number() {
 }
 
 #[test]
-fn the_store_skips_used_ids_and_its_own_can_be_granted_again() {
+fn an_id_of_the_server_is_positive_and_can_be_granted_again() {
     let cluster = start_nodes(1);
     block_on(async {
         let etcd = Etcd::of(&cluster, 0).await;
@@ -80,14 +80,12 @@ fn the_store_skips_used_ids_and_its_own_can_be_granted_again() {
             .await
             .unwrap();
         assert_eq!(grant(&etcd, own).await, own);
-        // The store counts log entries, so it reaches these ids during the later grants.
-        let mut ids = Vec::from_iter(own + 30..own + 50);
-        for id in &ids {
-            grant(&etcd, *id).await;
-        }
+        let mut ids = vec![own];
         for _ in 0..30 {
             let id = grant(&etcd, 0).await;
-            assert!(id >= 1 << 62 && !ids.contains(&id), "{id}");
+            // A neighbour of a known id would be easy to guess.
+            let is_far = ids.iter().all(|other| other.abs_diff(id) > 1000);
+            assert!(id >= 1 << 60 && is_far, "{id}");
             ids.push(id);
         }
     });

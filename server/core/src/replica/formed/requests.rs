@@ -125,7 +125,8 @@ impl Formed {
                     Wanted::LeaseKeys { id, from, limit },
                 ));
             }
-            Request::Write(command) => {
+            Request::Write(mut command) => {
+                command.fit_drawn_id(self.core.members.version());
                 self.writes.push(WaitingWrite {
                     ticket,
                     command,

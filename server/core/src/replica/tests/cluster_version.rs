@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{AuthCommand, CheckedCommand, Command, ErrorCode, LimitScope, RateLimit, Request};
+use raftkv_protocol::{
+    AuthCommand, CheckedCommand, Command, ErrorCode, LeaseId, LimitScope, Limits, RateLimit, Request,
+};
 
 use super::cluster::{Cluster, code, config, name};
 use super::members::{add, add_held, is_ready, joiner, refusal};
+use super::tenure::granted;
 
 const RAISE: Request = Request::RaiseClusterVersion;
 
@@ -113,4 +116,30 @@ fn a_rate_limit_needs_version_3_and_ends_everywhere_without_another_write() {
             );
         }
     }
+}
+
+#[test]
+fn a_retry_gets_the_first_lease_whatever_id_it_has_drawn_and_across_a_raise() {
+    let mut cluster = with_old_builds(&[2]);
+    let grant = |idempotency_key, ttl_ms, random| {
+        let checked = |command: &Command<'_>| CheckedCommand::new(command, &Limits::default()).unwrap();
+        let mut once = checked(&Command::Once {
+            idempotency_key,
+            command: checked(&Command::GrantLease { id: None, ttl_ms }).encoded(),
+        });
+        once.draw_id(None, random);
+        Request::Write(once)
+    };
+    let counted = granted(&cluster.call(1, grant(b"before", 60_000, 1)));
+    assert!(counted >= LeaseId::FIRST_OF_SERVER);
+    assert_eq!(granted(&cluster.call(0, grant(b"before", 60_000, 2))), counted);
+    cluster.old_builds.clear();
+    assert_eq!(code(&cluster.call(0, RAISE)), None);
+    assert_eq!(granted(&cluster.call(0, grant(b"before", 60_000, 3))), counted);
+    for (machine, random) in [(0, 4), (1, 5)] {
+        let id = granted(&cluster.call(machine, grant(b"after", 60_000, random)));
+        assert_eq!(id, LeaseId((1 << 60) + 4));
+    }
+    let other = cluster.call(0, grant(b"after", 1, 4));
+    assert_eq!(code(&other), Some(ErrorCode::IdempotencyConflict));
 }

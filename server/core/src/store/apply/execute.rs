@@ -50,7 +50,7 @@ impl Store {
 
     /// Executes an encoded command, unless one was executed recently under the same idempotency key.
     fn execute_once(&mut self, index: Index, key: &[u8], command: &[u8]) -> Option<Outcome> {
-        let fingerprint = fingerprint(command);
+        let fingerprint = fingerprint(Command::without_drawn_id(command));
         if let Some(outcome) = self.tables.once.find(key, fingerprint) {
             return Some(outcome);
         }

@@ -1,0 +1,39 @@
+//! Random ids for new leases and sessions.
+//!
+//! The operating system supplies the bits, so an id neither repeats one of another cluster nor follows from the ids
+//! that a client has seen.
+
+use raftkv_protocol::{CheckedCommand, ErrorCode, Failure, Owner, Request};
+
+use super::Admitted;
+use crate::access::manage::no_randomness;
+
+/// Gives the lease or session of a command a random id.
+pub(super) fn draw(command: &mut CheckedCommand, owner: Option<Owner>) -> Result<(), Failure> {
+    command.draw_id(owner, getrandom::u64().map_err(no_randomness)?);
+    Ok(())
+}
+
+/// Refuses a drawn id that a client has made. The command behind it would escape the check of permissions.
+pub(super) fn refuse_drawn_id(request: &Request) -> Result<(), Failure> {
+    match request {
+        Request::Write(command) if command.has_drawn_id() => Err(Failure::new(
+            ErrorCode::BadRequest,
+            "only a node can put a drawn id before a command",
+        )),
+        _ => Ok(()),
+    }
+}
+
+impl Admitted {
+    /// Admits a request that needs no check: its client may do everything, or another node has checked it. An older
+    /// node forwards commands without an id.
+    pub(crate) fn unchecked(mut request: Request) -> Result<Admitted, Failure> {
+        if let Request::Write(command) = &mut request
+            && command.lacks_id()
+        {
+            draw(command, None)?;
+        }
+        Ok(request.into())
+    }
+}
