@@ -55,6 +55,7 @@ impl Collector for StatisticsCollector {
             to.followers(&formed.followers)?;
             to.state(formed)?;
         }
+        to.idempotency_keys(statistics)?;
         to.events(&statistics.events)?;
         to.requests(&statistics.requests)?;
         to.waiting(statistics)?;
@@ -213,6 +214,22 @@ impl Writer<'_> {
             followers
                 .iter()
                 .map(|follower| (member(follower), flag(follower.needs_snapshot))),
+        )
+    }
+
+    fn idempotency_keys(&mut self, statistics: &Statistics) -> fmt::Result {
+        let Some(keys) = statistics.idempotency_keys else {
+            return Ok(());
+        };
+        self.gauge(
+            "raftkv_idempotency_keys",
+            "Number of stored idempotency keys.",
+            keys.count,
+        )?;
+        self.gauge(
+            "raftkv_idempotency_window_seconds",
+            "Age below which all idempotency keys are stored: 86400, unless they have exceeded their limit.",
+            seconds(keys.window),
         )
     }
 

@@ -9,6 +9,7 @@ use super::peers::PeerCounts;
 use super::{Durations, EventCounts, Requests};
 use crate::access::Problems;
 use crate::replica::{Backlog, NodeStatistics, Warning};
+use crate::store::IdempotencyKeys;
 
 /// Statistics of a node, collected by its event loop.
 #[derive(Clone, Debug)]
@@ -23,6 +24,8 @@ pub(crate) struct Statistics {
     pub(crate) member_id: MemberId,
     /// Dangers to the data.
     pub(crate) warnings: Vec<Warning>,
+    /// `None` until the node belongs to a cluster.
+    pub(crate) idempotency_keys: Option<IdempotencyKeys>,
     /// Time of the last progress of each repair in `info`.
     pub(crate) repair_times: Vec<(raftkv_protocol::RepairKind, std::time::SystemTime)>,
     /// Size of the LSM store and of history.

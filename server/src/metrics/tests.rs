@@ -118,6 +118,11 @@ fn leader() -> Statistics {
         },
         info,
         warnings: vec![crate::replica::WarningKind::OnlyVoter.warning("alone")],
+        idempotency_keys: Some(crate::store::IdempotencyKeys {
+            count: 25,
+            window: Duration::from_secs(26),
+            ..Default::default()
+        }),
         member_id: raftkv_protocol::MemberId(1),
         store: StoreStatistics {
             base_bytes: 9,
@@ -177,6 +182,8 @@ fn a_leader_reports_what_it_is() {
         "raftkv_info{id=\"node1\",version=\"0.1.0\",cluster_id=\"00000000000000c1\"} 1",
         "# TYPE raftkv_term gauge",
         "raftkv_term 7",
+        "raftkv_idempotency_keys 25",
+        "raftkv_idempotency_window_seconds 26.0",
         "raftkv_is_leader 1",
         "raftkv_is_voter 1",
         "raftkv_voters 2",

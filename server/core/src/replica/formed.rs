@@ -497,7 +497,8 @@ impl Formed {
             self.peers.rejoin_warning(&self.core, now),
         ];
         let of_data = self.integrity.warnings(&self.core);
-        of_members.into_iter().flatten().chain(of_data)
+        let of_retries = self.core.idempotency_warning(now);
+        of_members.into_iter().flatten().chain(of_data).chain(of_retries)
     }
 
     /// See [`Node::is_superseded`](super::Node::is_superseded).

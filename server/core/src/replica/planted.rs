@@ -104,6 +104,14 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a restart loses the idempotency keys",
     ),
     (
+        "receipt_not_looked_up",
+        "an idempotency key counts as new if its receipt is not in memory",
+    ),
+    (
+        "flush_loses_the_receipts",
+        "a flush does not write the results for idempotency keys",
+    ),
+    (
         "idempotency_key_taken_for_the_command",
         "another command with a used idempotency key receives the answer of the first one",
     ),

@@ -103,6 +103,13 @@ impl Node {
             formed: self.formed().map(|formed| formed.statistics(now)),
         }
     }
+
+    /// Statistics of the idempotency keys; `None` until the node belongs to a cluster. The method is unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn idempotency_keys(&self, now: Time) -> Option<crate::store::IdempotencyKeys> {
+        Some(self.store()?.idempotency_keys(self.log_time_us(now)?))
+    }
 }
 
 impl FormedStatistics {

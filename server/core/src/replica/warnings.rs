@@ -28,6 +28,8 @@ pub enum WarningKind {
     EtcdData,
     /// A limit has stopped the repair of a node.
     RepairStopped,
+    /// A limit has displaced idempotency keys before their time.
+    IdempotencyWindow,
 }
 
 impl WarningKind {
@@ -41,6 +43,7 @@ impl WarningKind {
         (WarningKind::DiskSpace, "disk_space"),
         (WarningKind::EtcdData, "etcd_data"),
         (WarningKind::RepairStopped, "repair_stopped"),
+        (WarningKind::IdempotencyWindow, "idempotency_window"),
     ];
 
     /// Creates a warning of this kind. The text names the problem and its cure.
@@ -79,6 +82,22 @@ impl Reported {
 }
 
 impl Core {
+    /// Warns while a retry within a day can be applied a second time.
+    pub(super) fn idempotency_warning(&self, now: Time) -> Option<Warning> {
+        let keys = self.store.idempotency_keys(self.log_time_now_us(now));
+        let cure = match keys.has_old_limits {
+            true => "For 10 million keys in place of 100,000, run: kvctl cluster-version raise",
+            false => "Send fewer writes with such keys, or ask for smaller answers",
+        };
+        keys.is_shortened.then(|| {
+            WarningKind::IdempotencyWindow.warning(format!(
+                "the idempotency keys have exceeded their limit, so the client with the most keys can retry safely for \
+                 only {} s, not for 24 hours. {cure}",
+                keys.window.as_secs()
+            ))
+        })
+    }
+
     /// Warns if this node accepts writes alone although its flags name other nodes.
     pub(super) fn only_voter_warning(&self) -> Option<Warning> {
         let ours = &self.config.introduction;

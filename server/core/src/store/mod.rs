@@ -35,7 +35,8 @@
 //! - At most [`EXPIRIES_PER_ENTRY`] keys expire with one entry (more only if one lease has more keys), which
 //!   limits the time to apply it. The rest expires with the following entries.
 //! - An entry that deletes many keys is applied in steps (`apply/sweep.rs`). No reader and no flush sees a part of it.
-//! - Memory holds all leases, sessions and idempotency keys. Each flush writes the ones that changed.
+//! - Memory holds all leases and sessions. Each flush writes the ones that changed. The results for idempotency
+//!   keys are looked up like records (`tables/once.rs`).
 //! - A memtable is freed only after its flush. A flush commits only after its history (events and
 //!   before-images) is durable.
 //! - The store copies keys and values. A slice of an entry would keep the whole block or frame in memory,
@@ -90,8 +91,10 @@ mod tables;
 mod tests;
 mod values;
 
-pub use apply::lookup::{BaseRecords, Looked, Missing, ScanFound, ScanWanted};
+pub use apply::lookup::{BaseRecords, Looked, Missing, ReceiptsFound, ScanFound, ScanWanted};
 pub use apply::machine::{Applied, Store};
+#[doc(hidden)]
+pub use apply::once::IdempotencyKeys;
 pub use apply::ranges::{RangesFound, RangesWanted, ranges_of};
 pub use apply::sweep::{Portion, PortionWanted};
 pub use config::StoreConfig;
@@ -122,6 +125,11 @@ pub use records::wall_clock::{BeforeFirstRecord, WallClock, WallTime};
 pub use rules::EXPIRIES_PER_ENTRY;
 pub use snapshot::pointer::{current_store, make_current};
 pub use tables::auth::{AuthState, StoredLimit, User};
+#[doc(hidden)]
+pub use tables::once::LOCK_KEY_OWNER;
+#[cfg(any(test, feature = "simulation"))]
+#[doc(hidden)]
+pub use tables::once::receipts::remembered_in;
 pub use tables::outcome::Outcome;
 pub use tables::{Tables, tables_in};
 pub(crate) use values::loaded_before;

@@ -66,6 +66,13 @@ pub(super) struct Rules {
     pub(super) has_wall_time_command: bool,
     /// True if no member puts the key of login tokens into backups (`tables/auth/login_key.rs`).
     pub(super) has_private_keys: bool,
+    /// True if the results for idempotency keys are receipts in the LSM store (`tables/once.rs`).
+    pub(super) has_receipts: bool,
+    /// Maximum number of receipts, and the maximum size of their keys and results. Beyond either one, the owner with
+    /// the most loses its oldest batch.
+    pub(super) max_receipts: u64,
+    pub(super) max_receipt_bytes: u64,
+    pub(super) receipts_per_batch: u64,
 }
 
 impl Rules {
@@ -97,6 +104,10 @@ impl Rules {
         compresses_events: false,
         has_wall_time_command: false,
         has_private_keys: false,
+        has_receipts: false,
+        max_receipts: 10_000_000,
+        max_receipt_bytes: 4 << 30,
+        receipts_per_batch: 1000,
     };
 
     pub(super) const V2: Rules = Rules {
@@ -129,6 +140,7 @@ impl Rules {
 
     pub(super) const V4: Rules = Rules {
         version: ClusterVersion::V4,
+        has_receipts: true,
         ..Rules::V3
     };
 

@@ -24,13 +24,10 @@ use crate::etcd::session::Session;
 use crate::etcd::txn::{execute, put_op};
 use crate::etcd::{Result, errors, lease, records};
 use crate::rights::Need;
+use crate::store::LOCK_KEY_OWNER;
 
 /// Time to live in seconds for a participant without a lease, as in etcd.
 const DEFAULT_TTL: i64 = 60;
-
-/// Owner of the idempotency keys. A full table evicts from the owner with the most keys, so locks do not displace
-/// the keys of other clients.
-const KEY_OWNER: &str = "etcd locks";
 
 const EXPIRED: Status = Status::fixed(Code::Unknown, "mutex: session is expired");
 
@@ -65,7 +62,7 @@ pub(super) async fn acquire(session: &Session, request: CampaignRequest) -> Resu
             ..PutRequest::default()
         },
         name,
-        idempotency_key: Owner::of(KEY_OWNER).idempotency_key(&random),
+        idempotency_key: Owner::of(LOCK_KEY_OWNER).idempotency_key(&random),
     };
     session.depend_on(|| Some(Need::Write(KeySpan::one(&participant.put.key))));
     let (call, outcome) = oneshot::channel();

@@ -11,7 +11,7 @@ use super::{Call, Content, Method, RequestHeader};
 
 static IDEMPOTENCY_KEY: RequestHeader = RequestHeader {
     name: idempotency::IDEMPOTENCY_KEY,
-    about: "A unique name for this write, 1 to 255 bytes. A repeated request with the same name is not applied again and gets the first answer.",
+    about: "A unique name for this write, 1 to 255 bytes. For 24 hours, a repeated request with the same name is not applied again and gets the first answer. The cluster keeps 10 million names.",
 };
 static IF_MATCH: RequestHeader = RequestHeader {
     name: "if-match",

@@ -1,6 +1,6 @@
 //! Transactions, leases and idempotency keys, over real sockets.
 
-use raftkv_harness::{Cluster, agent, delete, eventually, get, post};
+use raftkv_harness::{Cluster, agent, delete, eventually, get, metric, post};
 use serde_json::{Value, json};
 
 use crate::start_nodes;
@@ -149,6 +149,30 @@ fn a_write_is_applied_once_under_its_name() {
     );
     assert_eq!(cluster.get(0, "n").body["value"], "2");
     assert_eq!(cluster.get(0, "m").status, 404);
+}
+
+#[test]
+fn a_retry_finds_its_answer_on_disk() {
+    let mut cluster = start_nodes(1);
+    let increment = |cluster: &Cluster| named(&cluster.url(0, "/v1/increment"), "once", r#"{"key":"n"}"#);
+    let first = increment(&cluster);
+    // A backup starts with a flush.
+    let backup = agent().get(cluster.url(0, "/v1/backup")).call();
+    backup
+        .expect("an answer")
+        .into_body()
+        .read_to_vec()
+        .expect("all of it");
+    cluster.kill9_all();
+    cluster.start_all();
+    cluster.wait_until_ready();
+    assert_eq!((first.0, increment(&cluster)), (200, first));
+    let metrics = cluster.node(0).metrics();
+    assert_eq!(metric(&metrics, "raftkv_idempotency_keys"), Some(1.0));
+    assert_eq!(
+        metric(&metrics, "raftkv_idempotency_window_seconds"),
+        Some(86_400.0)
+    );
 }
 
 fn count(cluster: &Cluster, k: usize, prefix: &str) -> Value {

@@ -67,7 +67,7 @@ fn every_planted_bug_is_caught() {
     // Planted bugs that only the simulator catches (`sim --mutants`). Those of flushes need crashes and
     // paused scans; those of pages, sessions, leases and transactions need a model of the expected results.
     // Those of the cluster version need mixed builds.
-    const ELSEWHERE: [&str; 46] = [
+    const ELSEWHERE: &[&str] = &[
         "raised_without_every_member",
         "founded_above_a_founder",
         "new_command_at_version_1",
@@ -101,6 +101,8 @@ fn every_planted_bug_is_caught() {
         "X25_session_made_silently",
         "X25_answer_kept_for_another_sequence",
         "idempotency_keys_lost_at_a_restart",
+        "receipt_not_looked_up",
+        "flush_loses_the_receipts",
         "idempotency_key_taken_for_the_command",
         "expired_lease_leaves_its_keys",
         "lease_comes_back_without_its_keys",

@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use raftkv_protocol::{
     Answer, Branch, Command, Condition, Dialect, LeaseId, Once, Revision, SessionId, Txn, TxnResult,
-    decode_command,
 };
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, Index, Stamp};
@@ -20,7 +19,6 @@ use crate::store::memory::memtable::{Beneath, Put};
 use crate::store::reads::scrub::ScrubWanted;
 use crate::store::records::record::{Lineage, Slot, SlotRef};
 use crate::store::tables::context::deadline_after;
-use crate::store::tables::once::fingerprint;
 use crate::store::tables::outcome::Outcome;
 
 impl Store {
@@ -48,28 +46,8 @@ impl Store {
         Some(outcome)
     }
 
-    /// Executes an encoded command, unless one was executed recently under the same idempotency key.
-    fn execute_once(&mut self, index: Index, key: &[u8], command: &[u8]) -> Option<Outcome> {
-        let fingerprint = fingerprint(Command::without_drawn_id(command));
-        if let Some(outcome) = self.tables.once.find(key, fingerprint) {
-            return Some(outcome);
-        }
-        let decoded = decode_command(command).expect("a command with an idempotency key was checked");
-        let outcome = self.execute(index, &decoded)?;
-        self.effects.add(kind::REMEMBERED, fingerprint);
-        let log_time_us = self.log_time_us;
-        self.tables.once.remember(
-            index,
-            (key, fingerprint),
-            log_time_us,
-            (&outcome, self.revision),
-            self.rules,
-        );
-        Some(outcome)
-    }
-
     /// Executes the command of the entry at `index`. Returns `None` for commands without an answer.
-    fn execute(&mut self, index: Index, command: &Command<'_>) -> Option<Outcome> {
+    pub(super) fn execute(&mut self, index: Index, command: &Command<'_>) -> Option<Outcome> {
         let name = self.fresh_name(index);
         let (tables, mut context) = self.tables_in_context();
         let context = &mut context;

@@ -21,6 +21,7 @@ impl Store {
             let (tables, mut context) = self.tables_in_context();
             tables.sessions.expire_sessions(left, &mut context);
             tables.once.forget_names(left, &mut context);
+            tables.batches.expire(left, &mut context);
             tables.auth.expire_limits(&mut context);
         }
     }

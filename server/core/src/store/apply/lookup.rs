@@ -17,6 +17,7 @@ use crate::store::reads::state::records_of;
 use crate::store::records::key::Key;
 use crate::store::records::reading::{flush_metadata_in, owned};
 use crate::store::records::record::{Lineage, MemtableNumber, Slot, Stored};
+use crate::store::tables::once::receipts::{Receipt, StoredReceipts, receipts_of};
 
 /// Maximum number of keys in one lookup for waiting entries. Further keys follow in the next lookup.
 pub(super) const KEYS_PER_LOOKUP: usize = 4096;
@@ -53,7 +54,7 @@ pub struct BaseRecords {
     pub ranges: Option<ScanFound>,
 }
 
-/// Part of a lookup that only the first waiting entry can request.
+/// Part of a lookup that only waiting entries can request. Ranges and steps belong to the first one.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum ScanWanted {
@@ -63,6 +64,8 @@ pub enum ScanWanted {
     Portion(PortionWanted),
     /// Nothing: the lookup only separates two steps of its sweep.
     Pause,
+    /// The receipts of these idempotency keys, in addition to another part.
+    Receipts(BTreeSet<Bytes>, Option<Box<ScanWanted>>),
 }
 
 /// Result of a [`ScanWanted`].
@@ -75,6 +78,15 @@ pub enum ScanFound {
     Portion(Portion),
     /// The next step may follow.
     Pause,
+    /// The receipts, and the result of the other part.
+    Receipts(ReceiptsFound),
+}
+
+/// Result of [`ScanWanted::Receipts`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReceiptsFound {
+    receipts: StoredReceipts,
+    other: Option<Box<ScanFound>>,
 }
 
 impl ScanWanted {
@@ -84,6 +96,14 @@ impl ScanWanted {
             ScanWanted::Ranges(ranges) => Some(ScanFound::Ranges(Box::new(ranges.read(view.clone())?))),
             ScanWanted::Portion(portion) => portion.read(view.clone())?.map(ScanFound::Portion),
             ScanWanted::Pause => Some(ScanFound::Pause),
+            ScanWanted::Receipts(keys, other) => Some(ScanFound::Receipts(ReceiptsFound {
+                receipts: receipts_of(view, keys.iter())?,
+                other: other
+                    .map(|other| other.read(view))
+                    .transpose()?
+                    .flatten()
+                    .map(Box::new),
+            })),
         })
     }
 }
@@ -115,6 +135,7 @@ impl BaseRecords {
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
     records: BTreeMap<Key, Option<Stored>>,
+    pub(super) receipts: BTreeMap<Bytes, Option<Receipt>>,
     /// The last entry whose records were preloaded.
     through: Option<Index>,
     /// Preloaded ranges of the first waiting entry.
@@ -124,6 +145,7 @@ pub(super) struct Gathered {
 impl Gathered {
     pub(super) fn clear(&mut self) {
         self.records.clear();
+        self.receipts.clear();
         self.through = None;
         self.ranges = None;
     }
@@ -242,8 +264,9 @@ impl Store {
     #[must_use]
     pub fn missing<'a>(&self, waiting: impl Iterator<Item = &'a Entry>) -> Missing {
         let mut missing = Missing::default();
+        let mut receipts = BTreeSet::new();
         for entry in waiting {
-            if missing.keys.len() >= KEYS_PER_LOOKUP {
+            if missing.keys.len() + receipts.len() >= KEYS_PER_LOOKUP {
                 break;
             }
             let is_first = missing.through.is_none();
@@ -254,7 +277,9 @@ impl Store {
             }
             self.miss_due(self.log_time_of(entry), &mut missing);
             if entry.kind == EntryKind::Command {
-                self.miss(entry, &mut missing);
+                let command = decoded(entry);
+                self.miss(&command, &mut missing);
+                receipts.extend(self.missing_receipt(&command).map(Bytes::copy_from_slice));
                 if is_first && !self.expires_before_ranges(entry) {
                     missing.ranges = self.ranges_wanted(entry).map(ScanWanted::Ranges).map(Box::new);
                 }
@@ -263,12 +288,15 @@ impl Store {
                 break;
             }
         }
+        if !receipts.is_empty() {
+            missing.ranges = Some(Box::new(ScanWanted::Receipts(receipts, missing.ranges)));
+        }
         missing
     }
 
-    /// Adds the keys that the entry's command depends on and that are not in memory.
-    fn miss(&self, entry: &Entry, missing: &mut Missing) {
-        tell_needs(&decoded(entry), &mut |keys, need| {
+    /// Adds the keys that a command depends on and that are not in memory.
+    fn miss(&self, command: &Command<'_>, missing: &mut Missing) {
+        tell_needs(command, &mut |keys, need| {
             if let Keys::One(key) = keys
                 && !self.knows(key, need)
             {
@@ -292,8 +320,16 @@ impl Store {
             self.gather(&key, record);
         }
         self.gathered.through = Some(through);
-        match found.ranges {
+        self.gather_scan(found.ranges);
+    }
+
+    fn gather_scan(&mut self, found: Option<ScanFound>) {
+        match found {
             Some(ScanFound::Ranges(ranges)) => self.gather_ranges(*ranges),
+            Some(ScanFound::Receipts(ReceiptsFound { receipts, other })) => {
+                self.gathered.receipts.extend(receipts);
+                self.gather_scan(other.map(|other| *other));
+            }
             Some(found) => self.step(found),
             None => {}
         }
@@ -334,7 +370,7 @@ impl Store {
 
     /// Returns whether memory has all records that the entry's command depends on.
     pub(super) fn is_ready(&self, entry: Index, command: &Command<'_>) -> bool {
-        let mut is_ready = true;
+        let mut is_ready = self.missing_receipt(command).is_none();
         tell_needs(command, &mut |keys, need| {
             is_ready = is_ready
                 && match keys {
@@ -359,7 +395,7 @@ impl Store {
 pub struct Missing {
     /// Keys to look up, ascending.
     pub keys: BTreeSet<Bytes>,
-    /// Ranges of the first waiting entry.
+    /// Ranges of the first waiting entry, and receipts.
     pub ranges: Option<Box<ScanWanted>>,
     /// The last entry covered by the lookup.
     pub through: Option<Index>,

@@ -6,6 +6,7 @@
 //! ```text
 //! machine.rs  Store: applies entries in order, keeps the numbers of the whole state
 //! execute.rs  execution of commands
+//! once.rs     commands with an idempotency key
 //! txn.rs      transactions, planned before anything changes
 //! txn/        what a plan reads: memory, or a snapshot view on the lookup thread
 //! written.rs  keys and ranges written so far by a transaction
@@ -25,6 +26,7 @@ mod expiry;
 pub(super) mod lookup;
 pub(super) mod machine;
 mod needs;
+pub(super) mod once;
 pub(super) mod ranges;
 mod readers;
 mod replay;

@@ -77,8 +77,8 @@ pub fn flush_memtable<B: Base, D: Disk>(
     let _alone = base.lock_for_update();
     let view = base.view()?;
     let summary = summary_row(immutable, &view)?;
-    let last: Box<dyn Iterator<Item = Row> + '_> =
-        Box::new(std::iter::once(flush_metadata).chain(inserted(summary, immutable.table_rows())));
+    let tables = inserted(summary, immutable.table_rows()).chain(immutable.receipts().rows(&view)?);
+    let last: Box<dyn Iterator<Item = Row> + '_> = Box::new(std::iter::once(flush_metadata).chain(tables));
     let held = immutable.layer().whole();
     let mut flushed = FlushRows {
         held,

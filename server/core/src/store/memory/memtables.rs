@@ -11,6 +11,7 @@ use crate::store::base::Row;
 use crate::store::records::flush_metadata::FlushMetadata;
 use crate::store::records::record::{MemtableNumber, Stored};
 use crate::store::tables::ChangedTables;
+use crate::store::tables::once::receipts::{ChangedReceipts, Receipt};
 
 /// An immutable memtable, together with everything else that its flush writes.
 #[derive(Debug)]
@@ -48,6 +49,10 @@ impl ImmutableMemtable {
     /// Rows of leases, sessions and idempotency keys, ascending.
     pub(in crate::store) fn table_rows(&self) -> impl Iterator<Item = Row> {
         self.tables.rows()
+    }
+
+    pub(in crate::store) fn receipts(&self) -> &ChangedReceipts {
+        &self.tables.receipts
     }
 
     pub(in crate::store) fn layer(&self) -> &Layer {
@@ -114,6 +119,12 @@ impl Memtables {
             .iter()
             .rev()
             .find_map(|immutable| immutable.memtable.get(key))
+    }
+
+    /// The newest receipt of an idempotency key in the immutable memtables.
+    pub(in crate::store) fn find_receipt(&self, key: &[u8]) -> Option<&Receipt> {
+        let mut newest_first = self.immutable.iter().rev();
+        newest_first.find_map(|immutable| immutable.receipts().get(key))
     }
 
     pub(super) fn hash(&self, key: &[u8]) -> Hash {

@@ -10,8 +10,8 @@
 //! with a resolved or unresolved lineage. The end of the range is part of the hash, so that equal hashes
 //! cover the same keys.
 //!
-//! Not covered: leases, sessions and idempotency keys, because memory holds all of them and any difference
-//! soon shows in the results of commands; history, because it is not part of the state; and the indexes of
+//! Not covered: leases, sessions and idempotency keys, because a difference changes the hash of effects as soon
+//! as it changes what a command does; history, because it is not part of the state; and the indexes of
 //! deadlines and lease attachments.
 
 use bytes::Bytes;

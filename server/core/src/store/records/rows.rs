@@ -15,6 +15,10 @@ pub(in crate::store) const REMEMBERED: u8 = 7;
 pub(in crate::store) const TRIMMED: u8 = 8;
 pub(in crate::store) const AUTH: u8 = 9;
 pub(in crate::store) const HOLD: u8 = 10;
+pub(in crate::store) const BATCHES: u8 = 250;
+/// The first key space that a start does not read.
+pub(in crate::store) const RECEIPT_ORDER: u8 = 251;
+pub(in crate::store) const RECEIPTS: u8 = 252;
 /// The first key space of `values/`. All tables are below it.
 pub(in crate::store) const VALUE_LISTS: u8 = raftkv_protocol::backup_file::rows::VALUE_LISTS;
 
@@ -80,6 +84,21 @@ pub(in crate::store) fn session_row(id: SessionId) -> Bytes {
 /// LSM key of the idempotency key used by the entry at `index`.
 pub(in crate::store) fn once_row(index: Index) -> Bytes {
     numbered_row(REMEMBERED, index.get(), &[])
+}
+
+/// LSM key of the batch that begins with this receipt.
+pub(in crate::store) fn batch_row(first: u64) -> Bytes {
+    numbered_row(BATCHES, first, &[])
+}
+
+/// LSM key of the row that has the idempotency key of a receipt.
+pub(in crate::store) fn receipt_order_row(owner: u64, number: u64) -> Bytes {
+    numbered_row(RECEIPT_ORDER, owner, &number.to_be_bytes())
+}
+
+/// LSM key of the receipt of an idempotency key.
+pub(in crate::store) fn receipt_row(key: &[u8]) -> Bytes {
+    [&[RECEIPTS], key].concat().into()
 }
 
 /// Number in an LSM key that consists only of the key space and a number.

@@ -11,7 +11,7 @@ use crate::store::error::StoreError;
 use crate::store::records::reading::record_of_row;
 use crate::store::records::record::{LazyRecord, Value};
 use crate::store::records::rows::{
-    self, ATTACHED, AUTH, DEADLINES, HOLD, LEASES, RECORDS, REMEMBERED, SESSIONS,
+    self, ATTACHED, AUTH, BATCHES, DEADLINES, HOLD, LEASES, RECEIPTS, RECORDS, REMEMBERED, SESSIONS,
 };
 use crate::store::snapshot::BATCH_BYTES;
 use crate::store::tables::auth::SETTINGS_ROW;
@@ -143,9 +143,11 @@ fn doubts_of_holes(old: &ReadableBase) -> Result<Doubts, StoreError> {
     doubts.expiry_us = has_lost_hints.then_some(0);
     doubts.has_lost_leases = has_lost_hints || has_hole_in(old, LEASES);
     doubts.has_lost_sessions = has_hole_in(old, SESSIONS);
-    doubts.has_lost_once = has_hole_in(old, REMEMBERED);
+    doubts.has_lost_once = (BATCHES..=RECEIPTS)
+        .chain([REMEMBERED])
+        .any(|space| has_hole_in(old, space));
     doubts.has_lost_hold = !old.row(HOLD_ROW)?.is_certain;
-    doubts.has_lost_rows = (LEASES..=HOLD).any(|space| has_hole_in(old, space));
+    doubts.has_lost_rows = doubts.has_lost_once || (LEASES..=HOLD).any(|space| has_hole_in(old, space));
     let settings = old.row(SETTINGS_ROW)?;
     doubts.users = match settings.value {
         _ if !settings.is_certain => Users::Unknown,
@@ -193,6 +195,7 @@ fn copy_tables(
                 true
             }
             SESSIONS | REMEMBERED => keeps_retries,
+            BATCHES..=RECEIPTS => keeps_retries && !doubts.has_lost_once,
             AUTH => true,
             HOLD => has_all_parts || row.key == HOLD_ROW,
             rows::VALUE_LISTS.. => break,

@@ -23,7 +23,9 @@ use super::error::StoreError;
 use super::records::flush_metadata::{self, FlushMetadata};
 use super::records::reading::{damaged, lazy_record_in, record_of_row};
 use super::records::record::Value;
-use super::records::rows::{self, AUTH, RECORDS, RECORDS_END, REMEMBERED, SESSIONS};
+use super::records::rows::{
+    self, AUTH, BATCHES, RECEIPT_ORDER, RECEIPTS, RECORDS, RECORDS_END, REMEMBERED, SESSIONS,
+};
 use super::tables::auth::AuthState;
 use super::tables::outcome::Outcome;
 use super::values::{loaded, value_key};
@@ -237,7 +239,7 @@ impl<'a, B: Base> Salvage<'a, B> {
             Users::Unknown => Some((Loss::AllUsers, AuthState::locked(key))),
         };
         // Stored answers can contain the zeros of lost values.
-        for space in [SESSIONS, REMEMBERED]
+        for space in [SESSIONS, REMEMBERED, BATCHES, RECEIPT_ORDER, RECEIPTS]
             .into_iter()
             .chain(users.is_some().then_some(AUTH))
         {

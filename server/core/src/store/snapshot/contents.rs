@@ -50,6 +50,7 @@ impl Contents {
                 Row::Unneeded => {}
                 // The records have the same information.
                 Row::Table(_) if matches!(key[0], rows::DEADLINES | rows::ATTACHED) => {}
+                Row::Table(_) if matches!(key[0], rows::RECEIPT_ORDER | rows::RECEIPTS) => {}
                 Row::Table(value) => self.tables.restore(&key, &value)?,
             }
         }

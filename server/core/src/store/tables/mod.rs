@@ -9,7 +9,7 @@
 //! context.rs      what a command may use besides its table
 //! leases.rs       table of leases
 //! sessions.rs     table of sessions
-//! once.rs         table of idempotency keys
+//! once.rs         tables of idempotency keys; their receipts are not all in memory
 //! compactions.rs  table of the compactions and imports of clients
 //! auth.rs         table of users, roles and tokens
 //! hold.rs         table of the hold that keeps clients from writing
@@ -47,6 +47,8 @@ use deadlines::Deadlines;
 use hold::HoldTable;
 use leases::Leases;
 use once::OnceTable;
+use once::batches::Batches;
+use once::receipts::ChangedReceipts;
 use outcome::Outcome;
 use sessions::Sessions;
 
@@ -113,6 +115,7 @@ tables! {
     compactions: Compactions,
     auth: AuthTable,
     hold: HoldTable,
+    batches: Batches,
 }
 
 impl Tables {
@@ -126,6 +129,7 @@ impl Tables {
         let changed = ChangedTables {
             size_bytes: self.changed_bytes(),
             tables: self.each().map(|table| table.take_changed()).collect(),
+            receipts: std::mem::take(&mut self.batches.receipts),
         };
         assert_eq!(self.changed_bytes(), 0, "a freeze takes all changes");
         changed
@@ -162,7 +166,7 @@ impl Tables {
         sessions.map(|(id, session)| (*id, session.deadline_us, session.outcomes()))
     }
 
-    /// Idempotency keys with their results, by the index of the entry.
+    /// Idempotency keys from before cluster version 4 with their results, by the index of the entry.
     pub fn remembered(&self) -> impl Iterator<Item = (Index, &[u8], Outcome)> {
         let remembered = self.once.iter();
         remembered.map(|(index, one)| (*index, one.key(), one.outcome()))
@@ -176,7 +180,7 @@ impl Tables {
 pub fn tables_in(view: &impl BaseView) -> Result<Tables, StoreError> {
     let mut tables = Tables::default();
     let before_records = view.range(&[0], Some(&rows::record_row(&[])));
-    for row in before_records.chain(view.range(rows::RECORDS_END, Some(&[rows::VALUE_LISTS]))) {
+    for row in before_records.chain(view.range(rows::RECORDS_END, Some(&[rows::RECEIPT_ORDER]))) {
         let (key, value) = row?;
         if key == flush_metadata::ROW_KEY {
             continue;
@@ -192,6 +196,7 @@ pub fn tables_in(view: &impl BaseView) -> Result<Tables, StoreError> {
 #[derive(Debug, Default)]
 pub(super) struct ChangedTables {
     tables: Vec<Box<dyn ChangedRows>>,
+    pub(super) receipts: ChangedReceipts,
     /// Approximate memory use, in bytes.
     pub(super) size_bytes: u64,
 }
@@ -210,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_row_of_an_unknown_table_is_an_error() {
-        for space in [0, 3, 200, 252] {
+        for space in [0, 3, 200, 249] {
             let directory = tempfile::tempdir().unwrap();
             let base = LsmBase::open(&directory.path().join("base"), &BaseConfig::default()).unwrap();
             let row = Row {

@@ -1,5 +1,12 @@
 //! Idempotency keys: a command is not executed again if its idempotency key was used recently; the client
 //! gets the earlier result.
+//!
+//! From cluster version 4 on, the results are receipts in the LSM store (`once/receipts.rs`), and memory holds
+//! only totals (`once/batches.rs`). This file has the table of the earlier versions, which is completely in
+//! memory. After a raise it gets no new keys, and answers until its last one has expired.
+
+pub(in crate::store) mod batches;
+pub(in crate::store) mod receipts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -20,9 +27,14 @@ use crate::store::rules::Rules;
 /// Maximum number of stored idempotency keys. Beyond it, the client with the most keys loses its oldest ones.
 pub(super) const MAX_REMEMBERED: usize = 100_000;
 /// Lifetime of an idempotency key, in microseconds of log time: one day.
-const REMEMBERED_US: u64 = 24 * 3600 * 1_000_000;
+pub(in crate::store) const REMEMBERED_US: u64 = 24 * 3600 * 1_000_000;
 /// Maximum size of all stored results, in bytes.
 const MAX_BYTES: usize = 256 << 20;
+
+/// Owner of the idempotency keys that the server makes for etcd's locks and elections, so that they do not displace
+/// the keys of clients. The constant is unstable.
+#[doc(hidden)]
+pub const LOCK_KEY_OWNER: &str = "etcd locks";
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -67,8 +79,7 @@ impl Remembered {
             fingerprint: self.fingerprint,
             outcome: self.kept.encode(),
         };
-        let encoded = postcard::to_extend(&version_1, vec![FORMAT_VERSION]);
-        encoded.expect("numbers and bytes always encode").into()
+        encode_row(&version_1)
     }
 
     /// Decodes the value of a row.
@@ -76,11 +87,7 @@ impl Remembered {
     /// # Errors
     /// A description of the problem, if the bytes are invalid or of an unknown version.
     pub(super) fn decode(bytes: &[u8]) -> Result<Remembered, &'static str> {
-        let (version, rest) = bytes.split_first().ok_or("an idempotency key row is empty")?;
-        if *version != FORMAT_VERSION {
-            return Err("an idempotency key has an unknown format version");
-        }
-        let read: Version1 = postcard::from_bytes(rest).map_err(|_| "an idempotency key is invalid")?;
+        let read: Version1 = decode_row(bytes)?;
         Ok(Remembered {
             key: read.key,
             until_us: read.until_us,
@@ -88,6 +95,38 @@ impl Remembered {
             kept: Kept::decode(&read.outcome)?,
         })
     }
+}
+
+/// Returns whether the keys of this owner must last a day. A lock needs its key only during one call.
+fn is_of_a_client(owner: u64) -> bool {
+    owner != Owner::of(LOCK_KEY_OWNER).id(0)
+}
+
+/// Encodes the value of a row: a version byte, then the fields in postcard.
+fn encode_row(fields: &impl Serialize) -> Bytes {
+    let encoded = postcard::to_extend(fields, vec![FORMAT_VERSION]);
+    encoded.expect("numbers and bytes always encode").into()
+}
+
+fn decode_row<'a, T: Deserialize<'a>>(row: &'a [u8]) -> Result<T, &'static str> {
+    let (version, fields) = row.split_first().ok_or("an idempotency key row is empty")?;
+    if *version != FORMAT_VERSION {
+        return Err("an idempotency key has an unknown format version");
+    }
+    postcard::from_bytes(fields).map_err(|_| "an idempotency key is invalid")
+}
+
+/// Answer to a command with the hash `fingerprint`, whose idempotency key has this hash and result already.
+fn answer_again((executed, kept): (u64, &Kept), fingerprint: u64) -> Outcome {
+    if executed == fingerprint || mutant("idempotency_key_taken_for_the_command") {
+        mark("idempotency key: command answered again");
+        return kept.outcome();
+    }
+    mark("idempotency key: another command refused");
+    Err(Failure::new(
+        ErrorCode::IdempotencyConflict,
+        "another request was executed under the same idempotency key; this one was not",
+    ))
 }
 
 /// Hash that identifies a command. Equal bytes have the same hash on every machine.
@@ -110,6 +149,8 @@ pub(in crate::store) struct OnceTable {
     /// Entries of each owner; `None`: clients with unrestricted permissions.
     by_owner: BTreeMap<Option<Owner>, Share>,
     kept_bytes: usize,
+    /// The latest expiry of an entry that a limit has displaced, in microseconds of log time. It is not stored.
+    displaced_until_us: u64,
     /// Entries added or removed since the last freeze, in order.
     changed: VecDeque<Index>,
     /// Upper bound of the size of their rows, in bytes.
@@ -128,6 +169,14 @@ impl OnceTable {
         self.by_index.iter()
     }
 
+    pub(in crate::store) fn key_count(&self) -> u64 {
+        self.by_index.len() as u64
+    }
+
+    pub(in crate::store) fn displaced_until_us(&self) -> u64 {
+        self.displaced_until_us
+    }
+
     fn add(&mut self, index: Index, one: Remembered) {
         let size_bytes = one.kept.size_bytes();
         let share = self.by_owner.entry(Owner::of_idempotency_key(&one.key));
@@ -142,15 +191,10 @@ impl OnceTable {
     /// Answer to a command with this hash and idempotency key; `None`: the command must be executed.
     pub(in crate::store) fn find(&self, key: &[u8], fingerprint: u64) -> Option<Outcome> {
         let remembered = self.by_index.get(self.by_key.get(key)?)?;
-        if remembered.fingerprint == fingerprint || mutant("idempotency_key_taken_for_the_command") {
-            mark("idempotency key: command answered again");
-            return Some(remembered.kept.outcome());
-        }
-        mark("idempotency key: another command refused");
-        Some(Err(Failure::new(
-            ErrorCode::IdempotencyConflict,
-            "another request was executed under the same idempotency key; this one was not",
-        )))
+        Some(answer_again(
+            (remembered.fingerprint, &remembered.kept),
+            fingerprint,
+        ))
     }
 
     /// Stores the result of a command that the entry at `index` executed under `key`.
@@ -185,6 +229,10 @@ impl OnceTable {
     fn forget_first_of_the_largest(&mut self, size: impl Fn(&Share) -> usize) {
         let largest = self.by_owner.values().max_by_key(|share| size(share));
         if let Some(index) = largest.and_then(|share| share.indexes.first().copied()) {
+            let one = &self.by_index[&index];
+            if is_of_a_client(receipts::owner_of(&one.key)) {
+                self.displaced_until_us = self.displaced_until_us.max(one.until_us);
+            }
             self.forget(index);
         }
     }

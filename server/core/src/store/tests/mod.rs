@@ -11,6 +11,7 @@ mod large_values;
 mod leases;
 mod memory;
 mod model;
+mod once;
 mod pages;
 mod ranges;
 mod replaced;

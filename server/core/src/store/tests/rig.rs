@@ -160,7 +160,11 @@ impl<B: Base> Applier<B> {
 
     /// Applies an entry that raises the cluster version to the highest one.
     pub(in crate::store) fn raise_version(&mut self) {
-        let payload = Membership::of(ClusterId(1), Vec::new()).encode_at(ClusterVersion::HIGHEST);
+        self.raise_to(ClusterVersion::HIGHEST);
+    }
+
+    pub(in crate::store) fn raise_to(&mut self, version: ClusterVersion) {
+        let payload = Membership::of(ClusterId(1), Vec::new()).encode_at(version);
         let entry = self.entry(EntryKind::Configuration, 0, payload);
         self.log.push(entry.clone());
         self.apply_first(&[entry]);

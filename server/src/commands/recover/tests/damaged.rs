@@ -159,6 +159,23 @@ impl Node {
         }
     }
 
+    /// Sends a put under an idempotency key. The model applies it only if it `is_first`.
+    pub(super) fn put_once(&mut self, name: &str, (key, value): (&str, &str), is_first: bool) {
+        let put = Command::Put {
+            key: key.as_bytes(),
+            value: value.as_bytes(),
+            condition: Condition::Always,
+            ttl_ms: None,
+        };
+        self.execute(&Command::Once {
+            idempotency_key: name.as_bytes(),
+            command: CheckedCommand::new(&put, &Limits::default()).unwrap().encoded(),
+        });
+        if is_first {
+            self.set(key, value);
+        }
+    }
+
     pub(super) fn put_for_a_second(&mut self, key: &str, value: &str) {
         self.execute(&Command::Put {
             key: key.as_bytes(),

@@ -120,6 +120,21 @@ fn a_damaged_block_brings_back_no_older_value_and_no_deleted_key() {
 }
 
 #[test]
+fn a_retry_in_the_log_is_not_applied_again_even_if_its_receipt_is_damaged() {
+    for (part, damaged, is_lost) in [("values", text(1, 20), false), ("tables", text(3, 20), true)] {
+        let mut node = with_large_values();
+        node.put_once(&text(3, 20), ("order", "first"), true);
+        node.put("order", "second");
+        flush_and_cut(&mut node, 2);
+        node.put_once(&text(3, 20), ("order", "first"), false);
+        let found = salvaged_after(&mut node, part, &damaged);
+        let expected = node.records.get("order").filter(|_| !is_lost);
+        assert_eq!(found.records.get("order"), expected, "{part}");
+        assert_eq!(found.lists(r#"key "order""#), is_lost, "{found:?}");
+    }
+}
+
+#[test]
 fn a_damaged_flush_is_repeated_from_the_log() {
     let mut node = with_large_values();
     node.put("a", "newer value");

@@ -4,6 +4,8 @@
 //! revision in every field: memtables above the LSM store, an LSM store alone, a scan that was held open, and
 //! history at a kept revision.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use fastrand::Rng;
 use raftkv_core::disk::SimulatedDisk;
@@ -279,11 +281,11 @@ impl Observer {
             ));
         }
         self.check_tenure(flush_metadata.applied.index.get(), revision, &tables)?;
+        self.check_names(flush_metadata.applied.index.get(), &view)?;
         Ok(state)
     }
 
-    /// Checks leases with their attached keys, sessions with their answers, users and idempotency keys, as of
-    /// one entry.
+    /// Checks leases with their attached keys, sessions with their answers, and users, as of one entry.
     fn check_tenure(&self, index: u64, revision: u64, tables: &Tables) -> Result<(), String> {
         let leases = self.model.leases_at(index);
         let leases = leases.map(|(id, lease)| (*id, lease.ttl_ms, lease.deadline_us));
@@ -314,12 +316,18 @@ impl Observer {
             "the users in the LSM store",
             users,
             [self.model.users_at(index)].into_iter(),
-        )?;
+        )
+    }
+
+    /// Checks the idempotency keys with their answers, as of one entry.
+    fn check_names(&self, index: u64, view: &TwinView) -> Result<(), String> {
         let names = self.model.names_at(index);
-        let names = names.map(|(at, named)| (*at, named.name.clone(), named.outcome.clone()));
-        let found = tables.remembered();
-        let found = found.map(|(at, key, outcome)| (at.get(), key.to_vec(), reported(outcome)));
-        are_same("the idempotency keys in the LSM store", found, names)
+        let names: BTreeMap<_, _> = names
+            .map(|(_, named)| (named.name.clone(), named.outcome.clone()))
+            .collect();
+        let found = raftkv_core::store::remembered_in(view).map_err(|error| error.to_string())?;
+        let found = found.into_iter().map(|(key, outcome)| (key, reported(outcome)));
+        are_same("the idempotency keys in the LSM store", found, names.into_iter())
     }
 
     fn check_flush_metadata(&self, flush_metadata: &FlushMetadata) -> Result<(), String> {

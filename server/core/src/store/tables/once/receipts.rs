@@ -1,0 +1,196 @@
+//! Receipts: the stored results of commands with idempotency keys, from cluster version 4 on.
+//!
+//! Like a record, a receipt is in memory until its memtable is dropped, and is looked up in the LSM store
+//! afterwards. Its batch alone decides whether it still counts (`batches.rs`), so it does not matter when a
+//! replica deletes the row. A second row, in the order of owners and numbers, lets a flush find the receipts
+//! of forgotten batches.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use raftkv_protocol::Owner;
+use raftkv_raft::simulation::{mark, mutant};
+
+use super::{answer_again, decode_row, encode_row};
+use crate::store::base::{BaseView, Row};
+use crate::store::error::StoreError;
+use crate::store::records::reading::damaged;
+use crate::store::records::rows;
+use crate::store::tables::outcome::{Kept, Outcome};
+
+/// The number of the owner of an idempotency key; 0: clients with unrestricted permissions.
+pub(super) fn owner_of(key: &[u8]) -> u64 {
+    Owner::of_idempotency_key(key).map_or(0, |owner| owner.id(0))
+}
+
+/// The result of a command that was executed under an idempotency key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::store) struct Receipt {
+    /// Position among all receipts of the cluster.
+    pub(super) number: u64,
+    /// Log time at which the idempotency key expires, in microseconds.
+    pub(super) until_us: u64,
+    /// Hash of the command.
+    pub(super) fingerprint: u64,
+    pub(super) kept: Kept,
+}
+
+impl Receipt {
+    /// Answer to a command with this hash and the idempotency key of the receipt.
+    pub(in crate::store) fn answer(&self, fingerprint: u64) -> Outcome {
+        answer_again((self.fingerprint, &self.kept), fingerprint)
+    }
+
+    fn encode(&self) -> Bytes {
+        encode_row(&(self.number, self.until_us, self.fingerprint, self.kept.encode()))
+    }
+
+    fn decode(row: &[u8]) -> Result<Receipt, &'static str> {
+        let (number, until_us, fingerprint, kept): (_, _, _, &[u8]) = decode_row(row)?;
+        Ok(Receipt {
+            number,
+            until_us,
+            fingerprint,
+            kept: Kept::decode(kept)?,
+        })
+    }
+}
+
+/// Idempotency keys, each with its receipt in the LSM store.
+pub(in crate::store) type StoredReceipts = Vec<(Bytes, Option<Receipt>)>;
+
+/// Looks up the receipts of `keys`, which must be ascending.
+///
+/// # Errors
+/// If the LSM store fails or a row is damaged.
+pub(in crate::store) fn receipts_of<'k>(
+    view: &impl BaseView,
+    keys: impl Iterator<Item = &'k Bytes>,
+) -> Result<StoredReceipts, StoreError> {
+    let mut found = Vec::new();
+    view.get_ascending(&mut keys.map(|key| rows::receipt_row(key)), &mut |key, row| {
+        let receipt = row.map(|row| Receipt::decode(&row).map_err(damaged));
+        found.push((rows::key_of_row(&key), receipt.transpose()?));
+        Ok(())
+    })?;
+    Ok(found)
+}
+
+/// Reads all idempotency keys that count in a version of the LSM store, with their results.
+///
+/// # Errors
+/// If the LSM store fails or a row is damaged.
+#[cfg(any(test, feature = "simulation"))]
+#[doc(hidden)]
+pub fn remembered_in(view: &impl BaseView) -> Result<BTreeMap<Vec<u8>, Outcome>, StoreError> {
+    let tables = crate::store::tables::tables_in(view)?;
+    let state = crate::store::records::reading::flush_metadata_in(view)?;
+    let log_time_us = state.map_or(0, |state| state.log_time_us);
+    let earlier = tables.remembered();
+    let mut all: BTreeMap<_, _> = earlier.map(|(_, key, outcome)| (key.to_vec(), outcome)).collect();
+    for row in view.range(&[rows::RECEIPTS], Some(&[rows::RECEIPTS + 1])) {
+        let (key, row) = row?;
+        let receipt = Receipt::decode(&row).map_err(damaged)?;
+        if tables.batches.counts(&key[1..], &receipt, log_time_us) {
+            all.insert(key[1..].to_vec(), receipt.kept.outcome());
+        }
+    }
+    Ok(all)
+}
+
+/// The changes of receipts in one memtable.
+#[derive(Clone, Debug, Default)]
+pub(in crate::store) struct ChangedReceipts {
+    pub(super) added: BTreeMap<Box<[u8]>, Receipt>,
+    /// For each owner, the numbers from its first to its last forgotten receipt.
+    pub(super) forgotten: BTreeMap<u64, RangeInclusive<u64>>,
+}
+
+impl ChangedReceipts {
+    /// The last receipt that was added for this idempotency key.
+    pub(in crate::store) fn get(&self, key: &[u8]) -> Option<&Receipt> {
+        self.added.get(key)
+    }
+
+    fn is_forgotten(&self, key: &[u8], receipt: &Receipt) -> bool {
+        let numbers = self.forgotten.get(&owner_of(key));
+        numbers.is_some_and(|numbers| numbers.contains(&receipt.number))
+    }
+
+    /// The rows of the flush, ascending. `view` has all earlier memtables.
+    ///
+    /// # Errors
+    /// If the LSM store fails or a row is damaged.
+    pub(in crate::store) fn rows(&self, view: &impl BaseView) -> Result<Vec<Row>, StoreError> {
+        let (mut changes, mut keys) = (Vec::new(), Vec::new());
+        let mut change = |key, value| changes.push(Row { key, value });
+        for (&owner, numbers) in &self.forgotten {
+            let from = rows::receipt_order_row(owner, *numbers.start());
+            let to = rows::receipt_order_row(owner, *numbers.end() + 1);
+            for row in view.range(&from, Some(&to)) {
+                // The copies do not keep blocks of the LSM store in memory.
+                let (row, key) = row?;
+                change(Bytes::copy_from_slice(&row), None);
+                if !self.added.contains_key(&key[..]) {
+                    keys.push(Bytes::copy_from_slice(&key));
+                }
+            }
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        for chunk in keys.chunks(KEYS_PER_CHECK) {
+            for (key, receipt) in receipts_of(view, chunk.iter())? {
+                // A key that was used again after its expiry has a newer receipt.
+                if receipt.is_some_and(|receipt| self.is_forgotten(&key, &receipt)) {
+                    change(rows::receipt_row(&key), None);
+                }
+            }
+        }
+        for (key, receipt) in &self.added {
+            if self.is_forgotten(key, receipt) || mutant("flush_loses_the_receipts") {
+                change(rows::receipt_row(key), None);
+                continue;
+            }
+            mark("idempotency key: receipt flushed");
+            let order_row = rows::receipt_order_row(owner_of(key), receipt.number);
+            change(order_row, Some(Bytes::copy_from_slice(key)));
+            change(rows::receipt_row(key), Some(receipt.encode()));
+        }
+        changes.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+        Ok(changes)
+    }
+}
+
+/// Number of old receipts that a flush holds in memory at a time.
+const KEYS_PER_CHECK: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use raftkv_protocol::Revision;
+
+    use super::*;
+
+    #[test]
+    fn the_bytes_of_a_receipt_never_change() {
+        let receipt = Receipt {
+            number: 5,
+            until_us: 300,
+            fingerprint: 0x1234,
+            kept: Kept::Put(Revision(3)),
+        };
+        let row = receipt.encode();
+        assert_eq!(row[..], *b"\x01\x05\xac\x02\xb4\x24\x02\x00\x03");
+        assert_eq!(Receipt::decode(&row), Ok(receipt));
+        for length in 0..row.len() {
+            assert!(Receipt::decode(&row[..length]).is_err(), "{length} bytes");
+        }
+        assert_eq!(rows::receipt_row(b"key")[..], *b"\xfckey");
+        assert_eq!(owner_of(b"key"), 0);
+        assert_eq!(owner_of(b"\0\x20\0\0\x07key"), 0x2000_0007 << 32);
+        assert_eq!(
+            rows::receipt_order_row(1, 2)[..],
+            *b"\xfb\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02"
+        );
+    }
+}
