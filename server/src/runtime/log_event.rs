@@ -214,7 +214,7 @@ impl LogEventWriter {
                 let reason = match trouble {
                     Trouble::NoRoom => "this node's disk is nearly full, and another voter's is not",
                     Trouble::DiskHangs => {
-                        "a write to this node's log hangs, while another voter's disk is working normally"
+                        "work on this node's disk hangs, while another voter's disk is working normally"
                     }
                 };
                 warn!(reason, "this leader transfers leadership because of its disk");

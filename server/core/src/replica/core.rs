@@ -22,6 +22,7 @@ use super::peers::Presences;
 use super::peers::may_grow;
 use super::restoring::Restoring;
 use super::space::Space;
+use super::waits::Waits;
 use super::{
     Effect, HistoryDefaults, MemoryDefaults, NodeConfig, Quarantine, ReceivedState, Restored, RestoredState,
     SnapshotNumber,
@@ -45,6 +46,7 @@ pub(super) struct Core {
     pub(super) restoring: Restoring,
     pub(super) clock: LogClock,
     pub(super) space: Space,
+    pub(super) waits: Waits,
     pub(super) history_defaults: HistoryDefaults,
     pub(super) memory_defaults: MemoryDefaults,
     /// See [`Node::set_repair`](super::Node::set_repair).
@@ -126,6 +128,7 @@ impl Core {
             urls: Urls::default(),
             clock: LogClock::restored(log.log_times),
             space: Space::new(config.retention.reserve_bytes),
+            waits: Waits::new(config.raft.election_timeout),
             history_defaults: HistoryDefaults::default(),
             memory_defaults: MemoryDefaults::default(),
             may_repair: true,

@@ -133,6 +133,21 @@ impl FlushCycle {
         (!self.is_idle()).then_some(self.rate)
     }
 
+    /// The memtable that is being flushed.
+    pub(super) fn in_progress(&self) -> Option<MemtableNumber> {
+        match &self.phase {
+            Phase::Idle => None,
+            Phase::Sealing(immutable) | Phase::Sealed(immutable) | Phase::Flushing { immutable, .. } => {
+                Some(immutable.number())
+            }
+        }
+    }
+
+    /// Returns whether a flush is in progress, and the active memtable is three quarters full.
+    pub(super) fn is_urgent(&self, core: &Core) -> bool {
+        !self.is_idle() && core.store.memtables_bytes().1 >= core.store.budget().memtable_bytes() / 4 * 3
+    }
+
     /// Last entry that was cut from the log.
     pub(super) fn log_base(&self) -> Index {
         self.log_base

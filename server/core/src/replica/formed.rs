@@ -59,6 +59,7 @@ use super::releasing::Releasing;
 use super::sending::Sendings;
 use super::starting::{Starting, own_purpose};
 use super::state_repair::StateRepair;
+use super::waits::Work;
 use super::watches::Watches;
 use super::writes::Writes;
 use super::{
@@ -178,11 +179,13 @@ impl Formed {
             } => self.flushed(now, (store, memtable), &history, out),
             Event::Tombstones { rows } => self.writes.tombstones_counted(rows),
             Event::SnapshotOpened { snapshot, last } => {
+                out.snapshot_reads.answered();
                 if !self.backups.opened(&self.core, snapshot, last, out) {
                     self.sendings.opened(&mut self.core, now, snapshot, last, out);
                 }
             }
             Event::PartRead { snapshot, part } => {
+                out.snapshot_reads.answered();
                 if !self.backups.part_read(&self.core, snapshot, part.as_ref(), out) {
                     self.sendings.part_read(&mut self.core, now, snapshot, part, out);
                 }
@@ -218,6 +221,7 @@ impl Formed {
 
     /// Handles the result of a fetch; `None`: its entries are gone.
     fn fetched(&mut self, now: Time, fetch: raft::Fetch, entries: Option<Vec<Entry>>, out: &mut Outbox) {
+        out.log_reads.answered();
         match entries {
             _ if fetch.purpose == own_purpose(&self.core) => {
                 self.starting.fetched(&self.core, entries.as_deref(), out);
@@ -225,6 +229,23 @@ impl Formed {
             Some(entries) => self.core.raft.fetched(now, fetch, entries),
             None => self.core.raft.fetch_gone(fetch),
         }
+    }
+
+    /// Notes the progress of all work. A node with a damaged state waits only for its repair.
+    fn follow_waits(&mut self, now: Time, out: &Outbox) {
+        let core = &mut self.core;
+        for work in Work::ALL {
+            let step = match work {
+                Work::LogWrite => core.raft.writes_since().map(|since| since.0),
+                Work::Apply => (core.applied() < core.raft.commit()).then(|| core.applied().get()),
+                Work::Flush => self.flushes.in_progress().map(|memtable| memtable.0),
+                Work::Survey => self.writes.oldest_survey().map(|page| page.0),
+                Work::LogRead => out.log_reads.current(),
+                Work::SnapshotRead => out.snapshot_reads.current(),
+            };
+            core.waits.follow(now, work, step.filter(|_| !core.is_damaged));
+        }
+        core.waits.is_flush_urgent = self.flushes.is_urgent(core);
     }
 
     fn freeze_if_due(&mut self, now: Time, out: &mut Outbox) {
@@ -377,6 +398,7 @@ impl Formed {
     fn act(&mut self, now: Time, out: &mut Outbox) -> bool {
         let applied = self.core.applied();
         let mut has_moved = false;
+        self.follow_waits(now, out);
         self.peers.end_silent_accusation(&mut self.core, now, out);
         if self.core.presences.takes_part() && now >= self.core.raft.next_deadline() {
             self.core.raft.tick(now);
@@ -480,6 +502,10 @@ impl Formed {
         let mut status = self.with_obstacle(self.core.status(&self.reads));
         self.backlog(now).complete_status(&mut status);
         self.reachability.complete_status(&self.core, now, &mut status);
+        if let Some(stuck) = self.core.waits.explanation(now) {
+            let reason = status.not_ready_because.map(|reason| reason + "; ");
+            status.not_ready_because = Some(reason.unwrap_or_default() + &stuck);
+        }
         self.receiving.complete_status(&self.core, status)
     }
 

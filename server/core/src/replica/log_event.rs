@@ -106,7 +106,7 @@ pub enum LogEvent {
 pub enum Trouble {
     /// The free space does not suffice for puts.
     NoRoom,
-    /// A write to the log has not finished for a long time.
+    /// A write to the log, or other work that the cluster needs, has not finished for a long time.
     DiskHangs,
 }
 

@@ -85,6 +85,7 @@
 //! writes/admission.rs  whose write enters the log next, and whose is refused
 //! writes/window.rs   the work in the log, and how much of it is allowed
 //! backlog.rs         committed entries that wait to be applied: reports to the leader, and health
+//! waits.rs           work that makes no progress, for which a leader gives way
 //! writes/proposals.rs  log entries for a batch of writes
 //! writes/surveys.rs  scans of long ranges before a write
 //! throttle.rs        writes delayed during a flush
@@ -184,6 +185,7 @@ mod status;
 mod tests;
 mod throttle;
 mod translate;
+mod waits;
 mod warnings;
 mod watches;
 mod writes;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use raftkv_protocol::{Response, Revision};
 use raftkv_raft::Time;
 
+use super::waits::Jobs;
 use super::{Effect, Hop, LogEvent, Token};
 use crate::client::ClientKey;
 
@@ -45,10 +46,18 @@ pub(super) struct Outbox {
     /// The keys that [`Node::name_further_keys`](super::Node::name_further_keys) has named in this batch.
     pub(super) further_keys: BTreeMap<Token, Box<[Bytes]>>,
     shown_revision: Revision,
+    /// The effects for the reader of the log, and for the reader of snapshots.
+    pub(super) log_reads: Jobs,
+    pub(super) snapshot_reads: Jobs,
 }
 
 impl Outbox {
     pub(super) fn push(&mut self, effect: Effect) {
+        match effect {
+            Effect::Fetch(_) => self.log_reads.asked(),
+            Effect::OpenSnapshot(_) | Effect::ReadPart { .. } => self.snapshot_reads.asked(),
+            _ => {}
+        }
         self.effects.push(effect);
     }
 

@@ -32,6 +32,14 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a cluster is bootstrapped when half of the listed peers agree",
     ),
     (
+        "exchanged_address_not_tried",
+        "two members that have exchanged their addresses find each other only through a third",
+    ),
+    (
+        "stuck_leader_stays",
+        "a leader whose worker hangs keeps leading, unless the log is affected",
+    ),
+    (
         "force_ignored",
         "a forced change is refused for lack of live nodes",
     ),

@@ -77,11 +77,11 @@ impl Peers {
         }
     }
 
-    /// The best next leader, preferably one with enough disk space.
+    /// The best next leader, preferably one with enough disk space and no stuck work.
     fn successor(&self, core: &Core, now: Time) -> Option<raft::NodeId> {
-        let with_room = core
+        let fit = core
             .raft
-            .best_successor_of(now, |peer| !self.relief.is_low(now, peer.peer));
-        with_room.or_else(|| core.raft.best_successor(now))
+            .best_successor_of(now, |peer| self.relief.is_fit(now, peer.peer));
+        fit.or_else(|| core.raft.best_successor(now))
     }
 }

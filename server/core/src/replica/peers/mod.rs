@@ -95,6 +95,11 @@ impl Peers {
             MembershipMessage::Version(VersionMessage::Rejoin(message)) => {
                 self.rejoin_requested(core, now, message, out)
             }
+            MembershipMessage::Version(VersionMessage::Waits {
+                identity,
+                is_stuck,
+                longest_ms,
+            }) => self.waits_received(core, now, *identity, (*is_stuck, *longest_ms), out),
             MembershipMessage::Version(message) => self.version_received(core, now, message, out),
             MembershipMessage::Urls(report) => self.urls_received(core, report),
             MembershipMessage::Admit(_) => mark("admission ignored by a formed node"),
@@ -107,6 +112,7 @@ impl Peers {
         self.request_to_join(core, now, out);
         let mut forwarded = self.drive_changes(core, now, out);
         forwarded.extend(self.drive_raises(core, now, out));
+        self.report_stuck_work(core, now, out);
         self.seek_relief(core, now, out);
         self.tell_presence(core, now, out);
         self.call_candidates(core, now, out);

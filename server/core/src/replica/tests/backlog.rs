@@ -34,6 +34,8 @@ fn health(cluster: &Cluster, machine: usize) -> (bool, bool) {
 fn a_leader_with_a_backlog_stays_ready_and_no_answer_blames_a_missing_leader() {
     let mut cluster = Cluster::ready(1);
     let leader = cluster.leader().expect("a leader");
+    // Older followers report no waits, so the leader has no successor.
+    cluster.old_builds = vec![(leader + 1) % 3, (leader + 2) % 3];
     cluster.silence_base(leader);
     let first = cluster.ask(leader, range());
     let second = cluster.ask(leader, range());

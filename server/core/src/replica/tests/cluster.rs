@@ -783,7 +783,7 @@ impl Cluster {
     }
 
     fn deliver_soon(&mut self, to: usize, delivery: Delivery) {
-        self.deliver_after(DELAY, to, delivery);
+        self.deliver_after(DELAY + self.slowness(to, &delivery), to, delivery);
     }
 
     fn deliver_after(&mut self, delay: Duration, to: usize, delivery: Delivery) {

@@ -440,6 +440,24 @@ fn node_that_moved_is_found_at_its_new_address() {
     }
 }
 
+#[test]
+pub(super) fn two_nodes_that_exchanged_their_addresses_find_each_other() {
+    let mut cluster = three_and(Vec::new(), 249);
+    (0..3).for_each(|machine| cluster.kill(machine));
+    for (machine, other) in [(0, 1), (1, 0)] {
+        let mut settings = cluster.settings(machine).clone();
+        settings.introduction.address = address(other + 1);
+        cluster.reconfigure(machine, settings);
+    }
+    (0..2).for_each(|machine| cluster.start(machine));
+    cluster.run_until("both are ready", |cluster| {
+        is_ready(cluster, 0) && is_ready(cluster, 1)
+    });
+    write(&mut cluster, 0, "after");
+    cluster.start(2);
+    cluster.run_until("all are ready", Cluster::all_ready);
+}
+
 /// The first log entries that a joining node receives are old, and list the former addresses of the others.
 #[test]
 fn who_learns_late_that_a_member_moved_takes_it_for_no_copy() {

@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use raftkv_raft::simulation::set_mutant;
 
 use super::{
-    backups, bootstrapping, cluster_version, flushes, forced, read_round_trips, reads, rejoins, scrub,
-    starting, ttl, writes,
+    backups, bootstrapping, cluster_version, flushes, forced, members, read_round_trips, reads, rejoins,
+    relief, scrub, starting, ttl, writes,
 };
 use crate::replica::planted::MUTANTS;
 
@@ -25,6 +25,8 @@ fn catcher(mutant: &str) -> fn() {
         }
         "forming_without_every_peer" => bootstrapping::two_of_three_do_not_form_and_say_who_is_missing,
         "older_build_admitted" => cluster_version::an_old_build_is_admitted_only_after_its_upgrade,
+        "exchanged_address_not_tried" => members::two_nodes_that_exchanged_their_addresses_find_each_other,
+        "stuck_leader_stays" => relief::leader_whose_flush_hangs_hands_over_when_writes_need_it,
         "force_ignored" => {
             forced::r64_forced_removal_is_proposed_and_completes_once_the_nodes_it_needs_are_back
         }

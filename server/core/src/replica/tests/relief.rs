@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{ErrorCode, MemberCommand, Request};
+use raftkv_protocol::{Condition, ErrorCode, MemberCommand, Request};
 use raftkv_raft::Transition;
 
-use super::cluster::{Cluster, code, name, put};
-use crate::replica::LogEvent;
+use super::cluster::{Cluster, code, config, name, put, put_if};
+use super::flushes::{tiny, write_many};
+use super::snapshots::{hashes_agree, installs};
+use crate::replica::{Event, LogEvent, NodeConfig};
 
 const HARDLY_ANY: u64 = 1 << 20;
 const PLENTY: u64 = 1 << 40;
+const FOR_GOOD: Duration = Duration::from_secs(1_000_000);
 
 /// A cluster whose members have reported their free disk space.
 fn ready(seed: u64) -> Cluster {
@@ -117,4 +120,175 @@ fn process_that_sleeps_for_seconds_as_a_follower_disturbs_nobody() {
         *machine == follower && matches!(log_event, LogEvent::Transition(Transition::PreCampaign { .. }))
     });
     assert_eq!((elections(&cluster), campaigns.count()), (before, 0));
+}
+
+fn started(settings: impl Fn(usize) -> NodeConfig) -> Cluster {
+    let mut cluster = Cluster::new((1..=3).map(settings).collect(), 6);
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    cluster
+}
+
+fn is_flush(event: &Event) -> bool {
+    matches!(event, Event::MemtableFlushed { .. })
+}
+
+fn is_snapshot_read(event: &Event) -> bool {
+    matches!(event, Event::SnapshotOpened { .. } | Event::PartRead { .. })
+}
+
+/// Sends ten writes of new keys each second, without waiting for their answers.
+fn load(cluster: &mut Cluster, via: usize, seconds: u64) {
+    for _ in 0..10 * seconds {
+        cluster.ask(via, put(&format!("at{}", cluster.now.0), "value"));
+        cluster.run_for(Duration::from_millis(100));
+    }
+}
+
+/// Checks that leadership leaves this node once, and that writes succeed again.
+fn assert_relieved(cluster: &mut Cluster, stuck: usize) {
+    let before = elections(cluster);
+    cluster.run_until("another node leads", |cluster| {
+        cluster.leader().is_some_and(|leader| leader != stuck)
+    });
+    let leader = cluster.leader().unwrap();
+    write_many(cluster, &[leader], 30);
+    cluster.run_for(Duration::from_secs(20));
+    assert_eq!((cluster.leader(), elections(cluster)), (Some(leader), before + 1));
+}
+
+#[test]
+pub(super) fn leader_whose_flush_hangs_hands_over_when_writes_need_it() {
+    let is_seal = |event: &Event| matches!(event, Event::Sealed { .. });
+    for results in [is_flush, is_seal] {
+        let mut cluster = started(tiny);
+        let stuck = cluster.leader().unwrap();
+        cluster.slow_down(stuck, results, FOR_GOOD);
+        load(&mut cluster, stuck, 4);
+        assert_relieved(&mut cluster, stuck);
+        let status = cluster.node(stuck).status(cluster.now);
+        let reason = status.not_ready_because.unwrap();
+        assert!(
+            !status.ready && reason.contains("the flush of its memtable"),
+            "{reason}"
+        );
+    }
+}
+
+#[test]
+fn leader_keeps_leading_while_no_write_needs_its_slow_flush() {
+    let mut cluster = started(|number| {
+        let mut settings = config(number, &[1, 2, 3]);
+        settings.retention.freeze_log_bytes = 100;
+        settings
+    });
+    let (leader, before) = (cluster.leader().unwrap(), elections(&cluster));
+    cluster.slow_down(leader, is_flush, FOR_GOOD);
+    load(&mut cluster, leader, 30);
+    assert!(cluster.call(leader, put("k", "v")).outcome.is_ok());
+    assert_eq!(elections(&cluster), before);
+}
+
+#[test]
+fn leader_whose_lookup_hangs_hands_over() {
+    let mut cluster = started(tiny);
+    let stuck = cluster.leader().unwrap();
+    write_many(&mut cluster, &[stuck], 30);
+    cluster.slow_down(stuck, |event| matches!(event, Event::LookedUp { .. }), FOR_GOOD);
+    cluster.ask(stuck, put_if("never written", "v", Condition::Absent));
+    assert_relieved(&mut cluster, stuck);
+}
+
+/// Lets a follower miss 100 writes. Returns it, before its start.
+fn lagging(cluster: &mut Cluster) -> usize {
+    let (leader, lagging) = (cluster.leader().unwrap(), cluster.follower());
+    cluster.kill(lagging);
+    write_many(cluster, &[leader], 100);
+    cluster.run_for(Duration::from_secs(1));
+    lagging
+}
+
+#[test]
+fn leader_that_cannot_read_for_a_lagging_follower_hands_over() {
+    let short_tail: fn(usize) -> NodeConfig = |number| {
+        let mut settings = config(number, &[1, 2, 3]);
+        settings.raft.tail_bytes = 100;
+        settings
+    };
+    let is_log_read: fn(&Event) -> bool = |event| matches!(event, Event::Fetched { .. });
+    for (settings, results) in [(short_tail, is_log_read), (tiny, is_snapshot_read)] {
+        let mut cluster = started(settings);
+        let (stuck, lagging) = (cluster.leader().unwrap(), lagging(&mut cluster));
+        cluster.slow_down(stuck, results, FOR_GOOD);
+        cluster.start(lagging);
+        assert_relieved(&mut cluster, stuck);
+        assert!(hashes_agree(&cluster));
+    }
+}
+
+#[test]
+fn leadership_stays_where_all_flushes_hang_or_are_slow() {
+    for takes in [FOR_GOOD, Duration::from_secs(12)] {
+        let mut cluster = started(tiny);
+        let (leader, before) = (cluster.leader().unwrap(), elections(&cluster));
+        (0..3).for_each(|machine| cluster.slow_down(machine, is_flush, takes));
+        load(&mut cluster, leader, 5);
+        for _ in 0..20 {
+            cluster.ask(leader, put(&format!("at{}", cluster.now.0), "value"));
+            cluster.run_for(Duration::from_secs(2));
+        }
+        assert_eq!(elections(&cluster), before);
+    }
+}
+
+#[test]
+fn snapshot_that_is_slow_at_every_leader_still_arrives() {
+    let mut cluster = started(tiny);
+    let (lagging, before) = (lagging(&mut cluster), elections(&cluster));
+    (0..3).for_each(|machine| cluster.slow_down(machine, is_snapshot_read, Duration::from_secs(10)));
+    cluster.start(lagging);
+    let started = cluster.now;
+    while installs(&cluster, lagging) == 0 {
+        assert!(cluster.now.since(started) < Duration::from_secs(600));
+        cluster.run_for(Duration::from_secs(10));
+    }
+    assert!(
+        cluster.now.since(started) > Duration::from_secs(60),
+        "longer than a node remembers"
+    );
+    assert_eq!(elections(&cluster), before + 1, "the other voter has tried once");
+}
+
+#[test]
+fn stuck_leader_passes_over_a_stuck_voter_and_an_older_build() {
+    for is_old in [false, true] {
+        for distance in [1, 2] {
+            let mut cluster = started(tiny);
+            let stuck = cluster.leader().unwrap();
+            let unfit = (stuck + distance) % 3;
+            match is_old {
+                true => cluster.old_builds.push(unfit),
+                false => cluster.slow_down(unfit, is_flush, FOR_GOOD),
+            }
+            cluster.slow_down(stuck, is_flush, FOR_GOOD);
+            load(&mut cluster, stuck, 4);
+            assert_relieved(&mut cluster, stuck);
+            assert_ne!(cluster.leader(), Some(unfit));
+        }
+    }
+}
+
+#[test]
+fn leader_without_room_does_not_hand_over_to_a_stuck_voter() {
+    let mut cluster = started(tiny);
+    let leader = cluster.leader().unwrap();
+    for follower in [(leader + 1) % 3, (leader + 2) % 3] {
+        cluster.measure(follower, PLENTY);
+        cluster.slow_down(follower, is_flush, FOR_GOOD);
+    }
+    load(&mut cluster, leader, 10);
+    cluster.measure(leader, 0);
+    let before = elections(&cluster);
+    cluster.run_for(Duration::from_secs(30));
+    assert_eq!(elections(&cluster), before);
 }

@@ -67,6 +67,11 @@ impl Writes {
         !self.surveys.under_way.is_empty()
     }
 
+    /// The page of a scan that has been in progress for the longest time.
+    pub(in crate::replica) fn oldest_survey(&self) -> Option<PageNumber> {
+        self.surveys.under_way.keys().next().copied()
+    }
+
     /// Treats all writes whose ranges are being scanned like new ones, because the store was replaced.
     pub(in crate::replica) fn survey_again(&mut self) {
         for write in self.surveys.take_all() {

@@ -1,6 +1,7 @@
 //! Durable state of a node in the test cluster. Every write is durable at once.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::Revision;
@@ -35,6 +36,8 @@ pub(super) struct Disk {
     pub(super) received: Option<Box<Received<TwinBase, SimulatedDisk>>>,
     /// Result of the checks of immutable files.
     pub(super) checked: FilesChecked,
+    /// Results that arrive late, and their delay.
+    slow: Option<(Results, Duration)>,
 }
 
 impl Default for Disk {
@@ -51,6 +54,7 @@ impl Default for Disk {
             incoming: None,
             received: None,
             checked: FilesChecked::default(),
+            slow: None,
         }
     }
 }
@@ -65,7 +69,22 @@ fn open_history(
     History::open(files.clone(), store, through, oldest_kept).unwrap()
 }
 
+/// Selects the results of one worker.
+pub(in crate::replica::tests) type Results = fn(&Event) -> bool;
+
 impl super::Cluster {
+    /// Lets each further job of a machine's worker take this time.
+    pub(in crate::replica::tests) fn slow_down(&mut self, machine: usize, results: Results, by: Duration) {
+        self.machines[machine].disk.slow = Some((results, by));
+    }
+
+    pub(super) fn slowness(&self, machine: usize, delivery: &super::Delivery) -> Duration {
+        match (&self.machines[machine].disk.slow, delivery) {
+            (Some((results, by)), super::Delivery::Event(event)) if results(event) => *by,
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Limits the free space of a machine's disk, and reports it to the node.
     pub(in crate::replica::tests) fn leave_free(&mut self, machine: usize, bytes: u64) {
         self.machines[machine].disk.files.limit_free_bytes(Some(bytes));
