@@ -140,6 +140,11 @@ pub const WAITING: &[(&str, &str)] = &[
 /// Marks of the simulator itself, for situations that only an observer of all nodes can recognise.
 const OWN: &[&str] = &[
     "backup: one that was taken meanwhile was restored",
+    "hangs: a cluster had to come to rest beside a hanging thread",
+    "hangs: a thread continued after a hang",
+    "links: a message reached another machine than its address names",
+    "links: a stalled link delivered its messages after several elections",
+    "operators: two members exchanged their addresses",
     "jobs: a diff was read in several pages",
     "jobs: a lease of a replay ended with its last key",
     "jobs: a listing of history continued at another node",

@@ -30,6 +30,7 @@
 //! swarm.rs      scenario generated from a seed
 //! fault.rs      kinds of faults
 //! damage.rs     faults that damage a state
+//! stalls.rs     hanging workers, stalled links, exchanged addresses
 //! schedule.rs   timed steps of a run, as data
 //! operators.rs  membership changes and other operations
 //! tenants.rs    plan for transactions, leases, sessions
@@ -53,6 +54,10 @@
 //! Operators transfer leadership, remove members, and add machines again with empty disks and new identities.
 //! Some machines bootstrap the cluster, others join it. Members change their addresses, and some changes are
 //! forced. The observer reads the members and the majorities that count from the log.
+//!
+//! In some runs one worker of a process hangs for good, and the other members must come to rest beside it
+//! (`world/hangs.rs`). A link of the leader may stall across several elections and then deliver everything in order.
+//! Two machines may restart at each other's addresses, or receive each other's messages for a while.
 //!
 //! Tenants run transactions over several keys, hold leases, and write within sessions and under idempotency
 //! keys. They retry requests whose outcome is unknown, and old copies of their requests arrive again. A plain
@@ -90,6 +95,7 @@ mod schedule;
 mod search;
 mod shrink;
 pub mod speed;
+mod stalls;
 mod swarm;
 pub mod sweep;
 mod tenants;
@@ -105,7 +111,9 @@ pub use plan::{
     Boundary, CrashPoint, DiskPlan, Ending, NetworkPlan, Plan, RaftPlan, StorePlan, Swept, WorkloadPlan,
 };
 pub use run::{Options, Outcome, Statistics, run};
-pub use schedule::{Action, Asked, DiskCall, LeaderFault, NodeSet, Remains, Scenario, ScheduleError, Step};
+pub use schedule::{
+    Action, Asked, DiskCall, LeaderFault, NodeSet, Remains, Scenario, ScheduleError, Step, Thread,
+};
 pub use search::{Found, search, search_until};
 pub use shrink::shrink;
 pub use tenants::{Call, TenantPlan};

@@ -150,6 +150,12 @@ impl Network {
         });
     }
 
+    /// Holds back the further messages of a link until this time. They keep their order.
+    pub(crate) fn stall(&mut self, from: usize, to: usize, until: Micros) {
+        let link = self.link(from, to);
+        link.last_arrival = link.last_arrival.max(until);
+    }
+
     /// Removes every fault from the links among these nodes; all other links stay unchanged.
     pub(crate) fn heal(&mut self, core: NodeSet) {
         self.each(core, core, |link| {

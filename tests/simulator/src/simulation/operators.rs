@@ -91,6 +91,13 @@ pub enum Operation {
         /// Slot of the node.
         node: usize,
     },
+    /// Restarts two nodes, each under the address of the other.
+    Swap {
+        /// Slot of one node.
+        node: usize,
+        /// Slot of the other.
+        other: usize,
+    },
     /// Sends a request that refers to members by their public ids.
     Roster(RosterCall),
 }
@@ -144,6 +151,7 @@ impl Operation {
             },
             Operation::Transfer { .. }
             | Operation::Move { .. }
+            | Operation::Swap { .. }
             | Operation::Recover { .. }
             | Operation::Roster(_) => self,
         }

@@ -34,6 +34,7 @@ pub(crate) enum Stream {
     Floods = 40,
     Damage = 48,
     ColdDamage = 47,
+    Stalls = 59,
 }
 
 /// Returns the stream of one component; `which` distinguishes components of a kind.

@@ -53,6 +53,23 @@ pub enum DiskCall {
     Sync,
 }
 
+/// Worker thread of a process, named as in the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub enum Thread {
+    Log,
+    LogReader,
+    History,
+    Flush,
+    Compact,
+    Lookup,
+    Range,
+    SnapshotOut,
+    SnapshotIn,
+    Check,
+    FreeSpace,
+}
+
 /// Fault of the current leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaderFault {
@@ -194,6 +211,13 @@ pub enum Action {
     /// Messages from the first set of nodes to the second are held back, and all arrive in random order at
     /// the end.
     Clog { from: NodeSet, to: NodeSet, for_us: u64 },
+    /// Messages from the leader to the node `peer` slots after it are held back, and all arrive in order at the
+    /// end. Then the same happens in the other direction, for `back_us`.
+    StallLink { peer: usize, for_us: u64, back_us: u64 },
+    /// Everything that is sent to the address of one of the two nodes reaches the other, as with outdated names.
+    CrossAddresses { node: usize, other: usize, for_us: u64 },
+    /// A thread hangs until its process ends. Without a node, it is a thread of the leader.
+    Hang { node: Option<usize>, thread: Thread },
     /// A fault hits the node that leads at this moment.
     Leader { fault: LeaderFault, for_us: u64 },
     /// All connections of the node are reset. The process keeps running.
@@ -263,6 +287,7 @@ impl Action {
             | Action::DamageState { node, .. }
             | Action::DamageCold { node }
             | Action::Wipe { node, .. } => Some(node),
+            Action::Hang { node, .. } => node,
             Action::Ask { .. }
             | Action::Call { .. }
             | Action::Operate { .. }
@@ -271,6 +296,8 @@ impl Action {
             | Action::Cut { .. }
             | Action::Split { .. }
             | Action::SlowLink { .. }
+            | Action::StallLink { .. }
+            | Action::CrossAddresses { .. }
             | Action::Clog { .. } => None,
         }
     }

@@ -11,6 +11,7 @@ use super::operators;
 use super::plan::{Accusation, CALM_AFTER_US, Ending, Plan, StorePlan};
 use super::random::{Stream, chance, exponential, log_uniform, stream};
 use super::schedule::{Action, Asked, Scenario, Step};
+use super::stalls::draw_stalls;
 use super::tenants;
 
 impl Scenario {
@@ -337,6 +338,7 @@ pub(crate) fn draw_steps(plan: &Plan) -> Vec<Step> {
     steps.extend(tenants::draw_calls(plan));
     jobs::make_way_for_replay(plan, &mut steps);
     steps.extend(draw_lateness(plan));
+    steps.extend(draw_stalls(plan));
     for (number, kind) in plan.kinds.iter().enumerate() {
         let rng = &mut stream(plan.seed, Stream::Faults, *kind as u64);
         let Some((least, most)) = kind.per_minute() else {

@@ -108,7 +108,7 @@ impl World {
         self.check_builds(id.slot, &effect);
         match effect {
             Effect::Send { to, message } => {
-                if let Some(to) = self.slot_of(&to) {
+                if let Some(to) = self.reached(id.slot, &to) {
                     self.send(id.slot, to, message);
                 }
             }
@@ -174,7 +174,7 @@ impl World {
             | Effect::CutLog { .. }
             | Effect::Discard(_) => self.carry_out_for_store(id, effect),
             Effect::SendBulk { to, message } => {
-                if let Some(to) = self.slot_of(&to) {
+                if let Some(to) = self.reached(id.slot, &to) {
                     self.send(id.slot, to, message);
                 }
             }

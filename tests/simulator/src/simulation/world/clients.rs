@@ -87,6 +87,8 @@ pub(super) struct Clients {
     pub(super) recorder: Recorder,
     /// Nodes that clients contact: all nodes, or the healed ones.
     pub(super) turn_to: Vec<usize>,
+    /// Whether a write of the [checker](Clients::checker) has succeeded.
+    pub(super) has_checker_written: bool,
 }
 
 impl Clients {
@@ -102,6 +104,7 @@ impl Clients {
             counts: Counts::default(),
             recorder: Recorder::default(),
             turn_to: (0..plan.nodes).collect(),
+            has_checker_written: false,
         }
     }
 
@@ -380,6 +383,8 @@ impl World {
                 Ok(answer) => {
                     let invocation = ongoing.invocation.clone();
                     self.observer.answered(by, &invocation, attempt, &response);
+                    self.clients.has_checker_written |=
+                        client == self.clients.checker() && invocation.asked == Asked::Put;
                     match answer {
                         Answer::Range(page) => self.page_arrived(client, page),
                         answer => self.succeeded(client, answer),

@@ -1,5 +1,7 @@
 //! Execution of the steps of the schedule.
 
+use raftkv_raft::simulation::mark;
+
 use super::clients::Reply;
 use super::machine::{ArmedCrash, Process, Waiting};
 use super::{Happening, Machine, Micros, World};
@@ -134,6 +136,32 @@ impl World {
         self.network.speed_up(others, leader, lag_us);
     }
 
+    /// Stalls a link of the leader, at most until the faults end.
+    fn stall_link(&mut self, peer: usize, for_us: Micros, back_us: Micros) {
+        let from = self.leader().unwrap_or(0);
+        let to = (from + peer) % self.machines.len();
+        let until = (self.now + for_us)
+            .min(self.scenario.plan.length_us)
+            .max(self.now);
+        self.network.stall(from, to, until);
+        let ends = Happening::StallEnds {
+            from,
+            to,
+            back_us,
+            elections: self.observer.elections(),
+        };
+        self.queue.push(until, ends);
+    }
+
+    /// Stalls the other direction, so that the answers to the old messages are late too.
+    pub(super) fn stall_ends(&mut self, (from, to): (usize, usize), back_us: Micros, elections: u64) {
+        if self.observer.elections() >= elections + 2 {
+            mark("links: a stalled link delivered its messages after several elections");
+        }
+        let until = (self.now + back_us).min(self.scenario.plan.length_us);
+        self.network.stall(to, from, until);
+    }
+
     /// Starts an action, and returns its duration if its end needs an action, too.
     fn begin(&mut self, action: &Action) -> Option<Micros> {
         if action.node().is_some_and(|node| node >= self.machines.len()) {
@@ -229,6 +257,15 @@ impl World {
             Action::DamageState { node, prevents_start } => self.damage_state(node, prevents_start),
             Action::DamageCold { node } => self.damage_cold(node),
             Action::Clog { from, to, for_us } => self.network.clog(from, to, self.now + for_us),
+            Action::StallLink {
+                peer,
+                for_us,
+                back_us,
+            } => self.stall_link(peer, for_us, back_us),
+            Action::CrossAddresses { node, other, for_us } => {
+                return (node.max(other) < self.machines.len()).then_some(for_us);
+            }
+            Action::Hang { node, thread } => self.hang(node.or(self.leader()).unwrap_or(0), thread),
             // `aimed` has already replaced this action.
             Action::Leader { .. } => {}
             Action::CrashInFlush { .. }

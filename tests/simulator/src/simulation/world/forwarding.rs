@@ -42,7 +42,7 @@ impl World {
         };
         process.forwards.insert(token);
         let left_us = u64::try_from(deadline.since(local).as_micros()).unwrap_or(u64::MAX);
-        let Some(to) = self.slot_of(to) else {
+        let Some(to) = self.reached(id.slot, to) else {
             self.end_forward(self.now, id, token, ForwardOutcome::NotSent);
             return;
         };

@@ -17,6 +17,7 @@ use raftkv_raft::{Index, Install, RoleName, Time, Write, WriteNumber};
 
 use super::backups::PieceName;
 use super::damage::{Damage, RepairStep};
+use super::hangs::Hang;
 use super::jobs::JobRequest;
 use super::operators::OperationId;
 use super::snapshots::Snapshots;
@@ -59,6 +60,7 @@ pub(super) struct Process {
     pub(super) history: History<SimulatedDisk>,
     pub(super) snapshots: Snapshots,
     pub(super) workers: Workers,
+    pub(super) hang: Option<Hang>,
     pub(super) watches: WatchThread,
     /// Reader of pages of ranges. It keeps states open between pages.
     pub(super) pages: PageReader<TwinView>,
@@ -109,6 +111,7 @@ impl Process {
             history,
             snapshots: Snapshots::default(),
             workers: Workers::default(),
+            hang: None,
             watches: WatchThread::new(watches),
             pages: PageReader::default(),
             install: None,

@@ -32,6 +32,7 @@
 //! recovery.rs       recovery after the loss of a majority
 //! rejoins.rs        nodes that return without their data
 //! faults.rs         execution of the schedule
+//! hangs.rs          threads that hang for good
 //! cold_damage.rs    damaged history and log, which a node gives up
 //! damage.rs         damaged states and their repair
 //! quarantine.rs     a node reported as diverged
@@ -50,6 +51,7 @@ mod damage;
 mod faults;
 mod floods;
 mod forwarding;
+mod hangs;
 mod jobs;
 mod machine;
 mod operators;
@@ -80,6 +82,7 @@ use std::io::Write as Out;
 use raftkv_core::membership::Membership;
 use raftkv_core::replica::{Effect, Event, ForwardOutcome, Token};
 use raftkv_protocol::PeerMessage;
+use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, Fetch, HardState};
 
 use self::backups::{BackupStep, Backups};
@@ -201,6 +204,14 @@ enum Happening {
         others: NodeSet,
         for_us: Micros,
     },
+    /// A stalled link delivers its messages, and the other direction stalls. `elections` is their number at its
+    /// start.
+    StallEnds {
+        from: usize,
+        to: usize,
+        back_us: Micros,
+        elections: u64,
+    },
     /// A slow clock returns to its normal rate.
     ClockIsTrue {
         node: usize,
@@ -277,6 +288,7 @@ impl Happening {
             | Happening::StepEnds(_)
             | Happening::LagGoesMute { .. }
             | Happening::LagEnds { .. }
+            | Happening::StallEnds { .. }
             | Happening::ClockIsTrue { .. }
             | Happening::Rot { .. }
             | Happening::Accuse { .. }
@@ -417,6 +429,9 @@ impl World {
                 self.queue.push(self.machines[slot].paused_until, happening);
                 continue;
             }
+            let Some(happening) = self.unless_hanging(happening) else {
+                continue;
+            };
             self.observer.set_now(at);
             self.happened += 1;
             if self.happened > MOST_EVENTS {
@@ -461,6 +476,12 @@ impl World {
                 for_us,
             } => self.lag_goes_mute(leader, others, for_us),
             Happening::LagEnds { leader, others } => self.lag_ends(leader, others),
+            Happening::StallEnds {
+                from,
+                to,
+                back_us,
+                elections,
+            } => self.stall_ends((from, to), back_us, elections),
             Happening::ClockIsTrue { node } => self.clock_is_true(node),
             Happening::Rot { slot, tries } => self.rot_when_proven(slot, tries),
             Happening::Accuse { slot, tries } => self.accuse(slot, tries),
@@ -595,6 +616,21 @@ impl World {
 
     pub(crate) fn history(&self) -> crate::linearizability::History {
         self.clients.recorder.history()
+    }
+
+    /// Returns the slot of the machine that a connection to this address reaches. A node refuses its own ones.
+    fn reached(&self, from: usize, address: &raftkv_protocol::Address) -> Option<usize> {
+        let named = self.slot_of(address)?;
+        let faults = self.lasting.values().filter(|_| self.settling.is_none());
+        let reached = faults.fold(named, |slot, fault| match *fault {
+            Action::CrossAddresses { node, other, .. } if slot == node => other,
+            Action::CrossAddresses { node, other, .. } if slot == other => node,
+            _ => slot,
+        });
+        if reached != named {
+            mark("links: a message reached another machine than its address names");
+        }
+        (reached != from).then_some(reached)
     }
 
     /// Returns the slot of the machine with this address.

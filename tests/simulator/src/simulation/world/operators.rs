@@ -9,13 +9,16 @@
 //! back. It may only take longer. A node that never held the log never votes, even with force: such a request
 //! is refused, because the cluster might never have a leader again.
 //!
-//! Nodes change their address one at a time. Operators wait until the cluster has stored the latest address.
+//! Nodes change their address one at a time, or two exchange theirs. Operators wait until the cluster has stored the
+//! latest addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use raftkv_core::membership::Membership;
-use raftkv_protocol::{Answer, ErrorCode, Force, MemberCommand, NodeName, Promotion, Request, Response};
+use raftkv_protocol::{
+    Address, Answer, ErrorCode, Force, MemberCommand, NodeName, Promotion, Request, Response,
+};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Configuration, NodeId};
 
@@ -104,6 +107,10 @@ impl World {
             }
             Operation::Move { node } => {
                 self.move_to_another_address(node);
+                None
+            }
+            Operation::Swap { node, other } => {
+                self.swap_addresses(node, other);
                 None
             }
             Operation::Roster(_) => None,
@@ -342,27 +349,42 @@ impl World {
         }
     }
 
-    /// Restarts a member at an address that the others do not know. A node that is not yet part of a cluster
-    /// receives the new address through new flags.
+    /// Restarts a member at an address that the others do not know.
     fn move_to_another_address(&mut self, node: usize) {
-        let is_one_on_its_way = self.machines.iter().any(|machine| machine.is_moving);
-        let Some(machine) = self.machines.get(node) else {
-            return;
-        };
-        let is_member = self.member_in(node) == machine.good_identity();
-        if is_one_on_its_way
-            || !is_member
-            || !self.knows_where_all_are(node)
-            || machine.is_given_up
-            || !self.observer.is_formed(node)
-        {
-            return;
+        if self.may_move(node) {
+            let machine = &mut self.machines[node];
+            machine.moves += 1;
+            let address = machine::address(node, machine.moves);
+            self.restart_at(node, address);
         }
+    }
+
+    /// Restarts two members, each at the address of the other.
+    fn swap_addresses(&mut self, node: usize, other: usize) {
+        if node != other && self.may_move(node) && self.may_move(other) {
+            mark("operators: two members exchanged their addresses");
+            let former = self.machines[node].address.clone();
+            self.restart_at(node, self.machines[other].address.clone());
+            self.restart_at(other, former);
+        }
+    }
+
+    fn may_move(&self, node: usize) -> bool {
+        self.machines.get(node).is_some_and(|machine| {
+            !self.machines.iter().any(|machine| machine.is_moving)
+                && self.member_in(node) == machine.good_identity()
+                && self.knows_where_all_are(node)
+                && !machine.is_given_up
+                && self.observer.is_formed(node)
+        })
+    }
+
+    /// Restarts a member at this address. A node that is not yet part of a cluster receives it through new flags.
+    fn restart_at(&mut self, node: usize, address: Address) {
         self.kill(node, Remains::Synced, REFIT_US);
         let machine = &mut self.machines[node];
-        machine.moves += 1;
         machine.is_moving = true;
-        machine.address = machine::address(node, machine.moves);
+        machine.address = address;
         for other in 0..self.machines.len() {
             if !self.observer.is_formed(other) {
                 self.kill(other, Remains::PageCache, REFIT_US);

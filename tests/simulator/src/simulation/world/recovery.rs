@@ -212,6 +212,7 @@ fn outlives_recovery(happening: &Happening) -> bool {
         | Happening::Message { .. }
         | Happening::LagGoesMute { .. }
         | Happening::LagEnds { .. }
+        | Happening::StallEnds { .. }
         | Happening::ClockIsTrue { .. }
         | Happening::Accuse { .. }
         | Happening::Pose

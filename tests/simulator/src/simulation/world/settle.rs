@@ -1,5 +1,7 @@
 //! Liveness (I20) and stability (I21). A quorum is healed, and all other faults become permanent. The healed
 //! core must then elect a leader, answer its clients and agree on one state within a bounded time.
+//!
+//! Nodes with a hanging thread stay connected to the core, and may lead. The core must then also accept a write.
 
 use raftkv_raft::{Configuration, NodeId, RoleName};
 
@@ -38,8 +40,10 @@ impl World {
         }
         let core = match ending {
             Ending::Calm => (0..self.machines.len()).collect(),
-            Ending::Whole => self.good_members(),
-            Ending::Abrupt | Ending::Settled => self.choose_core(),
+            Ending::Whole => self.core_beside_hangs().unwrap_or_else(|| self.good_members()),
+            Ending::Abrupt | Ending::Settled => {
+                self.core_beside_hangs().unwrap_or_else(|| self.choose_core())
+            }
         };
         self.trace
             .note(self.now, None, Traced::Settle, [core.len() as u64, 0], || {
@@ -50,12 +54,14 @@ impl World {
             return;
         }
         // Writes held by a stalled disk complete at the scheduled end of the stall.
-        let stalls = core.iter().map(|&slot| self.machines[slot].stalled_until);
+        let hanging = self.hanging();
+        let healed = [&core[..], &hanging].concat();
+        let stalls = healed.iter().map(|&slot| self.machines[slot].stalled_until);
         let until = stalls.max().unwrap_or(0).max(self.now) + self.rest_bound();
         let heals = matches!(ending, Ending::Settled | Ending::Whole);
         if heals {
-            self.heal(&core);
-            if ending == Ending::Settled {
+            self.heal(&healed);
+            if ending == Ending::Settled && hanging.is_empty() {
                 self.isolate_perhaps(&core);
             }
             self.clients.heal(core.clone());
@@ -123,7 +129,7 @@ impl World {
         let rng = &mut stream(self.scenario.plan.seed, Stream::Settle, 0);
         rng.shuffle(&mut all);
         all.retain(|&slot| self.is_good_member(slot));
-        if self.may_members_change() || self.observer.has_accused() || self.has_damaged() {
+        if self.needs_all_members() {
             all.sort_unstable();
             return all;
         }
@@ -140,8 +146,12 @@ impl World {
         all
     }
 
+    pub(super) fn needs_all_members(&self) -> bool {
+        self.may_members_change() || self.observer.has_accused() || self.has_damaged()
+    }
+
     /// Returns all members with intact data, or all machines if no cluster exists yet.
-    fn good_members(&self) -> Vec<usize> {
+    pub(super) fn good_members(&self) -> Vec<usize> {
         let all = 0..self.machines.len();
         match self.observer.decided_configuration() {
             None => all.collect(),
@@ -228,6 +238,7 @@ impl World {
             + clients
             + moves
             + repairs
+            + self.relief_us()
             + 2_000_000
             + entries * (round_trip_us(plan) + applying_us(plan))
     }
@@ -271,6 +282,9 @@ impl World {
                 self.ask(checker, Asked::Put, 0, 0);
                 self.ask(checker, Asked::Get, 0, 1);
             }
+        }
+        if self.lacks_a_write() && self.clients.is_idle(self.clients.checker()) {
+            self.ask(self.clients.checker(), Asked::Put, 0, 0);
         }
         if !self.can_go_on(&core) {
             self.quorum_is_lost();
@@ -318,11 +332,22 @@ impl World {
         false
     }
 
+    /// Returns whether a thread hangs, and no write has succeeded since the healing.
+    fn lacks_a_write(&self) -> bool {
+        !self.clients.has_checker_written && !self.hanging().is_empty()
+    }
+
     /// Returns the reason why the core is not at rest.
     ///
     /// A leader outside the core may keep leading while it exchanges messages with a quorum. It need not
-    /// reach every node of the core: only the answers to clients matter.
+    /// reach every node of the core: only the answers to clients matter. A leader with a hanging thread does reach them.
     fn unrest(&self, core: &[usize]) -> Option<String> {
+        let hanging = self.hanging();
+        if self.lacks_a_write() {
+            return Some(format!(
+                "the healed core {core:?} accepts no write while a thread of {hanging:?} hangs"
+            ));
+        }
         if !self.clients.is_idle(self.clients.checker()) {
             return Some(format!(
                 "a client of the healed core {core:?} waits for an answer"
@@ -331,7 +356,10 @@ impl World {
         if let Some(wrong) = self.wrong_voters() {
             return Some(wrong);
         }
-        if self.leader().is_some_and(|leader| !core.contains(&leader)) {
+        if self
+            .leader()
+            .is_some_and(|leader| !core.contains(&leader) && !hanging.contains(&leader))
+        {
             return None;
         }
         let decided = self.observer.decided_configuration();

@@ -159,7 +159,9 @@ impl World {
         }
         match step {
             SnapshotStep::Open(snapshot) => self.open_snapshot(id, snapshot),
-            SnapshotStep::Read(..) if self.meets_damage(id) => {}
+            SnapshotStep::Read(snapshot, _) if self.meets_damage(id) => {
+                self.handle(id, Event::PartRead { snapshot, part: None });
+            }
             SnapshotStep::Read(snapshot, position) => self.read_part(id, snapshot, &position),
             SnapshotStep::Take(part) => {
                 if let Some(process) = self.machines[id.slot].process_of(id.life) {

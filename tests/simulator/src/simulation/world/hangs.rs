@@ -1,0 +1,148 @@
+//! Threads that hang. Their events are put aside, while the rest of the process continues.
+//!
+//! A hang lasts as long as its process, also while the cluster must come to rest (I20). The other members must then
+//! accept a write and agree on one state, whoever leads. It ends earlier only if they cannot do without the node.
+
+use raftkv_core::disk::simulated::steps::Step;
+use raftkv_raft::simulation::mark;
+
+use super::pages::PageStep;
+use super::scrubs::ScrubStep;
+use super::snapshots::SnapshotStep;
+use super::store::StoreStep;
+use super::workers::Worker;
+use super::{Happening, Micros, ProcessId, World};
+use crate::simulation::schedule::Thread;
+
+/// Time for which a node compares its waits with earlier ones, which the faults have made long.
+const REMEMBERED_US: Micros = 60_000_000;
+/// Time until a leader with stuck work hands over, with a second attempt.
+const RELIEF_US: Micros = 20_000_000;
+
+/// The thread of a process that hangs, and the events that wait for it.
+pub(super) struct Hang {
+    thread: Thread,
+    waiting: Vec<Happening>,
+}
+
+impl Happening {
+    /// Returns the process that waits for this event, if that event needs the thread.
+    fn needs(&self, thread: Thread) -> Option<ProcessId> {
+        let (id, needed) = match self {
+            Happening::Synced(id) | Happening::MarkDue(id) => (id, Thread::Log),
+            Happening::Read(id, _) => (id, Thread::LogReader),
+            Happening::Snapshot(id, step) => match **step {
+                SnapshotStep::Open(_) | SnapshotStep::Read(..) => (id, Thread::SnapshotOut),
+                SnapshotStep::Take(_) => (id, Thread::SnapshotIn),
+                SnapshotStep::Install => (id, Thread::Log),
+            },
+            // The two share a lock, which the hanging one may hold.
+            Happening::Store(id, StoreStep::Resume(_, Some(Step::Blocked)))
+                if matches!(thread, Thread::Flush | Thread::Compact) =>
+            {
+                (id, thread)
+            }
+            Happening::Store(id, step) => (id, step.thread()?),
+            _ => return None,
+        };
+        (needed == thread).then_some(*id)
+    }
+}
+
+impl StoreStep {
+    /// Returns the thread whose file operations are in this step.
+    fn thread(&self) -> Option<Thread> {
+        Some(match self {
+            StoreStep::Resume(Worker::History(_), _) => Thread::History,
+            StoreStep::Resume(Worker::Flush(_), _) => Thread::Flush,
+            StoreStep::Resume(Worker::Compact(_), _) => Thread::Compact,
+            StoreStep::Resume(Worker::SnapshotOut, _) => Thread::SnapshotOut,
+            StoreStep::Resume(Worker::SnapshotIn, _) => Thread::SnapshotIn,
+            StoreStep::Cut(_) => Thread::Log,
+            StoreStep::LookUp(..) => Thread::Lookup,
+            StoreStep::Page(PageStep::IsRead { .. }) | StoreStep::Scrub(ScrubStep::IsRead { .. }) => {
+                Thread::Range
+            }
+            StoreStep::CheckFiles => Thread::Check,
+            StoreStep::Measure => Thread::FreeSpace,
+            _ => return None,
+        })
+    }
+}
+
+impl World {
+    /// Lets a thread of a running process hang, unless another one hangs already.
+    pub(super) fn hang(&mut self, slot: usize, thread: Thread) {
+        if let Some(process) = &mut self.machines[slot].process {
+            let waiting = Vec::new();
+            process.hang.get_or_insert(Hang { thread, waiting });
+        }
+    }
+
+    /// Keeps an event whose thread hangs, and returns any other.
+    pub(super) fn unless_hanging(&mut self, happening: Happening) -> Option<Happening> {
+        let Some(slot) = happening.needs_running() else {
+            return Some(happening);
+        };
+        if let Some(process) = &mut self.machines[slot].process
+            && let Some(hang) = &mut process.hang
+            && happening
+                .needs(hang.thread)
+                .is_some_and(|id| id.life == process.life)
+        {
+            hang.waiting.push(happening);
+            return None;
+        }
+        Some(happening)
+    }
+
+    /// Returns the machines with a hanging thread.
+    pub(super) fn hanging(&self) -> Vec<usize> {
+        let machines = self.machines.iter();
+        machines
+            .filter(|machine| {
+                machine
+                    .process
+                    .as_ref()
+                    .is_some_and(|process| process.hang.is_some())
+            })
+            .map(|machine| machine.slot)
+            .collect()
+    }
+
+    /// Returns the members without a hang, if some thread hangs and they can do without its node. Otherwise all
+    /// hangs end.
+    pub(super) fn core_beside_hangs(&mut self) -> Option<Vec<usize>> {
+        let hanging = self.hanging();
+        if hanging.is_empty() {
+            return None;
+        }
+        let mut core = self.good_members();
+        core.retain(|slot| !hanging.contains(slot));
+        let is_enough = self.observer.decided_configuration().is_some()
+            && !self.needs_all_members()
+            && !self.machines.iter().any(|machine| machine.is_rotten)
+            && core.iter().all(|slot| self.observer.is_formed(*slot))
+            && self.can_go_on(&core);
+        if is_enough {
+            mark("hangs: a cluster had to come to rest beside a hanging thread");
+            return Some(core);
+        }
+        for machine in &mut self.machines {
+            let hang = machine.process.as_mut().and_then(|process| process.hang.take());
+            for happening in hang.into_iter().flat_map(|hang| hang.waiting) {
+                mark("hangs: a thread continued after a hang");
+                self.queue.push(self.now, happening);
+            }
+        }
+        None
+    }
+
+    /// Returns the time in which leadership must have left all nodes with a hang.
+    pub(super) fn relief_us(&self) -> Micros {
+        match self.hanging().len() as Micros {
+            0 => 0,
+            hanging => REMEMBERED_US + hanging * RELIEF_US,
+        }
+    }
+}
