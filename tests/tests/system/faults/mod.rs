@@ -8,6 +8,7 @@
 
 mod catch_up;
 mod distance;
+mod hanging_flush;
 mod kill9;
 mod lateness;
 mod partitions;
