@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Makes an archive of this folder with the programs of a released version: a data directory that a `kill -9` left, a backup,
 # an export, and the answers of that version. The test `released` opens them with the current programs and compares the
-# answers. The script needs version 0.3 or later, and `etcd` on the PATH. The archive of 0.2 has no value files, users or
-# directory of etcd, and that of 0.1 also neither an export nor authors.
+# answers. The script needs version 0.4 or later, and `etcd` and `age-keygen` on the PATH. The archive of 0.3 has no rate
+# limit or encrypted backup, that of 0.2 also no value files, users or directory of etcd, and that of 0.1 also neither an
+# export nor authors.
 #
 #   make.sh BIN_DIR ARCHIVE     BIN_DIR holds `server` and `kvctl` of the released version; ARCHIVE is COMMIT.tar.gz
 set -euo pipefail
@@ -63,7 +64,10 @@ ask /v1/increment -H 'Idempotency-Key: order-17' -d '{"key":"sold","by":5}' >onc
 # Over the etcd API: the lease 7, and the key `etcd` with it.
 ask /v3/lease/grant -d '{"ID":7,"TTL":86400}' >/dev/null
 ask /v3/kv/put -d '{"key":"ZXRjZA==","value":"MQ==","lease":7}' >/dev/null
+ctl limit set --for-user alice --rate 1000 >/dev/null
 ctl backup backup 2>/dev/null
+age-keygen -o backup.key 2>/dev/null
+ctl backup encrypted.backup --encrypt-to "$(age-keygen -y backup.key)" 2>/dev/null
 saved="$(revision)"
 
 # Changes that only the log holds when the node is killed. A replay can give changes within 0.1 s the same time.
@@ -103,5 +107,5 @@ write_as_etcd by-etcd TERM etcd
 write_as_etcd by-raftkv KILL "$bin/server" etcd
 
 tar --create --gzip --sparse --file "$archive" --owner=0 --group=0 \
-    node etcd backup facts.json export.jsonl root.token ./*.ndjson
+    node etcd backup encrypted.backup backup.key facts.json export.jsonl root.token ./*.ndjson
 ls -l "$archive"

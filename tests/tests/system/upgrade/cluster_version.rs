@@ -50,16 +50,18 @@ pub(super) fn assert_raise_is_refused(
             "{name}: {refused:?}"
         );
     }
-    let limit = kvctl(
-        cluster,
-        load,
-        leader,
-        &["limit", "set", "--prefix=limited/", "--rate=0"],
-    );
-    assert!(
-        limit.stderr.to_lowercase().contains("upgrade all nodes"),
-        "{limit:?}"
-    );
+    if released_cluster_version() < ClusterVersion::V3 {
+        let limit = kvctl(
+            cluster,
+            load,
+            leader,
+            &["limit", "set", "--prefix=limited/", "--rate=0"],
+        );
+        assert!(
+            limit.stderr.to_lowercase().contains("upgrade all nodes"),
+            "{limit:?}"
+        );
+    }
     assert_eq!(version(load, leader), Some(released_cluster_version()));
 }
 

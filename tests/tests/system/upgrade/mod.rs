@@ -43,8 +43,10 @@ fn released_cluster_version() -> ClusterVersion {
     // Version 0.2 prints the number of 0.1.
     if version.ends_with(b" 0.1.0\n") {
         ClusterVersion::V1
-    } else {
+    } else if version.ends_with(b" 0.3.0\n") {
         ClusterVersion::V2
+    } else {
+        ClusterVersion::V3
     }
 }
 

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::backup::login_key::{forge, is_valid, log_in, stored};
 
 /// The commits whose formats are released.
-const RELEASED: [&str; 3] = [FIRST, WITH_AUTHORS, WITH_USERS];
+const RELEASED: [&str; 4] = [FIRST, WITH_AUTHORS, WITH_USERS, WITH_LIMITS];
 
 const FIRST: &str = "57e2480";
 
@@ -24,6 +24,9 @@ const WITH_AUTHORS: &str = "5f48e0e";
 
 /// The first release with cluster version 2. Its archive has value files, users and a directory of `server etcd`.
 const WITH_USERS: &str = "1c00d3f";
+
+/// The first release with cluster version 3. Its archive has a rate limit and an encrypted backup.
+const WITH_LIMITS: &str = "9ee599e";
 
 const READY_SECONDS: u64 = 60;
 
@@ -135,10 +138,10 @@ fn cluster_version(node: &Node) -> Value {
 
 /// Runs `check` at the cluster version of the release, after the raise, after a replay of the log, and after a flush.
 fn before_and_after_the_raise(commit: &str, mut node: Node, mut check: impl FnMut(&Node)) {
-    let version = if commit == WITH_USERS {
-        ClusterVersion::V2
-    } else {
-        ClusterVersion::V1
+    let version = match commit {
+        WITH_LIMITS => ClusterVersion::V3,
+        WITH_USERS => ClusterVersion::V2,
+        _ => ClusterVersion::V1,
     };
     assert_eq!(cluster_version(&node), version.0);
     check(&node);
@@ -231,6 +234,18 @@ fn backups_of_released_versions_are_restored_whole() {
             assert!(write(node) > Some(released.fact("saved")));
         });
     }
+}
+
+#[test]
+fn an_encrypted_backup_of_a_released_version_is_restored_with_its_rate_limit() {
+    let released = Released::unpack(WITH_LIMITS);
+    let flags = ["--id", "n1", "--data-dir", "restored", "--key-file", "backup.key"];
+    ok(restore(released.directory.path(), "encrypted.backup", &flags));
+    before_and_after_the_raise(WITH_LIMITS, released.serve("restored"), |node| {
+        assert_same_records(&listing(node, ""), &released.records(released.fact("saved")));
+        let limits = ok(node.kvctl().run(&["limit", "list", "-o", "json"]));
+        assert!(limits.contains("alice") && limits.contains("1000"), "{limits}");
+    });
 }
 
 #[test]
