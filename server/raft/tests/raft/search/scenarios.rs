@@ -127,6 +127,12 @@ pub(super) const SMALL: &[Scenario] = &[
         ..USUAL
     },
     Scenario {
+        name: "five voters and an election",
+        voters: 5,
+        actions: &[(&[2], TimeOut), (&[1], Read(0))],
+        ..USUAL
+    },
+    Scenario {
         name: "two time-outs",
         actions: &[(&[1, 2], TimeOut), (ANY, TimeOut), (ANY, Read(0))],
         ..USUAL
@@ -136,16 +142,33 @@ pub(super) const SMALL: &[Scenario] = &[
 /// Scenarios with millions of states, for long searches.
 pub(super) const LARGE: &[Scenario] = &[
     Scenario {
-        name: "five voters and an election",
+        name: "five voters, an election and three rounds",
+        rounds: 3,
         voters: 5,
         actions: &[(&[2], TimeOut), (&[1], Read(0))],
         ..USUAL
     },
     Scenario {
         name: "an election and two reads at a learner",
+        rounds: 2,
         learners: 1,
         prefix: READ_AT_N3,
         actions: &[(&[1], TimeOut), (&[3], Read(0)), (&[3], Read(1))],
+        ..USUAL
+    },
+    Scenario {
+        name: "the same leader again, with a transfer and a torn write",
+        slow: &[1],
+        has_older_followers: true,
+        prefix: &[(0, TimeOut), (0, Heartbeat), (0, TimeOut), (0, TimeOut)],
+        stays: |packet| packet.link().0 == 0,
+        actions: &[
+            (&[0], Write),
+            (&[0], Transfer(2)),
+            (&[1], Restart { is_torn: true }),
+            (&[1], TimeOut),
+            (ANY, Read(0)),
+        ],
         ..USUAL
     },
     Scenario {
