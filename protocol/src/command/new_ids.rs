@@ -1,5 +1,5 @@
 //! Ids of new leases and sessions. The node that receives a command draws the id at random, so no id depends on the
-//! position in a log, which other clusters reach too.
+//! position in a log, which other clusters reach too (R94).
 //!
 //! | id of | range | random bits |
 //! |---|---|---|

@@ -15,7 +15,7 @@ fn compile_library(directory: &Path) -> PathBuf {
     let (source, library) = (directory.join("hang.c"), directory.join("hang.so"));
     std::fs::write(&source, include_str!("hanging_flush.c")).unwrap();
     let compiled = Command::new("cc")
-        .args(["-shared", "-fPIC", "-o"])
+        .args(["-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o"])
         .args([&library, &source])
         .status();
     assert!(compiled.expect("a C compiler").success());
