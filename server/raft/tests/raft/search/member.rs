@@ -341,7 +341,10 @@ impl Member {
         if self.unfinished_writes() > writes {
             self.check_configuration();
             let mut entries = self.node.queued.range(queued..).flat_map(|write| &write.entries);
-            out.is_reconfigured |= entries.any(|entry| entry.configuration.is_some());
+            if entries.any(|entry| entry.configuration.is_some()) {
+                out.is_reconfigured = true;
+                self.check_one_change();
+            }
         }
         for asked in std::mem::take(&mut self.node.wanted) {
             out.sent.push(Rc::new(self.send_snapshot(asked)));
@@ -403,6 +406,14 @@ impl Member {
             latest,
             "R56: not the log's configuration"
         );
+    }
+
+    /// I14: a leader appends a configuration only after the commit of the one before it.
+    fn check_one_change(&self) {
+        let log = self.log();
+        let configurations = log.entries.iter().filter(|entry| entry.configuration.is_some());
+        let open = configurations.filter(|entry| entry.id.index > self.raft().commit());
+        assert!(!self.leads() || open.count() <= 1, "I14: two changes at a time");
     }
 
     /// I2: a stored vote stays until the term rises.
