@@ -85,9 +85,12 @@ impl Core {
     /// Warns while a retry within a day can be applied a second time.
     pub(super) fn idempotency_warning(&self, now: Time) -> Option<Warning> {
         let keys = self.store.idempotency_keys(self.log_time_now_us(now));
-        let cure = match keys.has_old_limits {
-            true => "For 10 million keys in place of 100,000, run: kvctl cluster-version raise",
-            false => "Send fewer writes with such keys, or ask for smaller answers",
+        let cure = if keys.has_old_limits {
+            "For 10 million keys in place of 100,000, run: kvctl cluster-version raise"
+        } else if keys.is_shortened_by_old_limits {
+            "The limit has been raised, so this time grows to 24 hours without a command"
+        } else {
+            "Send fewer writes with such keys, or ask for smaller answers"
         };
         keys.is_shortened.then(|| {
             WarningKind::IdempotencyWindow.warning(format!(

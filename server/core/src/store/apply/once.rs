@@ -77,6 +77,7 @@ impl Store {
             window: Duration::from_micros(REMEMBERED_US.saturating_sub(lost_us)),
             is_shortened: lost_us > 0,
             has_old_limits: !self.rules.has_receipts,
+            is_shortened_by_old_limits: once.displaced_until_us() > batches.displaced_until_us(),
         }
     }
 }
@@ -93,4 +94,6 @@ pub struct IdempotencyKeys {
     pub is_shortened: bool,
     /// Whether a higher cluster version stores more keys.
     pub has_old_limits: bool,
+    /// Whether the limits of an earlier cluster version have displaced the last key.
+    pub is_shortened_by_old_limits: bool,
 }

@@ -173,8 +173,32 @@ impl OnceTable {
         self.by_index.len() as u64
     }
 
+    /// An upper limit for the expiry of the displaced entries of clients, in microseconds of log time. A restart
+    /// forgets them, but a full table shows that they can reach up to the next entry that a limit would displace.
     pub(in crate::store) fn displaced_until_us(&self) -> u64 {
-        self.displaced_until_us
+        let next = if self.by_index.len() >= MAX_REMEMBERED {
+            self.first_of_the_largest(|share| share.indexes.len())
+        } else if self.kept_bytes + MAX_KEPT_BYTES > MAX_BYTES {
+            self.first_of_the_largest(|share| share.kept_bytes)
+        } else {
+            None
+        };
+        let next_us = next.map_or(0, |index| self.promised_until_us(index));
+        self.displaced_until_us.max(next_us)
+    }
+
+    /// The expiry of an entry; 0: it is not that of a client.
+    fn promised_until_us(&self, index: Index) -> u64 {
+        let one = &self.by_index[&index];
+        match is_of_a_client(receipts::owner_of(&one.key)) {
+            true => one.until_us,
+            false => 0,
+        }
+    }
+
+    fn first_of_the_largest(&self, size: impl Fn(&Share) -> usize) -> Option<Index> {
+        let largest = self.by_owner.values().max_by_key(|share| size(share))?;
+        largest.indexes.first().copied()
     }
 
     fn add(&mut self, index: Index, one: Remembered) {
@@ -227,12 +251,8 @@ impl OnceTable {
     /// Removes the oldest entry of the largest owner, so that a client with many writes displaces only its
     /// own entries.
     fn forget_first_of_the_largest(&mut self, size: impl Fn(&Share) -> usize) {
-        let largest = self.by_owner.values().max_by_key(|share| size(share));
-        if let Some(index) = largest.and_then(|share| share.indexes.first().copied()) {
-            let one = &self.by_index[&index];
-            if is_of_a_client(receipts::owner_of(&one.key)) {
-                self.displaced_until_us = self.displaced_until_us.max(one.until_us);
-            }
+        if let Some(index) = self.first_of_the_largest(size) {
+            self.displaced_until_us = self.displaced_until_us.max(self.promised_until_us(index));
             self.forget(index);
         }
     }

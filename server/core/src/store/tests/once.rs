@@ -102,9 +102,13 @@ fn a_retry_after_100_000_other_keys_is_applied_once_from_version_4_on() {
             write_many(&mut a, 28_000, part * 10_000..(part + 1) * 10_000);
             flush(&mut a);
         }
-        let window = Duration::from_millis(if is_kept { DAY_MS } else { 28_000 });
-        assert_eq!((keys(&a).window, keys(&a).is_shortened), (window, !is_kept));
+        // At version 3, the window is the age of the oldest remaining key.
+        let window = Duration::from_millis(if is_kept { DAY_MS } else { 2_000 });
+        let before = a.store.idempotency_keys(30_000_000);
+        assert_eq!((before.window, before.is_shortened), (window, !is_kept));
+        assert_eq!(before.is_shortened_by_old_limits, !is_kept);
         a.restart();
+        assert_eq!(a.store.idempotency_keys(30_000_000), before);
         assert_eq!(write(&mut a, 28_000, b"order-17") == first, is_kept, "{version}");
     }
 }
