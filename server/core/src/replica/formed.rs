@@ -239,7 +239,14 @@ impl Formed {
                 Work::LogWrite => core.raft.writes_since().map(|since| since.0),
                 Work::Apply => (core.applied() < core.raft.commit()).then(|| core.applied().get()),
                 Work::Flush => self.flushes.in_progress().map(|memtable| memtable.0),
-                Work::Survey => self.writes.oldest_survey().map(|page| page.0),
+                Work::Scan => {
+                    let pages = self
+                        .writes
+                        .oldest_survey()
+                        .into_iter()
+                        .chain(self.ranges.oldest_page());
+                    pages.min().map(|page| page.0)
+                }
                 Work::LogRead => out.log_reads.current(),
                 Work::SnapshotRead => out.snapshot_reads.current(),
             };

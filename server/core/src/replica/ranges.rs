@@ -151,6 +151,11 @@ impl Ranges {
         self.reading.contains_key(&page)
     }
 
+    /// The page that has been in progress for the longest time.
+    pub(super) fn oldest_page(&self) -> Option<PageNumber> {
+        self.reading.keys().next().copied()
+    }
+
     /// Returns whether no listing is being read or waits.
     pub(super) fn is_idle(&self) -> bool {
         self.reading.is_empty() && self.gathering.is_empty()

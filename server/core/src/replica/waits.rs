@@ -5,7 +5,7 @@
 //! | [`Work::LogWrite`] | `log` | Each commit needs one more follower, and no flush begins. |
 //! | [`Work::Apply`] | `lookup`, `log reader` | No write is answered. |
 //! | [`Work::Flush`] | `history`, `flush`; `compact` during an ingest | Writes stop when the memtable is full. |
-//! | [`Work::Survey`] | `range` | Writes that depend on long ranges fail. |
+//! | [`Work::Scan`] | `range` | Listings, locks and writes that depend on long ranges fail. |
 //! | [`Work::LogRead`] | `log reader` | A lagging follower does not catch up. |
 //! | [`Work::SnapshotRead`] | `snapshot out` | A follower that needs a snapshot does not catch up. |
 //!
@@ -34,7 +34,7 @@ pub(super) enum Work {
     LogWrite,
     Apply,
     Flush,
-    Survey,
+    Scan,
     LogRead,
     SnapshotRead,
 }
@@ -44,7 +44,7 @@ impl Work {
         Work::LogWrite,
         Work::Apply,
         Work::Flush,
-        Work::Survey,
+        Work::Scan,
         Work::LogRead,
         Work::SnapshotRead,
     ];
@@ -55,7 +55,7 @@ impl Work {
             Work::LogWrite => "a write to its log",
             Work::Apply => "the next committed entry",
             Work::Flush => "the flush of its memtable",
-            Work::Survey => "the scan of a range",
+            Work::Scan => "the scan of a range",
             Work::LogRead => "a read of its log",
             Work::SnapshotRead => "the read of a snapshot",
         }

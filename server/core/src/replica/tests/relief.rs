@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{Condition, ErrorCode, MemberCommand, Request};
+use raftkv_protocol::{Condition, ErrorCode, KeySpan, MemberCommand, RangeRequest, Request};
 use raftkv_raft::Transition;
 
 use super::cluster::{Cluster, code, config, name, put, put_if};
@@ -197,6 +197,18 @@ fn leader_whose_lookup_hangs_hands_over() {
     cluster.slow_down(stuck, |event| matches!(event, Event::LookedUp { .. }), FOR_GOOD);
     cluster.ask(stuck, put_if("never written", "v", Condition::Absent));
     assert_relieved(&mut cluster, stuck);
+}
+
+#[test]
+fn leader_whose_listing_hangs_hands_over() {
+    let mut cluster = started(tiny);
+    let stuck = cluster.leader().unwrap();
+    write_many(&mut cluster, &[stuck], 30);
+    cluster.slow_down(stuck, |event| matches!(event, Event::PageRead { .. }), FOR_GOOD);
+    cluster.ask(stuck, Request::Range(RangeRequest::new(KeySpan::all())));
+    assert_relieved(&mut cluster, stuck);
+    let reason = cluster.node(stuck).status(cluster.now).not_ready_because;
+    assert!(reason.unwrap().contains("the scan of a range"));
 }
 
 /// Lets a follower miss 100 writes. Returns it, before its start.
