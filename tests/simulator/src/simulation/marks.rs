@@ -34,7 +34,7 @@ pub const WAITING: &[(&str, &str)] = &[
     ),
     (
         "snapshot of what the log holds refused",
-        "nothing: the log must catch up while a snapshot is in transit, at most once in 2500 seeds; the random runs of the core reach it",
+        "nothing: the log must catch up while a snapshot is in transit, at most once in 2500 seeds; the random search of the core reaches it",
     ),
     (
         "snapshot refused as garbage",

@@ -58,7 +58,9 @@ pub const BY_THE_RAFT_SEARCH: &[&str] = &[
     "X29_proposal_stamped_with_a_newer_term",
 ];
 
-/// Planted bugs that no search finds. Each has the test that finds it, and the reason.
+/// Planted bugs that neither the simulator nor the search of Raft has to find. Each has the test that finds it, and the
+/// reason. Either the bug changes no answer, or it needs faults that no run has, or it needs so many seeds that CI could
+/// not repeat the search after each change.
 pub const ELSEWHERE: &[(&str, &str, &str)] = &[
     (
         "image_of_the_oldest_kept_change_left_out",
@@ -138,7 +140,7 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
     (
         "read_joins_a_batch_in_flight",
         "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
-        "no quorum must send anything while a request is answered: a saved schedule has that",
+        "it is in the replica, and needs a quorum that is silent while a request is answered: only a saved schedule has that",
     ),
 ];
 
