@@ -83,11 +83,6 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "few runs damage a sealed segment that is not flushed",
     ),
     (
-        "damaged_events_skipped",
-        "store::history::tests::lives::every_planted_bug_of_history_is_seen in the server",
-        "a watch must be the first reader of the damaged block",
-    ),
-    (
         "damaged_history_given_up_only_in_memory",
         "store::history::tests::lives::every_planted_bug_of_history_is_seen in the server",
         "after a restart, the next reader gives up the same history again",
@@ -96,16 +91,6 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "damaged_history_trims_the_cluster",
         "store::history::tests::lives::every_planted_bug_of_history_is_seen in the server",
         "the model follows each trim in the log, whatever its reason",
-    ),
-    (
-        "empty_range_reported_late_believed",
-        "store::tests::empty::an_empty_range_that_outlives_a_put_is_seen in the server",
-        "a put must fall into a range while a scan finds it empty: one in 600 seeds",
-    ),
-    (
-        "older_build_admitted",
-        "replica::tests::planted::every_planted_bug_is_caught in the server",
-        "an older build must join after the cluster version was raised: one in 500 seeds",
     ),
     (
         "damaged_node_bootstraps",
@@ -136,11 +121,6 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "X15_change_before_own_term_commit",
         "membership::m01_no_change_before_the_leader_has_committed_in_its_term",
         "joint consensus is safe without this rule, so no answer changes",
-    ),
-    (
-        "read_joins_a_batch_in_flight",
-        "simulation::reads::a_read_without_a_quorum_is_found in the system tests",
-        "it is in the replica, and needs a quorum that is silent while a request is answered: only a saved schedule has that",
     ),
 ];
 

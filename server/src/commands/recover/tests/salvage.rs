@@ -125,9 +125,13 @@ fn a_retry_in_the_log_is_not_applied_again_even_if_its_receipt_is_damaged() {
         let mut node = with_large_values();
         node.put_once(&text(3, 20), ("order", "first"), true);
         node.put("order", "second");
+        // With further receipts, that of the retry is neither in the index of its table nor in a block with records.
+        for number in 10..110 {
+            node.put_once(&text(number, 150), ("other", "1"), true);
+        }
         flush_and_cut(&mut node, 2);
         node.put_once(&text(3, 20), ("order", "first"), false);
-        let found = salvaged_after(&mut node, part, &damaged);
+        let found = salvaged_after(&mut node, part, &damaged[4..]);
         let expected = node.records.get("order").filter(|_| !is_lost);
         assert_eq!(found.records.get("order"), expected, "{part}");
         assert_eq!(found.lists(r#"key "order""#), is_lost, "{found:?}");
