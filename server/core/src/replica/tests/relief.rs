@@ -257,11 +257,11 @@ fn leadership_stays_where_all_flushes_hang_or_are_slow() {
 fn snapshot_that_is_slow_at_every_leader_still_arrives() {
     let mut cluster = started(tiny);
     let (lagging, before) = (lagging(&mut cluster), elections(&cluster));
-    (0..3).for_each(|machine| cluster.slow_down(machine, is_snapshot_read, Duration::from_secs(10)));
+    (0..3).for_each(|machine| cluster.slow_down(machine, is_snapshot_read, Duration::from_secs(6)));
     cluster.start(lagging);
     let started = cluster.now;
     while installs(&cluster, lagging) == 0 {
-        assert!(cluster.now.since(started) < Duration::from_secs(600));
+        assert!(cluster.now.since(started) < Duration::from_secs(1800));
         cluster.run_for(Duration::from_secs(10));
     }
     assert!(

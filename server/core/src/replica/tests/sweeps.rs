@@ -87,7 +87,8 @@ fn a_leader_stays_and_readers_wait_while_a_delete_is_applied_in_part() {
         .into_iter()
         .map(|read| cluster.ask_within(leader, read, patience))
         .collect();
-    cluster.run_for(Duration::from_secs(10));
+    // That is many election time-outs. After 5 s without progress, the leader would give way on purpose.
+    cluster.run_for(Duration::from_secs(4));
     assert!(reads.iter().all(|read| cluster.answer(*read).is_none()));
     cluster.end_silence_of_base();
     for read in reads {
