@@ -13,7 +13,7 @@ const VALUE_BYTES: usize = 100 << 10;
 
 fn compile_library(directory: &Path) -> PathBuf {
     let (source, library) = (directory.join("hang.c"), directory.join("hang.so"));
-    std::fs::write(&source, include_str!("hanging_flush.c")).unwrap();
+    std::fs::write(&source, include_str!("hanging_flush.c")).expect("a file");
     let compiled = Command::new("cc")
         .args(["-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o"])
         .args([&library, &source])
