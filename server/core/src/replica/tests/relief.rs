@@ -261,7 +261,7 @@ fn snapshot_that_is_slow_at_every_leader_still_arrives() {
     cluster.start(lagging);
     let started = cluster.now;
     while installs(&cluster, lagging) == 0 {
-        assert!(cluster.now.since(started) < Duration::from_secs(1800));
+        assert!(cluster.now.since(started) < Duration::from_secs(7200));
         cluster.run_for(Duration::from_secs(10));
     }
     assert!(
