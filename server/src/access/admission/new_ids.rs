@@ -14,7 +14,7 @@ pub(super) fn draw(command: &mut CheckedCommand, owner: Option<Owner>) -> Result
     Ok(())
 }
 
-/// Refuses a drawn id that a client has made. The command behind it would escape the check of permissions.
+/// Refuses a drawn id that a client has made. The command after it would escape the check of permissions.
 pub(super) fn refuse_drawn_id(request: &Request) -> Result<(), Failure> {
     match request {
         Request::Write(command) if command.has_drawn_id() => Err(Failure::new(

@@ -1,4 +1,4 @@
-//! Three servers behind links that stall: they hold back the bytes of one direction, and deliver all of them later.
+//! Three servers with links that stall. These links hold back the bytes of one direction, and deliver all of them later.
 //! Leadership is transferred all the time, and each node has a client that reads and one that also writes.
 //!
 //! Random stalls rarely keep a message across several terms of the same leader. So each round of the nemesis has random

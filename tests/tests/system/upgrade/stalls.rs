@@ -1,4 +1,4 @@
-//! A leader of this build beside followers of a release, behind links that stall.
+//! A leader of this build beside followers of a release, with links that stall.
 
 use raftkv_harness::Cluster;
 
