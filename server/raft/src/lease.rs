@@ -10,12 +10,15 @@
 //! rest of its term, even if the transfer is aborted. That message overrides all promises of voters, and may
 //! arrive arbitrarily late.
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::raft::Raft;
 use crate::role::Role;
-use crate::simulation::{mark, mutant};
+use crate::simulation::{mark, planted};
 use crate::{Index, Round, Term, Time, Transition};
 
 /// Whether leaders serve reads by lease. Must be equal on all members: voters keep their promise over a
@@ -96,17 +99,11 @@ impl LeaseKeeper {
         self.sent.push_back((round, now));
     }
 
-    /// Renews the lease, because a quorum has answered `round` or a later one. The last answer arrived at
-    /// `now`.
-    pub(crate) fn confirmed(&mut self, round: Round, now: Time) {
+    /// Renews the lease, because a quorum has answered `round` or a later one.
+    pub(crate) fn confirmed(&mut self, round: Round) {
         let Some(length) = self.length else { return };
         while let Some((_, sent)) = self.sent.pop_front_if(|(sent, _)| *sent <= round) {
-            let start = if mutant("X24_lease_counted_from_the_ack") {
-                now
-            } else {
-                sent
-            };
-            self.held = Some((start, start.after(length)));
+            self.held = Some((sent, sent.after(length)));
         }
     }
 
@@ -152,9 +149,7 @@ impl Raft {
     /// Returns whether the lease was valid until `now`, which must be a time after the state was read.
     #[must_use]
     pub fn still_holds(&self, now: Time, lease: LeaderLease) -> bool {
-        if mutant("X24_no_check_after_the_read") {
-            return true;
-        }
+        planted!("X24_no_check_after_the_read" => return true);
         let holds = self.lease(now).is_some_and(|held| held.term == lease.term);
         if !holds {
             mark("lease read refused by the second check");
@@ -202,10 +197,10 @@ mod tests {
         let mut keeper = keeper();
         keeper.round_sent(Round(1), Time(0));
         keeper.round_sent(Round(2), Time(100_000));
-        keeper.confirmed(Round(1), Time(200_000));
+        keeper.confirmed(Round(1));
         assert!(keeper.is_held(Time(284_000)));
         assert!(!keeper.is_held(Time(285_000)));
-        keeper.confirmed(Round(2), Time(200_000));
+        keeper.confirmed(Round(2));
         assert!(keeper.is_held(Time(384_000)));
     }
 
@@ -213,7 +208,7 @@ mod tests {
     fn r70_time_before_the_round_proves_nothing() {
         let mut keeper = keeper();
         keeper.round_sent(Round(1), Time(50_000));
-        keeper.confirmed(Round(1), Time(60_000));
+        keeper.confirmed(Round(1));
         assert!(!keeper.is_held(Time(49_000)), "a clock that ran backwards");
     }
 
@@ -221,13 +216,13 @@ mod tests {
     fn r72_dropped_lease_comes_back_only_with_a_round_sent_later() {
         let mut keeper = keeper();
         keeper.round_sent(Round(1), Time(0));
-        keeper.confirmed(Round(1), Time(1000));
+        keeper.confirmed(Round(1));
         keeper.round_sent(Round(2), Time(2000));
         assert!(keeper.drop_held());
-        keeper.confirmed(Round(2), Time(3000));
+        keeper.confirmed(Round(2));
         assert!(!keeper.is_held(Time(3000)));
         keeper.round_sent(Round(3), Time(4000));
-        keeper.confirmed(Round(3), Time(5000));
+        keeper.confirmed(Round(3));
         assert!(keeper.is_held(Time(5000)));
     }
 

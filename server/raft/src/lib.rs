@@ -166,6 +166,8 @@ mod membership;
 mod message;
 mod outbox;
 mod patience;
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
 mod progress;
 mod proposal;
 mod quorum;

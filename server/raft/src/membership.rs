@@ -1,9 +1,12 @@
 //! Configurations of the group: voters, learners, and the two halves of a joint configuration (thesis 4.3).
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::simulation::{mark, mutant};
+use crate::simulation::{mark, planted};
 use crate::{Index, NodeId};
 
 /// One configuration. `quorum/` computes its quorums.
@@ -180,10 +183,7 @@ impl Configurations {
         if !self.later.is_empty() {
             mark("configuration entries gave way to a snapshot");
         }
-        if mutant("X18_phantom_configuration_kept_over_a_snapshot") {
-            self.base = (Index::FIRST, Arc::new(configuration));
-            return;
-        }
+        planted!("X18_phantom_configuration_kept_over_a_snapshot" => return self.reset_base(configuration));
         *self = Configurations::new(base, configuration, Vec::new());
     }
 
@@ -194,9 +194,7 @@ impl Configurations {
             return;
         }
         mark("truncated a configuration entry");
-        if mutant("X14_configuration_kept_over_truncation") {
-            return;
-        }
+        planted!("X14_configuration_kept_over_truncation" => return);
         self.later.truncate(keep);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::role::{Candidate, Follower, Next, PreCandidate, Role};
 use crate::shared::Shared;
-use crate::simulation::{mark, mutant};
+use crate::simulation::{mark, mutant, planted};
 use crate::{
     Config, Configuration, Entry, EntryId, EntryKind, Fetch, FetchPurpose, Index, NodeId, Proposal,
     ProposeError, ReadError, ReadId, Ready, RestoreError, Restored, StepDown, Term, Time, Transition,
@@ -60,9 +60,8 @@ impl Raft {
             shared.election_deadline = now;
         } else {
             shared.restart_election_timer(now);
-            if !mutant("X24_lease_forgotten_at_restart") {
-                shared.promise_lease(now);
-            }
+            shared.promise_lease(now);
+            planted!("X24_lease_forgotten_at_restart" => shared.forget_promise());
         }
         Ok(Raft {
             shared,
@@ -134,11 +133,9 @@ impl Raft {
                 .all(|proposal| proposal.kind != EntryKind::Configuration),
             "configurations have a call of their own"
         );
+        planted!("X29_proposal_stamped_with_a_newer_term" if self.follows() => return Ok(self.append(proposals)));
         match &mut self.role {
             Role::Leader(leader) => leader.propose(&mut self.shared, now, proposals),
-            Role::Follower(_) if mutant("X29_proposal_stamped_with_a_newer_term") => {
-                Ok(self.append_as_follower(proposals))
-            }
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => Err(ProposeError::NotLeader {
                 leader: self.leader(),
             }),
@@ -151,15 +148,6 @@ impl Raft {
         if let Role::Leader(leader) = &mut self.role {
             leader.expedite_commit_notice(&self.shared);
         }
-    }
-
-    /// Appends the queued proposals of a deposed leader under the newer term (R26): a planted bug.
-    fn append_as_follower(&mut self, proposals: Vec<Proposal>) -> EntryId {
-        let first = self.shared.log.last().index.next();
-        let entries = crate::role::entries_of(&self.shared, first, proposals);
-        let id = entries[0].id;
-        self.shared.append(entries);
-        id
     }
 
     /// Requests a read index for a batch of reads; the result is in [`Ready::reads`]. Works in every role: a
@@ -354,12 +342,10 @@ impl Raft {
     /// timer continues: a new term alone is no reason to wait longer (R6).
     pub(crate) fn follow(&mut self, now: Time, term: Term, leader: Option<NodeId>, reason: StepDown) {
         let led = matches!(self.role, Role::Leader(_));
-        let had_own_vote = led || matches!(self.role, Role::Candidate(_));
+        planted!("X03_vote_cleared_on_step_down" if term <= self.shared.term() => self.forget_own_vote());
         self.leave_role(reason);
         if term > self.shared.term() {
             self.shared.enter_term(term);
-        } else if had_own_vote && mutant("X03_vote_cleared_on_step_down") {
-            self.shared.forget_vote();
         }
         if led {
             self.shared.restart_election_timer(now);

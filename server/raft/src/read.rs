@@ -10,12 +10,14 @@
 //! the term (R92). `docs/rules.md` has the proof.
 
 mod distance;
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use self::distance::Distance;
-use crate::simulation::mutant;
+use crate::simulation::planted;
 use crate::{Config, Configuration, Index, NodeId, ReadId, Round, Time, quorum};
 
 /// Number of simultaneous rounds that start without delay: the second one leaves while the first returns.
@@ -36,16 +38,8 @@ pub(crate) fn early_id(id: ReadId) -> ReadId {
 
 /// Returns whether the nodes that have shown the leader's term since a read arrived confirm it (R92).
 pub(crate) fn is_confirmed_by(configuration: &Configuration, has_shown: impl Fn(NodeId) -> bool) -> bool {
-    if mutant("X23_learner_confirms_a_read") && configuration.outgoing.is_none() {
-        let shown = configuration
-            .members()
-            .into_iter()
-            .filter(|node| has_shown(*node));
-        return shown.count() > configuration.voters.len() / 2;
-    }
-    if mutant("X23_one_half_confirms_a_read") {
-        return quorum::has_quorum(&configuration.without_outgoing(), has_shown);
-    }
+    planted!("X23_learner_confirms_a_read" => return planted::is_confirmed_with_learners(configuration, has_shown));
+    planted!("X23_one_half_confirms_a_read" => let configuration = &configuration.without_outgoing());
     quorum::has_quorum(configuration, has_shown)
 }
 
@@ -229,9 +223,8 @@ impl ForwardedReads {
 
     /// Notes that a voter has answered a request in the leader's term.
     pub(crate) fn note_witness(&mut self, sent_as: ReadId, witness: NodeId) {
-        let is_for_all = mutant("X23_witness_counts_for_later_requests");
-        let last = if is_for_all { ReadId(u64::MAX) } else { sent_as };
-        for (_, forwarded) in self.pending.range_mut(sent_as..=last) {
+        planted!("X23_witness_counts_for_later_requests" => self.note_witness_for_later(sent_as, witness));
+        if let Some(forwarded) = self.pending.get_mut(&sent_as) {
             forwarded.witnesses.insert(witness);
         }
     }

@@ -1,5 +1,8 @@
 //! State that a node has in every role.
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -8,7 +11,7 @@ use crate::log::Log;
 use crate::membership::Configurations;
 use crate::outbox::Outbox;
 use crate::patience::Patience;
-use crate::simulation::{mark, mutant};
+use crate::simulation::{mark, planted};
 use crate::{
     Config, Configuration, Entry, EntryId, Envelope, Fetch, FetchPurpose, HardState, Index, Install, Message,
     NodeId, ReadId, ReadOutcome, Restored, Term, Time, Transition, Write, WriteNumber,
@@ -66,14 +69,17 @@ impl Shared {
             .commit
             .max(restored.applied)
             .max(restored.base.index);
-        let forgets = mutant("X03_vote_forgotten_at_restart");
-        let reuses_ids = mutant("X23_read_ids_reused_after_restart");
+        let vote = restored.hard_state.vote;
+        planted!("X03_vote_forgotten_at_restart" => let vote = None);
+        // An answer to a request of a former process of this node must not be taken for one of this process.
+        let next_read_id = rng.u64(..);
+        planted!("X23_read_ids_reused_after_restart" => let (rng, next_read_id) = (fastrand::Rng::with_seed(seed), 0));
         Shared {
             id,
             patience: Patience::new(config.election_timeout),
             config,
             term: restored.hard_state.term,
-            vote: restored.hard_state.vote.filter(|_| !forgets),
+            vote,
             hard_state_changed: false,
             hard_state_write: WriteNumber(0),
             commit,
@@ -96,9 +102,7 @@ impl Shared {
             timer_started: Time(0),
             is_starting: true,
             leader_contact: None,
-            // An answer to a request of a former process of this node must not be taken for one of this
-            // process.
-            next_read_id: if reuses_ids { 0 } else { rng.u64(..) },
+            next_read_id,
             promised_until: Time(0),
             rng,
         }
@@ -160,11 +164,6 @@ impl Shared {
         }
     }
 
-    /// Takes the vote back: a planted bug.
-    pub(crate) fn forget_vote(&mut self) {
-        self.vote = None;
-    }
-
     fn hard_state_changes(&mut self) {
         self.hard_state_changed = true;
         self.hard_state_write = self.log.next_write();
@@ -187,7 +186,7 @@ impl Shared {
 
     /// Sends a message without waiting for the disk. Only for messages that promise nothing about log or
     /// votes: an answer to a heartbeat must not wait for a disk. A crash may undo the term that it shows, but
-    /// no node relies on that. (Also used by planted bugs.)
+    /// no node relies on that.
     pub(crate) fn send_at_once(&mut self, to: NodeId, message: Message) {
         let envelope = self.envelope(to, message);
         self.outbox.send(envelope);

@@ -4,9 +4,43 @@
 //! Without [`HAS_HOOKS`] every hook is a constant that the compiler removes. So a release build of the server
 //! can not contain a mutant; `packaging/build` checks that on the binary.
 //!
-//! Calls look like this: `if mutant("X02_vote_before_sync") { .. }`, `mark("truncated")`, `if buggify("one
-//! entry per append") { .. }`. This file lists the mutants of this crate, and a test compares the list with
-//! the sources. Marks are not listed: `names_in_sources` finds them.
+//! Calls look like this: `mark("truncated")`, `if buggify("one entry per append") { .. }`. This file lists the
+//! mutants of this crate, and a test compares the list with the sources. Marks are not listed:
+//! `names_in_sources` finds them.
+//!
+//! # Planting a bug
+//! A planted bug takes one line at its site, so that the true rule reads as one piece. A test of the sources
+//! allows these forms:
+//!
+//! | form | effect while the bug is on |
+//! |---|---|
+//! | `rule \|\| mutant(NAME)`, `rule && !mutant(NAME)` | The condition always holds, or never. |
+//! | `planted!(NAME => action);` | The action runs. It can `return` before the true code. |
+//! | `planted!(NAME => let x = wrong);` | The variable `x`, or a tuple of variables, gets a wrong value. |
+//!
+//! `planted!(NAME if condition => ..);` limits the bug to some cases. The code is correct without its
+//! `planted!` lines, and a product build omits them. Wrong logic that does not fit into the line belongs in a
+//! `planted.rs` beside or below the module, under `cfg(any(test, feature = "simulation"))`.
+
+/// Plants a bug in one line; the documentation of `simulation` has the forms. Unstable: only for the crates of
+/// raftkv. The `cfg` refers to the calling crate, like that of its `planted.rs`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __planted {
+    ($name:literal $(if $condition:expr)? => let $variable:tt = $wrong:expr) => {
+        #[cfg(any(test, feature = "simulation"))]
+        let $variable = if $crate::simulation::mutant($name) $(&& $condition)? { $wrong } else { $variable };
+    };
+    ($name:literal $(if $condition:expr)? => $action:expr) => {
+        #[cfg(any(test, feature = "simulation"))]
+        if $crate::simulation::mutant($name) $(&& $condition)? {
+            $action;
+        }
+    };
+}
+
+#[doc(hidden)]
+pub use __planted as planted;
 
 /// Whether the hooks work in this build.
 pub const HAS_HOOKS: bool =
@@ -306,6 +340,7 @@ mod active {
     }
 
     /// Names in all calls of a `hook` (`mark` or `mutant`) in the sources below `folder`, except for tests.
+    /// A use of `planted!` counts as a call of `mutant`.
     ///
     /// # Errors
     /// If the sources can not be read.
@@ -324,7 +359,7 @@ mod active {
             if path.is_dir() {
                 names.append(&mut names_in_sources(&path, hook)?);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let text = std::fs::read_to_string(&path)?;
+                let text = std::fs::read_to_string(&path)?.replace("planted!", "mutant");
                 let calls = text.split(&call).skip(1);
                 let arguments = calls.filter_map(|call| call.trim_start().strip_prefix('"'));
                 names.extend(arguments.filter_map(|rest| Some(rest.split_once('"')?.0.to_owned())));

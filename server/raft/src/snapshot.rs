@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use crate::apply::Apply;
 use crate::raft::Raft;
 use crate::role::Role;
-use crate::simulation::{mark, mutant};
+use crate::simulation::{mark, planted};
 use crate::step::{MAX_INDEX, MAX_TERM, answer_to_former_leader};
 use crate::{Configuration, EntryId, NodeId, ReplicationSession, StepDown, Term, Time};
 
@@ -175,8 +175,8 @@ impl Raft {
             return SnapshotVerdict::Refused;
         }
         let verdict = self.snapshot_part(now, offer);
-        let is_older = verdict == SnapshotVerdict::Held && mutant("X20_older_snapshot_accepted");
-        if verdict != SnapshotVerdict::Accepted && !is_older {
+        planted!("X20_older_snapshot_accepted" => let verdict = crate::planted::accept_held(verdict));
+        if verdict != SnapshotVerdict::Accepted {
             return verdict;
         }
         mark("snapshot installed");

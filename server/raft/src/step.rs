@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use crate::raft::Raft;
 use crate::role::{Append, Heartbeat, Next, Role};
-use crate::simulation::{mark, mutant};
+use crate::simulation::{mark, planted};
 use crate::{
     Campaign, Envelope, Index, Message, NodeId, ReplicationSession, Round, StepDown, Term, Time, Verdict,
 };
@@ -53,6 +53,7 @@ impl Raft {
     /// Answers requests of an older term with the present term, so that the sender learns it (R9, R11).
     /// Answers of an older term are dropped (R22), unless their own term does not matter.
     fn admits_lower_term(&mut self, now: Time, envelope: &Envelope) -> bool {
+        planted!("X09_ack_of_an_older_term_accepted" if crate::planted::is_ack(envelope) => return true);
         let reply = match &envelope.message {
             // Pre-votes are valid for the requested term, and nodes in lower terms answer them too.
             Message::PreVoteReply { .. } | Message::PreVoteRequest { .. } => return true,
@@ -65,7 +66,6 @@ impl Raft {
                 answer_to_former_leader(*session)
             }
             Message::ReadIndexRequest { id } => Message::ReadIndexReply { id: *id, index: None },
-            Message::AppendAccepted { .. } if mutant("X09_ack_of_an_older_term_accepted") => return true,
             Message::TimeoutNow => {
                 mark("late hand-over ignored");
                 return false;
@@ -104,7 +104,8 @@ impl Raft {
             // not noticed, so reads must not spread its term.
             Message::ReadIndexReply { .. } if self.leader() != Some(envelope.from) => {
                 mark("witness of a higher term ignored");
-                return mutant("X23_witness_of_a_higher_term_counts");
+                planted!("X23_witness_of_a_higher_term_counts" => return true);
+                return false;
             }
             // The sender has seen its whole log acknowledged by this node in its term, but this node never
             // was in that term.

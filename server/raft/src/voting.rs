@@ -2,7 +2,7 @@
 
 use crate::raft::Raft;
 use crate::role::Role;
-use crate::simulation::{mark, mutant};
+use crate::simulation::{mark, mutant, planted};
 use crate::{Campaign, EntryId, Message, NodeId, Term, Time, Verdict};
 
 impl Raft {
@@ -10,9 +10,7 @@ impl Raft {
     /// (R8).
     pub(crate) fn answer_pre_vote(&mut self, now: Time, from: NodeId, campaign_term: Term, last: EntryId) {
         let verdict = self.pre_verdict(now, from, campaign_term, last);
-        if mutant("X05_timer_restarted_by_pre_vote_grant") && verdict == Verdict::Granted {
-            self.shared.restart_election_timer(now);
-        }
+        planted!("X05_timer_restarted_by_pre_vote_grant" => self.restart_timer_if_granted(now, verdict));
         // Two nodes whose requests cross would both campaign and split the votes, which costs a whole time-out.
         // Delays make that likely, because they wake both nodes together. So the one with the higher id yields.
         if let Role::PreCandidate(candidate) = &mut self.role
@@ -45,9 +43,10 @@ impl Raft {
 
     /// Returns whether to ignore a real vote request of a higher term, including its term (R10).
     pub(crate) fn ignores_vote_request(&self, now: Time, from: NodeId, campaign: Campaign) -> bool {
+        planted!("X27_transfer_flag_ignored" => let campaign = Campaign::Election);
         match campaign {
-            Campaign::Transfer if !mutant("X27_transfer_flag_ignored") => false,
-            Campaign::Election | Campaign::Transfer => self.clings_to_leader(now, from),
+            Campaign::Transfer => false,
+            Campaign::Election => self.clings_to_leader(now, from),
         }
     }
 
@@ -76,11 +75,8 @@ impl Raft {
             self.shared.restart_election_timer(now);
         }
         let reply = Message::VoteReply { verdict };
-        if mutant("X02_vote_before_sync") {
-            self.shared.send_at_once(from, reply);
-        } else {
-            self.shared.send(from, reply);
-        }
+        planted!("X02_vote_before_sync" => return self.shared.send_at_once(from, reply));
+        self.shared.send(from, reply);
     }
 
     fn verdict(&self, now: Time, from: NodeId, last: EntryId, campaign: Campaign) -> Verdict {
@@ -111,12 +107,8 @@ impl Raft {
     /// Returns whether a log that ends with `last` is at least as up-to-date as this one (R3, paper §5.4.1).
     fn is_up_to_date(&self, last: EntryId) -> bool {
         let own = self.shared.log.last();
-        if mutant("X04_log_check_skipped") {
-            return true;
-        }
-        if mutant("X04_log_check_by_index_first") {
-            return (last.index, last.term) >= (own.index, own.term);
-        }
+        planted!("X04_log_check_skipped" => return true);
+        planted!("X04_log_check_by_index_first" => return (last.index, last.term) >= (own.index, own.term));
         last >= own
     }
 }

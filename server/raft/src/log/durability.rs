@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use crate::simulation::{mark, mutant};
+use crate::simulation::{mark, planted};
 use crate::{Index, Time, WriteNumber};
 
 #[derive(Debug)]
@@ -77,9 +77,7 @@ impl Durability {
         }
         self.cut = Some(self.cut.map_or(from, |cut| cut.min(from)));
         self.written = keep;
-        if mutant("X12_late_completion_counts_for_new_entries") {
-            return;
-        }
+        planted!("X12_late_completion_counts_for_new_entries" => return);
         self.persisted = self.persisted.min(keep);
         for write in &mut self.under_way {
             if write.proves > keep {
@@ -94,10 +92,7 @@ impl Durability {
     pub(super) fn reset(&mut self, base: Index, committed: Index) {
         self.cut = None;
         self.written = base;
-        if mutant("X20_log_reset_counts_before_it_is_durable") {
-            self.persisted = base;
-            return;
-        }
+        planted!("X20_log_reset_counts_before_it_is_durable" => { self.persisted = base; return });
         self.persisted = self.persisted.min(committed);
         for write in &mut self.under_way {
             write.proves = write.proves.min(committed);

@@ -12,12 +12,14 @@
 
 mod catch_up;
 mod inflight;
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
 
 use std::time::Duration;
 
 use catch_up::CatchUp;
 
-use crate::simulation::{mark, mutant};
+use crate::simulation::{mark, mutant, planted};
 use crate::{Index, ReplicationSession, Round, Time};
 pub(crate) use inflight::Inflight;
 
@@ -267,11 +269,8 @@ impl Progress {
             State::Probe(_) => mark("probe refused"),
             State::Replicate(_) => mark("replicate refused"),
         }
-        if mutant("X28_next_below_match") {
-            self.next = Index::FIRST.next();
-        } else {
-            self.next = resume_at.min(refused).max(self.floor());
-        }
+        self.next = resume_at.min(refused).max(self.floor());
+        planted!("X28_next_below_match" => self.next = Index::FIRST.next());
         self.state = State::Probe(Probe {
             outstanding: None,
             is_first: false,
@@ -301,12 +300,6 @@ impl Progress {
         if let State::Probe(probe) = &mut self.state {
             probe.outstanding = None;
         }
-    }
-
-    /// Treats a refusal's hint as a match: a planted bug.
-    pub(crate) fn take_hint_for_match(&mut self, hint: Index) {
-        self.matched = self.matched.max(Some(hint));
-        self.next = self.next.max(hint.next());
     }
 
     /// Lower limit of `next`: the first entry that is not proven, or the second one of the log. The first

@@ -1,9 +1,7 @@
 //! Quorums of plain and joint configurations. In a joint one, each half must agree by itself (thesis 4.3).
 
-use std::collections::BTreeSet;
-
 use super::majority;
-use crate::simulation::mutant;
+use crate::simulation::planted;
 use crate::{Configuration, NodeId};
 
 /// Greatest value that a quorum has reached, in both halves if there are two.
@@ -15,13 +13,8 @@ pub(crate) fn reached<T: Ord + Copy>(
     let Some(outgoing) = &configuration.outgoing else {
         return incoming;
     };
-    if mutant("X16_joint_quorum_of_the_union") {
-        let union: BTreeSet<NodeId> = configuration.voters.union(outgoing).copied().collect();
-        return majority::reached(&union, &value);
-    }
-    if mutant("X16_joint_quorum_of_the_new_half") {
-        return incoming;
-    }
+    planted!("X16_joint_quorum_of_the_union" => return reached(&crate::planted::union(configuration), value));
+    planted!("X16_joint_quorum_of_the_new_half" => return incoming);
     incoming.min(majority::reached(outgoing, &value))
 }
 

@@ -3,7 +3,7 @@
 use super::leader::Leader;
 use super::{Next, Votes};
 use crate::shared::Shared;
-use crate::simulation::mutant;
+use crate::simulation::planted;
 use crate::{Campaign, Configuration, Message, NodeId, Time, Transition, Verdict};
 
 #[derive(Debug)]
@@ -78,8 +78,6 @@ impl Candidate {
 
 /// The configuration whose quorum elects: the latest one in the log, committed or not (R13).
 fn counted_by(shared: &Shared) -> &Configuration {
-    if mutant("X14_votes_counted_by_an_older_configuration") {
-        return shared.configurations.committed(shared.commit());
-    }
+    planted!("X14_votes_counted_by_an_older_configuration" => return crate::planted::committed(shared));
     shared.configuration()
 }

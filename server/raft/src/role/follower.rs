@@ -1,10 +1,13 @@
 //! A follower appends the entries of its term's leader, and acknowledges those that are durable (paper §5.3).
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use std::time::Duration;
 
 use crate::read::{ForwardedReads, early_id, is_confirmed_by};
 use crate::shared::Shared;
-use crate::simulation::{mark, mutant};
+use crate::simulation::{mark, mutant, planted};
 use crate::{
     Entry, EntryId, EntryKind, Index, Message, NodeId, ReadError, ReadId, ReadOutcome, ReplicationSession,
     Round, SnapshotOffer, SnapshotVerdict, Time,
@@ -96,29 +99,27 @@ impl Follower {
             shared.send(leader, refusal);
             return;
         }
+        planted!("X10_ack_of_duplicate_before_durable" if self.ack_if_duplicate(shared, &append) => return);
         let session = append.session;
         let verified = append.prev.index.plus(append.entries.len() as u64);
-        let brought_entries = take_in(shared, append.prev, append.entries);
+        planted!("X06_every_append_truncates" => let append = planted::overwrite(shared, append));
+        take_in(shared, append.entries);
         self.leader_commit = self.leader_commit.max(Some(append.commit));
         // Entries up to the commit index are identical in the log of every leader (R17).
         self.verified = self.verified.max(Some(verified.max(shared.commit())));
-        if mutant("X07_commit_up_to_own_last") {
-            shared.commit_to(append.commit);
-        }
+        planted!("X07_commit_up_to_own_last" => shared.commit_to(append.commit));
         self.advance_commit(shared);
         self.owed = Some(session);
-        self.acknowledge(shared, brought_entries);
+        self.acknowledge(shared);
     }
 
     /// Sends a pending acknowledgement if all verified entries are durable. Each append is answered once;
     /// progress of the disk is reported as it happens.
-    fn acknowledge(&mut self, shared: &mut Shared, brought_entries: bool) {
+    fn acknowledge(&mut self, shared: &mut Shared) {
         let Some(verified) = self.verified else {
             return;
         };
-        let is_early = mutant("X10_ack_before_durable")
-            || (mutant("X10_ack_of_duplicate_before_durable") && !brought_entries);
-        if is_early || shared.log.persisted() >= verified {
+        if shared.log.persisted() >= verified || mutant("X10_ack_before_durable") {
             self.send_ack(shared, verified);
             self.owed = None;
         }
@@ -188,7 +189,8 @@ impl Follower {
         self.verified = self.verified.max(Some(last.index.max(shared.commit())));
         self.advance_commit(shared);
         self.owed = Some(offer.session);
-        self.acknowledge(shared, false);
+        planted!("X10_ack_of_duplicate_before_durable" => self.ack_at_once(shared));
+        self.acknowledge(shared);
         SnapshotVerdict::Held
     }
 
@@ -197,7 +199,7 @@ impl Follower {
         self.verified = Some(offer.last.index);
         self.leader_commit = self.leader_commit.max(Some(offer.last.index));
         self.owed = Some(offer.session);
-        self.acknowledge(shared, true);
+        self.acknowledge(shared);
     }
 
     /// Requests a read index from the leader. The witnesses get the same request: a node that does not lead refuses
@@ -384,28 +386,19 @@ fn refusal(shared: &Shared, session: ReplicationSession, prev: EntryId) -> Messa
     }
 }
 
-/// Appends the new entries, and truncates only from the first conflicting one on (R18). Returns whether there
-/// were any new entries.
-fn take_in(shared: &mut Shared, prev: EntryId, mut entries: Vec<Entry>) -> bool {
+/// Appends the new entries, and truncates only from the first conflicting one on (R18).
+fn take_in(shared: &mut Shared, mut entries: Vec<Entry>) {
     let base = shared.log.base().index;
     let known = entries
         .iter()
         .take_while(|entry| entry.id.index <= base || shared.log.holds(entry.id))
         .count();
-    if mutant("X06_every_append_truncates") && !entries.is_empty() {
-        if shared.log.last().index > prev.index {
-            shared.truncate(prev.index.next());
-        }
-        shared.append(entries);
-        return true;
-    }
     entries.drain(..known);
     let Some(first) = entries.first() else {
-        return false;
+        return;
     };
     if first.id.index <= shared.log.last().index {
         shared.truncate(first.id.index);
     }
     shared.append(entries);
-    true
 }

@@ -3,7 +3,7 @@
 
 use super::{Leader, Next};
 use crate::shared::Shared;
-use crate::simulation::{mark, mutant};
+use crate::simulation::{mark, mutant, planted};
 use crate::{
     ChangeChecks, ChangeError, Configuration, ConfigurationChange, Entry, EntryId, EntryKind, NodeId,
     StepDown, Time, quorum,
@@ -58,8 +58,8 @@ impl Leader {
         let since = shared.configurations.latest_index();
         let is_left = shared.configuration().without_outgoing() == *wanted;
         let is_joint = shared.configuration().outgoing.is_some();
-        let may_leave_early = mutant("X17_joint_left_before_it_is_committed");
-        let is_committed = since <= shared.commit() || (is_joint && may_leave_early);
+        let is_committed = since <= shared.commit();
+        planted!("X17_joint_left_before_it_is_committed" if is_joint => let is_committed = true);
         if !is_committed || (is_joint && !is_left) {
             mark("change refused while another is under way");
             return Err(ChangeError::UnderWay { since });
@@ -119,9 +119,7 @@ impl Leader {
             return None;
         }
         if index < self.noop {
-            if mutant("X17_joint_left_by_its_own_leader_alone") {
-                return None;
-            }
+            planted!("X17_joint_left_by_its_own_leader_alone" => return None);
             mark("joint configuration of another leader left");
         }
         self.is_leave_asked = true;

@@ -9,6 +9,8 @@
 //! ```
 
 mod changing;
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
 mod reading;
 mod replication;
 mod transferring;
@@ -21,7 +23,7 @@ use crate::lease::LeaseKeeper;
 use crate::progress::Progress;
 use crate::read::ReadRounds;
 use crate::shared::Shared;
-use crate::simulation::{mark, mutant};
+use crate::simulation::{mark, mutant, planted};
 use transferring::Transfer;
 
 use crate::{
@@ -89,10 +91,7 @@ impl Leader {
             heartbeat_due: now.after(shared.config.heartbeat_interval),
             commit_notice_due: Time::NEVER,
             awaited_commit: None,
-            round: match mutant("X23_rounds_restart_in_each_term") {
-                true => Round::NONE,
-                false => Round::before_first_of(noop.term),
-            },
+            round: Round::before_first_of(noop.term),
             reads: ReadRounds::default(),
             uncommitted_bytes: 0,
             undurable_bytes: 0,
@@ -101,6 +100,7 @@ impl Leader {
             lease: LeaseKeeper::new(shared.config.leader_leases, shared.config.least_election_timeout),
             is_leave_asked: false,
         };
+        planted!("X23_rounds_restart_in_each_term" => leader.round = Round::NONE);
         leader.follow_configuration(shared, now);
         shared.report(Transition::Elected {
             term: noop.term,
@@ -199,11 +199,8 @@ impl Leader {
     /// Commits the entries that a quorum has made durable, if the last one is of this term (R27, R28, R29;
     /// paper §5.4.2 and Fig. 8).
     fn advance_commit(&mut self, shared: &mut Shared) {
-        let own = if mutant("X11_leader_counts_itself_before_sync") {
-            shared.log.last().index
-        } else {
-            shared.log.persisted()
-        };
+        let own = shared.log.persisted();
+        planted!("X11_leader_counts_itself_before_sync" => let own = shared.log.last().index);
         let held_by = |node: NodeId| match node == shared.id {
             true => Some(own),
             false => self.peers.get(&node).and_then(Progress::matched),
@@ -262,9 +259,7 @@ impl Leader {
     /// (check-quorum, R11). A slow disk of its own is no reason to step down: a quorum can store what this
     /// leader appends, and if none can, no other node could lead either.
     fn quorum_deadline(&self, shared: &Shared) -> Time {
-        if mutant("X27_no_check_quorum") {
-            return Time::NEVER;
-        }
+        planted!("X27_no_check_quorum" => return Time::NEVER);
         let heard = |node: NodeId| match node == shared.id {
             true => Some(Time::NEVER),
             false => self.peers.get(&node).map(Progress::heard),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Leader;
 use crate::read::{Reader, early_id, is_confirmed_by};
 use crate::shared::Shared;
-use crate::simulation::{buggify, mark, mutant};
+use crate::simulation::{buggify, mark, mutant, planted};
 use crate::{
     Index, Message, NodeId, ReadError, ReadId, ReadOutcome, ReplicationSession, Round, Time, quorum,
 };
@@ -26,13 +26,13 @@ impl Leader {
     /// Sends a heartbeat of a new round to all peers. If an entry of this term is committed, the gathered
     /// reads are attached to the round.
     pub(super) fn start_round(&mut self, shared: &mut Shared, now: Time) {
-        let reuses = mutant("X23_read_round_reused")
-            && now >= self.reads.round_due()
-            && self.round > Round::before_first_of(shared.term());
-        if !reuses {
-            self.round = Round(self.round.0 + 1);
-            self.lease.round_sent(self.round, now);
-        }
+        planted!("X23_read_round_reused" if self.can_reuse_round(shared, now) => return self.send_round(shared, now));
+        self.round = Round(self.round.0 + 1);
+        self.lease.round_sent(self.round, now);
+        self.send_round(shared, now);
+    }
+
+    fn send_round(&mut self, shared: &mut Shared, now: Time) {
         if self.may_confirm(shared) {
             self.reads.ride(self.round, shared.commit(), now);
         }
@@ -88,8 +88,8 @@ impl Leader {
         let knows_commit =
             self.has_committed_in_term(shared) || mutant("X23_request_answered_without_own_term_commit");
         let index = Some(shared.commit());
-        let is_confirmed = is_confirmed_by(shared.configuration(), |node| node == shared.id || node == from)
-            || (mutant("X23_request_of_any_voter_confirms") && shared.configuration().is_voter(from));
+        let is_confirmed = is_confirmed_by(shared.configuration(), |node| node == shared.id || node == from);
+        planted!("X23_request_of_any_voter_confirms" if super::planted::votes(shared, from) => let is_confirmed = true);
         if knows_commit && is_confirmed {
             mark("read confirmed by its request");
             shared.send(from, Message::ReadIndexReply { id, index });
@@ -147,7 +147,8 @@ impl Leader {
         let Some(round) = quorum::reached(shared.configuration(), acknowledged) else {
             return;
         };
-        self.lease.confirmed(round, now);
+        planted!("X24_lease_counted_from_the_ack" => self.lease.postdate(round, now));
+        self.lease.confirmed(round);
         while let Some((index, readers)) = self.reads.next_confirmed(round, now) {
             for reader in readers {
                 answer(shared, reader, Some(index));

@@ -4,7 +4,7 @@ use super::Leader;
 use crate::log::{Batch, Limits};
 use crate::progress::{Progress, State};
 use crate::shared::Shared;
-use crate::simulation::{buggify, mark, mutant};
+use crate::simulation::{buggify, mark, mutant, planted};
 use crate::{
     Entry, EntryId, Fetch, FetchPurpose, Index, Message, NodeId, ReplicationSession, SendSnapshot, Term, Time,
 };
@@ -139,11 +139,8 @@ impl Leader {
         } else {
             shared.log.greatest_up_to(hint.index, hint.term)
         };
-        let is_news = progress.refused(refused, common.index.next());
-        if is_news && mutant("X08_hint_taken_for_match") && hint.index <= shared.log.last().index {
-            progress.take_hint_for_match(hint.index);
-            self.advance_commit(shared);
-        }
+        planted!("X08_hint_taken_for_match" => return self.believe_hint(shared, from, (refused, common), hint));
+        progress.refused(refused, common.index.next());
     }
 
     /// Sends entries that were read back for a peer, if they are still the next ones for the peer and still
@@ -180,12 +177,9 @@ impl Leader {
         if !std::mem::take(&mut progress.may_resume) {
             return;
         }
+        planted!("X28_probe_never_left" if matches!(progress.state(), State::Probe(_)) => return);
         match progress.state() {
-            State::Probe(_) => {
-                if !mutant("X28_probe_never_left") {
-                    progress.probe_again();
-                }
-            }
+            State::Probe(_) => progress.probe_again(),
             State::Replicate(inflight) => {
                 let sent = progress.next().previous().expect("next is past the first index");
                 if progress.matched() >= Some(sent) || mutant("X28_full_window_never_reopened") {

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use super::Leader;
 use crate::progress::State;
 use crate::shared::Shared;
-use crate::simulation::{mark, mutant};
+use crate::simulation::{mark, planted};
 use crate::{Message, NodeId, PeerProgress, Time, TransferError, Transition};
 
 /// A transfer in progress.
@@ -79,9 +79,8 @@ impl Leader {
     }
 
     pub(super) fn send_timeout_now(&mut self, shared: &mut Shared, target: NodeId) {
-        if !mutant("X24_lease_kept_over_a_transfer") {
-            self.lease.give_up();
-        }
+        planted!("X24_lease_kept_over_a_transfer" => return shared.send(target, Message::TimeoutNow));
+        self.lease.give_up();
         shared.send(target, Message::TimeoutNow);
     }
 
