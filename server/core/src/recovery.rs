@@ -23,7 +23,7 @@ mod salvage;
 
 use bytes::Bytes;
 use raftkv_protocol::{ClusterId, Member, NodeId, NodeName, Revision};
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Index, Stamp, Term, Write, WriteNumber};
 use thiserror::Error;
 
@@ -198,10 +198,8 @@ pub fn fold_log_into_base<B: Base, D: Disk>(
         return Err(RecoveryError::Nothing);
     }
     let base = restored.log.base.index;
-    let last = match mutant("recovery_leaves_the_uncommitted_out") {
-        true => restored.log.hard_state.commit.min(restored.log.last.index),
-        false => restored.log.last.index,
-    };
+    let last = restored.log.last.index;
+    planted!("recovery_leaves_the_uncommitted_out" => let last = last.min(restored.log.hard_state.commit));
     // A flush stores the configuration of its state, which determines the cluster version after a crash.
     let mut in_effect = match &restored.state {
         None => restored.log.configurations.first().map(stored),
@@ -289,10 +287,8 @@ pub fn begin_anew<B: Base, D: Disk>(
     };
     log::discard(disk)?;
     identity::replace(disk, name, membership.members[0].identity)?;
-    let starts_after = match mutant("recovery_counts_from_one_again") {
-        true => place(1, 2),
-        false => flush_metadata.applied,
-    };
+    let starts_after = flush_metadata.applied;
+    planted!("recovery_counts_from_one_again" => let starts_after = place(1, 2));
     make_log((disk, log), &membership, &payload, starts_after)?;
     let bootstrap = StoredConfiguration {
         id: place(1, 1),
@@ -320,9 +316,7 @@ fn leap<D: Disk>(
     history: &History<D>,
     leap: u64,
 ) -> Result<(), StoreError> {
-    if mutant("recovery_gives_names_again") {
-        return Ok(());
-    }
+    planted!("recovery_gives_names_again" => return Ok(()));
     flush_metadata.memtable = flush_metadata.memtable.next();
     flush_metadata.revision = Revision(flush_metadata.revision.0.saturating_add(leap));
     flush_metadata.names_from = flush_metadata.names_from.saturating_add(leap);
@@ -335,9 +329,7 @@ fn leap<D: Disk>(
 fn alone(old: &Membership, name: &NodeName, successor: Successor) -> Option<Membership> {
     let namesake = old.everyone().find(|member| member.name == *name);
     let member = namesake.or_else(|| old.everyone().next())?;
-    if mutant("recovery_keeps_the_old_cluster") {
-        return Some(Membership::of(old.cluster, vec![member.clone()]));
-    }
+    planted!("recovery_keeps_the_old_cluster" => return Some(Membership::of(old.cluster, vec![member.clone()])));
     let itself = Member {
         name: name.clone(),
         identity: successor.identity,

@@ -11,8 +11,11 @@
 //! | its answer is ready | [`Edition::confirm`] |
 //! | the users change | a stream continues while [`Needs::are_met`] |
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use raftkv_protocol::{ClusterVersion, Failure, Guard, HistorySubject, KeySpan, Keys, Permission, Request};
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{RoleName, Time};
 
 use crate::replica::Node;
@@ -235,11 +238,10 @@ impl Edition {
         };
         let identity = |users: &AuthState| (users.revision(), users.is_enabled());
         let is_new = identity(users) != identity(&self.users);
-        let is_missed = users.is_enabled()
-            && !self.users.is_enabled()
-            && mutant("streams_miss_the_start_of_authentication");
+        let number = self.number + u64::from(is_new);
+        planted!("streams_miss_the_start_of_authentication" if self.is_enabled_by(users) => let number = self.number);
         (is_new || freshness != self.freshness).then(|| Edition {
-            number: self.number + u64::from(is_new && !is_missed),
+            number,
             users: users.clone(),
             freshness,
         })

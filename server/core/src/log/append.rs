@@ -2,7 +2,7 @@
 
 use std::io;
 
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Index, Write};
 
 use super::batch::{BatchBuffer, most_batch_bytes};
@@ -239,8 +239,9 @@ impl<D: Disk> Log<D> {
             identity_file::raise_version(&self.disk, cluster_version_in(&entry.payload))
                 .map_err(io_error("raising the version in", identity_file::FILE.name))?;
         }
-        let hard_state_before = self.hard_state;
         let content = self.buffer.fill(self.active.end, writes, &mut self.outline);
+        let hard_state = writes.last().map_or(self.hard_state, |write| write.hard_state);
+        planted!("X13_hard_state_after_its_entries" => let hard_state = self.hard_state);
         self.take_hard_state(writes);
         let header = BatchHeader {
             memtable: self.active.number,
@@ -249,11 +250,7 @@ impl<D: Disk> Log<D> {
             body_bytes: 0,
             records: 0,
             chain: 0,
-            hard_state: if mutant("X13_hard_state_after_its_entries") {
-                hard_state_before
-            } else {
-                self.hard_state
-            },
+            hard_state,
         };
         let (bytes, chain) = self.buffer.seal(&header, self.chain);
         self.active
@@ -319,13 +316,10 @@ impl<D: Disk> Log<D> {
         if self.synced == written {
             return Ok(());
         }
-        if !mutant("X10_log_sync_skipped") {
-            let mut synced = self.active.file.sync_data();
-            if synced.is_err() && mutant("X22_failed_sync_retried") {
-                synced = self.active.file.sync_data();
-            }
-            synced.map_err(io_error("syncing", &self.active.name))?;
-        }
+        planted!("X10_log_sync_skipped" => { self.synced = written; return Ok(()) });
+        let synced = self.active.file.sync_data();
+        planted!("X22_failed_sync_retried" if synced.is_err() => let synced = self.active.file.sync_data());
+        synced.map_err(io_error("syncing", &self.active.name))?;
         self.synced = written;
         Ok(())
     }

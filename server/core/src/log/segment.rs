@@ -1,5 +1,7 @@
 //! The active segment, and the creation of the next one.
 
+use raftkv_raft::simulation::planted;
+
 use super::error::{LogError, io_error};
 use super::format::{BLOCK_BYTES, Origin};
 use super::lead::Lead;
@@ -62,11 +64,7 @@ pub(super) fn begin<D: Disk>(
             (name, Origin::ZeroFilled, file, size_bytes)
         }
     };
-    file.write_all_at(lead.finish(origin), 0)
-        .map_err(io_error("writing", &unfinished))?;
-    if !raftkv_raft::simulation::mutant("X10_lead_not_synced") {
-        file.sync_data().map_err(io_error("syncing", &unfinished))?;
-    }
+    write_lead(&file, &unfinished, lead.finish(origin))?;
     let name = publish(disk, &unfinished, number)?;
     Ok(Segment {
         number,
@@ -77,15 +75,20 @@ pub(super) fn begin<D: Disk>(
     })
 }
 
+fn write_lead(file: &impl DiskFile, name: &str, lead: &[u8]) -> Result<(), LogError> {
+    file.write_all_at(lead, 0).map_err(io_error("writing", name))?;
+    planted!("X10_lead_not_synced" => return Ok(()));
+    file.sync_data().map_err(io_error("syncing", name))
+}
+
 /// Durably renames a finished file to its segment's name. All segments are created here.
 pub(super) fn publish<D: Disk>(disk: &D, unfinished: &str, number: u64) -> Result<String, LogError> {
     let name = names::segment(number);
     disk.rename(unfinished, &name)
         .map_err(io_error("renaming", unfinished))?;
-    if !raftkv_raft::simulation::mutant("X10_segment_name_not_synced") {
-        disk.sync_directory()
-            .map_err(io_error("syncing the directory of", &name))?;
-    }
+    planted!("X10_segment_name_not_synced" => return Ok(name));
+    disk.sync_directory()
+        .map_err(io_error("syncing the directory of", &name))?;
     Ok(name)
 }
 

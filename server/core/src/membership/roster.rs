@@ -8,7 +8,7 @@ use raftkv_protocol::{
     urls_contain,
 };
 use raftkv_raft as raft;
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::planted;
 use serde::{Deserialize, Serialize};
 
 use super::Membership;
@@ -85,9 +85,9 @@ impl Roster {
     /// Gives a new node the id and the URLs of a member, and records that. After the decision of an operator, earlier
     /// replacements of the member do not count.
     pub(crate) fn note_replacement(&mut self, old: &Member, successor: NodeId, now_us: u64, by: Initiator) {
-        if !mutant("rejoin_changes_the_member_id") {
-            self.describe(successor, self.id_of(old.identity), self.urls_of(old.identity));
-        }
+        let (id, urls) = (self.id_of(old.identity), self.urls_of(old.identity));
+        planted!("rejoin_changes_the_member_id" => let (id, urls) = (self.id_of(successor), self.urls_of(successor)));
+        self.describe(successor, id, urls);
         self.replacements
             .retain(|one| one.is_recent(now_us) && (by == Initiator::Leader || one.name != old.name));
         self.replacements.push(Replaced {

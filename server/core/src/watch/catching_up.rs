@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftkv_protocol::{ErrorCode, Failure, KeySpan, KeyValue, PartKind, Revision, WatchEvent, WatchPart};
 use raftkv_raft::Time;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 
 use super::WatchId;
 use super::delivery::Round;
@@ -140,10 +140,8 @@ impl Hub {
         let within = (window.from, WatchId(0))..=(through, WatchId(u64::MAX));
         let passed: Vec<WatchId> = self.ready.range(within).map(|(_, id)| *id).collect();
         for id in passed {
-            let next = match mutant("watch_event_lost_at_hand_over") && through < self.head {
-                true => Revision(self.head.0 + 1),
-                false => Revision(through.0 + 1),
-            };
+            let next = Revision(through.0 + 1);
+            planted!("watch_event_lost_at_hand_over" if through < self.head => let next = Revision(self.head.0 + 1));
             self.move_to(id, next);
             if let Some(watch) = self.watches.get(id.0)
                 && matches!(watch.phase, Phase::Live)

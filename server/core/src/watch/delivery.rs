@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raftkv_protocol::{ErrorCode, Failure, Previous, Revision, WhenSlow};
 use raftkv_raft::Time;
-use raftkv_raft::simulation::{buggify, mark, mutant};
+use raftkv_raft::simulation::{buggify, mark, planted};
 
 use super::groups::{GroupNumber, Side};
 use super::hub::{Effect, Hub, Output};
@@ -208,10 +208,8 @@ impl Hub {
                 WhenSlow::LatestPerKey if is_far => Conflation::On,
                 WhenSlow::LatestPerKey | WhenSlow::EveryEvent | WhenSlow::Drop => Conflation::Off,
             };
-            let skipped = match mutant("watch_event_delivered_twice") {
-                true => 0,
-                false => places.partition_point(|place| events[*place as usize].revision < next),
-            };
+            let skipped = places.partition_point(|place| events[*place as usize].revision < next);
+            planted!("watch_event_delivered_twice" => let skipped = 0);
             alike.entry((skipped, conflation)).or_default().push(id);
         }
         alike

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftkv_protocol::{ErrorCode, Failure, PartKind, Revision, WatchPart, WatchRequest, WhenSlow};
 use raftkv_raft::Time;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 
 use super::catching_up::Window;
 use super::feeding::Loading;
@@ -303,10 +303,8 @@ impl Hub {
         }
         if !notified.is_empty() {
             mark("watch: progress sent");
-            let through = match mutant("watch_progress_ahead_of_events") {
-                true => Revision(self.head.0 + 1),
-                false => self.head,
-            };
+            let through = self.head;
+            planted!("watch_progress_ahead_of_events" => let through = Revision(through.0 + 1));
             out.push(Effect::Send {
                 to: notified,
                 part: empty_part(PartKind::Progress, through),
@@ -527,11 +525,8 @@ impl Hub {
             }
             WhenSlow::EveryEvent | WhenSlow::LatestPerKey => {
                 mark("watch: began to lag");
-                let next = match mutant("watch_event_lost_when_it_begins_to_lag") {
-                    true => Revision(first.0 + 1),
-                    false => first,
-                };
-                self.read_from(id, next);
+                planted!("watch_event_lost_when_it_begins_to_lag" => let first = Revision(first.0 + 1));
+                self.read_from(id, first);
             }
         }
     }

@@ -1,4 +1,8 @@
-//! Names of the planted bugs of watches. A test compares the list with the sources.
+//! Names and wrong logic of the planted bugs of watches. A test compares the list with the sources.
+
+use super::{Reader, Window, WindowRead};
+use crate::disk::Disk;
+use crate::store::base::Base;
 
 /// Planted bugs with their effects. The simulator must find each one.
 pub const MUTANTS: &[(&str, &str)] = &[
@@ -23,3 +27,12 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "progress contains a revision that is not applied yet",
     ),
 ];
+
+impl<D: Disk, B: Base> Reader<D, B> {
+    /// Answers a read as if the window had no events.
+    pub(super) fn skip(&self, window: Window) -> WindowRead {
+        let (events, through) = (Vec::new(), window.to);
+        self.recent().keep_events((window.from, through), &events);
+        WindowRead::Events { events, through }
+    }
+}

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 use raftkv_protocol::{KeySpan, KeyValue, Record, Revision, key_after};
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::planted;
 
 use super::catching_up::{Page, PageWanted, Window, WindowRead};
 use super::recent::{Change, Recent, WINDOW_BYTES, change, content_bytes};
@@ -143,14 +143,9 @@ impl<D: Disk, B: Base> Reader<D, B> {
         }
         let read = match self.read_history(window) {
             Err(error) if self.history.absorbs(&error, &self.base) => {
-                match mutant("damaged_events_skipped") {
-                    true => WindowRead::Events {
-                        events: Vec::new(),
-                        through: window.to,
-                    },
-                    false => WindowRead::Compacted {
-                        oldest_kept: Revision(self.history.oldest_kept().0 + 1),
-                    },
+                planted!("damaged_events_skipped" => return Ok(self.skip(window)));
+                WindowRead::Compacted {
+                    oldest_kept: Revision(self.history.oldest_kept().0 + 1),
                 }
             }
             read => read?,

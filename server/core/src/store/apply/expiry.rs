@@ -1,6 +1,6 @@
 //! Expiry of keys, leases, sessions, idempotency keys and rate limits. Runs before an entry's command, in a fixed order.
 
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{Entry, EntryKind};
 
 use super::lookup::{KEYS_PER_LOOKUP, Missing, Truth};
@@ -64,10 +64,7 @@ impl Store {
             if deadline_us > self.log_time_us || *left == 0 || self.sweep.is_running() {
                 return;
             }
-            if mutant("expired_lease_leaves_its_keys") {
-                self.tables.leases.end(id);
-                continue;
-            }
+            planted!("expired_lease_leaves_its_keys" => { self.tables.leases.end(id); continue });
             mark("lease expired");
             let deleted = self.end_lease(id);
             if deleted > 0 {

@@ -1,10 +1,13 @@
 //! Lookup of keys in memory, and the keys that must be read from the LSM store.
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raftkv_protocol::{Command, Keys, Record};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{Entry, EntryKind, Index};
 
 use super::machine::{Store, decoded};
@@ -312,10 +315,7 @@ impl Store {
             return;
         }
         for (key, record) in found.records {
-            if mutant("gathered_record_of_a_key_lost") {
-                self.gathered.records.insert(key[..].into(), None);
-                continue;
-            }
+            planted!("gathered_record_of_a_key_lost" => { self.gathered.note_missing(&key); continue });
             let record = record.as_ref().map(owned);
             self.gather(&key, record);
         }

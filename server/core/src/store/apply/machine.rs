@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftkv_protocol::{ClusterVersion, Command, Revision, decode_command};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{Entry, EntryId, EntryKind, Index};
 
 use super::lookup::Gathered;
@@ -161,10 +161,8 @@ impl Store {
     /// Restores a store from the content of the LSM store.
     #[must_use]
     pub fn over_base(flush_metadata: &FlushMetadata, tables: Tables, config: StoreConfig) -> Store {
-        let version = match mutant("version_forgotten_at_restart") {
-            true => ClusterVersion::V1,
-            false => flush_metadata.cluster_version(),
-        };
+        let version = flush_metadata.cluster_version();
+        planted!("version_forgotten_at_restart" => let version = ClusterVersion::V1);
         Store {
             memtables: Memtables::over(Some(flush_metadata.memtable)),
             tables,
@@ -401,10 +399,8 @@ impl Store {
     /// keys: clients do not notice their expiry, and log time would have to advance for a day after each one.
     #[must_use]
     pub fn next_deadline_us(&self) -> Option<u64> {
+        planted!("log_time_rests_while_leases_run" => return self.tables.deadlines.next_us());
         let of_leases = self.tables.leases.first_due().map(|(deadline_us, _)| deadline_us);
-        if mutant("log_time_rests_while_leases_run") {
-            return self.tables.deadlines.next_us();
-        }
         let all = [
             self.tables.deadlines.next_us(),
             of_leases,

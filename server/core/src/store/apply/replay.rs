@@ -5,7 +5,7 @@ use raftkv_protocol::{
     Answer, Branch, ErrorCode, Failure, Hold, LeaseId, MAX_TTL_MS, Replay, ReplayedChange, Revision,
     TxnResult,
 };
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::planted;
 
 use super::machine::Store;
 use crate::store::effects::kind;
@@ -132,7 +132,8 @@ impl Store {
                     version: record.version,
                 };
                 self.effects.add(record.create_revision.0, record.version);
-                let given = (!mutant("replayed_put_counts_its_own_version")).then_some(lineage);
+                let given = Some(lineage);
+                planted!("replayed_put_counts_its_own_version" => let given = None);
                 self.write_as(key, put, given);
             }
         }

@@ -20,7 +20,7 @@ use raftkv_protocol::{
     Branch, Compare, Dialect, ErrorCode, Failure, KeyValue, Keys, LeaseId, Lifetime, Op, OpResult, Previous,
     Query, Revision, Shape, Test, Txn, without_records,
 };
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 
 use super::machine::Store;
 use super::needs::{Need, need_of, nested};
@@ -291,11 +291,7 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
             }
             None => 0,
         };
-        let by = if mutant("increment_done_twice") {
-            by * 2
-        } else {
-            by
-        };
+        planted!("increment_done_twice" => let by = by * 2);
         let sum = old.checked_add(by);
         let sum = sum.ok_or_else(|| not_a_number("the result does not fit in 64 bits"))?;
         let (deadline_us, lease) = lifetime_of(current.as_ref());
@@ -522,10 +518,8 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
 
 /// Effect of the earlier operations on a key, as the next one sees it.
 fn fate(written: &Written<'_>, key: &[u8]) -> Fate {
-    match mutant("operation_blind_to_those_before") {
-        true => Fate::Untouched,
-        false => written.fate(key),
-    }
+    planted!("operation_blind_to_those_before" => return Fate::Untouched);
+    written.fate(key)
 }
 
 /// Returns whether a test holds for a key; `None` stands for a key that does not exist.

@@ -10,6 +10,8 @@
 //! No before-image is written for a key whose deletion is older than the retained history: on a full disk
 //! there would be no space for it.
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
 pub(super) mod pressure;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -17,7 +19,7 @@ use std::iter::Peekable;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::Revision;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 
 use crate::disk::Disk;
 use crate::store::base::{Base, BaseView, Row};
@@ -95,11 +97,8 @@ pub fn flush_memtable<B: Base, D: Disk>(
         report: FlushReport::default(),
         rest,
     };
-    if mutant("flush_split_in_two") {
-        split_in_two(base, &mut flushed)?;
-    } else {
-        base.ingest_reusing(&mut flushed, &mut |row| compressed_row(row, &mut compressed))?;
-    }
+    planted!("flush_split_in_two" => return planted::split_in_two(base, flushed, &history, immutable));
+    base.ingest_reusing(&mut flushed, &mut |row| compressed_row(row, &mut compressed))?;
     history.note_ingested(immutable.number());
     Ok(flushed.report)
 }
@@ -134,18 +133,6 @@ pub fn rewrite_flush_metadata<B: Base>(
         value: Some(flush_metadata.encode()),
     };
     base.ingest(&mut std::iter::once(Ok(row)))
-}
-
-/// Planted bug: writes the records and the flush metadata in two ingests.
-fn split_in_two<B: Base, V: BaseView, D: Disk>(
-    base: &B,
-    flushed: &mut FlushRows<'_, V, D>,
-) -> Result<(), StoreError> {
-    let rows: Vec<_> = flushed.collect::<Result<_, _>>()?;
-    let is_proof = |row: &&Row| row.key == flush_metadata::ROW_KEY;
-    // The metadata comes first, as an engine that writes in batches might do.
-    base.ingest(&mut rows.iter().filter(is_proof).cloned().map(Ok))?;
-    base.ingest(&mut rows.iter().filter(|row| !is_proof(row)).cloned().map(Ok))
 }
 
 /// Iterator over the rows of a flush. Looks up old records and builds rows on demand.
@@ -304,9 +291,7 @@ impl<'a, V: BaseView, D: Disk> FlushRows<'a, V, D> {
         let row = Row { key, value };
         let bytes = row_bytes(&row);
         self.report.rows += 1;
-        if self.report.rows.is_multiple_of(8) && mutant("flush_loses_a_record") {
-            return bytes;
-        }
+        planted!("flush_loses_a_record" if self.report.rows.is_multiple_of(8) => return bytes);
         self.report.bytes += bytes;
         self.ready.push_back(row);
         bytes
@@ -339,9 +324,8 @@ fn row_bytes(row: &Row) -> u64 {
 /// Returns whether the key was deleted before the retained history begins; no read can then need its earlier
 /// state. The before-image of an existing key is still needed, to compute its creation revision and version.
 fn needs_no_image(last: SlotRef<'_>, oldest_kept: Revision) -> bool {
-    let is_one_too_many = mutant("image_of_the_oldest_kept_change_left_out");
-    let given_up = Revision(oldest_kept.0 + u64::from(is_one_too_many));
-    matches!(last, SlotRef::Deleted(revision) if revision < given_up)
+    planted!("image_of_the_oldest_kept_change_left_out" => let oldest_kept = Revision(oldest_kept.0 + 1));
+    matches!(last, SlotRef::Deleted(revision) if revision < oldest_kept)
 }
 
 impl<V: BaseView, D: Disk> Iterator for FlushRows<'_, V, D> {

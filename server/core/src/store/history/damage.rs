@@ -15,7 +15,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use raftkv_protocol::Revision;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 
 use super::handle::{History, begin_through};
 use super::memtable::MemtableHistory;
@@ -97,12 +97,10 @@ impl Losses {
 impl<F: DiskFile> Kept<F> {
     /// Refuses reads through the present end of `memtable`.
     fn refuse_through(&mut self, store: StoreNumber, memtable: &MemtableHistory<F>) {
-        if !mutant("damaged_history_dropped_but_not_refused") {
-            self.losses.floor = self.losses.floor.max(memtable.span().last);
-        }
-        if mutant("damaged_history_trims_the_cluster") {
-            self.oldest_kept = self.oldest_readable();
-        }
+        let floor = self.losses.floor.max(memtable.span().last);
+        planted!("damaged_history_dropped_but_not_refused" => let floor = self.losses.floor);
+        self.losses.floor = floor;
+        planted!("damaged_history_trims_the_cluster" => self.oldest_kept = self.oldest_readable());
         if Some(memtable.number) <= self.ingested {
             self.readable_from = self.readable_from.max(memtable.number.next());
             begin_through(self, store, memtable.number.next());
@@ -224,13 +222,12 @@ impl<D: Disk> History<D> {
             return Ok(Some((pending, pending.value.unwrap_or_default())));
         };
         let span = damaged.span();
-        if !mutant("damaged_history_given_up_only_in_memory") {
-            let emptied = empty(disk, (store, first), span.last, span.last_log_time_us);
-            let emptied = emptied.and_then(|()| open_flushed(disk, store, first));
-            let emptied = Arc::new(self.shared.stop_on_error(emptied)?);
-            self.shared
-                .change(|kept| Arc::make_mut(&mut kept.memtables)[0] = emptied);
-        }
+        planted!("damaged_history_given_up_only_in_memory" => return Ok(Some((pending, span.last))));
+        let emptied = empty(disk, (store, first), span.last, span.last_log_time_us);
+        let emptied = emptied.and_then(|()| open_flushed(disk, store, first));
+        let emptied = Arc::new(self.shared.stop_on_error(emptied)?);
+        self.shared
+            .change(|kept| Arc::make_mut(&mut kept.memtables)[0] = emptied);
         Ok(Some((pending, span.last)))
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use raftkv_protocol::Revision;
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::planted;
 
 use super::bookmarks::Bookmarks;
 use super::format::{
@@ -133,6 +133,14 @@ pub(super) struct Sealed<F> {
     pub(super) bookmarks: Bookmarks,
 }
 
+/// Syncs a file and its name.
+fn make_durable<D: Disk>(disk: &D, file: &D::File, name: &str) -> Result<(), StoreError> {
+    planted!("history_not_synced_before_ingest" => return Ok(()));
+    file.sync_data().map_err(io_error("syncing", name))?;
+    disk.sync_directory()
+        .map_err(io_error("syncing the directory of", name))
+}
+
 impl<F: DiskFile> Sealed<F> {
     /// Writes index and footer after the blocks, and makes the file and its name durable.
     pub(super) fn finish<D: Disk<File = F>>(
@@ -174,11 +182,7 @@ impl<F: DiskFile> Sealed<F> {
             footer.file_bytes(),
             "the footer contains the length of {name}"
         );
-        if !mutant("history_not_synced_before_ingest") {
-            blocks.file.sync_data().map_err(io_error("syncing", &name))?;
-            disk.sync_directory()
-                .map_err(io_error("syncing the directory of", &name))?;
-        }
+        make_durable(disk, &*blocks.file, &name)?;
         // The file is never written again.
         let file = disk.open_to_read(&name).map_err(io_error("opening", &name))?;
         blocks.file = Arc::new(file);

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 use raftkv_protocol::Revision;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 
 use super::buffer::EventBlock;
 use super::format::Span;
@@ -265,14 +265,8 @@ fn forget<F: crate::disk::DiskFile>(
     oldest_kept: Revision,
 ) -> Vec<Arc<MemtableHistory<F>>> {
     kept.oldest_kept = kept.oldest_kept.max(oldest_kept);
-    let mut with_images = kept
-        .memtables
-        .iter()
-        .filter(|memtable| memtable.images().is_some());
-    let needed_from = match mutant("history_trimmed_before_the_ingest") {
-        true => with_images.next_back().map(|memtable| memtable.number),
-        false => kept.ingested,
-    };
+    let needed_from = kept.ingested;
+    planted!("history_trimmed_before_the_ingest" => let needed_from = super::planted::last_with_images(kept));
     let needed_from = needed_from.min(kept.losses.being_replaced().or(needed_from));
     let may_go = |memtable: &&Arc<MemtableHistory<F>>| {
         Some(memtable.number) < needed_from && memtable.span().last < kept.oldest_kept

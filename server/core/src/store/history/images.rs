@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use raftkv_protocol::Revision;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 
 use super::compressing::CompressedValues;
 use super::file::{Scan, Sealed};
@@ -123,9 +123,7 @@ impl<D: Disk> ImageWriter<D> {
         );
         self.last_key.clear();
         self.last_key.extend_from_slice(key);
-        if mutant("before_image_missing") && key_hash(key).is_multiple_of(3) {
-            return Ok(());
-        }
+        planted!("before_image_missing" if key_hash(key).is_multiple_of(3) => return Ok(()));
         if self.fate == Fate::GivenUp {
             return Ok(());
         }
@@ -196,9 +194,10 @@ impl<D: Disk> ImageWriter<D> {
         self.shared.check_running()?;
         self.pointers.sort_unstable();
         let span = match self.fate {
-            Fate::GivenUp if !mutant("images_given_up_without_a_word") => given_up(self.span),
-            Fate::GivenUp | Fate::Kept => self.span,
+            Fate::GivenUp => given_up(self.span),
+            Fate::Kept => self.span,
         };
+        planted!("images_given_up_without_a_word" => let span = self.span);
         let sealed = Sealed::finish(
             &self.shared.disk,
             self.stream,

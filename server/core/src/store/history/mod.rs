@@ -70,6 +70,7 @@
 //! shared.rs      state shared by all handles
 //! transfer.rs    files sent to another node in a snapshot
 //! simulation.rs  names of the planted bugs
+//! planted.rs     their wrong logic
 //! error.rs       errors of historical reads
 //! ```
 
@@ -90,6 +91,8 @@ mod memtable;
 mod names;
 mod open;
 mod past;
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
 mod range;
 mod repair;
 mod shared;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_protocol::{Revision, key_after};
-use raftkv_raft::simulation::{buggify, mark, mutant};
+use raftkv_raft::simulation::{buggify, mark, planted};
 
 use crate::store::history::{Direction, KeyRange};
 use crate::store::records::key::Key;
@@ -83,9 +83,7 @@ impl EmptyRanges {
     /// the key, because most queues grow at their end.
     fn put(&mut self, key: &[u8]) {
         let Some(at) = self.place_of(key) else { return };
-        if mutant("empty_range_outlives_a_put") {
-            return;
-        }
+        planted!("empty_range_outlives_a_put" => return);
         mark("empty range split by a put");
         let ranges = Arc::make_mut(&mut self.0);
         let EmptyRange { range, passed } = ranges.remove(at);
@@ -189,9 +187,7 @@ impl KnownEmpty {
         }
         let KnownEmpty { ranges, puts, .. } = self;
         let later = puts.partition_point(|(revision, _)| *revision <= at);
-        if later < puts.len() && mutant("empty_range_reported_late_believed") {
-            return;
-        }
+        planted!("empty_range_reported_late_believed" => return);
         for (_, key) in puts.range(later..) {
             ranges.put(key.as_bytes());
         }

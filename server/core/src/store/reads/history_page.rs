@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use bytes::Bytes;
 use raftkv_protocol::{MAX_PAGE_BYTES, Revision};
-use raftkv_raft::simulation::{buggify, mutant};
+use raftkv_raft::simulation::{buggify, planted};
 
 use super::archive_page::ArchiveWanted;
 use super::state::State;
@@ -210,9 +210,7 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
             if self.differ(before.as_ref(), change.live())?
                 && !self.add(&key, before.as_ref().map(owned), change)
             {
-                if mutant("diff_loses_a_key_between_pages") {
-                    break;
-                }
+                planted!("diff_loses_a_key_between_pages" => break);
                 return Ok(Some(key));
             }
         }

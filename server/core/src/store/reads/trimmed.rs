@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftkv_protocol::{KeySpan, Revision};
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::planted;
 
 use super::summary::{KeyChanges, Summary};
 use crate::disk::DiskFile;
@@ -117,10 +117,8 @@ impl TrimmedChanges {
         }
         // Revision 1 is the empty store.
         let from = from.max(Revision(2));
-        let next = match mutant("watch_resumed_past_a_change") && flushed.covers(from) {
-            true => Revision(flushed.through().0 + 1),
-            false => flushed.next_change(span, from),
-        };
+        let next = flushed.next_change(span, from);
+        planted!("watch_resumed_past_a_change" if flushed.covers(from) => let next = Revision(flushed.through().0 + 1));
         if next < oldest_kept && flushed.covers(next) && has_only_older_records(base, flushed, span, from)? {
             return Ok(Revision(flushed.through().0 + 1));
         }

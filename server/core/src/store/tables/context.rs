@@ -1,6 +1,6 @@
 //! The state that the command of a table may use besides that table.
 
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::planted;
 
 use crate::store::effects::EffectsHash;
 use crate::store::rules::Rules;
@@ -23,28 +23,6 @@ impl Context<'_> {
 
 /// Log time at which a time to live ends that begins at `log_time_us`.
 pub(in crate::store) fn deadline_after(log_time_us: u64, ttl_ms: u64) -> u64 {
-    let from_us = if mutant("X26_local_clock_in_apply") {
-        planted_local_clock_us()
-    } else {
-        log_time_us
-    };
-    from_us.saturating_add(ttl_ms.saturating_mul(1000))
-}
-
-/// A fake wall clock for a planted bug: it returns a different value on each replica of a simulation, but the
-/// same values in every run.
-#[cfg(feature = "simulation")]
-fn planted_local_clock_us() -> u64 {
-    thread_local! {
-        static READINGS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
-    }
-    READINGS.with(|readings| {
-        readings.set(readings.get() + 1);
-        readings.get()
-    })
-}
-
-#[cfg(not(feature = "simulation"))]
-fn planted_local_clock_us() -> u64 {
-    unreachable!("mutants exist only under the feature `simulation`")
+    planted!("X26_local_clock_in_apply" => let log_time_us = super::planted::local_clock_us());
+    log_time_us.saturating_add(ttl_ms.saturating_mul(1000))
 }

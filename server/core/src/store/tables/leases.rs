@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raftkv_protocol::{LeaseId, Owner};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 
 use super::shares::Shares;
 use super::{ChangedRows, SHORT_KEY, Table};
@@ -169,10 +169,7 @@ impl Leases {
         if let Some(old) = self.table.insert(id, lease) {
             self.due.remove(&(old.deadline_us, id));
             mark("lease renewed");
-            if mutant("X19_renewal_of_a_lease_not_stored") {
-                self.due.insert((lease.deadline_us, id));
-                return;
-            }
+            planted!("X19_renewal_of_a_lease_not_stored" => { self.due.insert((lease.deadline_us, id)); return });
         } else {
             self.owned.add(Owner::of_lease(id));
         }
@@ -238,7 +235,8 @@ impl Table for Leases {
             self.due.insert((lease.deadline_us, id));
             self.owned.add(Owner::of_lease(id));
             self.table.insert(id, lease);
-        } else if !mutant("lease_comes_back_without_its_keys") {
+        } else {
+            planted!("lease_comes_back_without_its_keys" => return Ok(()));
             let (id, key) = rows::attached_of_row(key).ok_or(SHORT_KEY)?;
             self.attach(&key, id);
         }

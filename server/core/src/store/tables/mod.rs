@@ -16,6 +16,7 @@
 //! deadlines.rs    index of keys that can expire
 //! shares.rs       quotas: the part of these tables that one client can use
 //! outcome.rs      results of commands, stored for retries
+//! planted.rs      wrong logic of planted bugs
 //! ```
 
 pub(super) mod auth;
@@ -26,6 +27,8 @@ pub(super) mod hold;
 pub(super) mod leases;
 pub(super) mod once;
 pub(super) mod outcome;
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
 pub(super) mod sessions;
 mod shares;
 

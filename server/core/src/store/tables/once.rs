@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use raftkv_protocol::{ErrorCode, Failure, Owner, Revision};
 use raftkv_raft::Index;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use serde::{Deserialize, Serialize};
 
 use super::context::Context;
@@ -309,9 +309,8 @@ impl Table for OnceTable {
     fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
         let index = rows::number_of_row(key).ok_or(SHORT_KEY)?;
         let index = Index::new(index).ok_or("the key of a row has no index")?;
-        if !mutant("idempotency_keys_lost_at_a_restart") {
-            self.add(index, Remembered::decode(value)?);
-        }
+        planted!("idempotency_keys_lost_at_a_restart" => return Ok(()));
+        self.add(index, Remembered::decode(value)?);
         Ok(())
     }
 

@@ -5,12 +5,14 @@
 //! duplicate must not be applied after the client was informed that the write failed.
 
 mod commands;
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use raftkv_protocol::{ErrorCode, Failure, Once, Owner, Revision, SESSION_WINDOW, SessionId};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 use serde::{Deserialize, Serialize};
 
 use super::outcome::{Kept, Outcome};
@@ -260,10 +262,8 @@ impl Sessions {
         let kept = Kept::of(outcome, revision, room, rules);
         self.kept_bytes += kept.size_bytes();
         self.changed_bytes += kept.size_bytes() as u64;
-        let mut at = once.sequence - session.first_unacknowledged;
-        if mutant("X25_answer_kept_for_another_sequence") {
-            at += 1;
-        }
+        let at = once.sequence - session.first_unacknowledged;
+        planted!("X25_answer_kept_for_another_sequence" => let at = at + 1);
         session.keep(at, kept);
     }
 
@@ -297,11 +297,8 @@ impl Table for Sessions {
 
     fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
         let id = SessionId(rows::number_of_row(key).ok_or(SHORT_KEY)?);
-        let mut session = Session::decode(value)?;
-        if mutant("X19_answers_of_sessions_lost_at_a_restart") {
-            session.acknowledge(u64::MAX);
-            session.first_unacknowledged = 1;
-        }
+        let session = Session::decode(value)?;
+        planted!("X19_answers_of_sessions_lost_at_a_restart" => let session = session.without_answers());
         self.kept_bytes += session.kept_bytes;
         self.hints.insert((session.hint_us, id));
         self.owned.add(Owner::of_session(id));
@@ -318,9 +315,7 @@ impl Table for Sessions {
         let mut changed = std::mem::take(&mut self.changed);
         changed.sort_unstable();
         changed.dedup();
-        if mutant("X19_sessions_not_in_the_snapshot") {
-            changed.clear();
-        }
+        planted!("X19_sessions_not_in_the_snapshot" => changed.clear());
         let row = |id: SessionId| {
             let session = self.by_id.get_mut(&id);
             Row {

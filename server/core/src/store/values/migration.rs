@@ -4,7 +4,7 @@
 //! crash at any point loses nothing, and the next start continues after the last step.
 
 use bytes::{Bytes, BytesMut};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 
 use super::{Phase, Progress, is_large, value_row};
 use crate::store::base::{Base, BaseView, Row};
@@ -62,7 +62,16 @@ impl ValueMigration {
         if let Some(pause) = pause_in(&base.view()?)? {
             return Ok(pause);
         }
-        let _alone = (!mutant("values_moved_beside_a_flush")).then(|| base.lock_for_update());
+        planted!("values_moved_beside_a_flush" => return self.move_next_rows(base, has_room));
+        let _alone = base.lock_for_update();
+        self.move_next_rows(base, has_room)
+    }
+
+    fn move_next_rows<B: Base>(
+        &mut self,
+        base: &B,
+        has_room: impl FnOnce(u64) -> bool,
+    ) -> Result<MigrationStep, StoreError> {
         let view = base.view()?;
         let mut progress = Progress::of(&view)?;
         let moved_bytes = progress.moved_bytes;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::{Buf, BufMut, Bytes};
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::planted;
 use serde::{Deserialize, Serialize};
 
 use super::engine::engine_error;
@@ -353,9 +353,8 @@ impl<F: Folder> ValueWriter<F> {
     pub(super) fn finish(mut self) -> Result<BTreeMap<u64, FileState>, StoreError> {
         if !self.written.is_empty() {
             self.write().map_err(writing_failed)?;
-            if !mutant("value_file_not_durable_before_the_ingest") {
-                self.directory.folder.sync().map_err(writing_failed)?;
-            }
+            planted!("value_file_not_durable_before_the_ingest" => return Ok(self.written));
+            self.directory.folder.sync().map_err(writing_failed)?;
         }
         Ok(self.written)
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use raftkv_protocol::Revision;
-use raftkv_raft::simulation::{buggify, mutant};
+use raftkv_raft::simulation::{buggify, planted};
 
 use super::{Gathering, most_compared, written_keys};
 use crate::disk::DiskFile;
@@ -44,10 +44,10 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
         first: &Bytes,
     ) -> Result<Next, HistoryError> {
         // The gap of a restore or recovery has too many revisions to pass them window by window.
-        if !mutant("changes_of_a_range_searched_in_a_gap") {
-            self.interval.1 = self.past.view().before_gap(self.interval.1).max(self.interval.0);
-        }
         let (oldest, to) = self.interval;
+        let to = self.past.view().before_gap(to).max(oldest);
+        planted!("changes_of_a_range_searched_in_a_gap" => let to = self.interval.1);
+        self.interval.1 = to;
         let rest = |after: Revision| (after > oldest).then(|| (Bytes::new(), after));
         if to == oldest {
             return Ok(None);

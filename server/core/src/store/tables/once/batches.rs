@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use raftkv_protocol::Revision;
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::planted;
 use serde::{Deserialize, Serialize};
 
 use super::receipts::{ChangedReceipts, Receipt, owner_of};
@@ -232,13 +232,12 @@ impl Table for Batches {
         if !(first..self.head.next).contains(&batch.last) {
             return Err("a batch of idempotency keys has impossible numbers");
         }
-        if !mutant("idempotency_keys_lost_at_a_restart") {
-            let share = self.by_owner.entry(batch.owner).or_default();
-            share.batches.push_back(first);
-            share.size.add(batch.size);
-            self.size.add(batch.size);
-            self.by_first.insert(first, batch);
-        }
+        planted!("idempotency_keys_lost_at_a_restart" => return Ok(()));
+        let share = self.by_owner.entry(batch.owner).or_default();
+        share.batches.push_back(first);
+        share.size.add(batch.size);
+        self.size.add(batch.size);
+        self.by_first.insert(first, batch);
         Ok(())
     }
 

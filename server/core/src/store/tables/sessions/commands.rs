@@ -1,7 +1,7 @@
 //! Commands for sessions, and their expiry.
 
 use raftkv_protocol::{Answer, ErrorCode, Failure, Once, Owner, SessionId};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 
 use super::{MembershipStatus, Sessions, expired};
 use crate::store::effects::kind;
@@ -64,10 +64,7 @@ impl Sessions {
 
     /// Renews the session of a write. Returns the outcome if the write must not be executed.
     pub(in crate::store) fn begin_write(&mut self, once: Once, context: &mut Context<'_>) -> Option<Outcome> {
-        if mutant("X25_session_made_silently") && self.ttl_ms(once.session).is_none() {
-            let deadline_us = context.deadline_after(1_000);
-            self.open(once.session, 1_000, deadline_us);
-        }
+        planted!("X25_session_made_silently" => self.open_if_unknown(once.session, context));
         let Some(ttl_ms) = self.ttl_ms(once.session) else {
             mark("session: write refused, it has ended");
             return Some(Err(expired(once.session)));

@@ -1,0 +1,14 @@
+//! Wrong logic of the planted bugs in history.
+
+use super::shared::Kept;
+use crate::disk::DiskFile;
+use crate::store::MemtableNumber;
+
+/// The last memtable with before-images, whether or not the LSM store holds it.
+pub(super) fn last_with_images<F: DiskFile>(kept: &Kept<F>) -> Option<MemtableNumber> {
+    let last = kept
+        .memtables
+        .iter()
+        .rfind(|memtable| memtable.images().is_some());
+    last.map(|memtable| memtable.number)
+}
