@@ -2,7 +2,7 @@
 //!
 //! There are two stages with a type each: [`Flags`] holds the values as written, [`Config`] the complete
 //! settings. Defaults are filled in between, in one place, and every error is one sentence that says what to
-//! type instead.
+//! type instead. A start converts them into one value with a section for each consumer (`startup/settings.rs`).
 
 mod address;
 mod capacity_flags;
@@ -19,12 +19,13 @@ mod login_flags;
 mod node_trust;
 mod peers;
 mod repair_flags;
+mod sections;
 mod settings;
 mod slow_log_flags;
 mod small_volume;
 mod time_unit;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use raftkv_protocol::{Address, Limits, NodeName};
@@ -50,6 +51,7 @@ pub use login_flags::LoginFlags;
 pub use node_trust::{NodeTrustFlags, Switch, TlsVersion};
 pub(crate) use peers::refuse_shared_addresses;
 pub use repair_flags::RepairFlags;
+pub(crate) use sections::{NetworkSettings, RequestSettings};
 pub(crate) use settings::{Setting, Source, VARIABLE_PREFIX};
 pub use settings::{Settings, Variables};
 pub use slow_log_flags::SlowLogFlags;
@@ -220,12 +222,6 @@ impl Bounds {
 }
 
 impl Config {
-    /// Path of the file of `--access`.
-    pub(crate) fn access_file(&self) -> Option<&Path> {
-        let with_tls = self.tls.as_ref().and_then(|tls| tls.access.as_deref());
-        with_tls.or(self.access_without_tls.as_deref())
-    }
-
     /// Settings for an embedded node: a cluster of one that listens on loopback ports chosen by the system.
     #[must_use]
     pub fn local(name: &str, data_dir: PathBuf) -> Config {
@@ -265,10 +261,7 @@ impl Config {
     /// # Errors
     /// When `--join` names this node.
     pub fn check_join(&self, own: &Address) -> Result<(), ConfigError> {
-        match &self.join {
-            Some(join) if Address::from(join) == *own => Err(ConfigError::UselessJoin { join: join.clone() }),
-            Some(_) | None => Ok(()),
-        }
+        endpoints::check_join(self.join.as_ref(), own)
     }
 
     /// Derives the settings from the flags.

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use crate::config::{Config, Describe, Invocation, Setting, Source, grammar};
 use crate::error::ServerError;
-use crate::startup::check_files;
+use crate::startup::{ServerSettings, check_files};
 
 /// Failure of a subcommand that describes the program or its settings.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +33,8 @@ pub fn run_describe(describe: &Describe, invocation: &Invocation) -> Result<(), 
                 .collect();
             print(lines.as_bytes())?;
             if *check {
-                check_files(&config.map_err(ServerError::from)?, &invocation.node_trust)?;
+                let settings = config.and_then(|config| ServerSettings::new(&config, Some(invocation)));
+                check_files(&settings.map_err(ServerError::from)?.network)?;
                 print(b"# The settings are valid.\n")?;
             }
         }

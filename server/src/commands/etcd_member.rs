@@ -9,11 +9,11 @@ use futures_util::future::select_ok;
 use raftkv_protocol::{Address, MemberId, MemberList, NodeId, NodeName, address_in_url};
 
 use super::etcd_directory::lock;
-use crate::config::{Config, HostPort, Invocation, member_name};
+use crate::config::{HostPort, member_name};
 use crate::data_directory::identity;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
-use crate::startup::etcd_data;
+use crate::startup::{ServerSettings, etcd_data};
 use crate::transport::{PortTls, Tls, survey};
 
 /// Time for which etcd repeats a failed resolution. The name of a new pod appears after its start.
@@ -34,12 +34,9 @@ pub(super) fn are_same(one: &HostPort, other: &HostPort) -> bool {
     }
 }
 
-/// Sets the name and the address for the start. `members` are the nodes through which a new node joins.
-pub(super) fn identify(
-    config: &mut Config,
-    members: &[HostPort],
-    invocation: &Invocation,
-) -> Result<(), ServerError> {
+/// Sets the name and the address for the start.
+pub(super) fn identify(settings: &mut ServerSettings) -> Result<(), ServerError> {
+    let (config, network) = (&mut settings.storage, &mut settings.network);
     let stored = with_disk(&config.data_dir, identity::load)
         .and_then(Result::ok)
         .flatten();
@@ -53,21 +50,23 @@ pub(super) fn identify(
         }
         return Ok(());
     }
-    if let Some(own) = config.advertise.clone().filter(|_| !members.is_empty()) {
-        let tls = PortTls::new(config, &invocation.node_trust, None, &Arc::default())?.nodes;
+    let members = &network.endpoints.join;
+    if let Some(own) = network.advertise.clone().filter(|_| !members.is_empty()) {
+        let tls = PortTls::new(network, None, &Arc::default())?.nodes;
         let node = NewNode {
             name: &config.name,
             address: &own,
             identity: stored.as_ref().map(|(identity, _)| *identity),
         };
-        if let Some((name, address)) = node.ask(members, tls.as_deref(), config.bounds.question_timeout())? {
+        let timeout = settings.requests.bounds.question_timeout();
+        if let Some((name, address)) = node.ask(members, tls.as_deref(), timeout)? {
             if name != config.name {
                 tracing::warn!(
                     "another member has the name {}, so this one is named {name}",
                     config.name
                 );
             }
-            (config.name, config.advertise) = (name, Some(address));
+            (config.name, network.advertise) = (name, Some(address));
         }
     }
     // Without a log the node has never voted, so nothing depends on its former name.

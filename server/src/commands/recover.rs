@@ -20,7 +20,7 @@ use std::path::Path;
 
 use raftkv_protocol::{ClusterId, NodeId, NodeName, Revision, SigningKey};
 
-use crate::config::{Config, RecoverFlags};
+use crate::config::RecoverFlags;
 use crate::data_directory::identity::IdentityError;
 use crate::data_directory::{identity, origin};
 use crate::disk::{Disk, RealDisk};
@@ -31,7 +31,7 @@ use crate::membership::Membership;
 use crate::recovery::{self, BegunAnew, RecoveryError, StateFiles, Successor};
 use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::startup::storage::{self, Storage};
-use crate::startup::{damage, etcd_data};
+use crate::startup::{StorageSettings, damage, etcd_data};
 use crate::store::MemtableNumber;
 use crate::store::base::{Base, LsmBase};
 use crate::store::history::History;
@@ -164,7 +164,7 @@ fn run_steps(
     };
     let known = known.map_err(|source| server_error(directory, source.into()))?;
     let (old_identity, name) = known.ok_or_else(nothing)?;
-    let mut config = Config::local(&name.0, directory.to_owned());
+    let mut config = StorageSettings::new(&name.0, directory.to_owned());
     config.log = log;
     let mut mark = mark.map_or_else(new_mark, Ok)?;
     let mut replayed = 0;
@@ -220,7 +220,7 @@ fn verify(storage: &Storage, on_damage: OnDamage) -> Result<(), ServerError> {
 }
 
 /// Performs step 1. Returns the number of log entries that the LSM store did not contain.
-fn fold(config: &Config, mut storage: Storage) -> Result<u64, ServerError> {
+fn fold(config: &StorageSettings, mut storage: Storage) -> Result<u64, ServerError> {
     let restored = storage.restored.take();
     let (Some(log), Some(restored)) = (&storage.log, restored) else {
         return Ok(0);
@@ -236,7 +236,7 @@ fn fold(config: &Config, mut storage: Storage) -> Result<u64, ServerError> {
 
 /// Performs step 2.
 fn begin_anew(
-    config: &Config,
+    config: &StorageSettings,
     disk: &RealDisk,
     name: &NodeName,
     mark: RecoveryMark,
@@ -251,7 +251,7 @@ fn begin_anew(
 
 /// Makes a state that of a new cluster. Every restore, import and recovery ends with this step.
 pub(super) fn begin_cluster(
-    (config, disk): (&Config, &RealDisk),
+    (config, disk): (&StorageSettings, &RealDisk),
     (base, history): (&LsmBase, &History<RealDisk>),
     name: &NodeName,
     successor: Successor,

@@ -19,15 +19,15 @@ use raftkv_protocol::{ClusterId, Member, NodeId};
 use self::notice::Notice;
 use super::etcd_import::{BALLOT, FOUND, Source};
 use super::recover::{begin_cluster, random};
-use crate::config::{Config, RestoreFlags};
+use crate::config::{Config, HostPort, RestoreFlags};
 use crate::data_directory::origin;
 use crate::disk::{LOCK_FILE, RealDisk};
 use crate::error::ServerError;
 use crate::logging::tell;
 use crate::membership::Roster;
 use crate::recovery::{BegunAnew, Successor};
-use crate::startup::etcd_data;
 use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
+use crate::startup::{StorageSettings, etcd_data};
 use crate::store::base::LsmBase;
 use crate::store::history::History;
 use crate::store::snapshot::{BackupError, BackupFile, Receiver, load_state};
@@ -62,7 +62,7 @@ pub fn run_restore(flags: &RestoreFlags, key_files: &[PathBuf]) -> Result<(), Se
         flags.id,
         directory.display()
     ));
-    match Notice::read(&Config::local(&flags.id, directory)) {
+    match Notice::read(&StorageSettings::new(&flags.id, directory)) {
         Ok(notice) => tell(format_args!("{notice}")),
         Err(error) => {
             tracing::warn!(%error, "the restored users cannot be listed: check them with `kvctl user list`")
@@ -81,7 +81,7 @@ fn restore(
         file: file.to_owned(),
         source,
     };
-    let config = Config::local(id, directory.to_owned());
+    let config = StorageSettings::new(id, directory.to_owned());
     let mut input = input::open(file, key_files).map_err(unreadable)?;
     if raftkv_etcd_data::is_database(input.fill_buf().map_err(unreadable)?) {
         let (database, hash) = input::seekable(input).map_err(unreadable)?;
@@ -124,7 +124,7 @@ fn restore(
 
 /// The empty files of a new cluster.
 pub(super) struct NewFiles<'a> {
-    pub(super) config: &'a Config,
+    pub(super) config: &'a StorageSettings,
     pub(super) disk: &'a RealDisk,
     pub(super) base: LsmBase,
     pub(super) successor: Successor,
@@ -133,11 +133,10 @@ pub(super) struct NewFiles<'a> {
 impl NewFiles<'_> {
     /// The only member. It corrects its addresses when it starts.
     pub(super) fn member(&self) -> Member {
-        let config = self.config;
         Member {
-            name: config.name.clone(),
+            name: self.config.name.clone(),
             identity: self.successor.identity,
-            address: config.advertise.as_ref().unwrap_or(&config.listen).into(),
+            address: (&HostPort::loopback(0)).into(),
             http: None,
             voter: true,
         }
@@ -149,7 +148,7 @@ type Filled = (History<RealDisk>, Option<u64>);
 
 /// Creates a cluster of one node in the data directory. `fill` writes its state.
 pub(super) fn create(
-    config: &Config,
+    config: &StorageSettings,
     fill: impl FnOnce(&NewFiles<'_>) -> Result<Filled, ServerError>,
 ) -> Result<BegunAnew, ServerError> {
     let directory = &config.data_dir;
@@ -258,7 +257,7 @@ fn clean_up(disk: &RealDisk, directory: &Path, was_there: bool) -> Result<(), Se
 }
 
 fn fill_and_begin(
-    config: &Config,
+    config: &StorageSettings,
     disk: &RealDisk,
     mark: RecoveryMark,
     fill: impl FnOnce(&NewFiles<'_>) -> Result<Filled, ServerError>,

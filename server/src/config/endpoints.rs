@@ -209,3 +209,11 @@ fn member(text: &str) -> Result<HostPort, ConfigError> {
     }
     Ok(join)
 }
+
+/// See [`Config::check_join`](super::Config::check_join).
+pub(crate) fn check_join(join: Option<&HostPort>, own: &Address) -> Result<(), ConfigError> {
+    match join {
+        Some(join) if Address::from(join) == *own => Err(ConfigError::UselessJoin { join: join.clone() }),
+        Some(_) | None => Ok(()),
+    }
+}

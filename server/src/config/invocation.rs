@@ -102,24 +102,11 @@ impl Invocation {
             Some(_) | None => "server",
         };
         if let Some(arguments) = etcd::arguments(&arguments) {
-            let (mut settings, etcd) = etcd::read(arguments, variables)?;
-            let mut flags = settings.flags()?;
-            small_volume::fit(&mut flags, &mut settings);
-            return Ok(Invocation {
-                program,
-                describe: None,
-                flags,
-                node_trust: NodeTrustFlags {
-                    etcd: Some(etcd.ports.clone().into()),
-                    ..settings.flags()?
-                },
-                limits: settings.flags()?,
-                repair: settings.flags()?,
-                settings,
-                etcd: Some(etcd),
-                salvage: false,
-                key_files: Vec::new(),
-            });
+            let (settings, etcd) = etcd::read(arguments, variables)?;
+            let mut invocation = Invocation::of(program, settings.flags()?, settings)?;
+            invocation.node_trust.etcd = Some(etcd.ports.clone().into());
+            invocation.etcd = Some(etcd);
+            return Ok(invocation);
         }
         let line = double_dashes(arguments);
         let typed = grammar(program).try_get_matches_from(&line);
@@ -131,7 +118,7 @@ impl Invocation {
                 .map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n")))?;
             Ok((settings.flags()?, settings))
         };
-        let (mut flags, mut settings) = match typed.subcommand() {
+        let (mut flags, settings) = match typed.subcommand() {
             None => read(&typed, None)?,
             Some(("config", typed)) => read(
                 typed,
@@ -139,22 +126,35 @@ impl Invocation {
             )?,
             Some(_) => (Flags::from_arg_matches(&typed)?, Settings::default()),
         };
-        small_volume::fit(&mut flags, &mut settings);
         // This hidden flag is no setting.
         flags.stop_with_input = typed.get_flag("stop_with_input");
+        let recover = typed.subcommand_matches("recover");
+        Ok(Invocation {
+            describe: describe.transpose()?,
+            salvage: recover.is_some_and(|recover| recover.get_flag(SALVAGE_FLAG)),
+            key_files: key_files(&typed),
+            ..Invocation::of(program, flags, settings)?
+        })
+    }
+
+    /// Adds the groups of flags beside `flags`.
+    fn of(
+        program: &'static str,
+        mut flags: Flags,
+        mut settings: Settings,
+    ) -> Result<Invocation, clap::Error> {
+        small_volume::fit(&mut flags, &mut settings);
         Ok(Invocation {
             program,
-            describe: describe.transpose()?,
+            describe: None,
             flags,
             node_trust: settings.flags()?,
             limits: settings.flags()?,
             repair: settings.flags()?,
             settings,
             etcd: None,
-            salvage: typed
-                .subcommand_matches("recover")
-                .is_some_and(|recover| recover.get_flag(SALVAGE_FLAG)),
-            key_files: key_files(&typed),
+            salvage: false,
+            key_files: Vec::new(),
         })
     }
 

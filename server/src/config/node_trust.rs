@@ -1,5 +1,5 @@
 //! Flags that select the certificates of nodes and refine TLS. They are no part of [`Flags`](super::Flags) and
-//! [`Config`], because a new field would break the programs that construct those.
+//! [`Config`](super::Config), because a new field would break the programs that construct those.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use raftkv_tls::Checks;
 
-use super::{Config, ConfigError, EtcdPorts};
+use super::{ConfigError, EtcdPorts, NetworkSettings};
 
 /// Certificates that identify nodes. The default is those of members and joining nodes.
 #[derive(Clone, Debug, Default, Args)]
@@ -101,25 +101,24 @@ impl NodeTrustFlags {
     }
 
     /// Refuses flags that would have no effect, and nodes that could not check each other.
-    pub(crate) fn check(&self, config: &Config) -> Result<(), ConfigError> {
+    pub(crate) fn check(&self, network: &NetworkSettings) -> Result<(), ConfigError> {
         let has_own = self.tls_peer_cert.is_some();
-        let has_peer_tls = self.has_peer_tls(config.tls.is_some());
+        let has_peer_tls = self.has_peer_tls(network.tls.is_some());
         let refines_clients = self.tls12_suites().is_some() || self.tls_certificate_users.is_some();
         if has_own != self.tls_peer_key.is_some()
             || (self.tls_peer_crl.is_some() && !has_own)
             || self
                 .tls_peers
                 .is_some_and(|switch| (switch == Switch::On) != has_peer_tls)
-            || (refines_clients && config.tls.is_none())
+            || (refines_clients && network.tls.is_none())
         {
             return Err(ConfigError::HalfIdentity);
         }
-        let of_clients = config
+        let of_clients = network
             .tls
             .as_ref()
             .is_some_and(|tls| tls.files.authorities.is_some());
         let has_authority = has_peer_tls && (of_clients || (has_own && self.tls_peer_ca.is_some()));
-        let has_others = !config.peers.is_empty() || config.join.is_some();
         let needs_none = self
             .etcd
             .as_ref()
@@ -127,7 +126,7 @@ impl NodeTrustFlags {
         let needs_authority = self.tls_peer_ca.is_some()
             || !self.tls_node_names.is_empty()
             || self.tls_peer_crl.is_some()
-            || (has_own && has_others && !needs_none);
+            || (has_own && !network.is_alone() && !needs_none);
         match needs_authority && !has_authority {
             true => Err(ConfigError::NoAuthorityForNodes),
             false => Ok(()),

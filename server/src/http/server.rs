@@ -9,7 +9,6 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use hyper_util::server::conn::auto;
-use raftkv_protocol::Limits;
 
 use super::api::Api;
 use super::calls::Served;
@@ -23,7 +22,7 @@ use super::sockets::{Accepted, HttpSocket, Sockets};
 use super::threads;
 use super::tls::Transport;
 use crate::access::AccessFile;
-use crate::config::{EtcdPorts, LimitFlags};
+use crate::config::{EtcdPorts, RequestSettings};
 use crate::permits::Permits;
 use crate::runtime::{MemoryBudget, NodeHandle, ReplyBatches, STREAM_WINDOW_BYTES, Stop, WAITING_BYTES};
 use crate::transport::{FileBudget, PortTls, Tls, Trust, credentials};
@@ -56,13 +55,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub(crate) struct HttpSettings {
     pub(crate) memory: MemoryBudget,
-    pub(crate) limits: Limits,
-    pub(crate) flags: LimitFlags,
-    pub(crate) request_timeout: Duration,
-    /// Time limit of a question to another member.
-    pub(crate) survey_timeout: Duration,
-    /// Time-out of a request's body: the request is refused if it is not complete by then.
-    pub(crate) body_timeout: Duration,
+    pub(crate) requests: RequestSettings,
     pub(crate) undo_plans: Arc<super::UndoPlans>,
     pub(crate) tls: PortTls,
     /// `None`: every client may do everything.
@@ -114,20 +107,21 @@ impl HttpServer {
         node_handle: NodeHandle,
         answers: ReplyBatches,
     ) -> io::Result<HttpServer> {
-        let runtime = threads::runtime(settings.flags.capacity.threads())?;
+        let (flags, bounds) = (settings.requests.flags, settings.requests.bounds);
+        let runtime = threads::runtime(flags.capacity.threads())?;
         let steps = Steps::default();
         let (drain, end) = (steps.drain.clone(), steps.end.clone());
         let of_api = ports.iter().filter(|port| port.served == Served::All);
         let connections: usize = of_api.map(|port| port.max_connections).sum();
         let api = Arc::new(Api {
             node_handle,
-            limits: settings.limits,
-            flags: settings.flags,
-            request_timeout: settings.request_timeout,
-            body_timeout: settings.body_timeout,
+            limits: settings.requests.limits,
+            flags,
+            request_timeout: bounds.request_timeout,
+            body_timeout: bounds.http_body_timeout,
             counts: Counts::default(),
             undo_plans: settings.undo_plans,
-            survey: Arc::new(LatestSurvey::new(settings.survey_timeout)),
+            survey: Arc::new(LatestSurvey::new(bounds.survey_timeout())),
             tls: settings.tls,
             access: settings.access.clone(),
             // A quarter of the connections is reserved for requests that end.

@@ -14,6 +14,7 @@ use raftkv_protocol::{
 use tokio::sync::oneshot;
 
 use super::*;
+use crate::config::{Bounds, LimitFlags, RequestSettings};
 use crate::queues::EventQueue;
 use crate::runtime::{NodeHandle, reply_batch};
 use crate::transport::FileBudget;
@@ -89,18 +90,22 @@ impl Rote {
         let listener = StdListener::bind("127.0.0.1:0").expect("loopback");
         let address = listener.local_addr().expect("bound");
         let settings = HttpSettings {
-            flags: crate::config::LimitFlags::default(),
             memory: crate::runtime::MemoryBudget::default(),
-            limits: Limits {
-                key_bytes: 64,
-                value_bytes: 1024,
-                request_bytes: 4096,
+            requests: RequestSettings {
+                limits: Limits {
+                    key_bytes: 64,
+                    value_bytes: 1024,
+                    request_bytes: 4096,
+                },
+                flags: LimitFlags::default(),
+                bounds: Bounds {
+                    // Only requests to the node's thread itself have this timeout: this node never sends its
+                    // statistics.
+                    request_timeout: Duration::from_millis(200),
+                    http_body_timeout: Duration::from_millis(200),
+                    ..Bounds::default()
+                },
             },
-            // Only requests to the node's thread itself have this timeout: this node never sends its
-            // statistics.
-            request_timeout: Duration::from_millis(200),
-            survey_timeout: Duration::from_secs(5),
-            body_timeout: Duration::from_millis(200),
             undo_plans: super::UndoPlans::new(std::env::temp_dir(), 0),
             tls: Default::default(),
             access: None,
@@ -437,12 +442,8 @@ fn a_write_whose_answer_is_lost_is_unknown() {
     let listener = StdListener::bind("127.0.0.1:0").expect("loopback");
     let address = listener.local_addr().expect("bound");
     let settings = HttpSettings {
-        flags: crate::config::LimitFlags::default(),
         memory: crate::runtime::MemoryBudget::default(),
-        limits: Limits::default(),
-        request_timeout: Duration::from_secs(5),
-        survey_timeout: Duration::from_secs(5),
-        body_timeout: Duration::from_secs(5),
+        requests: RequestSettings::default(),
         undo_plans: super::UndoPlans::new(std::env::temp_dir(), 0),
         tls: Default::default(),
         access: None,

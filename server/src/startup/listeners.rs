@@ -6,9 +6,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use raftkv_tls::ClientCertificates;
 use socket2::{Domain, Protocol, Socket, Type};
 
+use super::ServerSettings;
 use super::more_listeners::AllListeners;
 use super::storage::full_path;
-use crate::config::{Config, HostPort};
+use crate::config::{Config, HostPort, NetworkSettings};
 use crate::error::ServerError;
 use crate::http::Bound;
 use crate::transport::{Exposure, Port, PortTls};
@@ -34,14 +35,18 @@ impl Listeners {
     /// # Errors
     /// When a port is taken, or an address does not belong to this machine.
     pub fn bind(config: &Config) -> Result<Listeners, ServerError> {
+        Listeners::of(&ServerSettings::new(config, None)?.network)
+    }
+
+    pub(super) fn of(network: &NetworkSettings) -> Result<Listeners, ServerError> {
         let perhaps = |flag, address: &Option<HostPort>| {
             let address = address.as_ref();
             address.map(|address| bind(flag, address)).transpose()
         };
         Ok(Listeners {
-            native: bind("--listen", &config.listen)?,
-            http: perhaps("--http", &config.http)?,
-            probes: perhaps("--probes", &config.probes)?,
+            native: bind("--listen", &network.listen)?,
+            http: perhaps("--http", &network.http)?,
+            probes: perhaps("--probes", &network.probes)?,
         })
     }
 
@@ -118,26 +123,27 @@ fn listen_at(bound: SocketAddr) -> io::Result<TcpListener> {
 
 /// Logs who can reach the server, because the defaults may be unexpected.
 pub(super) fn announce(
-    config: &Config,
+    settings: &ServerSettings,
     native: SocketAddr,
     http: Option<SocketAddr>,
     probes: Option<SocketAddr>,
     (all, tls): (&AllListeners, &PortTls),
 ) {
-    let data = full_path(&config.data_dir);
+    let (name, network) = (&settings.storage.name, &settings.network);
+    let data = full_path(&settings.storage.data_dir);
     match http {
         Some(http) => {
-            tracing::info!(id = %config.name, listen = %native, %http, data = %data.display(), "starting")
+            tracing::info!(id = %name, listen = %native, %http, data = %data.display(), "starting")
         }
         None => {
-            tracing::info!(id = %config.name, listen = %native, data = %data.display(), "starting")
+            tracing::info!(id = %name, listen = %native, data = %data.display(), "starting")
         }
     }
     if let Some(probes) = probes.filter(|_| all.probes.iter().any(|socket| !socket.has_tls)) {
         tracing::info!(%probes, "probes and metrics are served without TLS at this address, to everyone who \
              can reach it");
     }
-    if config.tls.is_none() && config.access_without_tls.is_some() && tls.nodes.is_none() {
+    if network.tls.is_none() && network.access_file.is_some() && tls.nodes.is_none() {
         tracing::warn!(
             "--access without TLS: tokens are accepted only from this machine, and any program on it can act \
              as a node on the port of --listen"
@@ -149,7 +155,7 @@ pub(super) fn announce(
             "other machines can connect without TLS: run this server only in a trusted network"
         );
     }
-    match &config.tls {
+    match &network.tls {
         Some(tls) if tls.clients == ClientCertificates::Required => {
             tracing::info!("connections use TLS and require a certificate of the authority");
         }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! server.rs         starts and stops a server
+//! settings.rs       all settings as one value
 //! listeners.rs      binds the ports
 //! more_listeners.rs binds their further addresses, and unix sockets
 //! storage.rs        opens the data directory
@@ -23,12 +24,14 @@ mod node_thread;
 pub(crate) mod recovery_mark;
 mod rejoin;
 mod server;
+mod settings;
 mod signals;
 pub(crate) mod storage;
 mod superseded;
 pub(crate) mod systemd;
 
 pub use listeners::Listeners;
-pub(crate) use server::{MoreFlags, check_files, run_with};
 pub use server::{Server, ServerHandle, run, run_flags, run_invocation};
+pub(crate) use server::{check_files, run_with};
+pub(crate) use settings::{ServerSettings, StorageSettings};
 pub(crate) use signals::StopSignals;

@@ -2,60 +2,42 @@
 
 use std::net::TcpListener as StdListener;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use raftkv_protocol::{Header, Limits, Revision, Urls};
+use raftkv_protocol::{Header, Revision};
 use raftkv_raft::Time;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
-use tokio::task::LocalSet;
+use tokio::task::{LocalSet, spawn_local};
 
-use super::etcd_data;
+use super::settings::ReplicaSettings;
 use super::storage::{Storage, full_path};
-use crate::access::AccessFile;
-use crate::config::{Bounds, LimitFlags};
+use super::{ServerSettings, StorageSettings, etcd_data};
 use crate::disk::{Disk, RealDisk};
 use crate::error::ServerError;
-use crate::log::LogConfig;
 use crate::native::{self, ListenerContext};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent};
-use crate::replica::{DataLoss, Event, HistoryDefaults, MemoryDefaults, Node, NodeConfig, WarningKind};
+use crate::replica::{DataLoss, Event, Node, WarningKind};
 use crate::runtime::{
     Calls, Clients, Inbox, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, SlowLog, WatchRegistry,
 };
-use crate::transport::{
-    Dialer, FileBudget, ForwardLinks, Identity, LOOK_INTERVAL, NodeContext, PeerLinks, PortTls,
-};
-use crate::workers::{
-    LogListener, LogSetup, LogWorkers, Periodic, SnapshotWorkers, StoreWorkers, watch_worker,
-};
+use crate::transport::{Dialer, FileBudget, ForwardLinks, LOOK_INTERVAL, NodeContext, PeerLinks};
+use crate::workers::{LogSetup, LogWorkers, Periodic, SnapshotWorkers, StoreWorkers, watch_worker};
 
 /// Interval between measurements of the free disk space.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Settings and resources of the thread.
 pub(super) struct NodeSetup {
-    pub(super) node: NodeConfig,
-    pub(super) history_defaults: HistoryDefaults,
-    pub(super) memory_defaults: MemoryDefaults,
-    pub(super) may_repair: bool,
+    pub(super) settings: ServerSettings,
+    pub(super) context: NodeContext,
+    pub(super) storage: Storage,
     pub(super) loss: Option<DataLoss>,
-    pub(super) identity: Identity,
-    pub(super) urls: Urls,
-    pub(super) limits: Limits,
-    pub(super) limit_flags: LimitFlags,
-    pub(super) bounds: Bounds,
+    pub(super) listeners: Vec<StdListener>,
     /// Budget of open files for clients' connections.
     pub(super) files: FileBudget,
     pub(super) memory: MemoryBudget,
-    pub(super) tls: PortTls,
-    pub(super) access: Option<Arc<AccessFile>>,
-    pub(super) log: LogConfig,
-    pub(super) log_listener: Option<Arc<dyn LogListener>>,
-    pub(super) storage: Storage,
-    pub(super) listeners: Vec<StdListener>,
     pub(super) calls: Calls,
     pub(super) answers: ReplyBatch,
     pub(super) event_queue: EventQueue,
@@ -83,7 +65,7 @@ fn run(setup: NodeSetup) -> Result<(), ServerError> {
     let local = LocalSet::new();
     let outcome = local.block_on(&runtime, async {
         // A separate task runs after the connection tasks that have woken it; this future itself would not.
-        let node = tokio::task::spawn_local(serve(setup));
+        let node = spawn_local(serve(setup));
         node.await.unwrap_or(Err(ServerError::NodeThread))
     });
     drop(local);
@@ -93,76 +75,40 @@ fn run(setup: NodeSetup) -> Result<(), ServerError> {
     outcome
 }
 
-async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
-    let clock = Clock::start();
-    let local_events = Rc::new(LocalEvents::beside(&setup.event_queue));
-    let inbox = Rc::new(Inbox::new(
-        local_events.clone(),
-        clock,
-        (setup.bounds.max_pending_requests, setup.bounds.max_pending_bytes),
-        setup.calls.state.users.clone(),
-    ));
-    let context = Rc::new(NodeContext::new(
-        setup.identity,
-        (setup.limits, setup.limit_flags),
-        setup.bounds,
-        setup.tls,
-        setup.access,
-        setup.calls.state.users.clone(),
-    ));
-    let clients = Rc::new(Clients::default());
-    let dialer = Rc::new(Dialer::new(context.clone()));
-    let peers = Rc::new(PeerLinks::new(
-        dialer.clone(),
-        local_events.clone(),
-        setup.bounds.max_peer_unsent_bytes,
-    ));
-    // Snapshots have separate connections, so that they delay no other messages.
-    let bulk = Rc::new(PeerLinks::new(
-        dialer.clone(),
-        local_events.clone(),
-        setup.bounds.max_peer_unsent_bytes,
-    ));
-    let storage = setup.storage;
+async fn serve(mut setup: NodeSetup) -> Result<(), ServerError> {
+    let (disk, damage) = (setup.storage.disk.clone(), setup.storage.damage.take());
+    let shutdown_timeout = setup.context.bounds.shutdown_timeout;
+    let parts = assemble(setup)?;
+    let periodic = start_periodic_work(&disk, &parts.context, &parts.event_queue)?;
+    let mut node_loop = NodeLoop::new(parts);
+    if let Some(damage) = damage {
+        node_loop.repair_or_fail(damage)?;
+    }
+    let outcome = node_loop.run(shutdown_timeout).await;
+    if outcome.is_ok() {
+        disk.note_graceful_stop();
+    }
+    // The threads use the data directory until they have stopped.
+    periodic.into_iter().for_each(Periodic::stop);
+    outcome
+}
+
+/// Makes the node, and starts its worker threads and the tasks that bring it requests.
+fn assemble(setup: NodeSetup) -> Result<Parts, ServerError> {
+    let (settings, mut storage, event_queue) = (setup.settings, setup.storage, setup.event_queue);
+    let (clock, context) = (Clock::start(), Rc::new(setup.context));
+    let local_events = Rc::new(LocalEvents::beside(&event_queue));
     context.set_former_members(storage.former_members());
     let mut log_events = LogEventWriter::new(full_path(&storage.place.directory));
     if let Some(membership) = &storage.membership {
         log_events.know(membership);
         context.know_members(membership);
     }
-    let mut node = Node::new(setup.node, storage.restored, seed()?, clock.now())?;
-    node.set_history_defaults(setup.history_defaults);
-    node.set_memory_defaults(setup.memory_defaults);
-    node.set_repair(setup.may_repair);
-    setup.loss.into_iter().for_each(|loss| node.set_loss(loss));
-    storage.given_up.report_to(&mut node);
-    node.advertise(setup.urls);
-    if let Some(origin) = storage.origin {
-        node.set_origin(clock.now(), origin);
+    let node = make_node(settings.replica, &mut storage, setup.loss, clock)?;
+    if let Some(text) = storage.history_lost.take() {
+        event_queue.warn(WarningKind::HistoryLost, text);
     }
-    if let Some(warning) = etcd_data::warning(&storage.place.directory) {
-        node.warn(warning, Time::NEVER);
-    }
-    if let Some(text) = storage.history_lost {
-        setup.event_queue.warn(WarningKind::HistoryLost, text);
-    }
-    let disk = storage.disk.clone();
-    if disk.note_start() {
-        tracing::warn!(
-            "the previous server with this data directory was killed or failed, without a graceful shutdown"
-        );
-    }
-    let log_setup = LogSetup {
-        disk: storage.disk,
-        config: setup.log,
-        identity: storage.identity,
-        listener: setup.log_listener,
-        event_queue: setup.event_queue.clone(),
-    };
-    let mut log = LogWorkers::new(log_setup);
-    if let Some(opened) = storage.log {
-        log.start(opened)?;
-    }
+    let log = start_log(settings.storage, &mut storage, &event_queue)?;
     let header = Header {
         cluster: context.cluster(),
         node: context.identity,
@@ -171,86 +117,143 @@ async fn serve(setup: NodeSetup) -> Result<(), ServerError> {
         epoch: context.epoch(),
     };
     let (watch_sender, watch_thread) =
-        watch_worker::start(storage.store.clone(), header, clock, &setup.event_queue)?;
-    let registry = Rc::new(WatchRegistry::new(watch_sender, setup.bounds));
-    let snapshots = SnapshotWorkers::start(storage.place, storage.store.number, &setup.event_queue)?;
-    let store = StoreWorkers::start(storage.store, &setup.event_queue)?;
-    let measure = measure_space(disk.clone(), setup.event_queue.clone());
-    let space = Periodic::start("free space", MEASURE_INTERVAL, &setup.event_queue, measure)?;
-    let tend = |tender| Periodic::start("tls files", LOOK_INTERVAL, &setup.event_queue, tender);
-    let tls_files = context.ports.tender().map(tend).transpose()?;
-    let tend = |file: Arc<AccessFile>| {
-        Periodic::start("access file", LOOK_INTERVAL, &setup.event_queue, move || {
-            file.tend()
-        })
+        watch_worker::start(storage.store.clone(), header, clock, &event_queue)?;
+    let (bounds, dialer) = (context.bounds, Rc::new(Dialer::new(context.clone())));
+    let links = || PeerLinks::new(dialer.clone(), local_events.clone(), bounds.max_peer_unsent_bytes);
+    let pending = (bounds.max_pending_requests, bounds.max_pending_bytes);
+    let inbox = Inbox::new(local_events.clone(), clock, pending, context.users.clone());
+    let parts = Parts {
+        node,
+        clock,
+        log,
+        snapshots: SnapshotWorkers::start(storage.place, storage.store.number, &event_queue)?,
+        store: StoreWorkers::start(storage.store, &event_queue)?,
+        watch_thread,
+        watches: Rc::new(WatchRegistry::new(watch_sender, bounds)),
+        inbox: Rc::new(inbox),
+        clients: Rc::new(Clients::default()),
+        peers: Rc::new(links()),
+        // Snapshots have separate connections, so that they delay no other messages.
+        bulk: Rc::new(links()),
+        forwards: ForwardLinks::new(dialer, local_events.clone(), clock),
+        answers: setup.answers,
+        state: setup.calls.state.clone(),
+        memory: setup.memory,
+        slow_log: SlowLog::new(settings.slow_log),
+        log_events,
+        local_events,
+        event_queue,
+        context,
     };
-    let access_file = context.access.clone().map(tend).transpose()?;
-    let shared = ListenerContext {
-        context: context.clone(),
-        clients: clients.clone(),
-        local_events: local_events.clone(),
-        event_queue: setup.event_queue.clone(),
-        inbox: inbox.clone(),
-        memory: setup.memory.clone(),
-        peers: peers.clone(),
-        watches: registry.clone(),
-    };
+    spawn_tasks(&parts, setup.listeners, setup.files, setup.calls)?;
+    Ok(parts)
+}
+
+/// Makes the node from its stored state, and tells it what the start has found.
+fn make_node(
+    settings: ReplicaSettings,
+    storage: &mut Storage,
+    loss: Option<DataLoss>,
+    clock: Clock,
+) -> Result<Node, ServerError> {
+    let seed = getrandom::u64().map_err(ServerError::Randomness)?;
+    let mut node = Node::new(settings.node, storage.restored.take(), seed, clock.now())?;
+    node.set_history_defaults(settings.history_defaults);
+    node.set_memory_defaults(settings.memory_defaults);
+    node.set_repair(settings.may_repair);
+    loss.into_iter().for_each(|loss| node.set_loss(loss));
+    storage.given_up.report_to(&mut node);
+    node.advertise(settings.urls);
+    if let Some(origin) = storage.origin {
+        node.set_origin(clock.now(), origin);
+    }
+    if let Some(warning) = etcd_data::warning(&storage.place.directory) {
+        node.warn(warning, Time::NEVER);
+    }
+    node.set_damage_record(std::mem::take(&mut storage.damage_record));
+    Ok(node)
+}
+
+/// Notes the start in the data directory, and starts the threads of the log if the node has one.
+fn start_log(
+    settings: StorageSettings,
+    storage: &mut Storage,
+    event_queue: &EventQueue,
+) -> Result<LogWorkers, ServerError> {
+    if storage.disk.note_start() {
+        tracing::warn!(
+            "the previous server with this data directory was killed or failed, without a graceful shutdown"
+        );
+    }
+    let mut log = LogWorkers::new(LogSetup {
+        disk: storage.disk.clone(),
+        config: settings.log,
+        identity: storage.identity,
+        listener: settings.log_listener,
+        event_queue: event_queue.clone(),
+    });
+    if let Some(opened) = storage.log.take() {
+        log.start(opened)?;
+    }
+    Ok(log)
+}
+
+/// Spawns the tasks that accept native connections, take the calls of other threads, and tend the logins.
+fn spawn_tasks(
+    parts: &Parts,
+    listeners: Vec<StdListener>,
+    files: FileBudget,
+    calls: Calls,
+) -> Result<(), ServerError> {
     let register = |listener: StdListener| {
         listener.set_nonblocking(true)?;
         TcpListener::from_std(listener)
     };
-    let listeners = setup
-        .listeners
-        .into_iter()
-        .map(register)
-        .collect::<Result<_, _>>();
+    let listeners = listeners.into_iter().map(register).collect::<Result<_, _>>();
     let listeners = listeners.map_err(ServerError::Threads)?;
-    let state = setup.calls.state.clone();
-    tokio::task::spawn_local(shared.key_renewal());
-    tokio::task::spawn_local(native::accept(
-        listeners,
-        state.tunnels.clone(),
-        setup.files,
-        Rc::new(shared),
-    ));
-    tokio::task::spawn_local(crate::transport::survey_login_expiry(context.clone()));
-    tokio::task::spawn_local(setup.calls.pass_to(inbox.clone()));
-    node.set_damage_record(storage.damage_record);
-    let mut node_loop = NodeLoop::new(Parts {
-        node,
-        clock,
-        event_queue: setup.event_queue,
-        forwards: ForwardLinks::new(dialer, local_events.clone(), clock),
-        local_events,
-        inbox,
-        context,
-        clients,
-        peers,
-        answers: setup.answers,
-        state,
-        log,
-        store,
-        snapshots,
-        bulk,
-        log_events,
-        slow_log: SlowLog::new(setup.limit_flags.slow_log),
-        memory: setup.memory,
-        watches: registry,
-        watch_thread,
+    let shared = Rc::new(ListenerContext {
+        context: parts.context.clone(),
+        clients: parts.clients.clone(),
+        local_events: parts.local_events.clone(),
+        event_queue: parts.event_queue.clone(),
+        inbox: parts.inbox.clone(),
+        memory: parts.memory.clone(),
+        peers: parts.peers.clone(),
+        watches: parts.watches.clone(),
     });
-    if let Some(damage) = storage.damage {
-        node_loop.repair_or_fail(damage)?;
+    spawn_local(shared.key_renewal());
+    spawn_local(native::accept(
+        listeners,
+        parts.state.tunnels.clone(),
+        files,
+        shared,
+    ));
+    spawn_local(crate::transport::survey_login_expiry(parts.context.clone()));
+    spawn_local(calls.pass_to(parts.inbox.clone()));
+    Ok(())
+}
+
+/// Starts the threads that measure the free disk space, and reload certificates and permissions.
+fn start_periodic_work(
+    disk: &RealDisk,
+    context: &NodeContext,
+    event_queue: &EventQueue,
+) -> Result<Vec<Periodic>, ServerError> {
+    let measure = measure_space(disk.clone(), event_queue.clone());
+    let mut threads = vec![Periodic::start(
+        "free space",
+        MEASURE_INTERVAL,
+        event_queue,
+        measure,
+    )?];
+    if let Some(tend) = context.ports.tender() {
+        threads.push(Periodic::start("tls files", LOOK_INTERVAL, event_queue, tend)?);
     }
-    let outcome = node_loop.run(setup.bounds.shutdown_timeout).await;
-    if outcome.is_ok() {
-        disk.note_graceful_stop();
+    if let Some(file) = context.access.clone() {
+        let tend = move || file.tend();
+        threads.push(Periodic::start("access file", LOOK_INTERVAL, event_queue, tend)?);
     }
-    // The threads use the data directory until they have stopped.
-    space.stop();
-    for reloading in [tls_files, access_file].into_iter().flatten() {
-        reloading.stop();
-    }
-    outcome
+    Ok(threads)
 }
 
 /// Reports the free disk space to the node.
@@ -270,8 +273,4 @@ fn measure_space(disk: RealDisk, event_queue: EventQueue) -> impl FnMut() + Send
             ));
         }
     }
-}
-
-fn seed() -> Result<u64, ServerError> {
-    getrandom::u64().map_err(ServerError::Randomness)
 }

@@ -16,7 +16,7 @@ use raftkv_protocol::{Address, Member, NodeId};
 
 use super::damage::{state_in, stores_in};
 use super::storage::{self, Storage};
-use crate::config::Config;
+use super::{ServerSettings, StorageSettings};
 use crate::data_directory::identity;
 use crate::disk::{DataDirectoryError, Disk, RealDisk};
 use crate::error::ServerError;
@@ -45,11 +45,13 @@ pub(super) struct Rejoin {
 
 impl Rejoin {
     /// Prepares a start beside the damaged files. Returns false if no other node is known that could repair this one.
-    pub(super) fn begin(&mut self, config: &Config, cause: String, has_contacts: bool) -> bool {
+    pub(super) fn begin(&mut self, settings: &ServerSettings, cause: String, has_contacts: bool) -> bool {
+        let (config, network) = (&settings.storage, &settings.network);
         let Ok(disk) = RealDisk::open(&config.data_dir) else {
             return false;
         };
-        let has_flags = config.join.is_some() || config.peers.iter().any(|(name, _)| *name != config.name);
+        let has_flags =
+            !network.endpoints.join.is_empty() || network.peers.iter().any(|(name, _)| *name != config.name);
         // The survey reads all tables.
         if !has_flags {
             self.members = members_in(&config.data_dir, &disk).unwrap_or_default();
@@ -68,12 +70,12 @@ impl Rejoin {
     }
 
     /// Opens the directory in which the node runs.
-    pub(super) fn open(&self, config: &Config, may_repair: bool) -> Result<Storage, ServerError> {
+    pub(super) fn open(&self, config: &StorageSettings) -> Result<Storage, ServerError> {
         let (directory, scratch) = (&config.data_dir, config.data_dir.join(SCRATCH));
         let remove_scratch = || remove_directory(&scratch).map_err(failed("removing", &scratch));
         if self.has_damaged_files() {
             remove_scratch()?;
-            return storage::open(&Config {
+            return storage::open(&StorageSettings {
                 data_dir: scratch.clone(),
                 ..config.clone()
             });
@@ -81,13 +83,13 @@ impl Rejoin {
         if directory.join(MOVING).exists() {
             move_aside(config, &RealDisk::open(directory)?)?;
         }
-        let storage = storage::open_with(config, may_repair)?;
+        let storage = storage::open_for_node(config)?;
         remove_scratch()?;
         Ok(storage)
     }
 
     /// The loss that a node without a log has to know of.
-    pub(super) fn loss(&self, config: &Config, contacts: &[Address]) -> Option<DataLoss> {
+    pub(super) fn loss(&self, config: &StorageSettings, contacts: &[Address]) -> Option<DataLoss> {
         let (cause, files) = match &self.damaged {
             Some((cause, _)) => (cause.clone(), DamagedFiles::InPlace),
             None => {
@@ -108,7 +110,7 @@ impl Rejoin {
 
     /// Moves the damaged files of a stopped node aside, and gives the directory the identity that was admitted. After
     /// a crash before that, the node asks for its place again.
-    pub(super) fn give_up(&mut self, config: &Config, admitted: NodeId) -> Result<(), ServerError> {
+    pub(super) fn give_up(&mut self, config: &StorageSettings, admitted: NodeId) -> Result<(), ServerError> {
         let Some((cause, disk)) = self.damaged.take() else {
             return Ok(());
         };
@@ -135,7 +137,7 @@ fn members_in(directory: &Path, disk: &RealDisk) -> Option<Vec<Member>> {
 }
 
 /// Completes the move into the directory [`MOVING`].
-fn move_aside(config: &Config, disk: &RealDisk) -> Result<(), ServerError> {
+fn move_aside(config: &StorageSettings, disk: &RealDisk) -> Result<(), ServerError> {
     let directory = &config.data_dir;
     let path = |number: u64| directory.join(format!("{ASIDE}{number}"));
     let mut number = directories_aside(directory).pop().map_or(0, |(last, _)| last) + 1;
@@ -148,7 +150,7 @@ fn move_aside(config: &Config, disk: &RealDisk) -> Result<(), ServerError> {
         "the damaged files are in {}: delete that directory when you no longer need it",
         aside.display()
     );
-    let needed = size_of(&aside).saturating_add(config.retention.reserve_bytes);
+    let needed = size_of(&aside).saturating_add(config.reserve_bytes);
     let has_room = || disk.free_bytes().map_or(true, |free| free >= needed);
     make_room(directory, has_room).map_err(failed("removing damaged files from", directory))?;
     Ok(())

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use raftkv_protocol::{Address, Introduction, NodeId, Urls};
+use raftkv_protocol::{Address, NodeId, Urls};
 use tokio::sync::oneshot;
 
 use super::listeners::{self, Listeners};
@@ -14,21 +14,18 @@ use super::rejoin::Rejoin;
 use super::signals::{self, StopSignals};
 use super::storage::Storage;
 use super::superseded::{self, Next};
-use super::{damage, systemd};
-use crate::access::AccessFile;
-use crate::config::endpoints::{Endpoints, tcp_url};
-use crate::config::{
-    Bounds, Config, Flags, HostPort, Invocation, LimitFlags, NodeTrustFlags, RepairFlags, Settings,
-};
+use super::{ServerSettings, damage, systemd};
+use crate::access::{AccessFile, Periods, Users};
+use crate::config::endpoints::{check_join, tcp_url};
+use crate::config::{Bounds, Config, Flags, HostPort, Invocation, NetworkSettings, RequestSettings};
 use crate::error::ServerError;
-use crate::http::{self, HttpPort, HttpServer, HttpSettings, HttpSocket, Served};
+use crate::http::{self, HttpPort, HttpServer, HttpSettings, HttpSocket, Served, UndoPlans};
 use crate::logging::flush_logging;
 use crate::native;
 use crate::queues::{EventQueue, LoopEvent};
-use crate::replica::{DataLoss, HistoryDefaults, MemoryDefaults, NodeConfig};
+use crate::replica::DataLoss;
 use crate::runtime::{MemoryBudget, NodeHandle, Stop, reply_batch};
-use crate::transport::{FileBudget, Identity, PortTls, open_files};
-use crate::workers::LogListener;
+use crate::transport::{FileBudget, Identity, NodeContext, PortTls, open_files};
 
 /// Starts servers.
 #[derive(Debug)]
@@ -74,112 +71,84 @@ impl Server {
     /// # Errors
     /// When the data directory is locked, damaged or belongs to another node.
     pub fn start_on(config: &Config, listeners: Listeners) -> Result<ServerHandle, ServerError> {
-        Server::start_with(config, &MoreFlags::default(), &Rejoin::default(), listeners)
+        Server::start_with(ServerSettings::new(config, None)?, &Rejoin::default(), listeners)
     }
 
     fn start_with(
-        config: &Config,
-        more: &MoreFlags,
+        mut settings: ServerSettings,
         rejoin: &Rejoin,
         listeners: Listeners,
     ) -> Result<ServerHandle, ServerError> {
-        config.raft.validate()?;
+        let (network, may_repair) = (&settings.network, settings.replica.may_repair);
+        settings.replica.node.raft.validate()?;
         let native = listeners.native_address()?;
         let (http, probes) = (listeners.http_address()?, listeners.probes_address()?);
-        let access = config
-            .access_file()
-            .map(AccessFile::open)
-            .transpose()?
-            .map(Arc::new);
+        let access = open_access_file(network)?;
         let event_queue = EventQueue::default();
         let (node_handle, calls) = NodeHandle::new(event_queue.clone());
-        let removal = more
-            .ends_when_removed
-            .then(|| node_handle.state().removal.clone());
-        let outdated =
-            (removal.is_none() && more.repair.is_on()).then(|| node_handle.state().outdated.clone());
-        let superseded = node_handle.state().superseded.clone();
-        let users = &node_handle.state().users;
-        users.passwords.rescue_from(&config.data_dir);
-        users.passwords.set_cost(more.password_cost);
-        users.login_expiry.set(crate::access::Periods {
-            lifetime: more.limits.logins.login_lifetime_seconds,
-            idle: more.limits.logins.login_idle_seconds,
-        });
-        let mut tls = PortTls::new(config, &more.trust, access.as_ref(), users)?;
-        let mut listeners = AllListeners::bind(listeners, &more.endpoints, tls.clients.is_some())?;
+        let state = calls.state.clone();
+        prepare_logins(&settings, &state.users);
+        let mut tls = PortTls::new(network, access.as_ref(), &state.users)?;
+        let mut listeners = AllListeners::bind(listeners, &network.endpoints, tls.clients.is_some())?;
         listeners.native.retain(|_| !tls.etcd.has_no_peer_port);
         tls.exposure = listeners::exposure(&listeners, &tls);
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
-        listeners::announce(config, native, http, probes, (&listeners, &tls));
-        let storage = rejoin.open(config, more.repair.is_on())?;
-        let identity = more.identity(config, (&storage, rejoin), (native, http), &tls);
-        let may_be_lost = storage.log.is_none() && more.repair.is_on();
-        let loss = may_be_lost.then(|| rejoin.loss(config, &more.contacts)).flatten();
+        listeners::announce(&settings, native, http, probes, (&listeners, &tls));
+        let storage = rejoin.open(&settings.storage)?;
+        let identity = identity(&settings, (&storage, rejoin), (native, http), &tls);
+        let may_be_lost = storage.log.is_none() && may_repair;
+        let loss = may_be_lost
+            .then(|| rejoin.loss(&settings.storage, &network.contacts))
+            .flatten();
         if storage.log.is_none() && loss.is_none() {
-            config.check_join(&identity.address)?;
+            check_join(network.endpoints.join.first(), &identity.address)?;
         }
-        more.prepare_tls(&tls, &identity, loss.as_ref());
-        let own_identity = identity.identity;
-        let (answers, batches) = reply_batch();
-        let files = file_budget(&config.bounds, &listeners);
-        let bounds = with_connections(config.bounds, more.limits.capacity.max_connections, &files);
-        let ports = http_ports(&bounds, &files, listeners.http, listeners.probes);
-        let memory = MemoryBudget::default();
-        let limits = config.limits.for_values_of(more.limits.max_request_bytes);
-        let settings = HttpSettings {
+        prepare_tls(network, &tls, &identity, loss.as_ref());
+        let urls = urls(network, &identity, &tls);
+        settings.introduce(&identity, urls);
+        let files = file_budget(&settings.requests.bounds, &listeners);
+        limit_connections(&mut settings.requests, &files);
+        let bounds = &settings.requests.bounds;
+        let ports = http_ports(bounds, &files, listeners.http, listeners.probes);
+        let (memory, (answers, batches)) = (MemoryBudget::default(), reply_batch());
+        let http_settings = HttpSettings {
             memory: memory.clone(),
-            limits,
-            flags: more.limits,
-            request_timeout: config.bounds.request_timeout,
-            survey_timeout: config.bounds.survey_timeout(),
-            body_timeout: config.bounds.http_body_timeout,
-            undo_plans: crate::http::UndoPlans::new(config.data_dir.clone(), config.retention.reserve_bytes),
+            requests: settings.requests.clone(),
+            undo_plans: UndoPlans::new(settings.storage.data_dir.clone(), settings.storage.reserve_bytes),
             tls: tls.clone(),
             access: access.clone(),
         };
         let http_server =
-            (!ports.is_empty()).then(|| HttpServer::start(ports, settings, node_handle, batches));
+            (!ports.is_empty()).then(|| HttpServer::start(ports, http_settings, node_handle, batches));
         let http_server = http_server.transpose().map_err(ServerError::Threads)?;
+        let (own_identity, ends_when_removed) = (identity.identity, settings.ends_when_removed);
         let (end, ended) = oneshot::channel();
         let setup = NodeSetup {
-            node: node_config(config, more, &identity),
-            urls: more.urls(&identity, &tls),
-            history_defaults: more.history_defaults,
-            memory_defaults: more.memory_defaults,
-            may_repair: more.repair.is_on(),
+            context: NodeContext::new(identity, &settings.requests, tls, access, state.users.clone()),
+            settings,
+            storage,
             loss,
-            identity,
-            limits,
-            limit_flags: more.limits,
-            bounds,
+            listeners: listeners.native,
             files,
             memory,
-            tls,
-            access,
-            log: config.log,
-            log_listener: more.log_listener.clone(),
-            storage,
-            listeners: listeners.native,
             calls,
             answers,
             event_queue: event_queue.clone(),
         };
-        let node = node_thread::spawn(setup, end)?;
         Ok(ServerHandle {
             native,
             http,
             probes,
             event_queue,
             threads: Some(Threads {
-                node,
+                node: node_thread::spawn(setup, end)?,
                 http: http_server,
             }),
             ended: Some(ended),
             identity: own_identity,
-            superseded,
-            removal,
-            outdated,
+            superseded: state.superseded.clone(),
+            removal: ends_when_removed.then(|| state.removal.clone()),
+            outdated: (!ends_when_removed && may_repair).then(|| state.outdated.clone()),
         })
     }
 }
@@ -243,10 +212,14 @@ impl Drop for ServerHandle {
 }
 
 /// Reads the certificates and permissions as a start does, without using ports or the data directory.
-pub(crate) fn check_files(config: &Config, trust: &NodeTrustFlags) -> Result<(), ServerError> {
-    PortTls::new(config, trust, None, &Arc::default())?;
-    config.access_file().map(AccessFile::open).transpose()?;
-    Ok(())
+pub(crate) fn check_files(network: &NetworkSettings) -> Result<(), ServerError> {
+    PortTls::new(network, None, &Arc::default())?;
+    open_access_file(network).map(drop)
+}
+
+fn open_access_file(network: &NetworkSettings) -> Result<Option<Arc<AccessFile>>, ServerError> {
+    let file = network.access_file.as_deref().map(AccessFile::open);
+    Ok(file.transpose()?.map(Arc::new))
 }
 
 /// Runs a server until it fails or a signal stops it gracefully.
@@ -254,7 +227,7 @@ pub(crate) fn check_files(config: &Config, trust: &NodeTrustFlags) -> Result<(),
 /// # Errors
 /// When it can not start, and when it fails.
 pub fn run(config: &Config) -> Result<(), ServerError> {
-    supervise(config, &MoreFlags::default(), std::future::pending())
+    supervise(&ServerSettings::new(config, None)?)
 }
 
 /// Runs a server with the flags of the command line; see [`run`].
@@ -262,7 +235,10 @@ pub fn run(config: &Config) -> Result<(), ServerError> {
 /// # Errors
 /// When it can not start, and when it fails.
 pub fn run_flags(flags: &Flags, config: &Config) -> Result<(), ServerError> {
-    run_with(flags, config, &MoreFlags::default())
+    run_with(&ServerSettings {
+        stop_with_input: flags.stop_with_input,
+        ..ServerSettings::new(config, None)?
+    })
 }
 
 /// Like [`run_flags`], with all settings of the program.
@@ -270,155 +246,25 @@ pub fn run_flags(flags: &Flags, config: &Config) -> Result<(), ServerError> {
 /// # Errors
 /// When it can not start, and when it fails.
 pub fn run_invocation(invocation: &Invocation, config: &Config) -> Result<(), ServerError> {
-    run_with(&invocation.flags, config, &MoreFlags::of(invocation, config)?)
+    run_with(&ServerSettings::new(config, Some(invocation))?)
 }
 
-/// The settings that are no part of [`Config`].
-#[derive(Debug, Default)]
-pub(crate) struct MoreFlags {
-    trust: NodeTrustFlags,
-    limits: LimitFlags,
-    pub(crate) repair: RepairFlags,
-    history_defaults: HistoryDefaults,
-    memory_defaults: MemoryDefaults,
-    pub(crate) endpoints: Endpoints,
-    /// Peer URLs for the member list; empty: they follow from the announced address.
-    peer_urls: Vec<String>,
-    /// A member announces the address that it has in its stored membership.
-    keeps_address: bool,
-    password_cost: Option<u32>,
-    /// The process ends like etcd when the node is removed from its cluster.
-    ends_when_removed: bool,
-    pub(crate) log_listener: Option<Arc<dyn LogListener>>,
-    /// Further addresses at which a damaged node looks for its cluster.
-    pub(crate) contacts: Vec<Address>,
-}
-
-impl MoreFlags {
-    pub(crate) fn of(invocation: &Invocation, config: &Config) -> Result<MoreFlags, ServerError> {
-        let etcd = invocation.etcd.as_ref();
-        Ok(MoreFlags {
-            trust: invocation.node_trust.clone(),
-            limits: invocation.limits,
-            repair: invocation.repair,
-            history_defaults: history_defaults(&invocation.settings),
-            memory_defaults: memory_defaults(&invocation.settings),
-            endpoints: Endpoints::from_flags(&invocation.flags, &config.name)?,
-            peer_urls: etcd.map(|etcd| etcd.peer_urls.clone()).unwrap_or_default(),
-            keeps_address: etcd.is_some_and(|etcd| etcd.keeps_address),
-            password_cost: etcd.and_then(|etcd| etcd.password_cost),
-            ends_when_removed: etcd.is_some(),
-            log_listener: None,
-            contacts: Vec::new(),
-        })
-    }
-
-    /// The identity and the addresses that the node announces.
-    fn identity(
-        &self,
-        config: &Config,
-        (storage, rejoin): (&Storage, &Rejoin),
-        (native, http): (SocketAddr, Option<SocketAddr>),
-        tls: &PortTls,
-    ) -> Identity {
-        let members = storage
-            .membership
-            .iter()
-            .flat_map(|membership| membership.everyone());
-        let former = rejoin.members.iter().filter(|member| member.name == config.name);
-        let kept = members
-            .filter(|member| member.identity == storage.identity)
-            .chain(former)
-            .find(|member| self.keeps(&member.address, config, tls));
-        let own = || advertised(config.advertise.as_ref(), &config.listen, native);
-        Identity {
-            name: config.name.clone(),
-            identity: storage.identity,
-            address: kept.map_or_else(own, |member| member.address.clone()),
-            http: advertised_http(config, native, http),
-            cluster: storage.membership.as_ref().map(|membership| membership.cluster),
-        }
-    }
-
-    /// Checks the names in the certificates, and makes further nodes known.
-    fn prepare_tls(&self, tls: &PortTls, identity: &Identity, loss: Option<&DataLoss>) {
-        if let Some(tls) = &tls.nodes {
-            tls.warn_of_names([&identity.address]);
-            let joined = self.endpoints.join.iter().skip(1).map(Address::from);
-            let former = loss.into_iter().flat_map(|loss| loss.members.clone());
-            tls.known().add_join_addresses(joined.chain(former));
-        }
-        if let Some(tls) = &tls.clients {
-            tls.warn_of_names(&identity.http);
-        }
-    }
-
-    /// Returns whether a member announces its stored address. To etcd, a host name and its address are the same.
-    fn keeps(&self, stored: &Address, config: &Config, tls: &PortTls) -> bool {
-        let is_same = |own: &HostPort| {
-            stored
-                .0
-                .parse()
-                .is_ok_and(|stored| own.resolves_like(&stored).unwrap_or(false))
-        };
-        self.keeps_address
-            || (self.trust.etcd.is_some()
-                && tls.nodes.as_ref().is_none_or(|tls| tls.suits(stored))
-                && config.advertise.as_ref().is_some_and(is_same))
-    }
-
-    /// The URLs that the member list can not derive from the addresses of this node.
-    fn urls(&self, identity: &Identity, tls: &PortTls) -> Urls {
-        let (has_peer_tls, has_client_tls) = (tls.nodes.is_some(), tls.clients.is_some());
-        let peer = match self.peer_urls.len() {
-            0 | 1 if has_peer_tls == has_client_tls => Vec::new(),
-            0 => vec![tcp_url(has_peer_tls, &identity.address)],
-            _ => self.peer_urls.clone(),
-        };
-        Urls::new(
-            peer,
-            self.endpoints.client_urls(identity.http.as_ref(), has_client_tls),
-        )
-    }
-}
-
-fn history_defaults(settings: &Settings) -> HistoryDefaults {
-    let mut defaults = HistoryDefaults::default();
-    defaults.age = !settings.is_set("history-seconds");
-    defaults.events = !settings.is_set("history-events");
-    defaults.bytes = !settings.is_set("history-mib");
-    defaults.max_files = open_files::for_history();
-    defaults
-}
-
-fn memory_defaults(settings: &Settings) -> MemoryDefaults {
-    let mut defaults = MemoryDefaults::default();
-    defaults.memtables = !settings.is_set("overlay-mib");
-    defaults.cache = !settings.is_set("cache-mib");
-    defaults
-}
-
-pub(crate) fn run_with(flags: &Flags, config: &Config, more: &MoreFlags) -> Result<(), ServerError> {
-    let ended = if flags.stop_with_input {
-        supervise(config, more, signals::input_ended())
-    } else {
-        supervise(config, more, std::future::pending())
-    };
-    ended.map_err(|error| damage::with_file(&config.data_dir, error))
+pub(crate) fn run_with(settings: &ServerSettings) -> Result<(), ServerError> {
+    supervise(settings).map_err(|error| damage::with_file(&settings.storage.data_dir, error))
 }
 
 /// Starts the server. If damage prevents that and other members may exist, it starts beside the damaged files.
-fn start(config: &Config, more: &MoreFlags, rejoin: &mut Rejoin) -> Result<ServerHandle, ServerError> {
-    let error = match Server::start_with(config, more, rejoin, Listeners::bind(config)?) {
-        Err(error) if more.repair.is_on() && !rejoin.has_damaged_files() => {
-            damage::with_file(&config.data_dir, error)
+fn start(settings: &ServerSettings, rejoin: &mut Rejoin) -> Result<ServerHandle, ServerError> {
+    let error = match Server::start_with(settings.clone(), rejoin, Listeners::of(&settings.network)?) {
+        Err(error) if settings.storage.may_repair && !rejoin.has_damaged_files() => {
+            damage::with_file(&settings.storage.data_dir, error)
         }
         outcome => return outcome,
     };
     let Some(cause) = error.cause_of_rejoin() else {
         return Err(error);
     };
-    if !rejoin.begin(config, cause.clone(), !more.contacts.is_empty()) {
+    if !rejoin.begin(settings, cause.clone(), !settings.network.contacts.is_empty()) {
         return Err(error);
     }
     tracing::error!(
@@ -426,21 +272,21 @@ fn start(config: &Config, more: &MoreFlags, rejoin: &mut Rejoin) -> Result<Serve
          has agreed. If no other node has the data, stop it and run `server recover --data-dir DIR --new-cluster \
          --salvage`"
     );
-    Server::start_with(config, more, rejoin, Listeners::bind(config)?).map_err(|second| {
+    Server::start_with(settings.clone(), rejoin, Listeners::of(&settings.network)?).map_err(|second| {
         tracing::error!("this node cannot rejoin its cluster: {second}");
         error
     })
 }
 
-fn supervise(config: &Config, more: &MoreFlags, stop: impl Future<Output = ()>) -> Result<(), ServerError> {
+fn supervise(settings: &ServerSettings) -> Result<(), ServerError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(ServerError::Threads)?;
     open_files::raise_limit();
     let mut rejoin = Rejoin::default();
-    let mut server = start(config, more, &mut rejoin)?;
+    let mut server = start(settings, &mut rejoin)?;
     // Installed after the start: a signal during a long start ends the process at once, which loses nothing.
     let mut signals = runtime.block_on(async { StopSignals::handle() });
-    let mut stop = std::pin::pin!(stop);
+    let mut stop = std::pin::pin!(signals::input_ended(settings.stop_with_input));
     loop {
         let reports = runtime.spawn(systemd::report(server.event_queue.clone()));
         let end = runtime.block_on(wait_for_end(&mut server, &mut signals, &mut stop));
@@ -452,21 +298,21 @@ fn supervise(config: &Config, more: &MoreFlags, stop: impl Future<Output = ()>) 
                 server.stop()?;
                 let cause = "the data directory belongs to a member that was removed";
                 tracing::warn!("{cause}. Its files stay until the cluster admits this node as a new member");
-                rejoin.begin(config, cause.to_owned(), true);
-                server = start(config, more, &mut rejoin)?;
+                rejoin.begin(settings, cause.to_owned(), true);
+                server = start(settings, &mut rejoin)?;
             }
             End::Superseded => {
                 let identity = server.identity;
                 server.stop()?;
                 if rejoin.has_damaged_files() {
-                    rejoin.give_up(config, identity)?;
-                } else if superseded::give_up(config)? == Next::Rejoin {
+                    rejoin.give_up(&settings.storage, identity)?;
+                } else if superseded::give_up(&settings.storage)? == Next::Rejoin {
                     let cause =
                         "the data directory was empty, and this node has created a second cluster in it";
                     tracing::warn!("{cause}. That cluster has no keys, so the node rejoins its former one");
-                    rejoin.begin(config, cause.to_owned(), true);
+                    rejoin.begin(settings, cause.to_owned(), true);
                 }
-                server = start(config, more, &mut rejoin)?;
+                server = start(settings, &mut rejoin)?;
             }
         }
     }
@@ -528,37 +374,81 @@ async fn wait_for_end(
     }
 }
 
-fn node_config(config: &Config, more: &MoreFlags, identity: &Identity) -> NodeConfig {
-    let mut peers = config.peers.clone();
-    peers.push((identity.name.clone(), identity.address.clone()));
-    peers.sort();
-    let members = config.join.iter().chain(more.endpoints.join.iter().skip(1));
-    let members: Vec<_> = members.map(HostPort::to_string).collect();
-    NodeConfig {
-        introduction: Introduction {
-            name: identity.name.clone(),
-            identity: identity.identity,
-            address: identity.address.clone(),
-            http: identity.http.clone(),
-            peers,
-            heard: Vec::new(),
-            formed: None,
-        },
-        join: config
-            .join
-            .as_ref()
-            .map(|_| Address::from(members.join(",").as_str())),
-        raft: config.raft.clone(),
-        limits: config.limits,
-        // The inbox applies the limit by shares, and needs its reserve.
-        max_pending_requests: crate::shares::ceiling(config.bounds.max_pending_requests as u64) as usize,
-        page_readers: crate::workers::page_readers(),
-        leader_wait: config.bounds.leader_wait,
-        store: config.store,
-        retention: config.retention,
-        scrub: config.scrub,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+fn prepare_logins(settings: &ServerSettings, users: &Users) {
+    users.passwords.rescue_from(&settings.storage.data_dir);
+    users.passwords.set_cost(settings.password_cost);
+    users.login_expiry.set(Periods {
+        lifetime: settings.logins.login_lifetime_seconds,
+        idle: settings.logins.login_idle_seconds,
+    });
+}
+
+/// The identity and the addresses that the node announces.
+fn identity(
+    settings: &ServerSettings,
+    (storage, rejoin): (&Storage, &Rejoin),
+    (native, http): (SocketAddr, Option<SocketAddr>),
+    tls: &PortTls,
+) -> Identity {
+    let (name, network) = (&settings.storage.name, &settings.network);
+    let members = storage
+        .membership
+        .iter()
+        .flat_map(|membership| membership.everyone());
+    let former = rejoin.members.iter().filter(|member| member.name == *name);
+    let kept = members
+        .filter(|member| member.identity == storage.identity)
+        .chain(former)
+        .find(|member| keeps(network, &member.address, tls));
+    let own = || advertised(network.advertise.as_ref(), &network.listen, native);
+    Identity {
+        name: name.clone(),
+        identity: storage.identity,
+        address: kept.map_or_else(own, |member| member.address.clone()),
+        http: advertised_http(network, native, http),
+        cluster: storage.membership.as_ref().map(|membership| membership.cluster),
     }
+}
+
+/// Checks the names in the certificates, and makes further nodes known.
+fn prepare_tls(network: &NetworkSettings, tls: &PortTls, identity: &Identity, loss: Option<&DataLoss>) {
+    if let Some(tls) = &tls.nodes {
+        tls.warn_of_names([&identity.address]);
+        let joined = network.endpoints.join.iter().skip(1).map(Address::from);
+        let former = loss.into_iter().flat_map(|loss| loss.members.clone());
+        tls.known().add_join_addresses(joined.chain(former));
+    }
+    if let Some(tls) = &tls.clients {
+        tls.warn_of_names(&identity.http);
+    }
+}
+
+/// Returns whether a member announces its stored address. To etcd, a host name and its address are the same.
+fn keeps(network: &NetworkSettings, stored: &Address, tls: &PortTls) -> bool {
+    let is_same = |own: &HostPort| {
+        stored
+            .0
+            .parse()
+            .is_ok_and(|stored| own.resolves_like(&stored).unwrap_or(false))
+    };
+    network.keeps_address
+        || (network.trust.etcd.is_some()
+            && tls.nodes.as_ref().is_none_or(|tls| tls.suits(stored))
+            && network.advertise.as_ref().is_some_and(is_same))
+}
+
+/// The URLs that the member list can not derive from the addresses of this node.
+fn urls(network: &NetworkSettings, identity: &Identity, tls: &PortTls) -> Urls {
+    let (has_peer_tls, has_client_tls) = (tls.nodes.is_some(), tls.clients.is_some());
+    let peer = match network.peer_urls.len() {
+        0 | 1 if has_peer_tls == has_client_tls => Vec::new(),
+        0 => vec![tcp_url(has_peer_tls, &identity.address)],
+        _ => network.peer_urls.clone(),
+    };
+    let client = network
+        .endpoints
+        .client_urls(identity.http.as_ref(), has_client_tls);
+    Urls::new(peer, client)
 }
 
 /// Address to announce to others: the one set by the operator, otherwise the bound one (which contains the
@@ -583,7 +473,8 @@ fn file_budget(bounds: &Bounds, listeners: &AllListeners) -> FileBudget {
 }
 
 /// Limits the connections of both ports by the flag and the open files.
-fn with_connections(bounds: Bounds, flag: Option<usize>, files: &FileBudget) -> Bounds {
+fn limit_connections(requests: &mut RequestSettings, files: &FileBudget) {
+    let (flag, bounds) = (requests.flags.capacity.max_connections, &mut requests.bounds);
     if let Some(wanted) = flag.filter(|wanted| files.share(*wanted) < *wanted) {
         tracing::warn!(
             "--max-connections is {wanted}, but the limit of open files allows only {}; raise that limit to \
@@ -592,11 +483,8 @@ fn with_connections(bounds: Bounds, flag: Option<usize>, files: &FileBudget) -> 
             open_files::needed_for(wanted),
         );
     }
-    Bounds {
-        max_connections: files.share(flag.unwrap_or(bounds.max_connections)),
-        max_http_connections: files.share(flag.unwrap_or(bounds.max_http_connections)),
-        ..bounds
-    }
+    bounds.max_connections = files.share(flag.unwrap_or(bounds.max_connections));
+    bounds.max_http_connections = files.share(flag.unwrap_or(bounds.max_http_connections));
 }
 
 fn http_ports(
@@ -620,17 +508,21 @@ fn http_ports(
     http.into_iter().chain(probes).collect()
 }
 
-fn advertised_http(config: &Config, native: SocketAddr, bound: Option<SocketAddr>) -> Option<Address> {
-    let (asked, bound) = (config.http.as_ref()?, bound?);
-    if config.advertise_http.is_none() && asked.is_unspecified() {
+fn advertised_http(
+    network: &NetworkSettings,
+    native: SocketAddr,
+    bound: Option<SocketAddr>,
+) -> Option<Address> {
+    let (asked, bound) = (network.http.as_ref()?, bound?);
+    if network.advertise_http.is_none() && asked.is_unspecified() {
         // "Every interface" is not an address for clients, but the host at which peers reach this node is.
-        let native = config.advertise.clone().unwrap_or_else(|| native.into());
+        let native = network.advertise.clone().unwrap_or_else(|| native.into());
         return Some(Address::from(&HostPort {
             host: native.host,
             port: bound.port(),
         }));
     }
-    Some(advertised(config.advertise_http.as_ref(), asked, bound))
+    Some(advertised(network.advertise_http.as_ref(), asked, bound))
 }
 
 #[cfg(test)]

@@ -92,8 +92,8 @@ fn is_first_signal_ignored(status: &str) -> bool {
     ignored.is_some_and(|mask| mask & 1 == 1)
 }
 
-/// Waits for the end of standard input.
-pub(super) async fn input_ended() {
+/// Waits for the end of standard input if `is_watched`, and otherwise for ever.
+pub(super) async fn input_ended(is_watched: bool) {
     let (ended, wait) = oneshot::channel::<()>();
     let read = move || {
         let mut ignored = [0; 1024];
@@ -101,11 +101,8 @@ pub(super) async fn input_ended() {
         drop(ended);
     };
     // A separate thread, because a blocked read in the runtime's pool would prevent the end of the runtime.
-    if std::thread::Builder::new()
-        .name("input".into())
-        .spawn(read)
-        .is_ok()
-    {
+    let thread = std::thread::Builder::new().name("input".into());
+    if is_watched && thread.spawn(read).is_ok() {
         let _ = wait.await;
     } else {
         std::future::pending::<()>().await;

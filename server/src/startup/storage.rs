@@ -10,8 +10,7 @@ use raftkv_raft::{Entry, Index};
 
 use self::giving_up::GivenUp;
 use super::recovery_mark::{self, Stage};
-use super::{etcd_data, superseded};
-use crate::config::Config;
+use super::{StorageSettings, etcd_data, superseded};
 use crate::data_directory::{identity, origin, quarantine};
 use crate::disk::RealDisk;
 use crate::error::ServerError;
@@ -72,13 +71,15 @@ impl Storage {
     }
 }
 
-/// Opens the data directory, and creates it if it is missing.
-pub(crate) fn open(config: &Config) -> Result<Storage, ServerError> {
-    open_with(config, false)
+/// Opens the data directory, and creates it if it is missing. It repairs nothing.
+pub(crate) fn open(config: &StorageSettings) -> Result<Storage, ServerError> {
+    let mut config = config.clone();
+    config.may_repair = false;
+    open_for_node(&config)
 }
 
 /// Like [`open`]. With `may_repair`, a damaged state is no error: the node fetches it again.
-pub(crate) fn open_with(config: &Config, may_repair: bool) -> Result<Storage, ServerError> {
+pub(super) fn open_for_node(config: &StorageSettings) -> Result<Storage, ServerError> {
     etcd_data::check_subdirectory(&config.data_dir)?;
     etcd_data::check_directory(&config.data_dir)?;
     let disk = RealDisk::open(&config.data_dir)?;
@@ -88,14 +89,18 @@ pub(crate) fn open_with(config: &Config, may_repair: bool) -> Result<Storage, Se
         None => {}
     }
     let identity = read_or_make_identity(config, &disk)?;
-    damaged_state::open(config, disk, identity, may_repair)
+    damaged_state::open(config, disk, identity)
 }
 
 /// Opens the content of a locked disk with its existing identity.
 ///
 /// The consistency of log and state is checked before any file of the state is created or removed. So after
 /// an error because of a missing file, the operator can restore the file and start again.
-pub(crate) fn open_on(config: &Config, disk: RealDisk, identity: NodeId) -> Result<Storage, ServerError> {
+pub(crate) fn open_on(
+    config: &StorageSettings,
+    disk: RealDisk,
+    identity: NodeId,
+) -> Result<Storage, ServerError> {
     let number = current_store(&disk)?;
     let place = place(config, &disk);
     let has_base = has_base(&place, number)?;
@@ -158,17 +163,20 @@ pub(crate) fn open_on(config: &Config, disk: RealDisk, identity: NodeId) -> Resu
     })
 }
 
-fn place(config: &Config, disk: &RealDisk) -> Place {
+fn place(config: &StorageSettings, disk: &RealDisk) -> Place {
     Place {
         disk: disk.clone(),
         directory: config.data_dir.clone(),
         base: config.base.clone(),
-        reserve_bytes: config.retention.reserve_bytes,
+        reserve_bytes: config.reserve_bytes,
     }
 }
 
 /// Opens only the LSM store and history, of a directory whose LSM store contains everything.
-pub(crate) fn open_current_store(config: &Config, disk: &RealDisk) -> Result<StoreFiles, ServerError> {
+pub(crate) fn open_current_store(
+    config: &StorageSettings,
+    disk: &RealDisk,
+) -> Result<StoreFiles, ServerError> {
     let (number, place) = (current_store(disk)?, place(config, disk));
     if !has_base(&place, number)? {
         return Err(ServerError::NothingToRecover {
@@ -272,7 +280,7 @@ pub(crate) fn full_path(directory: &Path) -> PathBuf {
     std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned())
 }
 
-fn read_or_make_identity(config: &Config, disk: &RealDisk) -> Result<NodeId, ServerError> {
+fn read_or_make_identity(config: &StorageSettings, disk: &RealDisk) -> Result<NodeId, ServerError> {
     let fresh = NodeId(getrandom::u64().map_err(ServerError::Randomness)?);
     let identity = identity::load_or_create(disk, &config.name, fresh);
     identity.map_err(|source| ServerError::Identity {

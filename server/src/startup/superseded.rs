@@ -8,8 +8,7 @@ use std::{fs, io};
 use raftkv_protocol::NodeId;
 
 use super::recovery_mark::{self, RecoveryMark, Stage};
-use super::storage;
-use crate::config::Config;
+use super::{StorageSettings, storage};
 use crate::data_directory::{identity, origin};
 use crate::disk::RealDisk;
 use crate::error::ServerError;
@@ -27,7 +26,7 @@ pub(super) enum Next {
 
 /// Prepares the directory of a stopped node for its next start: a restored one is marked, so that it is emptied, and
 /// one without a log gets a new identity. A directory that another process has used meanwhile stays as it is.
-pub(super) fn give_up(config: &Config) -> Result<Next, ServerError> {
+pub(super) fn give_up(config: &StorageSettings) -> Result<Next, ServerError> {
     let storage = storage::open(config)?;
     let identity = NodeId(getrandom::u64().map_err(ServerError::Randomness)?);
     if let Some(origin) = storage.unused_origin() {
@@ -56,7 +55,11 @@ pub(super) fn give_up(config: &Config) -> Result<Next, ServerError> {
 }
 
 /// Removes the files of the restore, and no others. The node gets the identity in the mark.
-pub(super) fn empty(config: &Config, disk: &RealDisk, mark: RecoveryMark) -> Result<(), ServerError> {
+pub(super) fn empty(
+    config: &StorageSettings,
+    disk: &RealDisk,
+    mark: RecoveryMark,
+) -> Result<(), ServerError> {
     let directory = config.data_dir.clone();
     // A node that has never served has received no snapshot, so it has only its first store.
     match fs::remove_dir_all(directory.join(base_directory(StoreNumber::FIRST))) {

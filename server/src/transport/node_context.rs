@@ -13,7 +13,7 @@ use super::inquiry::Inquiries;
 use super::port_tls::PortTls;
 use super::tls::Tls;
 use crate::access::{AccessFile, Users};
-use crate::config::{Bounds, LimitFlags};
+use crate::config::{Bounds, RequestSettings};
 use crate::membership::{FIRST_EPOCH, Membership};
 
 /// Maximum number of nodes whose address is remembered; no cluster has that many.
@@ -71,8 +71,7 @@ pub(crate) struct Identity {
 impl NodeContext {
     pub(crate) fn new(
         identity: Identity,
-        (limits, flags): (Limits, LimitFlags),
-        bounds: Bounds,
+        requests: &RequestSettings,
         ports: PortTls,
         access: Option<Arc<AccessFile>>,
         users: Arc<Users>,
@@ -80,9 +79,9 @@ impl NodeContext {
         NodeContext {
             identity: identity.identity,
             http: identity.http,
-            limits,
-            sizes: AdmittedSizes::new(&limits, flags.max_request_bytes),
-            bounds,
+            limits: requests.limits,
+            sizes: AdmittedSizes::new(&requests.limits, requests.flags.max_request_bytes),
+            bounds: requests.bounds,
             tls: ports.nodes.clone(),
             ports,
             access,

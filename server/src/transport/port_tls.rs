@@ -8,7 +8,7 @@ use raftkv_tls::{
 
 use super::{Exposure, Protection, Tls, self_signed};
 use crate::access::{AccessFile, NodeRule, Standing, Users};
-use crate::config::{Config, ConfigError, EtcdPorts, NodeTrustFlags};
+use crate::config::{ConfigError, EtcdPorts, NetworkSettings};
 use crate::error::ServerError;
 use crate::metrics::TlsStatistics;
 
@@ -32,22 +32,20 @@ impl PortTls {
     /// # Errors
     /// When the flags contradict each other, or a file can not be used.
     pub(crate) fn new(
-        config: &Config,
-        trust: &NodeTrustFlags,
+        network: &NetworkSettings,
         access: Option<&Arc<AccessFile>>,
         users: &Arc<Users>,
     ) -> Result<PortTls, ServerError> {
-        trust.check(config)?;
+        let trust = &network.trust;
+        trust.check(network)?;
         let etcd = trust.etcd.clone().unwrap_or_default();
         etcd.self_signed.iter().try_for_each(self_signed::provide)?;
         let reader = |rules: &EtcdRules| Reader {
-            config,
-            trust,
+            network,
             etcd: trust.etcd.as_ref().map(|_| rules.clone()),
         };
         let complete = |read: Option<(ServerTls, NodeRule)>| {
-            let tls =
-                read.map(|(node, rule)| Tls::new(node, rule, config, trust, access.cloned(), users.clone()));
+            let tls = read.map(|(node, rule)| Tls::new(node, rule, network, access.cloned(), users.clone()));
             tls.transpose().map(|tls| tls.map(Arc::new))
         };
         let clients = complete(reader(&etcd.clients).of_clients()?)?;
@@ -56,12 +54,12 @@ impl PortTls {
             false => clients.clone(),
         };
         if let Some(tls) = &nodes {
-            check_nodes(tls, config)?;
+            check_nodes(tls, network)?;
         }
         Ok(PortTls {
             nodes,
             clients,
-            needs_client_certificate: config
+            needs_client_certificate: network
                 .tls
                 .as_ref()
                 .is_some_and(|tls| tls.clients == ClientCertificates::Required),
@@ -137,9 +135,9 @@ impl PortTls {
 }
 
 /// Reports the settings of etcd that leave the native port open, or exclude this node.
-fn check_nodes(tls: &Tls, config: &Config) -> Result<(), ConfigError> {
+fn check_nodes(tls: &Tls, network: &NetworkSettings) -> Result<(), ConfigError> {
     if !tls.checks_nodes() {
-        if config.access_file().is_some() {
+        if network.access_file.is_some() {
             return Err(ConfigError::AccessWithoutAuthority);
         }
         tracing::warn!(
@@ -158,8 +156,7 @@ fn check_nodes(tls: &Tls, config: &Config) -> Result<(), ConfigError> {
 
 /// Reads certificates, each with the rule that tells nodes from clients.
 struct Reader<'a> {
-    config: &'a Config,
-    trust: &'a NodeTrustFlags,
+    network: &'a NetworkSettings,
     /// The rules of etcd for the port.
     etcd: Option<EtcdRules>,
 }
@@ -168,12 +165,12 @@ type Read = Result<Option<(ServerTls, NodeRule)>, TlsError>;
 
 impl Reader<'_> {
     fn of_clients(&self) -> Read {
-        let Some(settings) = &self.config.tls else {
+        let Some(settings) = &self.network.tls else {
             return Ok(None);
         };
         let (files, clients) = (&settings.files, settings.clients);
-        Ok(Some(match &self.trust.tls_peer_ca {
-            _ if self.trust.has_separate_ports() => (
+        Ok(Some(match &self.network.trust.tls_peer_ca {
+            _ if self.network.trust.has_separate_ports() => (
                 self.read(files, clients, Peers::Absent)?,
                 NodeRule::Names(Vec::new()),
             ),
@@ -186,12 +183,12 @@ impl Reader<'_> {
     }
 
     fn of_nodes(&self) -> Read {
-        let trust = self.trust;
+        let trust = &self.network.trust;
         if trust.tls_peer_cert.is_none() {
             return Ok(None);
         }
         let of_clients = self
-            .config
+            .network
             .tls
             .as_ref()
             .and_then(|tls| Some((tls.files.authorities.clone()?, tls.clients)));
@@ -218,7 +215,7 @@ impl Reader<'_> {
             if !of_clients.clone().is_some_and(suits) {
                 match self.read_public(&files(Some(system))) {
                     Ok(tls) => return Ok(Some((tls, NodeRule::Authority))),
-                    Err(error) if of_clients.is_none() && !self.is_alone() => return Err(error),
+                    Err(error) if of_clients.is_none() && !self.network.is_alone() => return Err(error),
                     Err(_) => {}
                 }
             }
@@ -240,7 +237,7 @@ impl Reader<'_> {
     }
 
     fn rule(&self, default: NodeRule) -> NodeRule {
-        match &self.trust.tls_node_names[..] {
+        match &self.network.trust.tls_node_names[..] {
             [] if self.etcd.as_ref().is_some_and(|rules| !rules.nodes.are_all()) => NodeRule::Authority,
             [] => default,
             names => NodeRule::Names(names.iter().map(|name| name.trim().to_owned()).collect()),
@@ -257,7 +254,7 @@ impl Reader<'_> {
             files.clone(),
             clients,
             peers,
-            self.trust.tls12_suites(),
+            self.network.trust.tls12_suites(),
             self.etcd.clone(),
         )
     }
@@ -275,10 +272,6 @@ impl Reader<'_> {
         )
     }
 
-    fn is_alone(&self) -> bool {
-        self.config.peers.is_empty() && self.config.join.is_none()
-    }
-
     fn read_shared(&self, files: &TlsFiles, clients: ClientCertificates) -> Result<ServerTls, TlsError> {
         self.or_alone(self.read(files, clients, Peers::Shared), files, clients)
     }
@@ -291,7 +284,7 @@ impl Reader<'_> {
         clients: ClientCertificates,
     ) -> Result<ServerTls, TlsError> {
         match read {
-            Err(reason @ TlsError::Unfit { .. }) if self.is_alone() => self
+            Err(reason @ TlsError::Unfit { .. }) if self.network.is_alone() => self
                 .read(files, clients, Peers::Absent)
                 .inspect(|_| tracing::warn!(%reason, "this node works only as a cluster of one")),
             outcome => outcome,

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio_rustls::rustls;
 
 use crate::access::{AccessFile, KnownNodes, Listing, NodeRule, Standing, Users};
-use crate::config::{Config, NodeTrustFlags, Switch};
+use crate::config::{NetworkSettings, Switch};
 use crate::error::ServerError;
 use crate::metrics::TlsStatistics;
 
@@ -57,8 +57,7 @@ impl Tls {
     pub(super) fn new(
         node: ServerTls,
         rule: NodeRule,
-        config: &Config,
-        trust: &NodeTrustFlags,
+        network: &NetworkSettings,
         access: Option<Arc<AccessFile>>,
         users: Arc<Users>,
     ) -> Result<Tls, ServerError> {
@@ -66,10 +65,10 @@ impl Tls {
         let tls = Tls {
             node,
             rule,
-            names_clients: trust.tls_certificate_users != Some(Switch::Off),
+            names_clients: network.trust.tls_certificate_users != Some(Switch::Off),
             known: Mutex::new(KnownNodes::new(
-                &config.peers,
-                config.join.as_ref().map(Address::from),
+                &network.peers,
+                network.endpoints.join.first().map(Address::from),
             )),
             access,
             users,
@@ -83,9 +82,9 @@ impl Tls {
             let name = own.name.unwrap_or_default();
             let reason =
                 format!("--tls-node-names must contain its common name {name:?}, and it must name a host");
-            let shared = config.tls.as_ref().and_then(|tls| tls.files.certificate.clone());
+            let shared = network.tls.as_ref().and_then(|tls| tls.files.certificate.clone());
             return Err(ServerError::Tls(TlsError::Unfit {
-                certificate: trust.tls_peer_cert.clone().or(shared).unwrap_or_default(),
+                certificate: network.trust.tls_peer_cert.clone().or(shared).unwrap_or_default(),
                 source: rustls::Error::General(reason),
             }));
         }

@@ -8,14 +8,13 @@ use std::{fs, io};
 
 use super::{Directories, lock, steps};
 use crate::commands::recover::recover;
-use crate::config::Config;
 use crate::error::ServerError;
-use crate::startup::{recovery_mark, storage};
+use crate::startup::{StorageSettings, recovery_mark, storage};
 
 pub(super) const USED: &str = "force-new-cluster.used";
 
 /// Makes a member the only one of a new cluster, unless the previous start had the flag too.
-pub(super) fn recover_once(directories: &Directories, config: &Config) -> Result<(), ServerError> {
+pub(super) fn recover_once(directories: &Directories, config: &StorageSettings) -> Result<(), ServerError> {
     let used = directories.own.join(USED);
     if recovery_mark::read(&lock(&directories.own)?)?.is_none() {
         if steps::exists(&used).map_err(directories.failed())? {

@@ -34,11 +34,10 @@ use std::sync::{Mutex, PoisonError};
 
 use super::etcd_import::{EtcdFiles, FOUND, Fields};
 use super::restore;
-use crate::config::Config;
 use crate::disk::{DataDirectoryError, RealDisk};
 use crate::error::ServerError;
-use crate::startup::etcd_data;
 use crate::startup::recovery_mark::{self, Stage};
+use crate::startup::{StorageSettings, etcd_data};
 use crate::workers::LogListener;
 use decision::{Database, Facts, Own, Plan, Refusal, Seen, Tie};
 use member::{Kind, Member};
@@ -69,7 +68,7 @@ impl Directories {
     /// that joins another member has no log after it. `is_forced`: the start has `--force-new-cluster`.
     pub(super) fn prepare(
         &self,
-        config: &Config,
+        config: &StorageSettings,
         is_forced: bool,
         import: impl FnOnce(&EtcdFiles) -> Result<(), ServerError>,
     ) -> Result<(), ServerError> {

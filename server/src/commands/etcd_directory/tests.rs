@@ -75,7 +75,7 @@ impl Site {
 
     /// Returns whether it has imported.
     fn start(&self, is_forced: bool) -> Result<bool, ServerError> {
-        let mut config = Config::local("n1", self.path("raftkv"));
+        let mut config = StorageSettings::new("n1", self.path("raftkv"));
         (config.log.segment_size_bytes, config.log.spare_segments) = (16 << 10, 0);
         let has_imported = std::cell::Cell::new(false);
         retried(|| {

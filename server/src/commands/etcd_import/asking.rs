@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use super::super::restore::NewFiles;
 use super::meeting::{Answer, Ballot, Doubt, Meeting, Obstacle, Peer, Statement, Step, View};
+use crate::config::HostPort;
 use crate::disk::SmallFile;
 use crate::error::ServerError;
 use crate::startup::{listeners, systemd};
@@ -76,6 +77,7 @@ impl Asking {
     pub(super) fn meet(
         self,
         new: &NewFiles<'_>,
+        listen: &HostPort,
         view: View,
         hash: Option<u64>,
     ) -> Result<Outcome, ServerError> {
@@ -84,7 +86,7 @@ impl Asking {
             .map(|(ballot, _)| ballot)
             .unwrap_or_default();
         let mut meeting = Meeting::new(view, hash, stored);
-        let listener = listeners::bind("--listen-peer-urls", &new.config.listen)?;
+        let listener = listeners::bind("--listen-peer-urls", listen)?;
         self.runtime.block_on(async {
             let listener = listener
                 .set_nonblocking(true)

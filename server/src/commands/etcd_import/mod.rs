@@ -29,9 +29,10 @@ use raftkv_etcd_data::{Cluster, Database, Log};
 use raftkv_protocol::{Address, Revision};
 
 use super::restore::{self, NewFiles};
-use crate::config::{Config, EtcdSettings, HostPort, InvalidAddress};
+use crate::config::{EtcdSettings, HostPort, InvalidAddress};
 use crate::disk::RealDisk;
 use crate::error::ServerError;
+use crate::startup::ServerSettings;
 use crate::store::history::History;
 use crate::transport::Tls;
 pub(super) use asking::BALLOT;
@@ -71,7 +72,7 @@ impl EtcdFiles {
     /// to join, if another one has newer data.
     pub(super) fn take_over(
         &self,
-        config: &Config,
+        settings: &ServerSettings,
         tls: Option<Arc<Tls>>,
         (etcd, others): (&EtcdSettings, Others),
     ) -> Result<Option<HostPort>, ServerError> {
@@ -86,8 +87,8 @@ impl EtcdFiles {
         };
         let (source, plan) = self.inspect(&file, log, own, (etcd, others))?;
         // From here on other members rely on the report, so this node must notice if etcd runs again.
-        FOUND.replace(&RealDisk::open(&config.data_dir)?, &Fields::of(own), "")?;
-        self.import(config, tls, source, &plan)
+        FOUND.replace(&RealDisk::open(&settings.storage.data_dir)?, &Fields::of(own), "")?;
+        self.import(settings, tls, source, &plan)
     }
 
     /// Reads all files of etcd, and writes nothing.
@@ -148,19 +149,21 @@ impl EtcdFiles {
 
     fn import(
         &self,
-        config: &Config,
+        settings: &ServerSettings,
         tls: Option<Arc<Tls>>,
         source: Source,
         plan: &Plan,
     ) -> Result<Option<HostPort>, ServerError> {
         let own_revision = source.summary.revision;
         let mut elsewhere = None;
-        let created = restore::create(config, |new| match load_and_meet(new, tls, source, plan)? {
-            Taken::Imported(history) => Ok((history, None)),
-            Taken::Elsewhere(address, revision) => {
-                elsewhere = Some((address, revision));
-                // An error removes the loaded files.
-                Err(self.refusal("another member is the source".to_owned()))
+        let created = restore::create(&settings.storage, |new| {
+            match load_and_meet(new, settings, tls, source, plan)? {
+                Taken::Imported(history) => Ok((history, None)),
+                Taken::Elsewhere(address, revision) => {
+                    elsewhere = Some((address, revision));
+                    // An error removes the loaded files.
+                    Err(self.refusal("another member is the source".to_owned()))
+                }
             }
         });
         let Some((address, revision)) = elsewhere else {
@@ -189,16 +192,18 @@ impl EtcdFiles {
 
 fn load_and_meet(
     new: &NewFiles<'_>,
+    settings: &ServerSettings,
     tls: Option<Arc<Tls>>,
     source: Source,
     plan: &Plan,
 ) -> Result<Taken, ServerError> {
-    let member = new.member();
+    let mut member = new.member();
+    member.address = settings.network.own_address().into();
     let roster = plan.roster(&member);
     if plan.is_alone() {
         return source.load(new, (member, &roster)).map(Taken::Imported);
     }
-    let asking = Asking::new(tls, new.config.bounds.question_timeout())?;
+    let asking = Asking::new(tls, settings.requests.bounds.question_timeout())?;
     // A member that comes late needs no data of its own.
     if let Some((address, revision)) = asking.find_cluster(&plan.view) {
         return Ok(Taken::Elsewhere(address, revision));
@@ -208,7 +213,8 @@ fn load_and_meet(
         .is_some()
         .then(|| source.load_and_hash(new, (member, &roster), plan.needs_hold()));
     let (history, hash) = loaded.transpose()?.unzip();
-    Ok(match asking.meet(new, plan.view.clone(), hash)? {
+    let outcome = asking.meet(new, &settings.network.listen, plan.view.clone(), hash)?;
+    Ok(match outcome {
         Outcome::Import => Taken::Imported(history.expect("only a member with a hash is selected")),
         Outcome::Join(address, revision) => Taken::Elsewhere(address, revision),
     })

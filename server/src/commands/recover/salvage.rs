@@ -17,12 +17,13 @@ use raftkv_protocol::{Member, NodeId, NodeName, SigningKey};
 
 use super::losses::{self, Losses};
 use super::{new_mark, nothing_in, random, server_error};
-use crate::config::Config;
+use crate::config::HostPort;
 use crate::data_directory::identity::IdentityError;
 use crate::data_directory::{identity, quarantine};
 use crate::disk::{RealDisk, SmallFileError};
 use crate::error::ServerError;
 use crate::recovery::{Remains, SalvageTarget};
+use crate::startup::StorageSettings;
 use crate::startup::damage::{state_in, stores_in};
 use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::store::base::LsmBase;
@@ -77,7 +78,7 @@ pub(super) fn run(
     }
     remove_state(directory).map_err(failed("removing an unfinished state from", directory))?;
     let (remains, name) = survey(&aside, &RealDisk::open(&aside)?)?;
-    let config = Config::local(&name.0, directory.to_owned());
+    let config = StorageSettings::new(&name.0, directory.to_owned());
     let base = LsmBase::open(&directory.join(base_directory(StoreNumber::FIRST)), &config.base)?;
     let mut key = [0; 32];
     getrandom::fill(&mut key).map_err(ServerError::Randomness)?;
@@ -89,7 +90,7 @@ pub(super) fn run(
         member: Member {
             name: name.clone(),
             identity: NodeId(random()?),
-            address: (&config.listen).into(),
+            address: (&HostPort::loopback(0)).into(),
             http: None,
             voter: true,
         },

@@ -33,8 +33,8 @@ const LOG: LogConfig = LogConfig {
     reserve_bytes: 0,
 };
 
-fn config(directory: &Path) -> Config {
-    let mut config = Config::local("n1", directory.to_owned());
+fn config(directory: &Path) -> StorageSettings {
+    let mut config = StorageSettings::new("n1", directory.to_owned());
     config.log = LOG;
     config
 }
@@ -132,7 +132,7 @@ pub(crate) fn flushed(directory: &Path) {
 /// Repeats the opening of a directory, as a server does it. Between its fork and its exec, the child process
 /// of another test holds copies of all open files, including locks. Such a lock disappears by itself.
 pub(crate) fn open(directory: &Path) -> Result<Storage, ServerError> {
-    retried(|| storage::open_with(&config(directory), false))
+    retried(|| storage::open(&config(directory)))
 }
 
 pub(crate) fn retried<T>(act: impl Fn() -> Result<T, ServerError>) -> Result<T, ServerError> {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use raftkv_protocol::format_utc;
 
-use crate::config::Config;
+use crate::startup::StorageSettings;
 use crate::store::base::{Base, LsmBase};
 use crate::store::{StoreError, StoreNumber, flush_metadata_in, tables_in};
 use crate::workers::base_directory;
@@ -32,7 +32,7 @@ pub(super) struct Notice {
 
 impl Notice {
     /// Reads the state in a restored data directory.
-    pub(super) fn read(config: &Config) -> Result<Notice, StoreError> {
+    pub(super) fn read(config: &StorageSettings) -> Result<Notice, StoreError> {
         let base = LsmBase::open(
             &config.data_dir.join(base_directory(StoreNumber::FIRST)),
             &config.base,

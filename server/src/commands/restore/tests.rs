@@ -49,7 +49,7 @@ fn two_directories() -> (TempDir, TempDir) {
 }
 
 fn start(directory: &Path) -> Result<storage::Storage, ServerError> {
-    storage::open(&Config::local("r1", directory.to_owned()))
+    storage::open(&StorageSettings::new("r1", directory.to_owned()))
 }
 
 #[test]

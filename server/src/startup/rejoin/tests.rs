@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use super::*;
 use crate::commands::recover::tests::{flushed, retried};
+use crate::config::Config;
 
 fn names(directory: &Path) -> Vec<String> {
     let entries = state_in(directory).unwrap().into_iter();
@@ -15,12 +16,12 @@ fn names(directory: &Path) -> Vec<String> {
 }
 
 /// A directory with data, and with a file of the operator.
-fn member(directory: &Path) -> (Config, NodeId) {
+fn member(directory: &Path) -> (StorageSettings, NodeId) {
     flushed(directory);
     fs::write(directory.join("monday.backup"), "kept").unwrap();
     let disk = retried(|| Ok(RealDisk::open(directory)?)).unwrap();
     let (identity, name) = identity::load(&disk).unwrap().unwrap();
-    (Config::local(&name.0, directory.to_owned()), identity)
+    (StorageSettings::new(&name.0, directory.to_owned()), identity)
 }
 
 #[test]
@@ -34,7 +35,7 @@ fn the_next_start_completes_the_move_after_any_file() {
         for name in moved {
             fs::rename(directory.path().join(name), moving.join(name)).unwrap();
         }
-        let storage = retried(|| Rejoin::default().open(&config, true)).unwrap();
+        let storage = retried(|| Rejoin::default().open(&config)).unwrap();
         assert!(storage.log.is_none() && storage.identity != former, "{moved:?}");
         assert_eq!(names(&directory.path().join("damaged.1")), all);
         assert!(directory.path().join("monday.backup").exists());
@@ -47,8 +48,9 @@ fn the_next_start_completes_the_move_after_any_file() {
 fn the_only_voter_does_not_wait_for_a_repair() {
     let directory = tempfile::tempdir().unwrap();
     let (config, _) = member(directory.path());
+    let settings = ServerSettings::new(&Config::local(&config.name.0, config.data_dir), None).unwrap();
     let mut rejoin = Rejoin::default();
-    assert!(!rejoin.begin(&config, "damage".to_owned(), false));
+    assert!(!rejoin.begin(&settings, "damage".to_owned(), false));
     assert!(!rejoin.has_damaged_files());
 }
 

@@ -32,22 +32,3 @@ fn a_node_serves_while_its_file_system_does_not_tell_its_room() {
     drop(hang);
     server.stop().expect("stops");
 }
-
-#[test]
-fn a_limit_of_history_is_no_default_if_the_operator_gives_the_default_value() {
-    let arguments = ["server", "--history-mib", "1024"].map(Into::into).into();
-    let variables = [("RAFTKV_HISTORY_SECONDS".into(), "1h".into())].into();
-    let defaults = history_defaults(&Invocation::read(arguments, &variables).unwrap().settings);
-    assert_eq!(
-        [defaults.age, defaults.events, defaults.bytes],
-        [false, true, false]
-    );
-}
-
-#[test]
-fn a_budget_of_memory_is_no_default_if_the_operator_gives_the_default_value() {
-    let arguments = ["server", "--overlay-mib", "192"].map(Into::into).into();
-    let variables = crate::config::Variables::new();
-    let defaults = memory_defaults(&Invocation::read(arguments, &variables).unwrap().settings);
-    assert_eq!([defaults.memtables, defaults.cache], [false, true]);
-}

@@ -3,26 +3,25 @@
 use raftkv_protocol::NodeId;
 
 use super::{Storage, open_base, place, with_history};
-use crate::config::Config;
 use crate::data_directory::{damage_record, origin, quarantine};
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::log::Log;
 use crate::replica::{DamageRecord, Restored, RestoredLog};
+use crate::startup::StorageSettings;
 use crate::store::current_store;
 use crate::store::snapshot::{copy_metadata, metadata_copies};
 
 /// Opens the content of a locked disk for a server. With `may_repair`, an empty store takes the place of a damaged one.
 pub(super) fn open(
-    config: &Config,
+    config: &StorageSettings,
     disk: RealDisk,
     identity: NodeId,
-    may_repair: bool,
 ) -> Result<Storage, ServerError> {
     let record = damage_record::load(&disk, identity)?;
-    match super::giving_up::open_on(config, &disk, identity, may_repair) {
+    match super::giving_up::open_on(config, &disk, identity) {
         Ok(storage) => {
-            if may_repair {
+            if config.may_repair {
                 renew_copy(&storage);
             }
             Ok(Storage {
@@ -30,7 +29,7 @@ pub(super) fn open(
                 ..storage
             })
         }
-        Err(error) if may_repair && error.state_damage().is_some() => {
+        Err(error) if config.may_repair && error.state_damage().is_some() => {
             without_state(config, disk, identity, (record, error))
         }
         Err(error) => Err(error),
@@ -60,7 +59,7 @@ fn renew_copy(storage: &Storage) {
 
 /// Returns `error` and changes nothing if the log and the copied metadata do not allow a repair.
 fn without_state(
-    config: &Config,
+    config: &StorageSettings,
     disk: RealDisk,
     identity: NodeId,
     (mut record, error): (DamageRecord, ServerError),

@@ -3,11 +3,11 @@
 use raftkv_protocol::{NodeId, Revision};
 
 use super::{Storage, has_base, open_base, place};
-use crate::config::Config;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::log::{Log, LogDamage, LogError};
 use crate::replica::Node;
+use crate::startup::StorageSettings;
 use crate::store::history::{History, store_of};
 use crate::store::{FlushMetadata, StoreError, StoreNumber, current_store};
 
@@ -21,15 +21,14 @@ pub(crate) struct GivenUp {
 
 /// Like [`super::open_on`], but gives up such files if that is necessary and allowed.
 pub(super) fn open_on(
-    config: &Config,
+    config: &StorageSettings,
     disk: &RealDisk,
     identity: NodeId,
-    may_repair: bool,
 ) -> Result<Storage, ServerError> {
     let mut given_up = GivenUp::default();
     loop {
         match super::open_on(config, disk.clone(), identity) {
-            Err(error) if may_repair && given_up.cure(config, (disk, identity), &error)? => {}
+            Err(error) if config.may_repair && given_up.cure(config, (disk, identity), &error)? => {}
             opened => return Ok(Storage { given_up, ..opened? }),
         }
     }
@@ -48,7 +47,7 @@ impl GivenUp {
     /// Returns whether the cause of `error` was removed. Each kind is cured only once.
     fn cure(
         &mut self,
-        config: &Config,
+        config: &StorageSettings,
         (disk, identity): (&RealDisk, NodeId),
         error: &ServerError,
     ) -> Result<bool, ServerError> {
@@ -74,7 +73,7 @@ impl GivenUp {
 }
 
 /// The current store with its flush metadata; `None`: it is empty, or cannot be opened.
-fn flushed(config: &Config, disk: &RealDisk) -> Option<(StoreNumber, FlushMetadata)> {
+fn flushed(config: &StorageSettings, disk: &RealDisk) -> Option<(StoreNumber, FlushMetadata)> {
     let (number, place) = (current_store(disk).ok()?, place(config, disk));
     let (_, state) = has_base(&place, number)
         .ok()?

@@ -7,13 +7,13 @@ use crate::commands::recover::tests::{flushed, retried};
 use crate::recovery::BegunAnew;
 
 /// A directory with data and a file of the operator. Its log has this many entries after those of its origin.
-fn restored(directory: &Path, later_entries: u64) -> Config {
+fn restored(directory: &Path, later_entries: u64) -> StorageSettings {
     flushed(directory);
     fs::write(directory.join("monday.backup"), "kept").unwrap();
     let (_, name) = identity::load(&retried(|| Ok(RealDisk::open(directory)?)).unwrap())
         .unwrap()
         .unwrap();
-    let config = Config::local(&name.0, directory.to_owned());
+    let config = StorageSettings::new(&name.0, directory.to_owned());
     let storage = retried(|| storage::open(&config)).unwrap();
     let mut base = storage.restored.as_ref().unwrap().log.last;
     base.index = raftkv_raft::Index::new(base.index.get() - 1 - later_entries).unwrap();

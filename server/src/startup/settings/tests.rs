@@ -1,0 +1,108 @@
+use std::time::Duration;
+
+use super::*;
+use crate::config::{Variables, parse};
+
+/// Settings that [`Config`] can express. They include all whose defaults depend on the machine or can give way.
+const GIVEN: [(&str, &str); 14] = [
+    ("id", "node2"),
+    ("data-dir", "/var/lib/node2"),
+    ("http", ":8080"),
+    ("join", "127.0.0.1:7001"),
+    ("access", "/etc/access"),
+    ("request-timeout-ms", "700"),
+    ("overlay-mib", "3"),
+    ("cache-mib", "4"),
+    ("history-seconds", "5"),
+    ("history-events", "6"),
+    ("history-mib", "7"),
+    ("log-tail-mib", "8"),
+    ("log-segment-mib", "9"),
+    ("disk-reserve-mib", "10"),
+];
+
+fn read(line: &str, variables: &Variables) -> ServerSettings {
+    let invocation = Invocation::read(line.split(' ').map(Into::into).collect(), variables).unwrap();
+    ServerSettings::new(&invocation.config().unwrap(), Some(&invocation)).unwrap()
+}
+
+#[test]
+fn flags_variables_a_file_and_a_config_give_the_same_settings() {
+    let flags = GIVEN.map(|(name, value)| format!("--{name}={value}"));
+    let line = format!("server {}", flags.join(" "));
+    let mut of_flags = read(&line, &Variables::new());
+    assert_eq!(of_flags.storage.reserve_bytes, 10 << 20);
+    assert_eq!(of_flags.replica.node.store.cache_bytes, 4 << 20);
+    assert_eq!(
+        of_flags.requests.bounds.request_timeout,
+        Duration::from_millis(700)
+    );
+    assert_eq!(of_flags.network.access_file, Some("/etc/access".into()));
+
+    let variable = |name: &str| format!("RAFTKV_{}", name.to_uppercase().replace('-', "_"));
+    let variables = GIVEN.map(|(name, value)| (variable(name).into(), value.into()));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let lines = GIVEN.map(|(name, value)| format!("{name} = '{value}'\n"));
+    std::fs::write(&file, lines.concat()).unwrap();
+    let names_file = Variables::from([("RAFTKV_CONFIG".into(), file.path().into())]);
+    for variables in [Variables::from(variables), names_file] {
+        assert_eq!(
+            format!("{:?}", read("server", &variables)),
+            format!("{of_flags:?}")
+        );
+    }
+
+    // An embedded server has one address for each port, and no default of history that needs a limit of files.
+    of_flags.network.endpoints.listen.clear();
+    of_flags.network.endpoints.http.clear();
+    of_flags.replica.history_defaults.max_files = None;
+    let config = Config::from_flags(&parse(line.split(' ').map(Into::into)).unwrap()).unwrap();
+    let of_config = ServerSettings::new(&config, None).unwrap();
+    assert_eq!(format!("{of_config:?}"), format!("{of_flags:?}"));
+}
+
+#[test]
+fn the_flags_that_a_config_lacks_reach_their_sections() {
+    let line =
+        "server --id node1 --repair off --login-idle-seconds 5m --slow-call 1s --max-request-bytes 4194304";
+    let settings = read(line, &Variables::new());
+    assert!(!settings.replica.may_repair && !settings.storage.may_repair);
+    assert_eq!(settings.logins.login_idle_seconds, Some(300));
+    assert_eq!(settings.slow_log.slow_call, 1000);
+    assert_eq!(settings.requests.limits.value_bytes, 4 << 20);
+}
+
+#[test]
+fn the_replica_learns_its_identity_and_all_addresses_to_join() {
+    let mut settings = read("server --id node3 --join node1,node2", &Variables::new());
+    let identity = Identity {
+        name: "renamed".into(),
+        identity: NodeId(7),
+        address: "127.0.0.1:9".into(),
+        http: None,
+        cluster: None,
+    };
+    settings.introduce(&identity, Urls::default());
+    let node = settings.replica.node;
+    assert_eq!(node.join, Some("127.0.0.1:7001,127.0.0.1:7002".into()));
+    assert_eq!(node.introduction.identity, NodeId(7));
+    assert_eq!(node.introduction.peers, [(identity.name, identity.address)]);
+}
+
+#[test]
+fn a_limit_of_history_is_no_default_if_the_operator_gives_the_default_value() {
+    let variables = [("RAFTKV_HISTORY_SECONDS".into(), "1h".into())].into();
+    let settings = read("server --id node1 --history-mib 1024", &variables);
+    let defaults = settings.replica.history_defaults;
+    assert_eq!(
+        [defaults.age, defaults.events, defaults.bytes],
+        [false, true, false]
+    );
+}
+
+#[test]
+fn a_budget_of_memory_is_no_default_if_the_operator_gives_the_default_value() {
+    let settings = read("server --id node1 --overlay-mib 192", &Variables::new());
+    let defaults = settings.replica.memory_defaults;
+    assert_eq!([defaults.memtables, defaults.cache], [false, true]);
+}
