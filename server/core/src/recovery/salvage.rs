@@ -47,10 +47,10 @@ use crate::membership::Membership;
 use crate::store::base::{Base, ReadableBase};
 use crate::store::history::History;
 use crate::store::salvage::{Loss, Salvage, Verdict, certain_metadata};
-use crate::store::snapshot::remove_history_of;
+use crate::store::snapshot::{Builder, first_metadata, remove_history_of};
 use crate::store::{
-    FlushMetadata, MemtableNumber, Store, StoreConfig, StoreError, StoreNumber, StoredConfiguration,
-    flush_metadata_in, rewrite_flush_metadata, tables_in,
+    FlushMetadata, Store, StoreConfig, StoreError, StoreNumber, StoredConfiguration, flush_metadata_in,
+    rewrite_flush_metadata, tables_in,
 };
 
 /// The readable parts of a damaged data directory.
@@ -155,7 +155,8 @@ impl<D: Disk> Remains<D> {
         let alone = || Membership::of(ClusterId(0), vec![target.member.clone()]);
         let members = self.members().unwrap_or_else(alone);
         let is_placed = !matches!(self.start, Start::Unplaced);
-        let (salvage, highest) = Salvage::begin(&self.base, target.base, is_placed)?;
+        let builder = Builder::new(target.base.clone(), target.disk.clone(), StoreNumber::FIRST);
+        let (salvage, highest) = Salvage::begin(&self.base, builder, is_placed)?;
         let metadata = self.first_metadata(&members, highest);
         let (store, history) = open(target, &metadata)?;
         let mut replay = Replay {
@@ -193,23 +194,7 @@ impl<D: Disk> Remains<D> {
 
     /// The flush metadata of the start. `highest` is the highest revision of a record.
     fn first_metadata(&self, members: &Membership, highest: Revision) -> FlushMetadata {
-        let newest = StoredConfiguration {
-            id: place(1, 1),
-            payload: members.encode_at(ClusterVersion::HIGHEST),
-        };
-        let empty = FlushMetadata {
-            memtable: MemtableNumber(1),
-            applied: newest.id,
-            revision: Revision(1),
-            log_time_us: 0,
-            effects: 0,
-            oldest_kept: Revision(1),
-            configurations: vec![newest],
-            bootstrap: None,
-            names_from: 0,
-            wall_times: Vec::new(),
-            authors: None,
-        };
+        let empty = first_metadata(members.encode_at(ClusterVersion::HIGHEST));
         let bootstrap = self
             .log
             .configurations
@@ -255,7 +240,7 @@ fn open<B: Base, D: Disk>(
 struct Replay<'a, B: Base, D: Disk> {
     target: &'a SalvageTarget<'a, B, D>,
     members: Membership,
-    salvage: Salvage<'a, B>,
+    salvage: Salvage<'a, B, D>,
     store: Store,
     history: History<D>,
     applied: EntryId,

@@ -207,6 +207,14 @@ impl LazyRecord {
         Some(self.map(|_| value))
     }
 
+    /// The reference to the value, if that is stored apart.
+    pub(in crate::store) fn reference(&self) -> Option<ValueRef> {
+        match self.value {
+            Value::Apart(reference) => Some(reference),
+            Value::Inline(_) => None,
+        }
+    }
+
     /// Size of the encoding, in bytes.
     pub(in crate::store) fn encoded_len(&self) -> usize {
         self.borrowed_with(&[]).encoded_len() + self.value.encoded_len()

@@ -2,64 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use raftkv_protocol::{KeySpan, Keys, LeaseId, Revision};
 
 use super::doubts::{Doubts, Users, overlap};
-use crate::store::base::{Base, ReadableBase, Row};
+use crate::disk::Disk;
+use crate::store::base::{Base, ReadableBase};
 use crate::store::error::StoreError;
 use crate::store::records::reading::record_of_row;
 use crate::store::records::record::{LazyRecord, Value};
 use crate::store::records::rows::{
     self, ATTACHED, AUTH, BATCHES, DEADLINES, HOLD, LEASES, RECEIPTS, RECORDS, REMEMBERED, SESSIONS,
 };
-use crate::store::snapshot::BATCH_BYTES;
+use crate::store::snapshot::Builder;
 use crate::store::tables::auth::SETTINGS_ROW;
 use crate::store::tables::hold::HOLD_ROW;
 use crate::store::tables::leases::StoredLease;
 use crate::store::values::{record_of_value_row, value_key};
-
-/// Rows that are ingested in batches.
-pub(super) struct Batches<'a, B> {
-    base: &'a B,
-    rows: BTreeMap<Bytes, Option<Bytes>>,
-    bytes: usize,
-}
-
-impl<'a, B: Base> Batches<'a, B> {
-    pub(super) fn new(base: &'a B) -> Batches<'a, B> {
-        Batches {
-            base,
-            rows: BTreeMap::new(),
-            bytes: 0,
-        }
-    }
-
-    /// Sets a row, or deletes it.
-    pub(super) fn set(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), StoreError> {
-        self.bytes += size_of::<Row>() + key.len() + value.as_ref().map_or(0, Bytes::len);
-        self.rows.insert(key, value);
-        match self.bytes >= BATCH_BYTES {
-            true => self.ingest(),
-            false => Ok(()),
-        }
-    }
-
-    pub(super) fn ingest(&mut self) -> Result<(), StoreError> {
-        self.bytes = 0;
-        let rows = std::mem::take(&mut self.rows).into_iter();
-        self.base
-            .ingest(&mut rows.map(|(key, value)| Ok(Row { key, value })))
-    }
-}
-
-/// The rows that name the deadline or lease of a record.
-pub(super) fn hints_of(key: &[u8], record: &LazyRecord) -> impl Iterator<Item = Bytes> + use<> {
-    let deadline = record.deadline_us.map(|at_us| rows::deadline_row(at_us, key));
-    deadline
-        .into_iter()
-        .chain(record.lease.map(|id| rows::attached_row(id, key)))
-}
 
 /// The value of a record of the damaged store; `None` if it is lost.
 pub(super) fn value_of(
@@ -81,15 +40,13 @@ pub(super) fn value_of(
 /// extract. Returns the doubts and the highest revision of a readable record.
 pub(super) fn copy(
     old: &ReadableBase,
-    base: &impl Base,
+    builder: &mut Builder<impl Base, impl Disk>,
     keeps_retries: bool,
 ) -> Result<(Doubts, Revision), StoreError> {
     let mut doubts = doubts_of_holes(old)?;
-    let mut batches = Batches::new(base);
-    let leases = copy_tables(old, &mut batches, &mut doubts, keeps_retries)?;
-    batches.ingest()?;
-    // Hints have batches of their own, so that those of the records do not overlap.
-    let (mut hints, mut highest) = (Batches::new(base), Revision(1));
+    let leases = copy_tables(old, builder, &mut doubts, keeps_retries)?;
+    builder.ingest()?;
+    let mut highest = Revision(1);
     for row in old.rows(&[RECORDS])? {
         let row = row?;
         if row.key[0] != RECORDS {
@@ -112,14 +69,9 @@ pub(super) fn copy(
             doubts.lose_value(&key);
             vec![0; record.value.len()].into()
         });
-        let slot = record.borrowed_with(&value);
-        let mut encoded = BytesMut::with_capacity(slot.encoded_len());
-        slot.encode(&mut encoded);
-        batches.set(row.key, Some(encoded.freeze()))?;
-        hints_of(&key, &record).try_for_each(|hint| hints.set(hint, Some(Bytes::new())))?;
+        builder.put(&key, &record.map(|_| value))?;
     }
-    batches.ingest()?;
-    hints.ingest()?;
+    builder.ingest()?;
     Ok((doubts, highest))
 }
 
@@ -160,7 +112,7 @@ fn doubts_of_holes(old: &ReadableBase) -> Result<Doubts, StoreError> {
 /// Copies the replicated tables, and notes when hidden keys can expire. Returns the deadlines of the leases.
 fn copy_tables(
     old: &ReadableBase,
-    batches: &mut Batches<'_, impl Base>,
+    builder: &mut Builder<impl Base, impl Disk>,
     doubts: &mut Doubts,
     keeps_retries: bool,
 ) -> Result<BTreeMap<LeaseId, u64>, StoreError> {
@@ -202,7 +154,7 @@ fn copy_tables(
             _ => row.key == rows::COMPACTIONS_ROW,
         };
         if is_kept && row.is_certain {
-            batches.set(row.key, Some(value))?;
+            builder.set(&row.key, Some(&value))?;
         }
     }
     Ok(leases)

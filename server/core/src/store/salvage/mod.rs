@@ -22,14 +22,15 @@ use super::base::{Base, BaseView, ReadableBase};
 use super::error::StoreError;
 use super::records::flush_metadata::{self, FlushMetadata};
 use super::records::reading::{damaged, lazy_record_in, record_of_row};
-use super::records::record::Value;
 use super::records::rows::{
     self, AUTH, BATCHES, RECEIPT_ORDER, RECEIPTS, RECORDS, RECORDS_END, REMEMBERED, SESSIONS,
 };
+use super::snapshot::Builder;
 use super::tables::auth::AuthState;
 use super::tables::outcome::Outcome;
-use super::values::{loaded, value_key};
-use copy::{Batches, hints_of, value_of};
+use super::values::loaded;
+use crate::disk::Disk;
+use copy::value_of;
 use doubts::{Doubts, Known, Users, inner};
 
 /// Something that a salvage could not save.
@@ -95,32 +96,32 @@ pub(crate) enum Verdict {
 }
 
 /// A new state that is made of a damaged one.
-pub(crate) struct Salvage<'a, B: Base> {
+pub(crate) struct Salvage<'a, B: Base, D> {
     old: &'a ReadableBase,
-    base: &'a B,
+    builder: Builder<B, D>,
     /// The new LSM store right after the copy.
     copied: B::View,
     doubts: Doubts,
 }
 
-impl<'a, B: Base> Salvage<'a, B> {
-    /// Copies the certain rows to the empty `base`. Returns the highest revision of a record too. Unless
+impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
+    /// Copies the certain rows to an empty store. Returns the highest revision of a record too. Unless
     /// `is_placed`, the rows may already include any of the entries that follow.
     pub(crate) fn begin(
         old: &'a ReadableBase,
-        base: &'a B,
+        mut builder: Builder<B, D>,
         is_placed: bool,
-    ) -> Result<(Salvage<'a, B>, Revision), StoreError> {
-        let (mut doubts, highest) = copy::copy(old, base, is_placed)?;
+    ) -> Result<(Salvage<'a, B, D>, Revision), StoreError> {
+        let (mut doubts, highest) = copy::copy(old, &mut builder, is_placed)?;
         if !is_placed {
             doubts.go_blind(doubts.users);
             (doubts.exact_through, doubts.has_lost_sessions) = (Some(Revision(0)), true);
         }
-        let copied = base.view()?;
+        let copied = builder.base.view()?;
         Ok((
             Salvage {
                 old,
-                base,
+                builder,
                 copied,
                 doubts,
             },
@@ -230,7 +231,7 @@ impl<'a, B: Base> Salvage<'a, B> {
         key: SigningKey,
         report: Report<'_>,
     ) -> Result<(), StoreError> {
-        let (view, mut batches) = (self.base.view()?, Batches::new(self.base));
+        let view = self.builder.base.view()?;
         let users = match self.doubts.users {
             Users::All => None,
             // Users that were never stored cannot be listed, and they admit nobody.
@@ -244,7 +245,7 @@ impl<'a, B: Base> Salvage<'a, B> {
             .chain(users.is_some().then_some(AUTH))
         {
             for row in view.range(&[space], Some(&[space + 1])) {
-                batches.set(row?.0, None)?;
+                self.builder.set(&row?.0, None)?;
             }
         }
         if let Some((loss, users)) = users {
@@ -252,7 +253,7 @@ impl<'a, B: Base> Salvage<'a, B> {
             users
                 .rows()
                 .into_iter()
-                .try_for_each(|(key, row)| batches.set(key, Some(row)))?;
+                .try_for_each(|(key, row)| self.builder.set(&key, Some(&row)))?;
         }
         let has_lost_leases = self
             .old
@@ -266,14 +267,14 @@ impl<'a, B: Base> Salvage<'a, B> {
         let ranges = KeySpan::joined([&self.doubts.holes[..], &self.doubts.ranges].concat());
         ranges.into_iter().map(Loss::Range).try_for_each(&mut *report)?;
         self.report_left_out(&view, report)?;
-        self.remove_unknown(&view, &mut batches, report)?;
+        self.remove_unknown(&view, report)?;
         let mut unnamed = self
             .doubts
             .keys
             .into_iter()
             .filter(|(_, known)| *known == Known::Nothing);
         unnamed.try_for_each(|(key, _)| report(Loss::Key { key, doubtful: None }))?;
-        batches.ingest()
+        self.builder.ingest()
     }
 
     /// Reports the unknown keys that only the old store has.
@@ -299,12 +300,7 @@ impl<'a, B: Base> Salvage<'a, B> {
     }
 
     /// Removes and reports the unknown keys of the new store.
-    fn remove_unknown(
-        &mut self,
-        view: &B::View,
-        batches: &mut Batches<'_, B>,
-        report: Report<'_>,
-    ) -> Result<(), StoreError> {
+    fn remove_unknown(&mut self, view: &B::View, report: Report<'_>) -> Result<(), StoreError> {
         for row in view.range(&[RECORDS], Some(RECORDS_END)) {
             let (row_key, row) = row?;
             let key = rows::key_of_row(&row_key);
@@ -317,12 +313,7 @@ impl<'a, B: Base> Salvage<'a, B> {
                 continue;
             }
             let record = record_of_row(row)?;
-            hints_of(&key, &record)
-                .chain([row_key])
-                .try_for_each(|row| batches.set(row, None))?;
-            if let Value::Apart(reference) = record.value {
-                batches.set(Bytes::copy_from_slice(&value_key(reference.number)), None)?;
-            }
+            self.builder.delete(&key, &record)?;
             let doubtful = (!lacks_value).then_some(loaded(view, &key, record)?.value);
             report(Loss::Key { key, doubtful })?;
         }

@@ -143,7 +143,8 @@ impl<B: Base, D: Disk> Intake<B, D> {
         }
         let free_bytes = room::free_bytes(&disk);
         let floor_bytes = self.reserve_bytes.min(free_bytes - free_bytes / LEAST_OF_FREE);
-        let difference = Difference::begin(stores.fork(store)?, disk, (store, self.last), floor_bytes)?;
+        let receiver = Receiver::begin(stores.fork(store)?, disk, store, self.last)?;
+        let difference = Difference::begin(receiver.leaving_free(floor_bytes))?;
         Ok(Way::Difference(Box::new(difference)))
     }
 }

@@ -16,6 +16,7 @@
 //! # Files
 //! ```text
 //! source.rs     the sender's side: returns any part by its position
+//! builder.rs    fills a new store in batches, also for restores and salvage
 //! receiver.rs   the receiver's side: fills a new store without touching the current one
 //! difference.rs the same without history, in a fork of the current store
 //! intake.rs     chooses between these two by the free disk space
@@ -30,6 +31,7 @@
 //! ```
 
 mod backup;
+mod builder;
 mod contents;
 mod difference;
 mod for_client;
@@ -50,12 +52,14 @@ use raftkv_protocol::backup_file as part;
 
 pub use super::tables::auth::login_key::replace_login_key;
 pub use backup::{BackupError, BackupFile, backup_title, backup_title_at};
+pub use builder::BATCH_BYTES;
+pub(crate) use builder::{Builder, first_metadata};
 pub use contents::Contents;
 pub(crate) use for_client::part_for_client;
 pub use intake::{Intake, NO_ROOM, Stores};
 pub use metadata_copy::{copy_metadata, metadata_copies};
 pub use part::{Position, positions_of};
-pub use receiver::{BATCH_BYTES, Received, Receiver, Taken, remove_history_of};
+pub use receiver::{Received, Receiver, Taken, remove_history_of};
 pub use room::Shortage;
 pub(crate) use size::announced_bytes;
 pub use source::Source;

@@ -6,9 +6,6 @@ use std::io::ErrorKind;
 use crate::disk::Disk;
 use crate::store::StoreError;
 
-/// Space that a row takes in a table besides its key and value, in bytes.
-pub(super) const ROW_OVERHEAD_BYTES: usize = 32;
-
 /// Free space on `disk`; the maximum if it cannot be measured. A write then finds out.
 pub(super) fn free_bytes(disk: &impl Disk) -> u64 {
     disk.free_bytes().unwrap_or(u64::MAX)
