@@ -7,7 +7,7 @@
 //! | step | decision |
 //! |---|---|
 //! | a request arrives | [`Rights::permits`] its [`Need`] |
-//! | the node has just started | the request waits (`replica/starting.rs`) |
+//! | the node has just started | the request waits (`replica/formed/starting.rs`) |
 //! | its answer is ready | [`Edition::confirm`] |
 //! | the users change | a stream continues while [`Needs::are_met`] |
 

@@ -1,7 +1,7 @@
 //! Threads that read pages of ranges and chunks of the scrub, and keep states between the pages of a listing.
 //! They are separate from the lookup threads, so that a long listing delays no read of a key.
 //!
-//! The node decides whose turn it is and limits the jobs in progress (`replica/ranges.rs`). The pool has a thread
+//! The node decides whose turn it is and limits the jobs in progress (`replica/reading/ranges.rs`). The pool has a thread
 //! for each of them.
 
 use std::thread::JoinHandle;

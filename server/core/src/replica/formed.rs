@@ -24,8 +24,11 @@
 //! 5. **`submit` of each part**: disks work while the node waits for the next event.
 
 mod apply;
+mod pause_detector;
 mod repairing;
 mod requests;
+mod starting;
+pub(super) mod statistics;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -37,34 +40,33 @@ use raftkv_protocol::{
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, Entry, RestoreError, Time};
 
-use super::attention::Attention;
-use super::backlog::{Backlog, Delays};
-use super::backups::Backups;
-use super::commit_writes::CommitWrites;
-use super::core::Core;
-use super::flushes::FlushCycle;
-use super::forwarding::Forwards;
-use super::giving_up::GivingUp;
-use super::idle::Idle;
-use super::integrity::Integrity;
-use super::lookups::Lookups;
+use self::pause_detector::Attention;
+use self::starting::{Starting, own_purpose};
+use super::forming::hold_release::Releasing;
 use super::node::Asked;
-use super::outbox::Outbox;
 use super::peers::Peers;
-use super::ranges::Ranges;
-use super::reachability::Reachability;
-use super::reads::Reads;
-use super::receiving::{NewState, Receiving};
-use super::releasing::Releasing;
-use super::sending::Sendings;
-use super::starting::{Starting, own_purpose};
-use super::state_repair::StateRepair;
-use super::waits::Work;
-use super::watches::Watches;
-use super::writes::Writes;
-use super::{
-    Effect, Event, FormedStatistics, LogEvent, NodeConfig, Restored, ScrubStatus, Warning, translate,
-};
+use super::peers::reachability::Reachability;
+use super::reading::lookups::Lookups;
+use super::reading::ranges::Ranges;
+use super::reading::reads::Reads;
+use super::reading::watches::Watches;
+use super::repair::discarding::GivingUp;
+use super::repair::integrity::Integrity;
+use super::repair::state_repair::StateRepair;
+use super::shared::core::Core;
+use super::shared::outbox::Outbox;
+use super::shared::translate;
+use super::shared::waits::Work;
+use super::storage::commit_writes::CommitWrites;
+use super::storage::flushes::FlushCycle;
+use super::storage::idle::Idle;
+use super::transfer::backups::Backups;
+use super::transfer::receiving::{NewState, Receiving};
+use super::transfer::sending::Sendings;
+use super::writing::backlog::{Backlog, Delays};
+use super::writing::forwarding::Forwards;
+use super::writing::writes::Writes;
+use super::{Effect, Event, FormedStatistics, LogEvent, NodeConfig, Restored, ScrubStatus, Warning};
 use crate::store::history::HistoryStatistics;
 use crate::store::{MemtableNumber, StoreNumber};
 

@@ -11,16 +11,16 @@ use raftkv_protocol::{
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, RestoreError, Time};
 
-use super::bootstrap::Bootstrapped;
-use super::bootstrapping::Bootstrapping;
 use super::formed::Formed;
-use super::history_limits::HistoryDefaults;
-use super::idle::MemoryDefaults;
-use super::outbox::{Outbox, Ticket};
+use super::forming::bootstrap::Bootstrapped;
+use super::forming::bootstrapping::Bootstrapping;
+use super::forming::rejoin::{DataLoss, Progress};
 use super::peers::{ignored_flags, may_grow, not_named};
-use super::rejoin::{DataLoss, Progress};
-use super::state_repair::DAMAGED;
-use super::warnings::Reported;
+use super::repair::state_repair::DAMAGED;
+use super::shared::outbox::{Outbox, Ticket};
+use super::shared::warnings::Reported;
+use super::storage::history_limits::HistoryDefaults;
+use super::storage::idle::MemoryDefaults;
 use super::{Effect, Event, LogEvent, NodeConfig, Origin, Quarantine, Restored, ScrubStatus, Warning};
 use crate::membership::FIRST_EPOCH;
 use crate::store::{Store, StoreNumber};

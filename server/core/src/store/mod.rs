@@ -31,7 +31,7 @@
 //! - Expiry happens only when an entry is applied, before its command: first keys in (deadline, key) order,
 //!   each in its own transaction; then leases in (deadline, id) order, each with its attached keys in one
 //!   transaction; then sessions and idempotency keys. While keys, leases or sessions can expire, the leader
-//!   proposes `Tick` entries to advance log time (`replica/log_clock.rs`).
+//!   proposes `Tick` entries to advance log time (`replica/shared/log_clock.rs`).
 //! - At most [`EXPIRIES_PER_ENTRY`] keys expire with one entry (more only if one lease has more keys), which
 //!   limits the time to apply it. The rest expires with the following entries.
 //! - An entry that deletes many keys is applied in steps (`apply/sweep.rs`). No reader and no flush sees a part of it.

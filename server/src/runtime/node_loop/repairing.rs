@@ -1,4 +1,4 @@
-//! The loop's part in the repair of a damaged state (`replica/state_repair.rs`).
+//! The loop's part in the repair of a damaged state (`replica/repair/state_repair.rs`).
 
 use std::thread::JoinHandle;
 

@@ -5,8 +5,9 @@ use raftkv_raft::simulation::mark;
 use raftkv_raft::{Envelope, Ready, Time, Transition};
 
 use super::Formed;
-use crate::replica::outbox::Outbox;
-use crate::replica::{Effect, LogEvent, translate};
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::translate;
+use crate::replica::{Effect, LogEvent};
 use crate::store::{Applied, PREFETCHED_AT_ONCE};
 
 impl Formed {

@@ -5,10 +5,10 @@ use raftkv_raft::Time;
 use raftkv_raft::simulation::mutant;
 
 use super::Formed;
-use crate::replica::core::Ending;
-use crate::replica::outbox::Outbox;
-use crate::replica::receiving::NewState;
-use crate::replica::state_repair::{DAMAGED, Fetched};
+use crate::replica::repair::state_repair::{DAMAGED, Fetched};
+use crate::replica::shared::core::Ending;
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::transfer::receiving::NewState;
 use crate::replica::{DamageRecord, Event};
 
 impl Formed {

@@ -7,17 +7,17 @@ use raftkv_protocol::{
 use raftkv_raft::Time;
 
 use super::Formed;
-use crate::replica::consistency::ReadConsistency;
-use crate::replica::core::Ending;
-use crate::replica::forwarding::Forwarded;
-use crate::replica::lookups::several;
 use crate::replica::node::Asked;
-use crate::replica::outbox::{Outbox, Ticket};
 use crate::replica::peers::{MAX_PENDING, Requested};
-use crate::replica::ranges::AskedPage;
-use crate::replica::reads::{PendingRead, Wanted};
-use crate::replica::watches::Watches;
-use crate::replica::writes::WaitingWrite;
+use crate::replica::reading::consistency::ReadConsistency;
+use crate::replica::reading::lookups::several;
+use crate::replica::reading::ranges::AskedPage;
+use crate::replica::reading::reads::{PendingRead, Wanted};
+use crate::replica::reading::watches::Watches;
+use crate::replica::shared::core::Ending;
+use crate::replica::shared::outbox::{Outbox, Ticket};
+use crate::replica::writing::forwarding::Forwarded;
+use crate::replica::writing::writes::WaitingWrite;
 use crate::replica::{Effect, LogEvent};
 use crate::store::{PREFETCHED_AT_ONCE, PageNumber, PageOutcome};
 

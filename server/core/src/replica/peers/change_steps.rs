@@ -8,7 +8,7 @@ use super::Peers;
 use super::follow_ups::learner;
 use super::rejoins::{occupant, with_successor};
 use crate::membership::{Membership, Replacement};
-use crate::replica::core::Core;
+use crate::replica::shared::core::Core;
 
 /// A configuration to propose.
 #[derive(Debug)]

@@ -27,9 +27,9 @@ use super::Peers;
 use super::rejoins::roster_with_successor;
 use crate::membership::{Initiator, Membership, Roster};
 use crate::replica::Hop;
-use crate::replica::core::Core;
-use crate::replica::forwarding::Forwarded;
-use crate::replica::outbox::{Outbox, Ticket};
+use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::{Outbox, Ticket};
+use crate::replica::writing::forwarding::Forwarded;
 
 /// Interval between two attempts to advance the pending changes. Their next step may depend on any event.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);

@@ -32,8 +32,8 @@ use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, mutant};
 
 use super::Peers;
-use crate::replica::core::Core;
-use crate::replica::outbox::Outbox;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::Outbox;
 use crate::replica::{Effect, LogEvent};
 
 /// Minimum interval between two requests for the member list to one sender.

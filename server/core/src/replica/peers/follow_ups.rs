@@ -8,8 +8,8 @@ use raftkv_raft::{self as raft, ChangeChecks, Configuration, RoleName, Time};
 use super::Peers;
 use crate::membership::Membership;
 use crate::replica::LogEvent;
-use crate::replica::core::Core;
-use crate::replica::outbox::Outbox;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::Outbox;
 
 impl Peers {
     /// Leaves a committed joint configuration (R59).

@@ -18,11 +18,11 @@ use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, RoleName, Time};
 
 use super::Peers;
-use super::meeting::may_grow;
+use super::introductions::may_grow;
 use crate::replica::Effect;
-use crate::replica::core::Core;
-use crate::replica::new_nodes::send_version;
-use crate::replica::outbox::Outbox;
+use crate::replica::peers::new_nodes::send_version;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::Outbox;
 
 /// Time for which a join request proves that the node is running.
 const FRESHNESS: Duration = Duration::from_secs(5);

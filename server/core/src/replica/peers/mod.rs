@@ -5,13 +5,15 @@ mod change_steps;
 mod changes;
 mod claims;
 mod follow_ups;
-mod handing_over;
+mod forced_transfer;
+mod introductions;
 mod joining;
-mod meeting;
+pub(super) mod new_nodes;
+mod planned_transfer;
 mod presence;
 mod raising;
+pub(super) mod reachability;
 mod rejoins;
-mod relief;
 mod roster_changes;
 mod urls;
 
@@ -19,20 +21,20 @@ use raftkv_protocol::{Address, MembershipMessage, VersionMessage};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Index, Time};
 
-use super::core::Core;
-use super::forwarding::Forwarded;
-use super::new_nodes::NewNodes;
-use super::outbox::{Outbox, Ticket};
+use crate::replica::peers::new_nodes::NewNodes;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::{Outbox, Ticket};
+use crate::replica::writing::forwarding::Forwarded;
 use changes::{Changes, Stage};
 pub(super) use changes::{MAX_PENDING, PendingChange, Requested};
 use claims::Claims;
+use forced_transfer::Relief;
+use introductions::Meeting;
+pub(super) use introductions::{ignored_flags, may_grow, not_named};
 use joining::Joining;
-use meeting::Meeting;
-pub(super) use meeting::{ignored_flags, may_grow, not_named};
 pub(super) use presence::{Presences, is_only_voter, lease_drift_ppm};
 use raising::Raising;
 use rejoins::Rejoins;
-use relief::Relief;
 
 /// Contacts with other nodes, and changes of the members.
 #[derive(Debug)]

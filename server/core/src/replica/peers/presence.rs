@@ -21,9 +21,9 @@ use raftkv_raft::{self as raft, LeaderLeases, Time};
 
 use super::Peers;
 use crate::membership::Membership;
-use crate::replica::core::{Core, Ending};
-use crate::replica::log_event::Repeated;
-use crate::replica::outbox::Outbox;
+use crate::replica::shared::core::{Core, Ending};
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::types::log_event::Repeated;
 use crate::replica::{Effect, LogEvent};
 
 /// Interval between the announcements of a member that participates, and of one that asks.

@@ -17,10 +17,10 @@ use raftkv_raft::{self as raft, ChangeChecks, RoleName, Time};
 
 use super::{Peers, changes};
 use crate::replica::Hop;
-use crate::replica::core::Core;
-use crate::replica::forwarding::Forwarded;
-use crate::replica::new_nodes::send_version;
-use crate::replica::outbox::{Outbox, Ticket};
+use crate::replica::peers::new_nodes::send_version;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::{Outbox, Ticket};
+use crate::replica::writing::forwarding::Forwarded;
 
 /// Interval between attempts to advance the requests, and so between repeated queries.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);

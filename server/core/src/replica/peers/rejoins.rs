@@ -30,9 +30,9 @@ use super::Peers;
 use super::changes::{PendingChange, propose_with_roster};
 use super::follow_ups::learner;
 use crate::membership::{Initiator, Membership, Replacement, Roster};
-use crate::replica::core::Core;
-use crate::replica::new_nodes::send_version;
-use crate::replica::outbox::Outbox;
+use crate::replica::peers::new_nodes::send_version;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::Outbox;
 use crate::replica::{Warning, WarningKind};
 
 /// Maximum number of automatic replacements of one member within a day.

@@ -17,7 +17,7 @@ use raftkv_raft::{ChangeChecks, ChangeError, RoleName, Time};
 use super::Peers;
 use super::changes::{Look, PendingChange, Stage, propose_with_roster, refused_or_later};
 use crate::membership::{Membership, Roster};
-use crate::replica::core::Core;
+use crate::replica::shared::core::Core;
 
 /// Least time for which a change waits for a live majority. A leader that has just taken over has not heard all voters yet.
 const MAJORITY_WAIT: Duration = Duration::from_millis(500);

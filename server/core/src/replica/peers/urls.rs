@@ -9,8 +9,8 @@ use raftkv_raft::{self as raft, ChangeChecks, RoleName, Time};
 use super::Peers;
 use super::changes::propose_with_roster;
 use crate::replica::Effect;
-use crate::replica::core::Core;
-use crate::replica::outbox::Outbox;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::Outbox;
 
 impl Peers {
     /// Reports this node's URLs if the stored ones differ.

@@ -12,7 +12,7 @@ use raftkv_protocol::{
 use super::cluster::{Cluster, code, delete, put};
 use super::flushes::{tiny, write_many};
 use crate::client::ClientKey;
-use crate::replica::ranges::MAX_RANGE_READS;
+use crate::replica::reading::ranges::MAX_RANGE_READS;
 
 type Listed = BTreeMap<Bytes, Bytes>;
 

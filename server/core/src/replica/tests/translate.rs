@@ -11,7 +11,7 @@ use raftkv_raft::{
 };
 
 use super::cluster::Cluster;
-use crate::replica::translate::{UnreadableMessage, from_wire, to_wire};
+use crate::replica::shared::translate::{UnreadableMessage, from_wire, to_wire};
 
 fn index(number: u64) -> Index {
     Index::new(number).unwrap()

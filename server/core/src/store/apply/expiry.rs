@@ -14,7 +14,7 @@ impl Store {
     /// the next call continues after them.
     pub(super) fn expire_due(&mut self, left: &mut usize) {
         // Runs before the command of every entry. If no entry is due to be written, the leader writes a
-        // `Tick` entry for it (`replica/log_clock.rs`).
+        // `Tick` entry for it (`replica/shared/log_clock.rs`).
         self.expire_keys(left);
         self.expire_leases(left);
         if !self.sweep.is_running() {

@@ -1,0 +1,90 @@
+//! The return of a node that has lost its data: what its driver knows, and the progress after its admission.
+
+use raftkv_protocol::{Address, PeerMessage, RaftBody, Repair, RepairKind, RepairStep};
+use raftkv_raft::Time;
+
+use crate::replica::Event;
+use crate::replica::formed::Formed;
+use crate::store::StoreNumber;
+
+/// The damage for which a node starts without its log; see [`Node::set_loss`](crate::replica::Node::set_loss).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DataLoss {
+    /// The damage, with the name of its file.
+    pub cause: String,
+    /// The place of the former files.
+    pub files: DamagedFiles,
+    /// Addresses of members, in addition to those in the flags.
+    pub members: Vec<Address>,
+}
+
+impl DataLoss {
+    /// Describes a loss.
+    #[must_use]
+    pub fn new(cause: impl Into<String>, files: DamagedFiles, members: Vec<Address>) -> DataLoss {
+        DataLoss {
+            cause: cause.into(),
+            files,
+            members,
+        }
+    }
+}
+
+/// The place of the files that a node cannot use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DamagedFiles {
+    /// They are untouched, so the node cannot create a log.
+    InPlace,
+    /// They were moved aside.
+    Aside,
+}
+
+/// The repair of a node that was admitted.
+#[derive(Debug)]
+pub(crate) struct Progress(Repair);
+
+impl Progress {
+    pub(crate) fn new(cause: &str) -> Progress {
+        Progress(Repair::new(RepairKind::Rejoin, cause, RepairStep::CatchingUp))
+    }
+
+    pub(crate) fn repair(&self) -> Repair {
+        self.0.clone()
+    }
+
+    /// Counts the data in an event.
+    pub(crate) fn count(&mut self, event: &Event) {
+        let (Event::Peer(PeerMessage::Raft(message)), false) = (event, self.0.step == RepairStep::Done)
+        else {
+            return;
+        };
+        let bytes = match &message.body {
+            RaftBody::SnapshotPart { part, .. } => {
+                self.0.step = RepairStep::Copying;
+                part.len()
+            }
+            RaftBody::Append { entries, .. } => entries.iter().map(|entry| entry.payload.len()).sum(),
+            _ => 0,
+        };
+        self.0.copied_bytes += bytes as u64;
+    }
+
+    /// Follows the node, until it serves in the role of the former member.
+    pub(crate) fn follow(&mut self, formed: &Formed, now: Time) {
+        if self.0.step == RepairStep::Done {
+            return;
+        }
+        let core = &formed.core;
+        if core.store_number != StoreNumber::FIRST {
+            self.0.step = RepairStep::CatchingUp;
+        }
+        let members = core.members.as_of(core.raft.commit());
+        let itself = members.member(core.raft.id());
+        let has_its_role =
+            itself.is_some_and(|member| member.voter || members.held.contains(&member.identity));
+        if has_its_role && members.outgoing.is_none() && formed.status(now).ready {
+            self.0.step = RepairStep::Done;
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Transfers leadership away from a node that cannot work, if another voter can do better.
+//!
+//! | trouble | successor |
+//! |---|---|
+//! | The disk has no space, so puts are refused. | It has reported space. |
+//! | A write to the log hangs. | It has stored more of the log than the leader. |
+//! | Some work is stuck (`waits.rs`). | Its waits are much shorter, and so were the leader's own. |
+//!
+//! A node with stuck work reports that to the voters, and they reply to their leader with their own waits. An older
+//! build does not reply, so it is no successor in the third case.
+//!
+//! Leadership does not bounce. It never goes to a voter that is known to have trouble, and a node transfers it at
+//! most once per [`INTERVAL`]. A job that is slow everywhere shows in the waits of each node that has tried it. So
+//! it moves leadership at most once to each voter, even if only a leader runs it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftkv_protocol::{MembershipMessage, NodeId, RoomReport, VersionMessage};
+use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::{self as raft, PeerProgress, Time};
+
+use super::Peers;
+use crate::replica::peers::new_nodes::send_version;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::waits::HANGS_AFTER;
+use crate::replica::{LogEvent, Trouble};
+
+/// Minimum interval between two transfers because of this node's disk.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// Factor by which stuck work must outlast all other recent waits of the leader and of its successor.
+const MUCH_LONGER: u32 = 4;
+
+/// Interval between the reports of a node with stuck work.
+const STUCK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time for which a member's report about its disk is valid. Reports come at least every two seconds.
+const REPORT_HOLDS: Duration = Duration::from_secs(5);
+
+/// The waits of a member, and the arrival of their report.
+#[derive(Debug)]
+struct ReportedWaits {
+    at: Time,
+    is_stuck: bool,
+    longest: Duration,
+}
+
+/// State of the members' disks.
+#[derive(Debug, Default)]
+pub(super) struct Relief {
+    /// Last report of each member: its time, and whether the disk is nearly full.
+    reports: BTreeMap<raft::NodeId, (Time, bool)>,
+    waits: BTreeMap<raft::NodeId, ReportedWaits>,
+    /// Earliest time of the next report about stuck work.
+    report_at: Time,
+    /// Earliest time of the next transfer because of this node's disk.
+    not_before: Time,
+}
+
+impl Relief {
+    fn report(&self, now: Time, node: raft::NodeId) -> Option<bool> {
+        let (at, is_low) = self.reports.get(&node)?;
+        (now.since(*at) < REPORT_HOLDS).then_some(*is_low)
+    }
+
+    /// Returns whether this node has reported that its disk is nearly full.
+    pub(super) fn is_low(&self, now: Time, node: raft::NodeId) -> bool {
+        self.report(now, node) == Some(true)
+    }
+
+    /// Returns whether this node has reported that its disk has space.
+    fn has_room(&self, now: Time, node: raft::NodeId) -> bool {
+        self.report(now, node) == Some(false)
+    }
+
+    fn waits(&self, now: Time, node: raft::NodeId) -> Option<&ReportedWaits> {
+        let waits = self.waits.get(&node);
+        waits.filter(|waits| now.since(waits.at) < REPORT_HOLDS)
+    }
+
+    /// Returns whether this node has reported neither a full disk nor stuck work.
+    pub(super) fn is_fit(&self, now: Time, node: raft::NodeId) -> bool {
+        !self.is_low(now, node) && self.waits(now, node).is_none_or(|waits| !waits.is_stuck)
+    }
+
+    /// Returns whether this node would do better than a leader whose work has been stuck since that time. The waits
+    /// are compared as of the report, because those of the node may have grown too.
+    fn waits_less(&self, core: &Core, now: Time, node: raft::NodeId, since: Time) -> bool {
+        self.waits(now, node).is_some_and(|theirs| {
+            let usual = theirs.longest.max(core.waits.longest_ended(now));
+            theirs.at.since(since) >= core.waits.limit.max(usual * MUCH_LONGER)
+        })
+    }
+
+    /// Finds the trouble of this leader that another voter can cure, and that voter.
+    fn find(&self, core: &Core, now: Time) -> Option<(Trouble, raft::NodeId)> {
+        let successor = |does_better: &dyn Fn(&PeerProgress) -> bool| {
+            let is_able = |peer: &PeerProgress| self.is_fit(now, peer.peer) && does_better(peer);
+            core.raft.best_successor_of(now, is_able)
+        };
+        if core.space.is_low()
+            && let Some(successor) = successor(&|peer| self.has_room(now, peer.peer))
+        {
+            mark("leader without room hands over");
+            return Some((Trouble::NoRoom, successor));
+        }
+        let hang = core.config.raft.election_timeout * HANGS_AFTER;
+        if core
+            .raft
+            .writes_since()
+            .is_some_and(|since| now.since(since) >= hang)
+            && let Some(successor) = successor(&|peer| peer.matched > Some(core.raft.persisted_index()))
+        {
+            mark("leader whose disk hangs hands over");
+            return Some((Trouble::DiskHangs, successor));
+        }
+        let (_, since) = core.waits.stuck(now).filter(|_| !mutant("stuck_leader_stays"))?;
+        // A follower that lags may be waiting for the stuck work itself.
+        let successor = successor(&|peer| {
+            peer.matched >= Some(core.raft.commit()) && self.waits_less(core, now, peer.peer, since)
+        })?;
+        mark("leader with stuck work hands over");
+        Some((Trouble::DiskHangs, successor))
+    }
+}
+
+/// Returns whether this node could not do the work of a leader now.
+fn is_unable(core: &Core, now: Time) -> bool {
+    core.waits.stuck(now).is_some() || core.is_damaged || core.quarantine.is_some()
+}
+
+/// Sends this node's waits to a member.
+fn send_waits(core: &Core, now: Time, to: raft::NodeId, out: &mut Outbox) {
+    let Some(address) = core.address_of(to).filter(|_| core.presences.takes_part()) else {
+        return;
+    };
+    let report = VersionMessage::Waits {
+        identity: core.config.introduction.identity,
+        is_stuck: is_unable(core, now),
+        longest_ms: u32::try_from(core.waits.longest(now).as_millis()).unwrap_or(u32::MAX),
+    };
+    send_version(address, report, out);
+}
+
+impl Peers {
+    /// Report about this node's disk.
+    pub(super) fn room_report(&self, core: &Core) -> MembershipMessage {
+        MembershipMessage::Room(RoomReport {
+            cluster: core.members.current().cluster,
+            identity: core.config.introduction.identity,
+            is_low: core.space.is_low(),
+        })
+    }
+
+    /// Handles the report of a member.
+    pub(super) fn room_received(&mut self, core: &mut Core, now: Time, report: &RoomReport) {
+        let NodeId(identity) = report.identity;
+        let node = raft::NodeId(identity);
+        let members = core.raft.configuration().members();
+        if report.cluster == core.members.current().cluster && members.contains(&node) {
+            self.relief.reports.retain(|node, _| members.contains(node));
+            self.relief.reports.insert(node, (now, report.is_low));
+            if report.is_low {
+                core.space.note_low_member(now.after(REPORT_HOLDS));
+            }
+        }
+    }
+
+    /// Tells the other voters while work of this node is stuck.
+    pub(super) fn report_stuck_work(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+        if now < self.relief.report_at || core.waits.stuck(now).is_none() {
+            return;
+        }
+        self.relief.report_at = now.after(STUCK_INTERVAL);
+        let voters = core.raft.configuration().voters.iter();
+        for voter in voters.filter(|voter| **voter != core.raft.id()) {
+            send_waits(core, now, *voter, out);
+        }
+    }
+
+    /// Handles the waits of a member, and replies to a stuck leader.
+    pub(super) fn waits_received(
+        &mut self,
+        core: &Core,
+        now: Time,
+        NodeId(identity): NodeId,
+        (is_stuck, longest_ms): (bool, u32),
+        out: &mut Outbox,
+    ) {
+        let (node, voters) = (raft::NodeId(identity), &core.raft.configuration().voters);
+        if !voters.contains(&node) {
+            return;
+        }
+        let waits = ReportedWaits {
+            at: now,
+            is_stuck,
+            longest: Duration::from_millis(longest_ms.into()),
+        };
+        self.relief.waits.retain(|node, _| voters.contains(node));
+        self.relief.waits.insert(node, waits);
+        // No reply causes another one, even if two nodes take each other for the leader.
+        if is_stuck && core.raft.leader() == Some(node) && !is_unable(core, now) {
+            send_waits(core, now, node, out);
+        }
+    }
+
+    /// Transfers leadership if this node leads, it has trouble, and another voter can do better.
+    pub(super) fn seek_relief(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
+        if !core.could_hand_over() || now < self.relief.not_before || core.raft.transfer_target().is_some() {
+            return;
+        }
+        if let Some((trouble, successor)) = self.relief.find(core, now)
+            && core.raft.transfer(now, successor).is_ok()
+        {
+            self.relief.not_before = now.after(INTERVAL);
+            out.log_event(LogEvent::SeeksRelief { trouble });
+        }
+    }
+}

@@ -1,0 +1,312 @@
+//! Contacts of a member with nodes that have no log yet, or belong to another cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftkv_protocol::{Address, Bootstrap, FormedIn, Introduction, NodeId, NodeName, PeerMessage};
+use raftkv_raft::simulation::mark;
+use raftkv_raft::{self as raft, Time};
+
+use super::Peers;
+use crate::membership::Membership;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::restoring::is_waiting;
+use crate::replica::types::log_event::Repeated;
+use crate::replica::{Effect, LogEvent, Warning, WarningKind};
+
+/// Interval between messages to peers that the flags list and the stored membership does not.
+const JOIN_REQUEST_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Minimum interval between answers to nodes of other clusters.
+const ANSWER_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time for which a node of another cluster causes a warning. It covers several of its messages.
+const FOREIGNER_WARNING: Duration = Duration::from_secs(30);
+
+/// State for contacts with nodes outside of this cluster.
+#[derive(Debug)]
+pub(super) struct Meeting {
+    /// Payload of the bootstrap entry, for members that have no log yet; `None` once this log no longer holds
+    /// it.
+    bootstrap: Option<Bytes>,
+    /// Members that have sent consensus messages since this process started.
+    spoken: BTreeSet<raft::NodeId>,
+    /// Addresses of unlisted peers: the flags name them, the stored membership does not.
+    unlisted_peers: Vec<Address>,
+    next_join_request: Time,
+    foreign_said: Repeated,
+    /// Time of the last answer to a node of another cluster.
+    foreigner_answered_at: Option<Time>,
+    /// Warning about the last such node, and the time of its message.
+    foreigner: Option<(Warning, Time)>,
+}
+
+impl Meeting {
+    pub(super) fn new(
+        bootstrap: Option<Bytes>,
+        ours: &Introduction,
+        stored: &Membership,
+        now: Time,
+    ) -> Meeting {
+        let is_stored = |address: &Address| stored.members.iter().any(|member| member.address == *address);
+        let listed = ours.peers.iter().map(|(_, address)| address);
+        let unlisted_peers: Vec<_> = listed
+            .filter(|address| **address != ours.address && !is_stored(address))
+            .cloned()
+            .collect();
+        // Peers that are admitted automatically need not be notified first that they are not members.
+        let first_join_request = match may_grow(bootstrap.as_ref()) {
+            true => now.after(JOIN_REQUEST_INTERVAL),
+            false => now,
+        };
+        Meeting {
+            bootstrap,
+            spoken: BTreeSet::new(),
+            next_join_request: if unlisted_peers.is_empty() {
+                Time::NEVER
+            } else {
+                first_join_request
+            },
+            unlisted_peers,
+            foreign_said: Repeated::default(),
+            foreigner_answered_at: None,
+            foreigner: None,
+        }
+    }
+
+    pub(super) fn next_join_request(&self) -> Time {
+        self.next_join_request
+    }
+
+    /// Addresses of unlisted peers.
+    pub(super) fn unlisted_peers(&self) -> &[Address] {
+        &self.unlisted_peers
+    }
+
+    /// Notes a message that only a member with a log sends: the node may have voted.
+    pub(super) fn heard_from(&mut self, node: raft::NodeId) {
+        self.spoken.insert(node);
+    }
+}
+
+/// Returns whether the cluster was bootstrapped by one node alone. Such a cluster admits the peers that its
+/// flags list.
+pub(in crate::replica) fn may_grow(bootstrap: Option<&Bytes>) -> bool {
+    let bootstrap = bootstrap.and_then(|payload| Membership::decode(payload).ok());
+    bootstrap.is_some_and(|bootstrap| bootstrap.members.len() == 1)
+}
+
+/// Log event for flags that differ from the stored membership, which takes precedence.
+pub(in crate::replica) fn ignored_flags(ours: &Introduction, stored: &Membership) -> Option<LogEvent> {
+    let mut flags: Vec<NodeName> = ours.peers.iter().map(|(name, _)| name.clone()).collect();
+    flags.push(ours.name.clone());
+    flags.sort();
+    flags.dedup();
+    let mut stored: Vec<NodeName> = stored.members.iter().map(|member| member.name.clone()).collect();
+    stored.sort();
+    (!ours.peers.is_empty() && flags != stored).then_some(LogEvent::FlagsIgnored { stored, flags })
+}
+
+/// Log event for a node whose log does not list its identity as a member.
+pub(in crate::replica) fn not_named(ours: &Introduction, stored: &Membership) -> Option<LogEvent> {
+    let is_named = stored.member(raft::NodeId(ours.identity.0)).is_some();
+    (!is_named).then(|| LogEvent::NotAMember {
+        cluster: stored.cluster,
+        command: format!("kvctl member replace {}", ours.name),
+    })
+}
+
+impl Peers {
+    /// Notes a message that only a member with a log sends.
+    pub(in crate::replica) fn heard_from(&mut self, node: raft::NodeId) {
+        self.meeting.heard_from(node);
+    }
+
+    /// Warns of a node of another cluster that has recently contacted this one.
+    pub(in crate::replica) fn warning(&self, now: Time) -> Option<Warning> {
+        let (warning, at) = self.meeting.foreigner.as_ref()?;
+        (now.since(*at) < FOREIGNER_WARNING).then(|| warning.clone())
+    }
+
+    /// Handles the introduction of another node.
+    pub(in crate::replica) fn meet(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        theirs: &Introduction,
+        out: &mut Outbox,
+    ) {
+        if theirs.identity == core.config.introduction.identity {
+            return;
+        }
+        core.restoring_heard(now, theirs, false);
+        match &theirs.formed {
+            Some(formed) if formed.cluster == core.members.current().cluster => {
+                core.presences.learn(theirs.identity, &theirs.address);
+                for member in &formed.members {
+                    core.presences.learn(member.identity, &member.address);
+                }
+            }
+            // One of the two has never served, so there is no second cluster.
+            Some(_) if is_waiting(theirs) || core.restoring.is_superseded() => {}
+            Some(formed) => self.meet_foreigner(core, now, theirs, formed, out),
+            None => self.meet_unformed(core, now, theirs, out),
+        }
+    }
+
+    fn meet_unformed(&mut self, core: &mut Core, now: Time, theirs: &Introduction, out: &mut Outbox) {
+        let identity = raft::NodeId(theirs.identity.0);
+        let is_member = core.members.current().member(identity).is_some();
+        if !is_member && self.is_wanted_peer(core, theirs) && self.check_version(core, now, theirs).is_ok() {
+            // The node is notified when it is admitted; an earlier answer would only alarm its operator.
+            self.grow_by(core, now, theirs);
+            return;
+        }
+        let message = self.answer_unformed(core, theirs);
+        out.push(Effect::Send {
+            to: theirs.address.clone(),
+            message,
+        });
+    }
+
+    /// Answer to a node without a log. A member receives the bootstrap entry or its admission; any other node
+    /// receives this node's introduction, from which it derives the command that admits it.
+    pub(super) fn answer_unformed(&self, core: &Core, theirs: &Introduction) -> PeerMessage {
+        let identity = raft::NodeId(theirs.identity.0);
+        let is_member = core.members.current().member(identity).is_some();
+        let answer = match &self.meeting.bootstrap {
+            Some(_) | None if !is_member => None,
+            // The member had a log before, and has lost its votes and acknowledgements with it: under the
+            // same identity it must not return (R44).
+            Some(_) | None if self.has_had_a_log(core, theirs.identity) => {
+                mark("member came back without its log");
+                None
+            }
+            Some(bootstrap) if self.is_bootstrapping_node(identity) => {
+                Some(PeerMessage::Bootstrap(Bootstrap {
+                    to: theirs.identity,
+                    cluster: core.members.current().cluster,
+                    configuration: bootstrap.to_vec(),
+                }))
+            }
+            // Only the leader knows whether the node has acknowledged entries before.
+            Some(_) | None if core.raft.role() == raft::RoleName::Leader => self
+                .is_admitted(core, theirs.identity)
+                .then(|| self.admission(core, theirs.identity))
+                .flatten(),
+            Some(_) | None => None,
+        };
+        answer.unwrap_or_else(|| PeerMessage::Introduce(core.introduction()))
+    }
+
+    /// Returns whether a member is known to have had a log.
+    pub(super) fn has_had_a_log(&self, core: &Core, member: NodeId) -> bool {
+        self.meeting.spoken.contains(&raft::NodeId(member.0)) || self.holds_the_log(core, member)
+    }
+
+    fn is_bootstrapping_node(&self, identity: raft::NodeId) -> bool {
+        let bootstrap = self.meeting.bootstrap.as_deref();
+        let bootstrap = bootstrap.and_then(|payload| Membership::decode(payload).ok());
+        bootstrap.is_some_and(|bootstrap| bootstrap.member(identity).is_some())
+    }
+
+    fn meet_foreigner(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        theirs: &Introduction,
+        formed: &FormedIn,
+        out: &mut Outbox,
+    ) {
+        mark("foreign cluster met");
+        self.answer_lone_foreigner(core, now, theirs, formed, out);
+        self.judge_claim(core, now, theirs, formed, out);
+        let warning = WarningKind::OtherCluster.warning(format!(
+            "{} at {} belongs to another cluster ({}), so clients may write to two clusters: stop the nodes of the \
+             wrong one, or correct --peers",
+            theirs.name, theirs.address, formed.cluster
+        ));
+        self.meeting.foreigner = Some((warning, now));
+        let log_event = LogEvent::ForeignPeer {
+            peer: theirs.name.clone(),
+            address: theirs.address.clone(),
+            cluster: formed.cluster,
+        };
+        let ours = &core.config.introduction;
+        let is_listed = ours.peers.iter().any(|(_, address)| *address == theirs.address);
+        if self.meeting.foreign_said.is_due_at_all(now, &log_event) {
+            out.log_event(log_event);
+            let ignored = ignored_flags(ours, core.members.current()).filter(|_| is_listed);
+            ignored.into_iter().for_each(|log_event| out.log_event(log_event));
+        }
+    }
+
+    /// Sends the member list to a cluster of one, which may have replaced one of the members by mistake. Only
+    /// a cluster of several members answers, and only a cluster of one is answered, so no two nodes answer
+    /// each other endlessly.
+    fn answer_lone_foreigner(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        theirs: &Introduction,
+        formed: &FormedIn,
+        out: &mut Outbox,
+    ) {
+        let answered_at = &mut self.meeting.foreigner_answered_at;
+        let is_due = answered_at.is_none_or(|at| now.since(at) >= ANSWER_INTERVAL);
+        let has_others = core.members.current().members.len() > 1;
+        if formed.members.len() == 1 && has_others && is_due {
+            *answered_at = Some(now);
+            let mut ours = core.introduction();
+            if let (Some(formed), false) = (&mut ours.formed, core.presences.takes_part()) {
+                // A suspended node may not know the present members.
+                formed.members.clear();
+            }
+            out.push(Effect::Send {
+                to: theirs.address.clone(),
+                message: PeerMessage::Introduce(ours),
+            });
+        }
+    }
+
+    /// Sends the bootstrap entry to the other members, now that it is durable here.
+    pub(in crate::replica) fn announce(&self, core: &Core, out: &mut Outbox) {
+        let Some(bootstrap) = &self.meeting.bootstrap else {
+            return;
+        };
+        let membership = core.members.current();
+        let itself = core.config.introduction.identity;
+        for member in membership
+            .members
+            .iter()
+            .filter(|member| member.identity != itself)
+        {
+            let found = Bootstrap {
+                to: member.identity,
+                cluster: membership.cluster,
+                configuration: bootstrap.to_vec(),
+            };
+            out.push(Effect::Send {
+                to: member.address.clone(),
+                message: PeerMessage::Bootstrap(found),
+            });
+        }
+    }
+
+    /// Sends this node's introduction to unlisted peers, so that either log shows what is wrong.
+    pub(super) fn request_to_join(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
+        if now < self.meeting.next_join_request {
+            return;
+        }
+        self.meeting.next_join_request = now.after(JOIN_REQUEST_INTERVAL);
+        for to in &self.meeting.unlisted_peers {
+            let message = PeerMessage::Introduce(core.introduction());
+            out.push(Effect::Send {
+                to: to.clone(),
+                message,
+            });
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Detects that other members cannot reach this node.
+//!
+//! A node receives messages only on connections that the others open. If its port is closed to them, it hears nothing,
+//! as if they were down. So the driver probes each silent member with a handshake on a new connection. A member that
+//! answers is running, and a running member announces itself every two seconds. If it keeps answering and stays
+//! silent, its messages do not arrive. This needs no message of its own, so it works with all releases.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftkv_protocol::{Address, NodeId, Status};
+use raftkv_raft::{self as raft, Time};
+
+use crate::replica::shared::core::Core;
+
+/// Silence after which a member is probed. It exceeds the interval between announcements.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// Interval between the probes of a member.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Time for which an answer shows that a member runs. It covers one lost probe.
+const FRESHNESS: Duration = Duration::from_secs(5);
+
+/// Number of election timeouts that a running member may need for a connection to this node.
+const CONNECTION_TIMEOUTS: u32 = 3;
+
+/// The probes of silent members.
+#[derive(Debug)]
+pub(crate) struct Reachability {
+    next_probes: Time,
+    answers: BTreeMap<NodeId, Answers>,
+}
+
+/// Uninterrupted answers of a member to probes.
+#[derive(Clone, Copy, Debug)]
+struct Answers {
+    first: Time,
+    last: Time,
+}
+
+impl Reachability {
+    pub(crate) fn starting(now: Time) -> Reachability {
+        Reachability {
+            next_probes: now.after(SILENCE),
+            answers: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the members to probe now. It needs no deadline, because the node is polled every other heartbeat.
+    pub(crate) fn take_probes(&mut self, core: &Core, now: Time) -> Vec<(NodeId, Address)> {
+        if now < self.next_probes || !core.presences.expects_announcements() {
+            return Vec::new();
+        }
+        self.next_probes = now.after(PROBE_INTERVAL);
+        let is_silent = |member: &NodeId| {
+            let heard = core.presences.last_heard(*member);
+            *member != core.config.introduction.identity
+                && heard.is_none_or(|heard| now.since(heard) >= SILENCE)
+        };
+        let members = core.members.current().members.iter();
+        let silent: Vec<NodeId> = members.map(|member| member.identity).filter(is_silent).collect();
+        self.answers.retain(|member, _| silent.contains(member));
+        let with_address = |member: NodeId| Some((member, core.address_of(raft::NodeId(member.0))?.clone()));
+        silent.into_iter().filter_map(with_address).collect()
+    }
+
+    /// Notes the answer to a probe. Returns the explanation if the member has just proven not to reach this node.
+    pub(crate) fn answered(&mut self, core: &Core, now: Time, member: NodeId) -> Option<String> {
+        let was_known = self.misses_this_node(core, now, member);
+        let first = self
+            .current(core, now, member)
+            .map_or(now, |answers| answers.first);
+        self.answers.insert(member, Answers { first, last: now });
+        let is_news = !was_known && self.misses_this_node(core, now, member);
+        is_news.then(|| self.explanation(core, now)).flatten()
+    }
+
+    /// The answers of a member that still runs, and was not heard since the first one.
+    fn current(&self, core: &Core, now: Time, member: NodeId) -> Option<Answers> {
+        let answers = *self.answers.get(&member)?;
+        let is_silent = core.presences.last_heard(member) < Some(answers.first);
+        (is_silent && now.since(answers.last) < FRESHNESS).then_some(answers)
+    }
+
+    fn misses_this_node(&self, core: &Core, now: Time, member: NodeId) -> bool {
+        let patience = SILENCE.max(core.config.raft.election_timeout * CONNECTION_TIMEOUTS);
+        let answers = self.current(core, now, member);
+        answers.is_some_and(|answers| answers.last.since(answers.first) >= patience)
+    }
+
+    fn explanation(&self, core: &Core, now: Time) -> Option<String> {
+        let members = core.members.current().members.iter();
+        let missing = members.filter(|member| self.misses_this_node(core, now, member.identity));
+        let names: Vec<&str> = missing.map(|member| &*member.name.0).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "{} cannot reach this node at {}, although connections in the other direction work: check the \
+                 firewall, the host name, --listen and --advertise",
+                names.join(" and "),
+                core.config.introduction.address
+            )
+        })
+    }
+
+    /// Adds the explanation to a status. The readiness stays: a node that its leader reaches can serve.
+    pub(crate) fn complete_status(&self, core: &Core, now: Time, status: &mut Status) {
+        if let Some(explanation) = self.explanation(core, now) {
+            let reasons = status.not_ready_because.take().into_iter().chain([explanation]);
+            status.not_ready_because = Some(reasons.collect::<Vec<_>>().join("; "));
+        }
+    }
+}

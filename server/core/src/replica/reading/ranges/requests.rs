@@ -1,0 +1,111 @@
+//! Accepts requests for pages of ranges and of history.
+
+use std::sync::Arc;
+
+use raftkv_protocol::archive::ChangesRequest;
+use raftkv_protocol::{Consistency, ErrorCode, Failure, HistoryRequest, RangeRequest, Revision};
+use raftkv_raft::Time;
+use raftkv_raft::simulation::{buggify, mark};
+
+use super::{MAX_RANGE_READS, Ranges};
+use crate::client::ClientKey;
+use crate::replica::reading::consistency::ReadConsistency;
+use crate::replica::reading::history_read::HistoryRead;
+use crate::replica::reading::page_read::{PageRead, check_epoch};
+use crate::replica::reading::reads::{PendingRead, Wanted};
+use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::{Outbox, Ticket};
+
+/// A request for a page.
+#[derive(Debug)]
+pub(in crate::replica) enum AskedPage {
+    Range(RangeRequest),
+    History(Box<HistoryRequest>),
+    Archive(ChangesRequest),
+}
+
+impl Ranges {
+    /// Accepts a request. Returns the read if it has to be confirmed first.
+    pub(in crate::replica) fn take_request(
+        &mut self,
+        core: &Core,
+        now: Time,
+        ticket: Ticket,
+        asked: AskedPage,
+        out: &mut Outbox,
+    ) -> Option<PendingRead> {
+        let (revision, consistency, wanted) = match self.checked(core, asked, out.take_reader(&ticket)) {
+            Ok(checked) => checked,
+            Err(failure) => {
+                out.answer(ticket, core.refusal(failure.code, &failure.message));
+                return None;
+            }
+        };
+        // The content of a revision never changes. Only its existence has to be confirmed.
+        let consistency = match revision {
+            Some(_) => ReadConsistency::Linearizable,
+            None => ReadConsistency::of(core, now, consistency),
+        };
+        let is_here = revision.is_some_and(|at| at <= core.store.revision());
+        let read = PendingRead {
+            ticket,
+            wanted,
+            consistency,
+        };
+        match consistency {
+            ReadConsistency::Linearizable if is_here => self.push(read),
+            ReadConsistency::Linearizable | ReadConsistency::ByReadIndex => {
+                if revision.is_some() {
+                    mark("page waits for its revision");
+                }
+                return Some(read);
+            }
+            ReadConsistency::Local { .. } | ReadConsistency::Leased(_) => self.push(read),
+        }
+        None
+    }
+
+    /// Checks a request. Returns the revision that it names, its consistency, and the page.
+    fn checked(
+        &mut self,
+        core: &Core,
+        asked: AskedPage,
+        client: ClientKey,
+    ) -> Result<(Option<Revision>, Consistency, Wanted), Failure> {
+        match asked {
+            AskedPage::Range(range) => {
+                range.check(&core.config.limits)?;
+                let (cursor, consistency) = (range.cursor()?, range.consistency);
+                if let Some(cursor) = &cursor {
+                    check_epoch(core, cursor.epoch)?;
+                }
+                let page = Box::new(PageRead::new(range, cursor, self.place(client)?));
+                Ok((page.target.revision(), consistency, Wanted::Page(page)))
+            }
+            AskedPage::Archive(changes) => {
+                let page = Box::new(HistoryRead::for_archive(changes, self.place(client)?));
+                Ok((page.revision(), page.consistency(), Wanted::History(page)))
+            }
+            AskedPage::History(history) => {
+                let page = Box::new(HistoryRead::new(core, *history, self.place(client)?)?);
+                Ok((page.revision(), page.consistency(), Wanted::History(page)))
+            }
+        }
+    }
+
+    /// Takes one of the places for pending reads.
+    fn place(&mut self, client: ClientKey) -> Result<Arc<ClientKey>, Failure> {
+        let most = match buggify("few range reads at once") {
+            true => 1,
+            false => MAX_RANGE_READS,
+        };
+        if let Some(place) = self.turns.place(client, most) {
+            return Ok(place);
+        }
+        mark("range read refused: too many wait");
+        let message = format!(
+            "{MAX_RANGE_READS} range reads are already pending on this node; nothing was read, retry later"
+        );
+        Err(Failure::new(ErrorCode::Overloaded, message))
+    }
+}

@@ -1,0 +1,317 @@
+//! Replaces a damaged state by a copy from another member (R82).
+//!
+//! ```text
+//! Found ─► Waiting ⇄ Fetching ─► Received ─(the log holds its last entry)─► Switching ─► CatchingUp ─► Done
+//!   └─(too many repairs, or a quarantine)─► Stopped
+//! ```
+//! Log, term and vote are promises to other nodes, and a repair never changes them. The state follows from committed
+//! entries, so any member's copy can take its place. Until then the node votes and appends, and neither applies nor
+//! serves. A snapshot of the leader, which a node gets if its log lags too far, also ends the damage.
+
+mod fetching;
+mod stand_in;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftkv_protocol::{NodeId, Repair, RepairKind, RepairStep};
+use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::{self as raft, EntryId, RoleName, Time};
+
+use crate::membership::Membership;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::{Effect, ReceivedState};
+use crate::store::StoreNumber;
+use fetching::Fetching;
+
+/// Error message for requests and watches. It names no file, because clients without a login receive it too.
+pub(crate) const DAMAGED: &str =
+    "the data of this node is damaged, so it serves no requests until it is repaired; use another node";
+
+/// Maximum number of repairs within [`REPAIR_PERIOD`]. More damage suggests a failing disk.
+const MOST_REPAIRS: usize = 3;
+const REPAIR_PERIOD: Duration = Duration::from_secs(24 * 3600);
+
+/// Number of election time-outs for which a member is not offered the leadership again.
+const PASSED_OVER_FOR: u32 = 3;
+
+/// The stored record of damage to the state; see [`crate::data_directory::damage_record`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DamageRecord {
+    /// The stores up to this number are damaged; `None`: the last repair is complete.
+    pub store: Option<StoreNumber>,
+    /// Whether the limit of repairs was reached, which is final.
+    pub is_stopped: bool,
+    /// Starts of the last repairs in microseconds since 1970, oldest first; 0: none.
+    pub began_us: [u64; MOST_REPAIRS],
+    /// The latest damage.
+    pub cause: String,
+}
+
+impl DamageRecord {
+    /// Chooses the number of the empty store that takes the place of one that cannot be opened. `current` is the
+    /// number of that one, if it is known, and `highest` the highest one on the disk. Stores from the result on are
+    /// leftovers of this repair.
+    pub fn stand_in(&mut self, current: Option<StoreNumber>, highest: Option<StoreNumber>) -> StoreNumber {
+        let marked = self.store.filter(|marked| current <= Some(*marked));
+        let damaged = marked.or(highest.max(current)).unwrap_or(StoreNumber::FIRST);
+        let number = StoreNumber(damaged.0 + 1);
+        // A repair that a restart has interrupted is not counted again.
+        self.store = marked.map(|_| number);
+        number
+    }
+}
+
+/// A complete copy of another member's state.
+#[derive(Debug)]
+pub(crate) struct Fetched {
+    pub(crate) from: raft::NodeId,
+    pub(crate) last: EntryId,
+    pub(crate) received: ReceivedState,
+}
+
+#[derive(Debug, Default)]
+enum Stage {
+    #[default]
+    Intact,
+    /// The damage is not counted yet.
+    Found,
+    Fetching,
+    /// The log does not hold the last entry of the copy as committed and durable yet.
+    Received(Box<Fetched>),
+    /// The driver makes the copy the current store.
+    Switching(Box<Fetched>),
+    CatchingUp,
+    Done,
+    Stopped,
+}
+
+/// The repair of this node's state.
+#[derive(Debug, Default)]
+pub(crate) struct StateRepair {
+    stage: Stage,
+    record: DamageRecord,
+    is_record_due: bool,
+    switch: Option<StoreNumber>,
+    fetching: Fetching,
+    /// Members that are damaged too or were just offered the leadership, and until when they are passed over.
+    passed_over: BTreeMap<raft::NodeId, Time>,
+}
+
+/// Returns whether a node can get the state elsewhere. Learners may lack writes that the only voter has answered.
+fn has_other_voter(membership: &Membership, own: NodeId) -> bool {
+    let voters = membership.configuration().voters;
+    voters.iter().any(|voter| voter.0 != own.0)
+}
+
+impl Core {
+    /// Returns whether this node may fetch its state again.
+    pub(crate) fn can_repair(&self) -> bool {
+        self.may_repair && has_other_voter(self.members.current(), self.config.introduction.identity)
+    }
+}
+
+impl StateRepair {
+    /// Continues from the record of an earlier process. Returns whether the current store is damaged.
+    pub(crate) fn restore(&mut self, core: &Core, record: DamageRecord) -> bool {
+        let is_marked = record.store >= Some(core.store_number) && !mutant("damage_forgotten_at_restart");
+        self.stage = match (record.is_stopped, is_marked) {
+            (true, _) => Stage::Stopped,
+            (false, true) if core.quarantine.is_some() => Stage::Stopped,
+            (false, true) => Stage::Fetching,
+            (false, false) => Stage::Intact,
+        };
+        self.record = record;
+        !matches!(self.stage, Stage::Intact)
+    }
+
+    /// Begins a repair.
+    pub(crate) fn begin(&mut self, core: &Core, cause: &str) {
+        mark("damaged state found");
+        self.stage = Stage::Found;
+        self.record.store = Some(core.store_number);
+        cause.clone_into(&mut self.record.cause);
+        self.fetching.begin_anew();
+    }
+
+    /// Replaces the description of the damage.
+    pub(crate) fn describe(&mut self, cause: String) {
+        self.record.cause = cause;
+    }
+
+    /// Counts the damage, and decides whether it is repaired. A diverged replica is left to the operator.
+    fn count(&mut self, core: &Core, now: Time) {
+        let now_us = core.clock.own_wall_us(now).unwrap_or(1);
+        let [oldest_us, ..] = self.record.began_us;
+        let age = Duration::from_micros(now_us.abs_diff(oldest_us));
+        self.record.is_stopped = oldest_us != 0 && age < REPAIR_PERIOD;
+        self.record.began_us.rotate_left(1);
+        self.record.began_us[MOST_REPAIRS - 1] = now_us;
+        self.is_record_due = true;
+        self.stage = match self.record.is_stopped || core.quarantine.is_some() {
+            true => Stage::Stopped,
+            false => Stage::Fetching,
+        };
+    }
+
+    /// Takes the next step. `is_receiving`: a snapshot of the leader is being received or installed.
+    pub(crate) fn poll(&mut self, core: &mut Core, now: Time, is_receiving: bool, out: &mut Outbox) {
+        if matches!(self.stage, Stage::Found) {
+            self.count(core, now);
+        }
+        if !core.is_damaged {
+            if !is_receiving && core.may_repair && self.record.store.take().is_some() {
+                self.is_record_due = true;
+            }
+            return;
+        }
+        core.clock.forget_committed(core.raft.commit());
+        self.hand_over(core, now);
+        match self.stage {
+            Stage::Fetching => self.fetching.poll(core, now, is_receiving, out),
+            Stage::Received(_) => self.switch_if_due(core, now, out),
+            _ => {}
+        }
+    }
+
+    /// Requests the switch once the log continues the copy. After a crash the start then finds the log consistent
+    /// with either store, and keeps all of it.
+    fn switch_if_due(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+        let Stage::Received(fetched) = std::mem::take(&mut self.stage) else {
+            return;
+        };
+        let held = match mutant("repair_switches_ahead_of_the_durable_log") {
+            true => core.raft.commit(),
+            false => core.raft.commit().min(core.raft.persisted_index()),
+        };
+        self.stage = if held < fetched.last.index {
+            mark("fetched state waits for the log");
+            Stage::Received(fetched)
+        } else if core.raft.can_apply_after(fetched.last) {
+            self.switch = Some(fetched.received.store);
+            Stage::Switching(fetched)
+        } else {
+            out.push(Effect::AbandonSnapshot);
+            self.fetching
+                .failed(core, now, fetched.from, "its state does not fit this node's log");
+            Stage::Fetching
+        };
+    }
+
+    /// Passes the leadership on. A damaged successor does the same, so each member is tried in turn.
+    fn hand_over(&mut self, core: &mut Core, now: Time) {
+        if core.raft.role() != RoleName::Leader || core.raft.transfer_target().is_some() {
+            return;
+        }
+        self.passed_over.retain(|_, until| now < *until);
+        let successor = core
+            .raft
+            .best_successor_of(now, |peer| !self.passed_over.contains_key(&peer.peer));
+        if let Some(successor) = successor
+            && core.raft.transfer(now, successor).is_ok()
+        {
+            mark("damaged leader hands over");
+            self.pass_over(core, now, successor);
+        }
+    }
+
+    fn pass_over(&mut self, core: &Core, now: Time, member: raft::NodeId) {
+        let until = now.after(core.config.raft.election_timeout * PASSED_OVER_FOR);
+        self.passed_over.insert(member, until);
+    }
+
+    /// Drops the own transfer, because a snapshot of the leader has taken its place on the disk.
+    pub(crate) fn give_way(&mut self) {
+        if matches!(self.stage, Stage::Fetching | Stage::Received(_)) {
+            self.stage = Stage::Fetching;
+            self.fetching.forget_transfer();
+        }
+    }
+
+    /// Returns whether the current store is about to change, so that no other snapshot may be received.
+    pub(crate) fn is_switching(&self) -> bool {
+        matches!(self.stage, Stage::Switching(_))
+    }
+
+    /// Returns the copy that has become the current store.
+    pub(crate) fn switched(&mut self) -> Option<Fetched> {
+        match std::mem::replace(&mut self.stage, Stage::Fetching) {
+            Stage::Switching(fetched) => Some(*fetched),
+            other => {
+                self.stage = other;
+                None
+            }
+        }
+    }
+
+    /// Ends the damage after any replacement of the state, unless the repairs have stopped.
+    pub(crate) fn state_replaced(&mut self, core: &mut Core, now: Time) {
+        if matches!(self.stage, Stage::Found) {
+            self.count(core, now);
+        }
+        if matches!(self.stage, Stage::Stopped) {
+            core.raft.pause_applying();
+        } else if std::mem::take(&mut core.is_damaged) {
+            mark("damaged state replaced");
+            self.fetching.forget_transfer();
+            self.stage = Stage::CatchingUp;
+        }
+    }
+
+    /// Notes that the node has applied what the leader had committed.
+    pub(crate) fn caught_up(&mut self) {
+        if matches!(self.stage, Stage::CatchingUp) {
+            self.stage = Stage::Done;
+        }
+    }
+
+    pub(crate) fn next_deadline(&self) -> Time {
+        match self.stage {
+            Stage::Found => Time(0),
+            Stage::Fetching => self.fetching.next_deadline(),
+            _ => Time::NEVER,
+        }
+    }
+
+    pub(crate) fn take_record(&mut self) -> Option<DamageRecord> {
+        std::mem::take(&mut self.is_record_due).then(|| self.record.clone())
+    }
+
+    pub(crate) fn take_switch(&mut self) -> Option<StoreNumber> {
+        self.switch.take()
+    }
+
+    /// The latest repair of this process, for operators.
+    pub(crate) fn report(&self, core: &Core, is_receiving: bool) -> Option<Repair> {
+        let (step, obstacle) = match self.stage {
+            Stage::Intact => return None,
+            Stage::Found => (RepairStep::Waiting, None),
+            Stage::Fetching if is_receiving || self.fetching.is_copying() => (RepairStep::Copying, None),
+            Stage::Fetching => (RepairStep::Waiting, self.fetching.obstacle(core)),
+            Stage::Received(_) | Stage::Switching(_) => (RepairStep::Copying, None),
+            Stage::CatchingUp => (RepairStep::CatchingUp, None),
+            Stage::Done => (RepairStep::Done, None),
+            Stage::Stopped => (RepairStep::Stopped, Some(self.why_stopped(core))),
+        };
+        let mut repair = Repair::new(RepairKind::State, self.record.cause.as_str(), step);
+        repair.copied_bytes = self.fetching.copied_bytes();
+        repair.obstacle = obstacle;
+        Some(repair)
+    }
+
+    fn why_stopped(&self, core: &Core) -> String {
+        let why = match self.record.is_stopped {
+            true => format!(
+                "this node was repaired {MOST_REPAIRS} times within a day, so its disk may be failing"
+            ),
+            false => "this node's data also differs from that of the other nodes".to_owned(),
+        };
+        format!(
+            "{why}. It keeps voting, and its log grows: check the machine, and replace the node (kvctl member \
+             replace {}) with an empty one",
+            core.config.introduction.name
+        )
+    }
+}

@@ -1,0 +1,306 @@
+//! State that the parts of a node in a cluster share: consensus, the store, the members, log time, and
+//! the settings.
+//!
+//! A part keeps all other state to itself. If several parts need a fact, it is here, or a part returns it to
+//! `formed.rs`, which passes it on.
+
+use std::time::Duration;
+
+use raftkv_protocol::{
+    Address, CheckedCommand, FormedIn, GroupId, Introduction, MemberId, NodeId, PeerMessage, RaftBody,
+    RaftMessage, Urls,
+};
+use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::{
+    self as raft, EntryKind, Index, Proposal, ProposeError, Raft, RestoreError, RoleName, Stamp, Time,
+};
+
+use super::log_clock::LogClock;
+use super::members::{Members, contradiction};
+use super::outbox::Outbox;
+use super::restoring::Restoring;
+use super::space::Space;
+use super::waits::Waits;
+use crate::replica::peers::Presences;
+use crate::replica::peers::may_grow;
+use crate::replica::{
+    Effect, HistoryDefaults, MemoryDefaults, NodeConfig, Quarantine, ReceivedState, Restored, RestoredState,
+    SnapshotNumber,
+};
+use crate::store::{PageNumber, Store, StoreNumber};
+
+/// Shared state of a node that belongs to a cluster.
+#[derive(Debug)]
+pub(crate) struct Core {
+    pub(crate) config: NodeConfig,
+    pub(crate) raft: Raft,
+    pub(crate) store: Store,
+    /// Number of the store; a received snapshot brings a new one.
+    pub(crate) store_number: StoreNumber,
+    pub(crate) members: Members,
+    /// Public id from this node's admission, which its log shows only later.
+    pub(crate) admitted_as: Option<MemberId>,
+    /// URLs with which this node was started.
+    pub(crate) urls: Urls,
+    pub(crate) presences: Presences,
+    pub(crate) restoring: Restoring,
+    pub(crate) clock: LogClock,
+    pub(crate) space: Space,
+    pub(crate) waits: Waits,
+    pub(crate) history_defaults: HistoryDefaults,
+    pub(crate) memory_defaults: MemoryDefaults,
+    /// See [`Node::set_repair`](crate::replica::Node::set_repair).
+    pub(crate) may_repair: bool,
+    /// Whether the store is unusable, until `state_repair.rs` has replaced it.
+    pub(crate) is_damaged: bool,
+    /// Finding that made this replica stop serving, if it has diverged.
+    pub(crate) quarantine: Option<Quarantine>,
+    /// Latest time for which it is proven that the store contains everything acknowledged before.
+    pub(crate) fresh_as_of: Option<Time>,
+    /// Arrival of the last report of an archiver, and the lag of its archive then.
+    pub(crate) archive_report: Option<(Time, Duration)>,
+    next_page: PageNumber,
+    next_snapshot: SnapshotNumber,
+    /// Set by the part that finds that this node must not serve, until all parts have ended their requests.
+    pub(crate) ending: Option<Ending>,
+}
+
+/// Reason to end pending requests.
+#[derive(Debug)]
+pub(crate) enum Ending {
+    /// This replica has diverged: results that it has computed already are unreliable too.
+    Diverged { explanation: String },
+    /// This node does not participate in its cluster at present.
+    SetAside { reason: String },
+}
+
+impl Core {
+    /// Creates the state from a log and an LSM store that were recovered or created just now.
+    pub(crate) fn new(
+        config: NodeConfig,
+        restored: Restored,
+        seed: u64,
+        now: Time,
+    ) -> Result<Core, RestoreError> {
+        let members = Members::of(&restored)?;
+        let committed = restored.committed();
+        let Restored {
+            log,
+            store: store_number,
+            state,
+            quarantine,
+        } = restored;
+        let mut configurations = members.configurations();
+        let later = configurations.partition_point(|(index, _)| *index <= log.base.index);
+        let later_configurations = configurations.split_off(later);
+        // A fetched state can lack the configuration as of this log's base. A later committed one serves as well,
+        // because no truncation goes back before it.
+        let later = later_configurations
+            .first()
+            .filter(|(index, _)| *index <= committed);
+        let Some((_, configuration)) = configurations.pop().or_else(|| later.cloned()) else {
+            return Err(contradiction(format!(
+                "the configuration as of the log's base {} is missing",
+                log.base
+            )));
+        };
+        let store = restored_store(&config, &members, log.base.index, state);
+        let to_raft = raft::Restored {
+            hard_state: log.hard_state,
+            base: log.base,
+            configuration,
+            later_configurations,
+            term_runs: log.term_runs,
+            last: log.last,
+            applied: store.applied().unwrap_or(log.base.index),
+        };
+        let ours = (config.introduction.identity, &config.introduction.address);
+        let id = raft::NodeId(ours.0.0);
+        Ok(Core {
+            // The seed serves as incarnation: it is random, so no two processes share it.
+            presences: Presences::new(seed, ours, members.current(), now),
+            restoring: Restoring::new(&members, &config.introduction, now),
+            raft: Raft::new(id, config.raft.clone(), to_raft, seed, now)?,
+            store,
+            store_number,
+            members,
+            admitted_as: None,
+            urls: Urls::default(),
+            clock: LogClock::restored(log.log_times),
+            space: Space::new(config.retention.reserve_bytes),
+            waits: Waits::new(config.raft.election_timeout),
+            history_defaults: HistoryDefaults::default(),
+            memory_defaults: MemoryDefaults::default(),
+            may_repair: true,
+            is_damaged: false,
+            quarantine: quarantine.filter(|_| !mutant("quarantine_forgotten_at_restart")),
+            fresh_as_of: None,
+            archive_report: None,
+            next_page: PageNumber(1),
+            // A receiver that has outlived this node's former process must not take a new snapshot for the
+            // rest of an old one.
+            next_snapshot: SnapshotNumber(fastrand::Rng::with_seed(seed).u64(..)),
+            ending: None,
+            config,
+        })
+    }
+
+    /// Last applied entry.
+    pub(crate) fn applied(&self) -> Index {
+        self.store
+            .applied()
+            .expect("a node's store starts after the bootstrap entry")
+    }
+
+    /// Returns whether `member` has responded within the last election time-out.
+    pub(crate) fn is_alive(&self, now: Time, member: NodeId) -> bool {
+        let progress = self.raft.progress(raft::NodeId(member.0));
+        let heard = progress.and_then(|progress| progress.last_heard);
+        member == self.config.introduction.identity
+            || heard.is_some_and(|heard| now.since(heard) < self.config.raft.election_timeout)
+    }
+
+    /// Returns whether this node leads and there are other voters.
+    pub(crate) fn could_hand_over(&self) -> bool {
+        self.raft.role() == RoleName::Leader && self.raft.configuration().voters.len() > 1
+    }
+
+    /// Returns whether this cluster has never had a second member and was neither recovered nor restored.
+    pub(crate) fn is_bootstrapped_alone(&self) -> bool {
+        let current = self.members.current();
+        may_grow(self.members.bootstrap_payload().as_ref())
+            && current.everyone().count() == 1
+            && current.removed.is_empty()
+    }
+
+    pub(crate) fn introduction(&self) -> Introduction {
+        let membership = self.members.current();
+        let mut ours = Introduction {
+            formed: Some(FormedIn {
+                cluster: membership.cluster,
+                members: membership.members.clone(),
+            }),
+            ..self.config.introduction.clone()
+        };
+        self.restoring.describe(&mut ours);
+        ours
+    }
+
+    /// Address of a node: preferably as announced by itself, then as configured, then as learned indirectly.
+    pub(crate) fn address_of(&self, node: raft::NodeId) -> Option<&Address> {
+        let identity = NodeId(node.0);
+        let itself = self.presences.address(identity);
+        itself
+            .or_else(|| self.members.address(node))
+            .or_else(|| self.presences.learned_addresses(identity))
+    }
+
+    /// Uses the content of a received snapshot.
+    pub(crate) fn replace_state(&mut self, members: Members, received: ReceivedState) {
+        self.store = Store::over_base(&received.flush_metadata, received.tables, self.config.store);
+        self.store_number = received.store;
+        self.members = members;
+        self.set_memory_defaults(self.memory_defaults);
+    }
+
+    pub(crate) fn set_memory_defaults(&mut self, defaults: MemoryDefaults) {
+        self.memory_defaults = defaults;
+        self.store.set_flexible_budget(defaults.memtables);
+    }
+
+    /// Maximum age of the store: it contains everything that was acknowledged earlier. `None`: unproven.
+    pub(crate) fn state_age(&self, now: Time) -> Option<Duration> {
+        self.fresh_as_of.map(|asked| now.since(asked))
+    }
+
+    /// Returns a number for a page to read.
+    pub(crate) fn next_page(&mut self) -> PageNumber {
+        let number = self.next_page;
+        self.next_page = PageNumber(number.0 + 1);
+        number
+    }
+
+    /// Returns a number for a new snapshot.
+    pub(crate) fn next_snapshot(&mut self) -> SnapshotNumber {
+        let number = self.next_snapshot;
+        self.next_snapshot = SnapshotNumber(number.0.wrapping_add(1));
+        number
+    }
+
+    /// Address of the leader, if one is known.
+    pub(crate) fn leader_address(&self) -> Option<&Address> {
+        self.address_of(self.raft.leader()?)
+    }
+
+    /// Sends a message that does not come from the core, in the same envelope. Large messages use a
+    /// connection of their own.
+    pub(crate) fn send_beside_the_core(
+        &self,
+        to: raft::NodeId,
+        term: raft::Term,
+        body: RaftBody,
+        out: &mut Outbox,
+    ) {
+        if !self.raft.is_term_durable() {
+            // The message would show a term that a crash may take back (R5). Every message sent here is
+            // repeated by its protocol.
+            mark("message beside the core dropped, its term is not durable");
+            return;
+        }
+        // A joining node also answers members that no configuration in its own log lists yet.
+        let Some(address) = self.address_of(to) else {
+            return;
+        };
+        let is_bulk = matches!(body, RaftBody::SnapshotPart { .. });
+        let message = PeerMessage::Raft(RaftMessage {
+            cluster: self.members.current().cluster,
+            group: GroupId(0),
+            from: self.config.introduction.identity,
+            to: NodeId(to.0),
+            term: term.0,
+            body,
+        });
+        let to = address.clone();
+        out.push(match is_bulk {
+            true => Effect::SendBulk { to, message },
+            false => Effect::Send { to, message },
+        });
+    }
+
+    /// Proposes a command of the leader itself.
+    ///
+    /// # Errors
+    /// Those of the core. Nothing was proposed.
+    pub(crate) fn propose_own(&mut self, now: Time, command: &CheckedCommand) -> Result<(), ProposeError> {
+        let proposal = self.own(now, command);
+        self.raft.propose(now, vec![proposal]).map(drop)
+    }
+
+    pub(crate) fn own(&mut self, now: Time, command: &CheckedCommand) -> Proposal {
+        Proposal {
+            kind: EntryKind::Command,
+            stamp: self.stamp(now),
+            payload: command.encoded().clone(),
+        }
+    }
+
+    pub(crate) fn stamp(&mut self, now: Time) -> Stamp {
+        Stamp {
+            log_time_us: self.clock.stamp_us(now),
+            ..Stamp::default()
+        }
+    }
+}
+
+/// The store over the flushed state, or an empty store that starts after the bootstrap entry.
+fn restored_store(
+    config: &NodeConfig,
+    members: &Members,
+    base: Index,
+    state: Option<RestoredState>,
+) -> Store {
+    match state {
+        None => Store::at_version(base.next(), config.store, members.version_as_of(base)),
+        Some(state) => Store::over_base(&state.flush_metadata, state.tables, config.store),
+    }
+}

@@ -1,0 +1,251 @@
+//! The configurations in this node's log. Each lists the members with names and addresses.
+
+use bytes::Bytes;
+use raftkv_protocol::{Address, ClusterVersion, LeaderHint, Member, MemberId, NodeId};
+use raftkv_raft::{self as raft, Entry, EntryKind, Index};
+
+use crate::membership::{Membership, Roster, UnreadableMembership, cluster_version_in};
+use crate::replica::Restored;
+use crate::store::{FlushMetadata, StoredConfiguration};
+
+/// All configurations of the log. The latest one is in effect as soon as it is appended, not when it is
+/// committed (thesis 4.1, R56).
+#[derive(Clone, Debug)]
+pub(crate) struct Members {
+    /// Ascending by index; never empty.
+    known: Vec<Known>,
+    /// The bootstrap entry, while this node knows it.
+    bootstrap: Option<StoredConfiguration>,
+}
+
+#[derive(Clone, Debug)]
+struct Known {
+    entry: StoredConfiguration,
+    membership: Membership,
+    roster: Roster,
+}
+
+impl Known {
+    fn of(entry: StoredConfiguration) -> Result<Known, UnreadableMembership> {
+        let (membership, roster) = Membership::decode_with_roster(&entry.payload)?;
+        Ok(Known {
+            entry,
+            membership,
+            roster,
+        })
+    }
+}
+
+/// Copies a configuration entry: its payload may be a slice of a much larger read buffer.
+fn stored(entry: &Entry) -> StoredConfiguration {
+    StoredConfiguration {
+        id: entry.id,
+        payload: Bytes::copy_from_slice(&entry.payload),
+    }
+}
+
+impl Members {
+    /// Loads the configuration entries of the log, and the older ones in the flush metadata.
+    pub(crate) fn of(restored: &Restored) -> Result<Members, raft::RestoreError> {
+        let flush_metadata = restored.state.as_ref().map(|state| &state.flush_metadata);
+        let from_base = flush_metadata
+            .iter()
+            .flat_map(|flush_metadata| flush_metadata.configurations.clone());
+        let from_log = restored.log.configurations.iter().map(stored);
+        let mut entries: Vec<_> = from_base.chain(from_log).collect();
+        entries.sort_by_key(|entry| entry.id);
+        entries.dedup_by_key(|entry| entry.id.index);
+        let bootstrap = flush_metadata.and_then(|flush_metadata| flush_metadata.bootstrap.clone());
+        let bootstrap = bootstrap.or_else(|| {
+            let first = entries.first().filter(|first| first.id.index == Index::FIRST);
+            first.cloned()
+        });
+        let known = entries.into_iter().map(Known::of).collect::<Result<Vec<_>, _>>();
+        let known = known.map_err(|error| contradiction(error.to_string()))?;
+        if known.is_empty() {
+            return Err(contradiction("the log holds no configuration entry".to_owned()));
+        }
+        Ok(Members { known, bootstrap })
+    }
+
+    /// Loads the configurations of a received snapshot.
+    pub(crate) fn received(flush_metadata: &FlushMetadata) -> Result<Members, UnreadableMembership> {
+        let entries = flush_metadata.configurations.iter().cloned();
+        let known = entries.map(Known::of).collect::<Result<Vec<_>, _>>()?;
+        let members = Members {
+            known,
+            bootstrap: flush_metadata.bootstrap.clone(),
+        };
+        match members.known.is_empty() {
+            true => Err(UnreadableMembership::missing()),
+            false => Ok(members),
+        }
+    }
+
+    /// These configurations, with the bootstrap entry of a fetched state if this node has lost its own.
+    pub(crate) fn with_bootstrap_of(&self, flush_metadata: &FlushMetadata) -> Members {
+        let mut members = self.clone();
+        members.bootstrap = members.bootstrap.or_else(|| flush_metadata.bootstrap.clone());
+        members
+    }
+
+    /// Index of the oldest known configuration.
+    pub(crate) fn first_index(&self) -> Index {
+        self.known[0].entry.id.index
+    }
+
+    /// Index and configuration of each entry, ascending.
+    pub(crate) fn configurations(&self) -> Vec<(Index, raft::Configuration)> {
+        let pair = |known: &Known| (known.entry.id.index, known.membership.configuration());
+        self.known.iter().map(pair).collect()
+    }
+
+    /// Payload of the bootstrap entry, if this node knows it.
+    pub(crate) fn bootstrap_payload(&self) -> Option<Bytes> {
+        self.bootstrap.as_ref().map(|bootstrap| bootstrap.payload.clone())
+    }
+
+    /// Configurations to store in the flush metadata with a state up to `applied`, while the log starts after
+    /// `base`.
+    pub(crate) fn to_store(
+        &self,
+        applied: Index,
+        base: Index,
+    ) -> (Vec<StoredConfiguration>, Option<StoredConfiguration>) {
+        let up_to = |index: Index| self.known.partition_point(|known| known.entry.id.index <= index);
+        let first = up_to(base).saturating_sub(1);
+        let kept = &self.known[first..up_to(applied).max(first)];
+        let configurations = kept.iter().map(|known| known.entry.clone()).collect();
+        (configurations, self.bootstrap.clone())
+    }
+
+    /// Forgets the configurations that are not needed because the log starts after `base`: all but the one in
+    /// effect there.
+    pub(crate) fn forget_before(&mut self, base: Index) {
+        let up_to = self.known.partition_point(|known| known.entry.id.index <= base);
+        self.known.drain(..up_to.saturating_sub(1));
+    }
+
+    /// The membership in effect.
+    pub(crate) fn current(&self) -> &Membership {
+        let known = self
+            .known
+            .last()
+            .expect("the configuration in effect is never cut");
+        &known.membership
+    }
+
+    /// The membership in effect as of `index`, or the oldest known one.
+    pub(crate) fn as_of(&self, index: Index) -> &Membership {
+        self.latest_as_of(index).1
+    }
+
+    /// The membership in effect as of `index`, with the index of its entry.
+    pub(crate) fn latest_as_of(&self, index: Index) -> (Index, &Membership) {
+        let known = self.known_as_of(index);
+        (known.entry.id.index, &known.membership)
+    }
+
+    /// Index of the configuration in effect.
+    pub(crate) fn latest_index(&self) -> Index {
+        self.known
+            .last()
+            .map_or(Index::FIRST, |known| known.entry.id.index)
+    }
+
+    /// The roster in effect.
+    pub(crate) fn roster(&self) -> &Roster {
+        let known = self
+            .known
+            .last()
+            .expect("the configuration in effect is never cut");
+        &known.roster
+    }
+
+    /// The roster in effect as of `index`, or the oldest known one.
+    pub(crate) fn roster_as_of(&self, index: Index) -> &Roster {
+        &self.known_as_of(index).roster
+    }
+
+    /// Returns whether no configuration follows `index`.
+    pub(crate) fn is_unchanged_after(&self, index: Index) -> bool {
+        self.known
+            .last()
+            .is_some_and(|known| known.entry.id.index <= index)
+    }
+
+    /// Public id of a node, by the latest configuration that lists it.
+    pub(crate) fn id_of(&self, identity: NodeId) -> Option<MemberId> {
+        let lists_it = |known: &&Known| known.membership.member(raft::NodeId(identity.0)).is_some();
+        let known = self.known.iter().rfind(lists_it)?;
+        Some(known.roster.id_of(identity))
+    }
+
+    fn known_as_of(&self, index: Index) -> &Known {
+        let up_to = self.known.partition_point(|known| known.entry.id.index <= index);
+        &self.known[up_to.saturating_sub(1)]
+    }
+
+    /// The cluster version at the end of the log, by which the next entry will be applied.
+    pub(crate) fn version(&self) -> ClusterVersion {
+        cluster_version_in(self.current_payload())
+    }
+
+    /// The cluster version as of `index`.
+    pub(crate) fn version_as_of(&self, index: Index) -> ClusterVersion {
+        cluster_version_in(&self.known_as_of(index).entry.payload)
+    }
+
+    /// Returns whether any known configuration lists this node.
+    pub(crate) fn ever_named(&self, id: raft::NodeId) -> bool {
+        let mut memberships = self.known.iter().map(|known| &known.membership);
+        memberships.any(|membership| membership.member(id).is_some())
+    }
+
+    /// Payload of the configuration entry in effect.
+    pub(crate) fn current_payload(&self) -> &Bytes {
+        let known = self
+            .known
+            .last()
+            .expect("the configuration in effect is never cut");
+        &known.entry.payload
+    }
+
+    /// Follows a write to the log, which may cut configurations and append others.
+    pub(crate) fn follow(&mut self, write: &raft::Write) {
+        if let Some(from) = write.truncate_from {
+            self.known.retain(|known| known.entry.id.index < from);
+        }
+        for entry in &write.entries {
+            if entry.kind == EntryKind::Configuration {
+                let known = Known::of(stored(entry));
+                self.known
+                    .push(known.expect("configurations are decoded before they reach the core"));
+            }
+        }
+    }
+
+    pub(crate) fn address(&self, id: raft::NodeId) -> Option<&Address> {
+        self.current().member(id).map(|member| &member.address)
+    }
+
+    /// The members at an address. There are two while a member is replaced by a node at the same address.
+    pub(crate) fn at_address(&self, address: &Address) -> impl Iterator<Item = &Member> {
+        self.current()
+            .everyone()
+            .filter(|member| member.address == *address)
+    }
+
+    pub(crate) fn hint(&self, leader: Option<raft::NodeId>) -> Option<LeaderHint> {
+        let member = self.current().member(leader?)?;
+        Some(LeaderHint {
+            name: member.name.clone(),
+            address: member.address.clone(),
+            http: member.http.clone(),
+        })
+    }
+}
+
+pub(crate) fn contradiction(what: String) -> raft::RestoreError {
+    raft::RestoreError::Contradiction { what }
+}

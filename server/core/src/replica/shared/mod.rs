@@ -1,0 +1,27 @@
+//! What do the parts of a node share?
+//!
+//! ```text
+//! core.rs       consensus, store, members and settings
+//! outbox.rs     outputs of the current batch, and tickets of pending requests
+//! status.rs     headers and refusals
+//! members.rs    configurations in the log
+//! restoring.rs  one cluster from nodes that were restored separately
+//! log_clock.rs  log time, the clock for leases and expiring keys
+//! space.rs      puts refused before the disk is full
+//! waits.rs      work that makes no progress
+//! warnings.rs   dangers to the data, for status and alerts
+//! expiry.rs     timeouts of pending requests
+//! translate.rs  consensus messages to and from the wire format
+//! ```
+
+pub(super) mod core;
+pub(super) mod expiry;
+pub(super) mod log_clock;
+pub(super) mod members;
+pub(super) mod outbox;
+pub(super) mod restoring;
+pub(super) mod space;
+pub(super) mod status;
+pub(super) mod translate;
+pub(super) mod waits;
+pub(super) mod warnings;

@@ -1,0 +1,434 @@
+//! Makes one cluster of nodes that were restored separately, and keeps a restored node from serving beside another
+//! cluster.
+//!
+//! Each restore or recovery creates a cluster of one node. If `--peers` lists other nodes, its first start waits:
+//! ```text
+//! Waiting ─(every peer is empty, or waits with the same backup and a later name)─► Starting ─(log grew)─► Begun
+//!    └─────(a peer with the same backup has begun)─► Superseded: the server empties the directory
+//! ```
+//! The node that begins admits the empty ones (`peers/joining.rs`), and serves when a second node votes.
+//!
+//! **No write is discarded.** Only a node whose log ends as the restore has left it can wait. It does not campaign,
+//! so it has acknowledged nothing. A node reports that it has begun only when its own log can never wait again.
+//!
+//! **One node begins.** A waiting peer counts only if its introduction names this identity, which is as young as
+//! the restore. That peer knows of a smaller name, and does not begin. A majority would not be enough, because an
+//! absent peer may run the old cluster.
+//!
+//! **Later starts do not wait.** But until a second node votes, the node stops serving when a peer answers as a node
+//! of another cluster. It serves again when that peer answers differently, or after a restart.
+//!
+//! The introduction of a restored node carries all of this in fields that released builds ignore:
+//! ```text
+//! heard            the origin, then the identities of the waiting peers that this node has heard
+//! formed.members   empty until the node has begun
+//! ```
+
+use std::time::Duration;
+
+use raftkv_protocol::{Address, ClusterId, FormedIn, Introduction, NodeId, NodeName, PeerMessage};
+use raftkv_raft::{Index, Time};
+
+use super::core::{Core, Ending};
+use super::members::Members;
+use super::outbox::Outbox;
+use crate::membership::Membership;
+use crate::replica::peers::is_only_voter;
+use crate::replica::types::log_event::Repeated;
+use crate::replica::{Effect, LogEvent};
+
+/// Time for which an answer counts at the first start. Peers repeat it at least once a second.
+const FRESHNESS: Duration = Duration::from_secs(3);
+
+/// Time after which the log names the missing peers.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+const FORMING: &str = "the restored cluster is being formed: this node serves when a second node of --peers has \
+    received the data and votes";
+
+/// The restore or recovery that has created a data directory; see [`crate::data_directory::origin`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Origin {
+    /// The cluster that it has created.
+    pub cluster: ClusterId,
+    /// Last entry of the log that it has created.
+    pub last: Index,
+    /// Hash of the restored file; `None` after a recovery, whose data no other node has.
+    pub backup: Option<u64>,
+}
+
+impl Origin {
+    /// Equal for directories with equal data.
+    fn id(self) -> NodeId {
+        NodeId(self.backup.unwrap_or(self.cluster.0))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Waiting,
+    /// The node campaigns, but would wait again after a crash.
+    Starting,
+    Begun,
+    /// Another node has begun with the same data.
+    Superseded,
+}
+
+/// Last answer of a listed peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Answer {
+    /// It has no log, or belongs to this cluster.
+    Free,
+    /// It has no log, and was started with `--join`. Only an operator can admit it.
+    Joins,
+    /// It has no log or waits with the same data, but lists other peers.
+    OtherList,
+    /// It waits with the same data.
+    Waits {
+        names_us: bool,
+    },
+    /// It has begun with the same data, and would admit this node.
+    Began(ClusterId),
+    Foreign(ClusterId),
+}
+
+#[derive(Debug)]
+struct Peer {
+    name: NodeName,
+    address: Address,
+    answer: Option<(Answer, Time)>,
+    identity: Option<NodeId>,
+    /// Identity of its previous directory, whose messages may still arrive, and the time of the change.
+    former: Option<(NodeId, Time)>,
+}
+
+/// Reason not to take part in consensus.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Obstacle {
+    Missing(Vec<(NodeName, Address)>),
+    /// It ends without an operator.
+    Passing(String),
+    Conflict(String),
+}
+
+/// State of a node whose cluster may come from a restore or a recovery.
+#[derive(Debug)]
+pub(crate) struct Restoring {
+    origin: Option<Origin>,
+    stage: Stage,
+    /// The other nodes of `--peers`; empty unless this node is the only voter that its restored cluster ever had.
+    peers: Vec<Peer>,
+    obstacle: Option<Obstacle>,
+    /// Whether requests wait for a second voter.
+    is_forming: bool,
+    patient_until: Time,
+    missing_said: Repeated,
+}
+
+/// Returns whether the introduction is that of a restored node that has not begun.
+pub(crate) fn is_waiting(theirs: &Introduction) -> bool {
+    !theirs.heard.is_empty()
+        && theirs
+            .formed
+            .as_ref()
+            .is_some_and(|formed| formed.members.is_empty())
+}
+
+/// The nodes of `--peers`, except the node itself.
+pub(crate) fn others(node: &Introduction) -> impl Iterator<Item = &(NodeName, Address)> {
+    node.peers.iter().filter(|(name, _)| *name != node.name)
+}
+
+fn lists(node: &Introduction, other: &Introduction) -> bool {
+    others(node).any(|(name, address)| *name == other.name && *address == other.address)
+}
+
+fn lists_agree(ours: &Introduction, theirs: &Introduction) -> bool {
+    let is_shared = |peer: &(NodeName, Address)| peer.0 == theirs.name || theirs.peers.contains(peer);
+    lists(ours, theirs)
+        && lists(theirs, ours)
+        && others(ours).count() == others(theirs).count()
+        && others(ours).all(is_shared)
+}
+
+impl Restoring {
+    /// The state without an [`Origin`]. Released builds store none, but their restores mark the old members as
+    /// removed in the bootstrap entry.
+    pub(crate) fn new(members: &Members, ours: &Introduction, now: Time) -> Restoring {
+        let mut restoring = Restoring {
+            origin: None,
+            stage: Stage::Begun,
+            peers: Vec::new(),
+            obstacle: None,
+            is_forming: false,
+            patient_until: now.after(PATIENCE),
+            missing_said: Repeated::default(),
+        };
+        if !members.current().removed.is_empty() {
+            restoring.watch_peers(members, ours);
+        }
+        restoring
+    }
+
+    fn watch_peers(&mut self, members: &Members, ours: &Introduction) {
+        let current = members.current();
+        let bootstrap = members.bootstrap_payload();
+        let bootstrap = bootstrap.and_then(|payload| Membership::decode(&payload).ok());
+        let has_lost_nobody = bootstrap.is_some_and(|bootstrap| bootstrap.removed == current.removed);
+        if has_lost_nobody && is_only_voter(current, ours.identity) {
+            let peer = |(name, address): &(NodeName, Address)| Peer {
+                name: name.clone(),
+                address: address.clone(),
+                answer: None,
+                identity: None,
+                former: None,
+            };
+            self.peers = others(ours).map(peer).collect();
+        }
+    }
+
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.stage == Stage::Superseded
+    }
+
+    /// Returns whether this module keeps the node out of consensus.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.obstacle.is_some()
+    }
+
+    /// Explains why a node that takes part in consensus does not serve yet.
+    pub(crate) fn forming_explanation(&self) -> Option<&'static str> {
+        self.is_forming.then_some(FORMING)
+    }
+
+    /// Adds the origin and the stage to this node's introduction.
+    pub(crate) fn describe(&self, ours: &mut Introduction) {
+        let Some(origin) = self.origin else { return };
+        ours.heard = vec![origin.id()];
+        if self.stage == Stage::Waiting {
+            let waits = |peer: &&Peer| matches!(peer.answer, Some((Answer::Waits { .. }, _)));
+            ours.heard
+                .extend(self.peers.iter().filter(waits).filter_map(|peer| peer.identity));
+        }
+        if let Some(formed) = ours.formed.as_mut().filter(|_| self.stage != Stage::Begun) {
+            formed.members.clear();
+        }
+    }
+
+    /// The answer of a node of another cluster.
+    fn judge(&self, ours: &Introduction, theirs: &Introduction, formed: &FormedIn) -> Answer {
+        let named = theirs.heard.split_first();
+        let Some((_, named)) = named.filter(|(origin, _)| Some(**origin) == self.origin.map(Origin::id))
+        else {
+            return Answer::Foreign(formed.cluster);
+        };
+        let has_our_name = formed.members.iter().any(|member| member.name == ours.name);
+        match is_waiting(theirs) {
+            true if lists_agree(ours, theirs) => Answer::Waits {
+                names_us: named.contains(&ours.identity),
+            },
+            true => Answer::OtherList,
+            false if lists(theirs, ours) && !has_our_name => Answer::Began(formed.cluster),
+            false => Answer::Foreign(formed.cluster),
+        }
+    }
+
+    /// The obstacle of a node that has begun.
+    fn rival(&self) -> Option<Obstacle> {
+        self.peers.iter().find_map(|peer| match peer.answer? {
+            (Answer::Foreign(cluster) | Answer::Began(cluster), _) => Some(peer.conflict(cluster)),
+            _ => None,
+        })
+    }
+
+    /// The obstacle of a waiting node; `None`: it begins.
+    fn first_obstacle(&mut self, ours: &Introduction, now: Time) -> Option<Obstacle> {
+        let answers = || {
+            self.peers
+                .iter()
+                .filter_map(|peer| Some((peer, peer.fresh(now)?)))
+        };
+        if let Some((peer, _)) = answers().find(|(_, answer)| matches!(answer, Answer::Began(_))) {
+            let explanation = format!(
+                "{} has started the cluster from the same backup: this node empties its data directory and joins it",
+                peer.name
+            );
+            self.stage = Stage::Superseded;
+            return Some(Obstacle::Passing(explanation));
+        }
+        let conflict = answers().find_map(|(peer, answer)| match answer {
+            Answer::Foreign(cluster) => Some(peer.conflict(cluster)),
+            Answer::OtherList => Some(Obstacle::Conflict(format!(
+                "this node was restored or recovered, and {} ({}) was started with a different --peers list; start \
+                 all nodes with the same names and addresses",
+                peer.name, peer.address
+            ))),
+            _ => None,
+        });
+        let is_missing =
+            |peer: &&Peer| matches!(peer.fresh(now), None | Some(Answer::Waits { names_us: false }));
+        let missing = self.peers.iter().filter(is_missing);
+        let missing: Vec<_> = missing
+            .map(|peer| (peer.name.clone(), peer.address.clone()))
+            .collect();
+        let waiting = answers().filter(|(_, answer)| matches!(answer, Answer::Waits { .. }));
+        let first = waiting.map(|(peer, _)| &peer.name).min();
+        let first = first.filter(|first| **first < ours.name).map(|first| {
+            Obstacle::Passing(format!(
+                "this node was restored from the same backup as {first}, and waits until that node has started the cluster"
+            ))
+        });
+        conflict
+            .or_else(|| (!missing.is_empty()).then_some(Obstacle::Missing(missing)))
+            .or(first)
+    }
+}
+
+impl Peer {
+    /// Returns whether the peer has just given up this identity. Later an operator may have brought it back.
+    fn was(&self, identity: NodeId, now: Time) -> bool {
+        self.former
+            .is_some_and(|(former, at)| former == identity && now.since(at) <= FRESHNESS)
+    }
+
+    fn fresh(&self, now: Time) -> Option<Answer> {
+        let (answer, at) = self.answer?;
+        (now.since(at) <= FRESHNESS).then_some(answer)
+    }
+
+    fn conflict(&self, cluster: ClusterId) -> Obstacle {
+        let Peer { name, address, .. } = self;
+        Obstacle::Conflict(format!(
+            "this node was restored or recovered, but {name} ({address}) of --peers belongs to another cluster \
+             ({cluster}), so both could accept writes. To keep the data of this node, stop {name}, move its data \
+             directory away and start it again; to keep the data of {name}, do that with this node"
+        ))
+    }
+}
+
+impl Obstacle {
+    fn explanation(&self) -> String {
+        match self {
+            Obstacle::Passing(explanation) | Obstacle::Conflict(explanation) => explanation.clone(),
+            Obstacle::Missing(peers) => {
+                let peers: Vec<_> = peers
+                    .iter()
+                    .map(|(name, address)| format!("{name} ({address})"))
+                    .collect();
+                format!(
+                    "this node was restored or recovered, and waits for {}, because an absent node may run another \
+                     cluster. Start them with the same --peers list, and with the same backup restored or an empty \
+                     data directory; remove a lost node from --peers of all others",
+                    peers.join(", ")
+                )
+            }
+        }
+    }
+}
+
+impl Core {
+    /// Sets the origin of the data directory, before the first poll.
+    pub(crate) fn set_origin(&mut self, now: Time, origin: Origin) {
+        if origin.cluster != self.members.current().cluster {
+            return;
+        }
+        self.restoring.origin = Some(origin);
+        self.restoring
+            .watch_peers(&self.members, &self.config.introduction);
+        if self.raft.last().index == origin.last && !self.restoring.peers.is_empty() {
+            self.restoring.stage = Stage::Waiting;
+            self.decide_restoring(now);
+        }
+    }
+
+    /// Notes the introduction of another node, which may be part of a join request.
+    pub(crate) fn restoring_heard(&mut self, now: Time, theirs: &Introduction, asks_to_join: bool) {
+        let ours = &self.config.introduction;
+        let answer = match &theirs.formed {
+            Some(formed) if formed.cluster == self.members.current().cluster => Answer::Free,
+            Some(formed) => self.restoring.judge(ours, theirs, formed),
+            None if lists_agree(ours, theirs) => Answer::Free,
+            None if asks_to_join && others(theirs).next().is_none() => Answer::Joins,
+            None => Answer::OtherList,
+        };
+        let is_theirs = |peer: &&mut Peer| peer.address == theirs.address && !peer.was(theirs.identity, now);
+        let Some(peer) = self.restoring.peers.iter_mut().find(is_theirs) else {
+            return;
+        };
+        if peer.identity != Some(theirs.identity) {
+            peer.former = peer.identity.replace(theirs.identity).map(|former| (former, now));
+        }
+        peer.answer = Some((answer, now));
+        self.decide_restoring(now);
+    }
+
+    /// Follows the log, the members and the age of the answers.
+    pub(crate) fn poll_restoring(&mut self, now: Time, out: &mut Outbox) {
+        let restoring = &mut self.restoring;
+        if restoring.peers.is_empty() {
+            return;
+        }
+        let has_grown = |origin: Origin| self.raft.persisted_index() > origin.last;
+        if restoring.stage == Stage::Starting && restoring.origin.is_some_and(has_grown) {
+            restoring.stage = Stage::Begun;
+        }
+        if !is_only_voter(self.members.current(), self.config.introduction.identity) {
+            restoring.peers.clear();
+            restoring.is_forming = false;
+        }
+        self.decide_restoring(now);
+        let restoring = &mut self.restoring;
+        if let Some(Obstacle::Missing(peers)) = &restoring.obstacle {
+            let log_event = LogEvent::WaitingFor { peers: peers.clone() };
+            if now >= restoring.patient_until && restoring.missing_said.is_due(now, &log_event) {
+                out.log_event(log_event);
+            }
+        }
+    }
+
+    fn decide_restoring(&mut self, now: Time) {
+        let restoring = &mut self.restoring;
+        // The node is suspended for another reason.
+        if restoring.obstacle.is_none() && !self.presences.takes_part() {
+            return;
+        }
+        let obstacle = match restoring.stage {
+            Stage::Superseded => return,
+            Stage::Waiting => restoring.first_obstacle(&self.config.introduction, now),
+            Stage::Starting | Stage::Begun => restoring.rival(),
+        };
+        if restoring.stage == Stage::Waiting && obstacle.is_none() {
+            (restoring.stage, restoring.is_forming) = (Stage::Starting, true);
+        }
+        let joins = |peer: &Peer| matches!(peer.answer, Some((Answer::Joins, _)));
+        restoring.is_forming &= !restoring.peers.iter().any(joins);
+        if obstacle == restoring.obstacle {
+            return;
+        }
+        match &obstacle {
+            None => self.presences.serve_again(),
+            Some(obstacle) => self.presences.give_way(obstacle.explanation()),
+        }
+        if let Some(Obstacle::Conflict(reason)) = &obstacle {
+            let reason = reason.clone();
+            self.ending = Some(Ending::SetAside { reason });
+        }
+        restoring.obstacle = obstacle;
+    }
+
+    /// Introduces this node to the peers that it watches.
+    pub(crate) fn introduce_restored(&self, out: &mut Outbox) {
+        for peer in self
+            .restoring
+            .peers
+            .iter()
+            .filter(|_| self.restoring.is_blocked())
+        {
+            out.push(Effect::Send {
+                to: peer.address.clone(),
+                message: PeerMessage::Introduce(self.introduction()),
+            });
+        }
+    }
+}

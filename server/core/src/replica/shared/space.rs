@@ -1,0 +1,284 @@
+//! Disk space for writes. Puts are refused before the disk is full, so that deletes, flushes and compactions
+//! always have enough.
+
+use raftkv_raft::Time;
+
+use crate::replica::DiskStatistics;
+
+/// Free space before the first measurement.
+const UNKNOWN: u64 = u64::MAX;
+
+/// Maximum number of bytes on disk for each written byte until the next measurement: in log, history event,
+/// LSM store and before-image.
+const WRITTEN_FOR_EACH: u64 = 4;
+
+/// The before-images of one memtable may take this fraction of the free space beyond the reserve; at least
+/// and at most these fractions of the reserve itself.
+const IMAGES_OF_FREE: u64 = 4;
+const LEAST_IMAGES_OF_RESERVE: u64 = 32;
+const MOST_IMAGES_OF_RESERVE: u64 = 4;
+
+/// History beyond its default limits leaves this fraction of its possible space to data and to merges of tables.
+const LEFT_BY_HISTORY: u64 = 4;
+
+/// A disk that was nearly full has recovered at this multiple of the reserve, or with the next put.
+const RECOVERED_RESERVES: u64 = 4;
+
+/// Free space, as far as the acceptance of writes is concerned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Room {
+    Enough,
+    /// Accepted writes may have used the space. The next measurement decides.
+    Doubtful,
+    /// Less than the reserve, and not clearly more again yet.
+    Low,
+}
+
+/// Free space and reserve.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Space {
+    room: Room,
+    free_bytes: u64,
+    /// Maximum space that the writes accepted since the last measurement may have used.
+    spent_bytes: u64,
+    reserve_bytes: u64,
+    /// Time until which the disk of another member counts as nearly full.
+    member_low_until: Time,
+    is_recovering: bool,
+}
+
+impl Space {
+    /// Creates the state before the first measurement.
+    pub(crate) fn new(reserve_bytes: u64) -> Space {
+        Space {
+            room: Room::Enough,
+            free_bytes: UNKNOWN,
+            spent_bytes: 0,
+            reserve_bytes,
+            member_low_until: Time(0),
+            is_recovering: false,
+        }
+    }
+
+    /// Stores a measurement. Puts are accepted again only when the free space is clearly above the reserve:
+    /// otherwise each new file would change the decision.
+    pub(crate) fn measured(&mut self, free_bytes: u64) {
+        self.free_bytes = free_bytes;
+        self.spent_bytes = 0;
+        self.room = match self.room {
+            Room::Enough if free_bytes < self.reserve_bytes => Room::Low,
+            Room::Doubtful | Room::Low if free_bytes < self.enough_bytes() => Room::Low,
+            Room::Enough | Room::Doubtful | Room::Low => Room::Enough,
+        };
+        self.is_recovering &= free_bytes < self.reserve_bytes.saturating_mul(RECOVERED_RESERVES);
+        self.is_recovering |= self.is_low();
+    }
+
+    /// Returns whether history is given up for space. That outlasts the refusal of puts: an operator who deletes keys
+    /// on a full disk wants their space, and history would keep all large values after the first few.
+    pub(crate) fn is_recovering(self) -> bool {
+        self.is_recovering
+    }
+
+    /// Records that a put was accepted.
+    pub(crate) fn note_put(&mut self) {
+        self.is_recovering = false;
+    }
+
+    fn enough_bytes(self) -> u64 {
+        self.reserve_bytes + self.reserve_bytes / 4
+    }
+
+    pub(crate) fn is_low(self) -> bool {
+        self.room == Room::Low
+    }
+
+    /// Records that another member has reported a nearly full disk.
+    pub(crate) fn note_low_member(&mut self, until: Time) {
+        self.member_low_until = until;
+    }
+
+    pub(crate) fn is_low_anywhere(self, now: Time) -> bool {
+        self.is_low() || now < self.member_low_until
+    }
+
+    /// Size up to which history can exceed its default limits, if it has `history_bytes` now. Puts are far from
+    /// being refused at that size.
+    pub(crate) fn most_history_bytes(self, history_bytes: u64) -> u64 {
+        let possible = self.free_bytes.saturating_add(history_bytes);
+        let possible = possible.saturating_sub(self.reserve_bytes.saturating_mul(2));
+        possible - possible / LEFT_BY_HISTORY
+    }
+
+    pub(crate) fn statistics(self) -> DiskStatistics {
+        DiskStatistics {
+            free_bytes: (self.free_bytes != UNKNOWN).then_some(self.free_bytes),
+            reserve_bytes: self.reserve_bytes,
+            is_low: self.is_low(),
+        }
+    }
+
+    /// Maximum size of the before-images of deletes in one memtable; `None`: there is no reserve, and thus no
+    /// limit.
+    pub(crate) fn images_bytes(self) -> Option<u64> {
+        let beyond = self.free_bytes.saturating_sub(self.reserve_bytes) / IMAGES_OF_FREE;
+        let least = self.reserve_bytes / LEAST_IMAGES_OF_RESERVE;
+        let most = self.reserve_bytes / MOST_IMAGES_OF_RESERVE;
+        (self.reserve_bytes > 0).then(|| beyond.clamp(least, most))
+    }
+
+    /// Maximum size of all before-images of one memtable, beyond which they are not written: the free space
+    /// beyond the reserve, but at least twice the limit for deletes plus one record that exceeds it.
+    fn most_image_bytes(self, largest_record_bytes: u64) -> Option<u64> {
+        let free_bytes = self.free_bytes.saturating_sub(self.spent_bytes);
+        let of_deletes = self.images_bytes()?;
+        Some((2 * of_deletes + largest_record_bytes).max(free_bytes.saturating_sub(self.reserve_bytes)))
+    }
+
+    /// Like [`Space::most_image_bytes`], for a memtable that deletes values of `deleted_bytes`. A nearly full disk
+    /// needs the space of a large delete at once, also if the leader has room and keeps its history.
+    pub(crate) fn most_image_bytes_after(self, deleted_bytes: u64, largest_record_bytes: u64) -> Option<u64> {
+        let most = self.most_image_bytes(largest_record_bytes)?;
+        Some(if self.is_low() && deleted_bytes > most {
+            0
+        } else {
+            most
+        })
+    }
+
+    /// Returns whether there is space for writes of this size, and counts them if so: between two
+    /// measurements a fast disk can take more than the reserve.
+    pub(crate) fn takes(&mut self, bytes: u64) -> bool {
+        let spent_bytes = self
+            .spent_bytes
+            .saturating_add(bytes.saturating_mul(WRITTEN_FOR_EACH));
+        if self.room != Room::Enough {
+            return false;
+        }
+        if self.free_bytes.saturating_sub(spent_bytes) < self.reserve_bytes {
+            self.room = Room::Doubtful;
+            return false;
+        }
+        self.spent_bytes = spent_bytes;
+        true
+    }
+
+    /// Error message for refused puts.
+    pub(crate) fn explanation(self) -> String {
+        let condition = match self.room {
+            Room::Low => format!(
+                "puts are accepted again from {} MiB on",
+                self.enough_bytes() >> 20
+            ),
+            Room::Enough | Room::Doubtful => {
+                format!("puts need {WRITTEN_FOR_EACH} times their size beyond the reserve")
+            }
+        };
+        format!(
+            "the disk has {} MiB left, and {} MiB are kept in reserve; nothing was written. Reads and \
+             deletes still work. Free disk space or delete keys: {condition}",
+            self.free_bytes.saturating_sub(self.spent_bytes) >> 20,
+            self.reserve_bytes >> 20,
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_refusal_of_a_large_put_names_no_limit_that_is_already_met() {
+        let mut space = Space::new(4 << 20);
+        space.measured(6 << 20);
+        assert!(!space.takes(1 << 20));
+        assert!(
+            space
+                .explanation()
+                .ends_with("puts need 4 times their size beyond the reserve")
+        );
+        space.measured(3 << 20);
+        assert!(space.explanation().ends_with("accepted again from 5 MiB on"));
+    }
+
+    #[test]
+    fn puts_are_refused_below_the_reserve_and_taken_again_clearly_above_it() {
+        let mut space = Space::new(1000);
+        assert!(!space.is_low());
+        for (free_bytes, is_low) in [
+            (1000, false),
+            (999, true),
+            (1249, true),
+            (1250, false),
+            (1000, false),
+        ] {
+            space.measured(free_bytes);
+            assert_eq!(space.is_low(), is_low, "{free_bytes} bytes are free");
+        }
+    }
+
+    #[test]
+    fn history_leaves_twice_the_reserve_and_a_quarter_of_the_rest() {
+        let mut space = Space::new(100);
+        space.measured(700);
+        assert_eq!(space.most_history_bytes(300), 600);
+        space.note_low_member(Time(5));
+        assert_eq!([4, 5].map(|now| space.is_low_anywhere(Time(now))), [true, false]);
+    }
+
+    #[test]
+    fn images_may_take_less_the_less_room_there_is() {
+        let mut space = Space::new(3200);
+        let mut images = |free_bytes| {
+            space.measured(free_bytes);
+            space.images_bytes()
+        };
+        assert_eq!(images(1 << 40), Some(800));
+        assert_eq!(images(3200 + 2000), Some(500));
+        assert_eq!(images(3201), Some(100));
+        assert_eq!(images(10), Some(100));
+        assert_eq!(Space::new(0).images_bytes(), None);
+    }
+
+    #[test]
+    fn images_are_given_up_before_they_take_the_reserve() {
+        let mut space = Space::new(3200);
+        assert_eq!(
+            space.most_image_bytes(7),
+            Some(u64::MAX - 3200),
+            "nothing is known yet"
+        );
+        let mut most = |free_bytes| {
+            space.measured(free_bytes);
+            space.most_image_bytes(7)
+        };
+        assert_eq!(most(3200 + 5000), Some(5000));
+        assert_eq!(most(3200 + 210), Some(210));
+        assert_eq!(most(3200 + 10), Some(207));
+        space.measured(3200 + 5000);
+        assert!(space.takes(500));
+        assert_eq!(space.most_image_bytes(7), Some(3000), "each byte may become four");
+        assert_eq!(Space::new(0).most_image_bytes(7), None);
+    }
+
+    #[test]
+    fn what_was_admitted_counts_until_the_disk_is_measured_again() {
+        let mut space = Space::new(1000);
+        assert!(space.takes(1 << 40), "nothing is known yet");
+        space.measured(1800);
+        assert!(space.takes(150));
+        assert!(!space.takes(51), "600 of 800 bytes are spent");
+        assert!(!space.takes(1), "until it is measured");
+        assert!(!space.is_low(), "only a measurement decides");
+        space.measured(1250);
+        assert!(space.takes(50));
+        assert!(!space.takes(50));
+        space.measured(1249);
+        assert!(
+            space.is_low(),
+            "after a refusal, the free space must clearly exceed the reserve"
+        );
+        space.measured(999);
+        assert!(!space.takes(0));
+    }
+}

@@ -1,0 +1,124 @@
+//! Dangers to the data that a node cannot avert itself. They appear in `status`, and by kind in a metric.
+
+use std::collections::BTreeMap;
+
+use raftkv_raft::Time;
+
+use super::core::Core;
+use super::restoring::others;
+use crate::replica::peers::is_only_voter;
+
+/// Kind of a [`Warning`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum WarningKind {
+    /// A node of another cluster contacts this one.
+    OtherCluster,
+    /// The flags name other nodes, but no other one votes.
+    OnlyVoter,
+    /// A member has other data than this node.
+    StatesDiffer,
+    /// A file of this node is damaged.
+    DamagedFile,
+    /// This node lacks history that its settings would keep.
+    HistoryLost,
+    /// The free space of the disk is unknown, or too small for some work.
+    DiskSpace,
+    /// The data directory also holds data of etcd.
+    EtcdData,
+    /// A limit has stopped the repair of a node.
+    RepairStopped,
+    /// A limit has displaced idempotency keys before their time.
+    IdempotencyWindow,
+}
+
+impl WarningKind {
+    /// All kinds, with their names in metrics.
+    pub const NAMED: &[(WarningKind, &str)] = &[
+        (WarningKind::OtherCluster, "other_cluster"),
+        (WarningKind::OnlyVoter, "only_voter"),
+        (WarningKind::StatesDiffer, "states_differ"),
+        (WarningKind::DamagedFile, "damaged_file"),
+        (WarningKind::HistoryLost, "history_lost"),
+        (WarningKind::DiskSpace, "disk_space"),
+        (WarningKind::EtcdData, "etcd_data"),
+        (WarningKind::RepairStopped, "repair_stopped"),
+        (WarningKind::IdempotencyWindow, "idempotency_window"),
+    ];
+
+    /// Creates a warning of this kind. The text names the problem and its cure.
+    #[must_use]
+    pub fn warning(self, text: impl Into<String>) -> Warning {
+        Warning {
+            kind: self,
+            text: text.into(),
+        }
+    }
+}
+
+/// A danger to the data that an operator should avert.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Warning {
+    /// Its kind.
+    pub kind: WarningKind,
+    /// The problem and its cure.
+    pub text: String,
+}
+
+/// The last warning of each kind that the driver of the node has reported, with its end.
+#[derive(Debug, Default)]
+pub(crate) struct Reported(BTreeMap<WarningKind, (Warning, Time)>);
+
+impl Reported {
+    pub(crate) fn add(&mut self, warning: Warning, until: Time) {
+        self.0.insert(warning.kind, (warning, until));
+    }
+
+    pub(crate) fn current(&self, now: Time) -> impl Iterator<Item = Warning> {
+        let current = self.0.values().filter(move |(_, until)| now < *until);
+        current.map(|(warning, _)| warning.clone())
+    }
+}
+
+impl Core {
+    /// Warns while a retry within a day can be applied a second time.
+    pub(crate) fn idempotency_warning(&self, now: Time) -> Option<Warning> {
+        let keys = self.store.idempotency_keys(self.log_time_now_us(now));
+        let cure = if keys.has_old_limits {
+            "For 10 million keys in place of 100,000, run: kvctl cluster-version raise"
+        } else if keys.is_shortened_by_old_limits {
+            "The limit has been raised, so this time grows to 24 hours without a command"
+        } else {
+            "Send fewer writes with such keys, or ask for smaller answers"
+        };
+        keys.is_shortened.then(|| {
+            WarningKind::IdempotencyWindow.warning(format!(
+                "the idempotency keys have exceeded their limit, so the client with the most keys can retry safely for \
+                 only {} s, not for 24 hours. {cure}",
+                keys.window.as_secs()
+            ))
+        })
+    }
+
+    /// Warns if this node accepts writes alone although its flags name other nodes.
+    pub(crate) fn only_voter_warning(&self) -> Option<Warning> {
+        let ours = &self.config.introduction;
+        if !self.presences.takes_part() || !is_only_voter(self.members.current(), ours.identity) {
+            return None;
+        }
+        let cure = match &self.config.join {
+            Some(at) => format!(
+                "--join {at} has no effect on it. To join that cluster, start this node with an empty data \
+                 directory; otherwise remove the flag"
+            ),
+            None => {
+                others(ours).next()?;
+                "start the other nodes of --peers, or remove the flag".to_owned()
+            }
+        };
+        Some(WarningKind::OnlyVoter.warning(format!(
+            "this node is the only voter of its cluster, so each write is on one disk: {cure}"
+        )))
+    }
+}

@@ -1,0 +1,190 @@
+//! How much history the leader keeps.
+//!
+//! A limit that the operator has set always holds. From cluster version 2 on, the default limits give way to
+//! clients that compact history themselves, as far as disks and open files allow:
+//! - While another compaction is expected, they do not apply.
+//! - Otherwise the last [`RECENT_US`] may exceed them by [`RECENT_FACTOR`]. kube-apiserver compacts for the first
+//!   time ten minutes after its start, and nothing announces that.
+
+use raftkv_protocol::{ClusterVersion, Revision};
+use raftkv_raft::Time;
+
+use crate::replica::shared::core::Core;
+use crate::store::history::{HistoryLimits, HistoryStatistics};
+
+const RECENT_US: u64 = 15 * 60 * 1_000_000;
+const RECENT_FACTOR: u64 = 8;
+
+/// Which limits of history are defaults. By default none is, so all of them always hold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HistoryDefaults {
+    /// The operator has not set the age.
+    pub age: bool,
+    /// The operator has not set the number of events.
+    pub events: bool,
+    /// The operator has not set the size.
+    pub bytes: bool,
+    /// Number of open files from which the defaults apply in any case; `None`: there is no such limit.
+    pub max_files: Option<u64>,
+}
+
+/// The facts that decide whether default limits give way.
+#[derive(Clone, Copy, Debug)]
+struct Leeway {
+    defaults: HistoryDefaults,
+    is_compaction_expected: bool,
+    /// Size up to which history leaves enough of the disk free.
+    max_bytes: u64,
+}
+
+/// The oldest revision that the limits leave; `None` if they hold already.
+pub(crate) fn oldest_within_limits(core: &Core, now: Time, history: &HistoryStatistics) -> Option<Revision> {
+    let (mut limits, now_us) = (core.config.retention.history, core.store.log_time_us());
+    if core.space.is_recovering() {
+        limits.max_bytes = 0;
+        return oldest_within(history, limits, u64::MAX, now_us);
+    }
+    if core.store.cluster_version() < ClusterVersion::V2 || core.space.is_low_anywhere(now) {
+        return oldest_within(history, limits, u64::MAX, now_us);
+    }
+    let leeway = Leeway {
+        defaults: core.history_defaults,
+        is_compaction_expected: now_us < core.store.compaction_expected_until_us(),
+        max_bytes: core.space.most_history_bytes(history.bytes),
+    };
+    oldest_with(leeway, history, limits, now_us)
+}
+
+/// The log time before which nothing is trimmed for its age alone.
+pub(crate) fn age_applies_from_us(core: &Core) -> u64 {
+    match core.history_defaults.age {
+        true => core.store.compaction_expected_until_us(),
+        false => 0,
+    }
+}
+
+fn oldest_with(
+    leeway: Leeway,
+    history: &HistoryStatistics,
+    limits: HistoryLimits,
+    now_us: u64,
+) -> Option<Revision> {
+    let Leeway { defaults, .. } = leeway;
+    let lifted = |is_lifted, limit| if is_lifted { u64::MAX } else { limit };
+    let of_operator = HistoryLimits {
+        max_age_us: lifted(defaults.age, limits.max_age_us),
+        max_events: lifted(defaults.events, limits.max_events),
+        max_bytes: lifted(defaults.bytes, limits.max_bytes),
+    };
+    let widened = |limit: u64| lifted(leeway.is_compaction_expected, limit.saturating_mul(RECENT_FACTOR));
+    let spared = HistoryLimits {
+        max_age_us: lifted(leeway.is_compaction_expected, RECENT_US),
+        max_events: widened(limits.max_events),
+        max_bytes: widened(limits.max_bytes).min(leeway.max_bytes),
+    };
+    // `None` is the least, so each minimum keeps more history.
+    let by_defaults = oldest_within(history, limits, u64::MAX, now_us).min(oldest_within(
+        history,
+        spared,
+        defaults.max_files.unwrap_or(u64::MAX),
+        now_us,
+    ));
+    by_defaults.max(oldest_within(history, of_operator, u64::MAX, now_us))
+}
+
+/// Returns the oldest revision that remains when history files are deleted, oldest first, until the limits
+/// hold; `None` if the limits hold already.
+fn oldest_within(
+    history: &HistoryStatistics,
+    limits: HistoryLimits,
+    max_files: u64,
+    now_us: u64,
+) -> Option<Revision> {
+    let (mut bytes, mut events) = (history.bytes, history.events);
+    let mut files = 2 * history.memtables.len() as u64;
+    let flushed = history.memtables.iter().filter(|memtable| memtable.is_flushed);
+    let newest = flushed.clone().next_back()?.number;
+    let mut oldest = None;
+    for memtable in flushed.take_while(|memtable| memtable.number < newest) {
+        let is_young = now_us.saturating_sub(memtable.log_times_us.1) <= limits.max_age_us;
+        if is_young && events <= limits.max_events && bytes <= limits.max_bytes && files <= max_files {
+            break;
+        }
+        events -= memtable.events;
+        bytes -= memtable.event_bytes + memtable.image_bytes;
+        files -= 2;
+        oldest = memtable
+            .revisions
+            .map(|(_, last)| Revision(last.0 + 1))
+            .or(oldest);
+    }
+    oldest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::MemtableNumber;
+    use crate::store::history::MemtableHistoryStatistics;
+
+    const MINUTE: u64 = 60_000_000;
+
+    /// The minutes that stay of 100, each of which has one memtable, one revision and one byte.
+    fn minutes_kept(max_bytes: u64, change: impl Fn(&mut Leeway)) -> u64 {
+        let memtable = |number| MemtableHistoryStatistics {
+            number: MemtableNumber(number),
+            revisions: Some((Revision(number), Revision(number))),
+            log_times_us: (number * MINUTE, number * MINUTE),
+            events: 1,
+            event_bytes: 1,
+            image_bytes: 0,
+            is_flushed: true,
+        };
+        let history = HistoryStatistics {
+            oldest_kept: Revision(1),
+            bytes: 100,
+            events: 100,
+            pending_bytes: 0,
+            memtables: (1..=100).map(memtable).collect(),
+        };
+        let limits = HistoryLimits {
+            max_age_us: 60 * MINUTE,
+            max_events: 80,
+            max_bytes,
+        };
+        let mut leeway = Leeway {
+            defaults: HistoryDefaults {
+                age: true,
+                events: true,
+                bytes: true,
+                max_files: None,
+            },
+            is_compaction_expected: true,
+            max_bytes: u64::MAX,
+        };
+        change(&mut leeway);
+        oldest_with(leeway, &history, limits, 101 * MINUTE).map_or(100, |oldest| 101 - oldest.0)
+    }
+
+    #[test]
+    fn defaults_give_way_to_compactions_until_disk_or_files_run_out() {
+        assert_eq!(minutes_kept(5, |_| {}), 100);
+        assert_eq!(minutes_kept(5, |leeway| leeway.max_bytes = 70), 70);
+        assert_eq!(minutes_kept(5, |leeway| leeway.max_bytes = 0), 5);
+        assert_eq!(minutes_kept(5, |leeway| leeway.defaults.max_files = Some(80)), 40);
+    }
+
+    #[test]
+    fn limits_of_the_operator_always_hold() {
+        assert_eq!(minutes_kept(5, |leeway| leeway.defaults.age = false), 60);
+        assert_eq!(minutes_kept(5, |leeway| leeway.defaults.events = false), 80);
+        assert_eq!(minutes_kept(5, |leeway| leeway.defaults.bytes = false), 5);
+    }
+
+    #[test]
+    fn without_compactions_only_recent_history_exceeds_the_defaults() {
+        let kept = |max_bytes| minutes_kept(max_bytes, |leeway| leeway.is_compaction_expected = false);
+        assert_eq!([1, 5, 30, 90].map(kept), [8, 15, 30, 60]);
+    }
+}

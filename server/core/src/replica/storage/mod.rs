@@ -1,0 +1,17 @@
+//! When does a node flush, cut its log and trim its history?
+//!
+//! ```text
+//! flushes.rs         the flush cycle: freeze, sync, flush, cut the log, trim history
+//! commit_writes.rs   the commit index, stored without entries
+//! history_limits.rs  how much history the leader keeps
+//! history_age.rs     history trimmed because of its age
+//! last_trim.rs       the flush after a trim up to the current revision
+//! idle.rs            the memory that an idle node returns
+//! ```
+
+pub(super) mod commit_writes;
+pub(super) mod flushes;
+pub(super) mod history_age;
+pub(super) mod history_limits;
+pub(super) mod idle;
+pub(super) mod last_trim;

@@ -1,0 +1,160 @@
+//! Settings and restored state that a node starts with.
+
+use raftkv_protocol::{Address, Introduction};
+use raftkv_raft::{self as raft, Entry};
+
+use crate::disk::Disk;
+use crate::log::{Log, Recovered};
+use crate::replica::Quarantine;
+use crate::replica::repair::integrity::ScrubConfig;
+use crate::store::history::HistoryLimits;
+use crate::store::{FlushMetadata, StoreConfig, StoreNumber, Tables};
+
+/// Settings of a node.
+#[derive(Clone, Debug)]
+pub struct NodeConfig {
+    /// Name, identity, addresses and peer list of this node; `formed` is ignored.
+    pub introduction: Introduction,
+    /// Address of a cluster member to send join requests to. `None`: the node bootstraps a cluster with its
+    /// peers.
+    /// The addresses of several members are separated by commas.
+    pub join: Option<Address>,
+    /// Settings of the consensus core.
+    pub raft: raft::Config,
+    /// Size limits of keys and values.
+    pub limits: raftkv_protocol::Limits,
+    /// Maximum number of pending requests. Further ones are refused as `Overloaded`.
+    pub max_pending_requests: usize,
+    /// Maximum number of listing pages that are read at the same time, and also of past records. Each holds the
+    /// memtables of the moment when its read started.
+    pub page_readers: usize,
+    /// Maximum time that a request waits for a leader.
+    pub leader_wait: std::time::Duration,
+    /// Memory limits of the store.
+    pub store: StoreConfig,
+    /// Triggers of a flush, and the retained amount of log and history.
+    pub retention: RetentionConfig,
+    /// Schedule of the scrub, which compares stored records between members.
+    pub scrub: ScrubConfig,
+    /// Program version, reported by `status`.
+    pub version: String,
+}
+
+/// Triggers of a flush besides memtable size, and the retained amount of log and history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RetentionConfig {
+    /// Bytes of log entries after which the active memtable is frozen even if it is small: a restart has to
+    /// replay them.
+    pub freeze_log_bytes: u64,
+    /// Number of log writes after which the active memtable is frozen. Each write takes at least a block of
+    /// 4096 bytes in the log files.
+    pub freeze_log_writes: u64,
+    /// Age at which the active memtable is frozen.
+    pub freeze_age: std::time::Duration,
+    /// Bytes of flushed log entries to retain, so that lagging followers can catch up without a snapshot.
+    pub log_tail_bytes: u64,
+    /// Maximum number of such entries.
+    pub log_tail_entries: u64,
+    /// Retained amount of history. The leader's settings apply to all members, through the log.
+    pub history: HistoryLimits,
+    /// Free disk space below which puts are refused, in bytes. Flushes, deletes and compactions need this
+    /// reserve.
+    pub reserve_bytes: u64,
+}
+
+impl Default for RetentionConfig {
+    fn default() -> Self {
+        RetentionConfig {
+            freeze_log_bytes: 96 << 20,
+            freeze_log_writes: 1 << 16,
+            freeze_age: std::time::Duration::from_secs(300),
+            log_tail_bytes: 64 << 20,
+            log_tail_entries: 1_000_000,
+            history: HistoryLimits {
+                max_age_us: 3600 * 1_000_000,
+                max_events: 10_000_000,
+                max_bytes: 1 << 30,
+            },
+            reserve_bytes: 512 << 20,
+        }
+    }
+}
+
+/// Durable state that a node restarts from.
+#[derive(Clone, Debug)]
+pub struct Restored {
+    /// Recovered log.
+    pub log: RestoredLog,
+    /// Number of the current store.
+    pub store: StoreNumber,
+    /// Content of the LSM store; `None` before the first flush.
+    pub state: Option<RestoredState>,
+    /// Finding of an earlier process, if this replica was found to have diverged; see
+    /// [`crate::data_directory::quarantine`].
+    pub quarantine: Option<Quarantine>,
+}
+
+/// Content of the LSM store that is kept in memory; see [`crate::store::flush_metadata_in`].
+#[derive(Clone, Debug)]
+pub struct RestoredState {
+    /// Flush metadata.
+    pub flush_metadata: FlushMetadata,
+    /// Tables that are held completely in memory.
+    pub tables: Tables,
+}
+
+/// Metadata of the recovered log; see [`crate::log::Recovered`].
+#[derive(Clone, Debug)]
+pub struct RestoredLog {
+    /// Term, vote and commit index.
+    pub hard_state: raft::HardState,
+    /// Last entry that was cut from the log; see [`crate::log::Recovered::base`].
+    pub base: raft::EntryId,
+    /// First index and term of each run of entries with equal terms.
+    pub term_runs: Vec<(raft::Index, raft::Term)>,
+    /// Last entry.
+    pub last: raft::EntryId,
+    /// Configuration entries, including the bootstrap entry.
+    pub configurations: Vec<Entry>,
+    /// Highest log times of the log's end; see [`crate::log::Recovered::log_times`].
+    pub log_times: Vec<(raft::Index, u64)>,
+}
+
+impl Restored {
+    /// The last entry that is known to be committed.
+    pub(crate) fn committed(&self) -> raft::Index {
+        let flushed = self
+            .state
+            .as_ref()
+            .map(|state| state.flush_metadata.applied.index);
+        self.log
+            .hard_state
+            .commit
+            .max(flushed.unwrap_or(self.log.base.index))
+    }
+}
+
+impl RestoredLog {
+    /// Splits a recovered log into the metadata for the node and the log itself.
+    pub fn of<D: Disk>(recovered: Recovered<D>) -> (RestoredLog, Log<D>) {
+        let Recovered {
+            log,
+            hard_state,
+            base,
+            term_runs,
+            last,
+            configurations,
+            log_times,
+            ..
+        } = recovered;
+        let restored = RestoredLog {
+            hard_state,
+            base,
+            term_runs,
+            last,
+            configurations,
+            log_times,
+        };
+        (restored, log)
+    }
+}

@@ -1,0 +1,146 @@
+//! Log events for operators, and how often they are repeated.
+
+use std::time::Duration;
+
+use raftkv_protocol::{Address, NodeName};
+use raftkv_raft::{self as raft, Time};
+
+use crate::membership::Membership;
+use crate::replica::{SnapshotNumber, Token};
+
+/// A log event. The server formats it; no decision depends on it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum LogEvent {
+    /// Role, leader or term changed.
+    Transition(raft::Transition),
+    /// This node belongs to a cluster now, which it has bootstrapped or joined.
+    Formed(Membership),
+    /// This node has bootstrapped the cluster, because its data directory was empty.
+    Bootstrapped(raftkv_protocol::ClusterId),
+    /// A peer has another `--peers` list, which prevents the bootstrap.
+    PeerListsDiffer {
+        peer: NodeName,
+        ours: Vec<(NodeName, Address)>,
+        theirs: Vec<(NodeName, Address)>,
+    },
+    /// The cluster is not formed yet: these peers have not answered.
+    WaitingFor { peers: Vec<(NodeName, Address)> },
+    /// No server answers at the address of `--join`.
+    NoAnswerToJoin { at: Address },
+    /// `--join` is ignored, because the data directory already holds a cluster that this node has
+    /// bootstrapped alone.
+    JoinIgnored { at: Address },
+    /// A cluster that was contacted does not list this node's identity; `command` fixes that.
+    NotAMember {
+        cluster: raftkv_protocol::ClusterId,
+        command: String,
+    },
+    /// The cluster to join has answered; `command` admits this node.
+    WaitingForAdmission {
+        cluster: raftkv_protocol::ClusterId,
+        command: String,
+    },
+    /// A change of members, or of their addresses, is complete.
+    MembersChanged(Membership),
+    /// This node is suspended and no longer participates in consensus.
+    SetAside { reason: String },
+    /// This node participates in consensus again.
+    TakesPart,
+    /// Members have different limits for clock drift, so reads by leader lease are confirmed by a majority
+    /// instead.
+    LeasesDiffer {
+        peer: NodeName,
+        ours: Option<u32>,
+        theirs: Option<u32>,
+    },
+    /// A node of another cluster has contacted this one.
+    ForeignPeer {
+        peer: NodeName,
+        address: Address,
+        cluster: raftkv_protocol::ClusterId,
+    },
+    /// A follower lags too far to catch up from the log: it receives a snapshot.
+    SnapshotStarted { peer: raft::NodeId, last: raft::EntryId },
+    /// The follower has installed the snapshot.
+    SnapshotDelivered { peer: raft::NodeId, last: raft::EntryId },
+    /// This node lagged too far and has received its state as a snapshot.
+    SnapshotInstalled { from: raft::NodeId, last: raft::EntryId },
+    /// An incoming snapshot was invalid and was discarded.
+    SnapshotBroken { what: &'static str },
+    /// A client has started to read a backup from this node, with this request.
+    BackupBegun { backup: SnapshotNumber, token: Token },
+    /// A client has read all parts of its backup, or the backup was closed before that.
+    BackupEnded {
+        backup: SnapshotNumber,
+        is_complete: bool,
+    },
+    /// Another replica computed a different state from the same entries, or stores different records under
+    /// these `keys`.
+    StatesDiffer {
+        peer: raft::NodeId,
+        at: raft::Index,
+        keys: Option<String>,
+    },
+    /// A scrub pass has hashed all records of this node; its last chunk belongs to this entry.
+    RecordsScrubbed { keys: u64, last: raft::Index },
+    /// A file of this node's log or history is damaged.
+    ColdFileDamaged { damage: String },
+    /// This replica has diverged from the majority and has stopped serving.
+    Quarantined { explanation: String },
+    /// The disk is nearly full: puts are refused.
+    SpaceLow { free_bytes: u64, reserve_bytes: u64 },
+    /// The disk has enough free space again: puts are accepted.
+    SpaceReturned { free_bytes: u64 },
+    /// This leader transfers leadership because of trouble with its disk.
+    SeeksRelief { trouble: Trouble },
+    /// The flags differ from the stored membership, which takes precedence.
+    FlagsIgnored {
+        stored: Vec<NodeName>,
+        flags: Vec<NodeName>,
+    },
+}
+
+/// Trouble with a leader's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trouble {
+    /// The free space does not suffice for puts.
+    NoRoom,
+    /// A write to the log, or other work that the cluster needs, has not finished for a long time.
+    DiskHangs,
+}
+
+/// Interval between repetitions of a log event about a condition that persists.
+pub(crate) const LOG_EVENT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Filter that lets a log event pass when it is new, and once per [`LOG_EVENT_INTERVAL`] while it stays the
+/// same.
+#[derive(Debug, Default)]
+pub(crate) struct Repeated {
+    last: Option<(LogEvent, Time)>,
+}
+
+impl Repeated {
+    /// Returns whether exactly this event was logged within the last [`LOG_EVENT_INTERVAL`].
+    pub(crate) fn has_just_said(&self, now: Time, log_event: &LogEvent) -> bool {
+        let last = self.last.as_ref();
+        last.is_some_and(|(last, at)| last == log_event && now.since(*at) < LOG_EVENT_INTERVAL)
+    }
+
+    /// Returns whether an event is due, whatever the last one was. For events about many peers, which would
+    /// alternate.
+    pub(crate) fn is_due_at_all(&mut self, now: Time, log_event: &LogEvent) -> bool {
+        let last = self.last.as_ref();
+        let is_due = last.is_none_or(|(_, at)| now.since(*at) >= LOG_EVENT_INTERVAL);
+        is_due && self.is_due(now, log_event)
+    }
+
+    /// Returns whether to log the event now.
+    pub(crate) fn is_due(&mut self, now: Time, log_event: &LogEvent) -> bool {
+        let is_due = !self.has_just_said(now, log_event);
+        if is_due {
+            self.last = Some((log_event.clone(), now));
+        }
+        is_due
+    }
+}

@@ -1,0 +1,568 @@
+//! Pending writes: first they wait until they are proposed, and then until their log entry is applied.
+
+mod admission;
+mod proposals;
+mod renewals;
+mod surveys;
+mod window;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raftkv_protocol::{
+    Address, Answer, Branch, CheckedCommand, ErrorCode, Limits, Response, Revision, TxnResult,
+};
+use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::{EntryId, Index, Proposal, ProposeError, RoleName, Term, Time};
+
+use super::backlog::Backlog;
+use super::forwarding::Forwarded;
+use super::throttle::{FlushRate, Throttle};
+use crate::replica::Hop;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::expiry::Expiry;
+use crate::replica::shared::outbox::{Outbox, Ticket};
+use crate::store::Outcome;
+use admission::Admission;
+use renewals::Renewals;
+use surveys::Surveys;
+
+/// Time after which an attempt to reach the leader is repeated, unless a leader becomes known before that.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A write that was not proposed yet.
+#[derive(Debug)]
+pub(crate) struct WaitingWrite {
+    pub(crate) ticket: Ticket,
+    pub(crate) command: CheckedCommand,
+    /// Whether the ranges that the write depends on were scanned (`surveys.rs`).
+    pub(crate) is_surveyed: bool,
+}
+
+/// A write that this node has appended to its log as leader.
+#[derive(Debug)]
+struct Proposed {
+    index: Index,
+    term: Term,
+    ticket: Ticket,
+    only_reads: bool,
+}
+
+/// All pending writes of this node, except those forwarded to the leader.
+#[derive(Debug)]
+pub(crate) struct Writes {
+    /// Writes that arrived since the last poll.
+    fresh: Vec<WaitingWrite>,
+    /// Writes that wait for their turn at the leader.
+    admission: Admission,
+    renewals: Renewals,
+    surveys: Surveys,
+    throttle: Throttle,
+    /// Writes that wait for a leader.
+    parked: Vec<WaitingWrite>,
+    /// Time at which they are tried again, if a leader is known.
+    retry_at: Time,
+    /// Not later than the first timeout of such a write.
+    parked_until: Time,
+    /// Ascending by index.
+    proposed: VecDeque<Proposed>,
+    /// Not later than the first deadline of a proposed write.
+    proposed_until: Time,
+}
+
+/// Result of the write that was proposed at an index.
+enum Settled {
+    Applied(Ticket),
+    /// An entry of another term was applied instead: the write never will be.
+    Displaced(Ticket),
+    /// A later entry was applied without this one having been seen: the result is unknown.
+    Unseen {
+        ticket: Ticket,
+        only_reads: bool,
+    },
+}
+
+impl Writes {
+    pub(crate) fn new() -> Writes {
+        Writes {
+            fresh: Vec::new(),
+            admission: Admission::default(),
+            renewals: Renewals::default(),
+            surveys: Surveys::default(),
+            throttle: Throttle::default(),
+            parked: Vec::new(),
+            retry_at: Time(0),
+            parked_until: Time::NEVER,
+            proposed: VecDeque::new(),
+            proposed_until: Time::NEVER,
+        }
+    }
+
+    /// Number of writes that are delayed because of a flush.
+    pub(crate) fn slowed(&self) -> usize {
+        self.admission.slowed()
+    }
+
+    /// Adds the writes that wait for their turn, and those that were refused.
+    pub(crate) fn describe(&self, now: Time, backlog: &mut Backlog) {
+        self.admission.describe(now, backlog);
+    }
+
+    /// Notes that the entries up to `last` are applied. `waited` is the one that needed lookups, with their time.
+    pub(crate) fn progressed(&mut self, now: Time, last: Index, waited: Option<(Index, Duration)>) {
+        self.admission.progressed(now, last, waited);
+    }
+
+    /// Notes that committed entries have waited this long at a follower.
+    pub(crate) fn follower_lags(&mut self, now: Time, delay: Duration) {
+        self.admission.follower_lags(now, delay);
+    }
+
+    /// Forgets the work in the log, and treats the waiting writes like new ones, because this node stopped leading.
+    pub(crate) fn stepped_down(&mut self) {
+        let waiting = self.admission.reset();
+        self.fresh.splice(..0, waiting);
+    }
+
+    pub(crate) fn push(&mut self, write: WaitingWrite) {
+        self.fresh.push(write);
+    }
+
+    /// Keeps a write until a leader accepts it.
+    pub(crate) fn park(&mut self, write: WaitingWrite) {
+        self.parked_until = self.parked_until.min(write.ticket.leader_deadline);
+        self.parked.push(write);
+    }
+
+    /// Delays the next attempt, because the leader was not reached.
+    pub(crate) fn delay_retry(&mut self, now: Time) {
+        self.retry_at = now.after(RETRY_INTERVAL);
+    }
+
+    /// Tries again at once, because a leader is known.
+    pub(crate) fn retry_now(&mut self) {
+        self.retry_at = Time(0);
+    }
+
+    /// Time at which a write can time out, or be tried again.
+    pub(crate) fn next_deadline(&self, core: &Core) -> Time {
+        let mut next = self.next_expiry();
+        if core.raft.leader().is_some() {
+            next = next.min(self.next_retry());
+        }
+        if core.raft.role() == RoleName::Leader {
+            next = next
+                .min(self.admission.next_deadline())
+                .min(self.renewals.next_deadline());
+        }
+        next
+    }
+
+    /// Notes the number of tombstones in the LSM store.
+    pub(crate) fn tombstones_counted(&mut self, rows: u64) {
+        self.surveys.tombstones_counted(rows);
+    }
+
+    /// Earliest time at which a write can time out; 0 while there are new writes, whose timeouts are not
+    /// noted yet.
+    fn next_expiry(&self) -> Time {
+        if self.fresh.is_empty() {
+            self.parked_until.min(self.proposed_until)
+        } else {
+            Time(0)
+        }
+    }
+
+    /// Time at which waiting writes are tried again, if a leader is known.
+    fn next_retry(&self) -> Time {
+        if self.parked.is_empty() {
+            Time::NEVER
+        } else {
+            self.retry_at
+        }
+    }
+
+    /// Removes all writes that were not proposed.
+    fn take_unproposed(&mut self) -> Vec<Ticket> {
+        let fresh = std::mem::take(&mut self.fresh).into_iter();
+        let parked = std::mem::take(&mut self.parked).into_iter();
+        fresh
+            .chain(self.admission.take_all())
+            .chain(parked)
+            .chain(self.renewals.take())
+            .chain(self.surveys.take_all())
+            .map(|write| write.ticket)
+            .collect()
+    }
+
+    /// Removes all writes that can be tried now, oldest first.
+    fn take_batch(&mut self, now: Time) -> Vec<WaitingWrite> {
+        if self.parked.is_empty() || now < self.retry_at {
+            return std::mem::take(&mut self.fresh);
+        }
+        self.parked_until = Time::NEVER;
+        self.parked.append(&mut self.fresh);
+        std::mem::take(&mut self.parked)
+    }
+
+    /// Removes the write that waits for the entry `id`, which is being applied.
+    fn settle(&mut self, id: EntryId) -> Option<Settled> {
+        self.proposed.front().filter(|front| front.index <= id.index)?;
+        let Proposed {
+            index,
+            term,
+            ticket,
+            only_reads,
+        } = self.proposed.pop_front()?;
+        let place = EntryId { term, index };
+        Some(match place {
+            _ if place == id => Settled::Applied(ticket),
+            _ if place.index == id.index => Settled::Displaced(ticket),
+            _ => Settled::Unseen { ticket, only_reads },
+        })
+    }
+
+    /// Removes the writes that found no leader in time.
+    fn take_expired_parked(&mut self, now: Time) -> Vec<WaitingWrite> {
+        if now < self.parked_until {
+            return Vec::new();
+        }
+        let mut expiry = Expiry::at(now);
+        expiry.scan(&mut self.parked, |write| write.ticket.leader_deadline);
+        self.parked_until = expiry.until;
+        expiry.expired
+    }
+
+    /// Removes the proposed writes that were not applied in time. Their entries may still be committed.
+    fn take_expired_proposed(&mut self, now: Time) -> Vec<Proposed> {
+        if now < self.proposed_until {
+            return Vec::new();
+        }
+        let mut expiry = Expiry::at(now);
+        expiry.scan_queue(&mut self.proposed, |write| write.ticket.deadline);
+        self.proposed_until = expiry.until;
+        expiry.expired
+    }
+
+    /// Keeps the allocation of an empty batch.
+    fn give_back(&mut self, batch: Vec<WaitingWrite>) {
+        if self.fresh.capacity() == 0 {
+            self.fresh = batch;
+        }
+    }
+
+    fn note_proposed(&mut self, place: EntryId, write: WaitingWrite) {
+        self.proposed_until = self.proposed_until.min(write.ticket.deadline);
+        self.proposed.push_back(Proposed {
+            index: place.index,
+            term: place.term,
+            ticket: write.ticket,
+            only_reads: write.command.only_reads(),
+        });
+    }
+}
+
+impl Writes {
+    /// Proposes every waiting write, or keeps it until there is a leader. Returns those to forward to the leader.
+    /// `flush` is the rate of the flush in progress.
+    pub(crate) fn submit(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        flush: Option<FlushRate>,
+        out: &mut Outbox,
+    ) -> Vec<(Address, Forwarded)> {
+        let mut forwarded = Vec::new();
+        if core.raft.role() == RoleName::Leader {
+            self.admit(core, now, flush, out);
+            return forwarded;
+        }
+        if !self.admission.is_empty() {
+            self.stepped_down();
+        }
+        self.fresh.splice(..0, self.renewals.take());
+        if self.fresh.is_empty() && (self.parked.is_empty() || core.raft.leader().is_none()) {
+            return forwarded;
+        }
+        let batch = match core.raft.leader() {
+            Some(_) => self.take_batch(now),
+            None => std::mem::take(&mut self.fresh),
+        };
+        for write in batch {
+            match (core.leader_address(), write.ticket.hop) {
+                // A leader with an older build would close the connection, with all other requests on it.
+                (Some(_), Hop::First)
+                    if write.command.encoded().len() > Limits::default().request_bytes
+                        && write.command.cluster_version() > core.members.version() =>
+                {
+                    out.answer(write.ticket, core.version_too_low(&write.command));
+                }
+                (Some(to), Hop::First) => forwarded.push((to.clone(), Forwarded::Write(write))),
+                (_, Hop::First | Hop::Last) => {
+                    if core.raft.leader().is_some() {
+                        self.delay_retry(now);
+                    }
+                    self.wait_for_leader(core, write, out);
+                }
+            }
+        }
+        forwarded
+    }
+
+    /// Proposes as many writes as the work in the log and the flush rate allow.
+    fn admit(&mut self, core: &mut Core, now: Time, flush: Option<FlushRate>, out: &mut Outbox) {
+        let mut batch = self.take_batch(now);
+        self.renewals.gather(core, now, &mut batch);
+        let version = core.members.version();
+        for write in batch.extract_if(.., |write| write.command.cluster_version() > version) {
+            out.answer(write.ticket, core.version_too_low(&write.command));
+        }
+        self.survey_ranges(core, &mut batch, out);
+        refuse_without_space(core, &mut batch, out);
+        let (_, active) = core.store.memtables_bytes();
+        let filled = if flush.is_some() { active } else { 0 };
+        let limit = core.store.budget().memtable_bytes();
+        self.throttle.observe(now, core.store.memtable(), active);
+        let allowance = self
+            .throttle
+            .allowance(now, flush.unwrap_or_default(), filled, limit);
+        let have_waited = !self.admission.is_empty();
+        if batch.is_empty() && !have_waited {
+            return self.give_back(batch);
+        }
+        let admitted = self.admission.select(now, &mut batch, allowance);
+        self.throttle.admitted(admitted);
+        if have_waited {
+            refuse_without_space(core, &mut batch, out);
+        }
+        self.propose(core, now, batch, out);
+    }
+
+    /// Keeps a write until there is a leader. A forwarded one is returned to the node that sent it.
+    pub(crate) fn wait_for_leader(&mut self, core: &Core, write: WaitingWrite, out: &mut Outbox) {
+        match write.ticket.hop {
+            Hop::First => self.park(write),
+            Hop::Last => {
+                let response = core.refusal(
+                    ErrorCode::NotLeader,
+                    "this node is not the leader; nothing was proposed",
+                );
+                out.answer(write.ticket, response);
+            }
+        }
+    }
+
+    fn propose(&mut self, core: &mut Core, now: Time, mut batch: Vec<WaitingWrite>, out: &mut Outbox) {
+        if batch.is_empty() {
+            return;
+        }
+        let stamp = core.stamp(now);
+        let mut proposals = proposals::of_writes(&batch, stamp);
+        let is_history_given_up = core.space.is_low();
+        if is_history_given_up {
+            proposals = self.without_history(core, now, proposals);
+        }
+        let apart = 1 + u64::from(is_history_given_up);
+        let authors = proposals::of_authors(&batch, apart, stamp, core.members.version());
+        let before_first = u64::from(authors.is_some());
+        proposals.splice(..0, authors);
+        match core.raft.propose(now, proposals) {
+            Ok(mut first) => {
+                // All nodes admit requests by their applied users.
+                if batch
+                    .iter()
+                    .any(|write| write.ticket.hop == Hop::Last || write.command.changes_users())
+                {
+                    core.raft.expedite_commit_notice();
+                }
+                first.index = first.index.plus(before_first);
+                self.admission.proposed(now, (first.index, apart), &batch);
+                self.proposed_batch(core, (first, apart), &mut batch, out);
+                self.give_back(batch);
+            }
+            Err(ProposeError::NotLeader { .. } | ProposeError::TransferUnderWay { .. }) => {
+                self.delay_retry(now);
+                for write in batch {
+                    self.wait_for_leader(core, write, out);
+                }
+            }
+            Err(ProposeError::Overloaded { uncommitted_bytes }) => {
+                mark("proposals refused: overloaded");
+                let message = format!(
+                    "{uncommitted_bytes} bytes of writes are waiting for a majority of nodes; nothing was \
+                     proposed, retry later"
+                );
+                for write in batch {
+                    let response = core.refusal(ErrorCode::Overloaded, &message);
+                    out.answer(write.ticket, response);
+                }
+            }
+        }
+    }
+
+    /// Adds an entry that trims all history after each write. On a full disk nearly everything is live data:
+    /// the space of deleted records is only freed if they are not written again as before-images.
+    fn without_history(&mut self, core: &mut Core, now: Time, proposals: Vec<Proposal>) -> Vec<Proposal> {
+        mark("history given up after each write");
+        let trim = core.own(now, &CheckedCommand::keep_history_from(Revision(u64::MAX)));
+        let followed = |proposal| [proposal, trim.clone()];
+        proposals.into_iter().flat_map(followed).collect()
+    }
+
+    /// Takes the proposed writes out of a batch. Their entries begin at `first`, `apart` indices from each other.
+    fn proposed_batch(
+        &mut self,
+        core: &Core,
+        (first, apart): (EntryId, u64),
+        batch: &mut Vec<WaitingWrite>,
+        out: &mut Outbox,
+    ) {
+        for (number, write) in (0_u64..).zip(batch.drain(..)) {
+            let place = EntryId {
+                term: first.term,
+                index: first.index.plus(number * apart),
+            };
+            if mutant("X10_answer_before_commit") {
+                let revision = Revision(core.store.revision().0 + 1 + number);
+                let outcome = Ok(Answer::Put { revision });
+                let header = core.header();
+                out.answer(write.ticket, Response { header, outcome });
+                continue;
+            }
+            self.note_proposed(place, write);
+        }
+    }
+
+    /// Answers the client that waits for the entry `id`, which was applied with this outcome.
+    pub(crate) fn applied(
+        &mut self,
+        core: &Core,
+        id: EntryId,
+        mut outcome: Option<Outcome>,
+        out: &mut Outbox,
+    ) {
+        while let Some(settled) = self.settle(id) {
+            match settled {
+                Settled::Applied(ticket) => {
+                    let outcome = outcome.take().unwrap_or_else(|| Ok(without_result(core)));
+                    let header = core.header();
+                    out.answer(ticket, Response { header, outcome });
+                }
+                Settled::Displaced(ticket) => {
+                    mark("waiting write displaced by another term");
+                    let response = core.refusal(
+                        ErrorCode::NoLeader,
+                        "leadership changed and another entry replaced this write in the log: it was not \
+                         applied and never will be",
+                    );
+                    out.answer(ticket, response);
+                }
+                Settled::Unseen { ticket, only_reads } => {
+                    let response = core.unanswered(
+                        only_reads,
+                        "this node has applied a later log entry \
+                        without seeing the result",
+                    );
+                    out.answer(ticket, response);
+                }
+            }
+        }
+    }
+
+    /// Ends the writes that this node had proposed in earlier terms at or after `noop`: now that it leads
+    /// again, they are no longer in its log. Another node may still hold and commit them if this one fails at
+    /// once, so their result is unknown.
+    pub(crate) fn end_cut_by(&mut self, core: &Core, term: Term, noop: Index, out: &mut Outbox) {
+        let is_cut = |write: &Proposed| write.term < term && write.index >= noop;
+        if !self.proposed.iter().any(is_cut) {
+            return;
+        }
+        mark("waiting write cut by our own later election");
+        let (cut, left) = std::mem::take(&mut self.proposed)
+            .into_iter()
+            .partition::<VecDeque<_>, _>(is_cut);
+        self.proposed = left;
+        for write in cut {
+            let why = "this node lost leadership while the write was waiting for a majority";
+            out.answer(write.ticket, core.unanswered(write.only_reads, why));
+        }
+    }
+
+    /// Ends the writes up to `last`, which a snapshot has replaced: they were not applied here one by one, so
+    /// their result is unknown (R52).
+    pub(crate) fn end_replaced(&mut self, core: &Core, last: Index, out: &mut Outbox) {
+        let under = self.proposed.partition_point(|write| write.index <= last);
+        for write in self.proposed.drain(..under).collect::<Vec<_>>() {
+            mark("waiting write vanished under a snapshot");
+            let why = "a snapshot replaced this node's state while the write was waiting";
+            out.answer(write.ticket, core.unanswered(write.only_reads, why));
+        }
+    }
+
+    /// Ends the proposed writes, because the results on a diverged replica are not reliable.
+    pub(crate) fn end_proposed(&mut self, core: &Core, why: &str, out: &mut Outbox) {
+        for write in self.proposed.drain(..).collect::<Vec<_>>() {
+            mark("waiting write ended by quarantine");
+            out.answer(write.ticket, core.unanswered(write.only_reads, why));
+        }
+    }
+
+    /// Ends the writes that wait for a leader, because this node has none any more.
+    pub(crate) fn end_unproposed(&mut self, core: &Core, explanation: &str, out: &mut Outbox) {
+        for ticket in self.take_unproposed() {
+            out.answer(ticket, core.refusal(ErrorCode::NotServing, explanation));
+        }
+    }
+
+    /// Ends the writes that have timed out.
+    pub(crate) fn poll(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+        for write in self.take_expired_parked(now) {
+            out.answer(write.ticket, core.no_leader_in_time());
+        }
+        for (write, message) in self.admission.take_refused(now) {
+            out.answer(write.ticket, core.refusal(ErrorCode::Overloaded, message));
+        }
+        for write in self.take_expired_proposed(now) {
+            let response = self.proposed_too_late(core, &write);
+            out.answer(write.ticket, response);
+        }
+    }
+
+    fn proposed_too_late(&self, core: &Core, write: &Proposed) -> Response {
+        mark("deadline passed after proposing");
+        if mutant("X30_timeout_reported_as_failure") {
+            return core.refusal(ErrorCode::NoLeader, "timed out");
+        }
+        match (write.index <= core.raft.commit(), write.only_reads) {
+            (true, true) => core.behind_backlog(),
+            (true, false) => core.unknown("it timed out behind a backlog of entries that wait to be applied"),
+            (false, only_reads) => {
+                core.unanswered(only_reads, "it timed out before a majority of nodes confirmed it")
+            }
+        }
+    }
+}
+
+/// Refuses the puts of `batch` if there is no disk space for them.
+fn refuse_without_space(core: &mut Core, batch: &mut Vec<WaitingWrite>, out: &mut Outbox) {
+    let encoded = |write: &WaitingWrite| write.command.encoded().len() as u64;
+    if !batch.is_empty() && !core.space.takes(batch.iter().map(encoded).sum()) {
+        let explanation = core.space.explanation();
+        for write in batch.extract_if(.., |write| write.command.grows_the_store()) {
+            mark("put refused for want of space");
+            out.answer(write.ticket, core.refusal(ErrorCode::NoSpace, &explanation));
+        }
+    }
+    if core.space.is_recovering() && batch.iter().any(|write| write.command.grows_the_store()) {
+        core.space.note_put();
+    }
+}
+
+/// Answer to a command without a result of its own, which is a requested trim of history.
+fn without_result(core: &Core) -> Answer {
+    Answer::Txn(TxnResult {
+        revision: core.store.revision(),
+        branch: Branch::Then,
+        results: Vec::new(),
+    })
+}
