@@ -44,8 +44,8 @@ use self::pause_detector::Attention;
 use self::starting::{Starting, own_purpose};
 use super::forming::hold_release::Releasing;
 use super::node::Asked;
-use super::peers::Peers;
 use super::peers::reachability::Reachability;
+use super::peers::{ForLeader, Peers};
 use super::reading::lookups::Lookups;
 use super::reading::ranges::Ranges;
 use super::reading::reads::Reads;
@@ -64,7 +64,7 @@ use super::transfer::backups::Backups;
 use super::transfer::receiving::{NewState, Receiving};
 use super::transfer::sending::Sendings;
 use super::writing::backlog::{Backlog, Delays};
-use super::writing::forwarding::Forwards;
+use super::writing::forwarding::{Forwarded, Forwards};
 use super::writing::writes::Writes;
 use super::{Effect, Event, FormedStatistics, LogEvent, NodeConfig, Restored, ScrubStatus, Warning};
 use crate::store::history::HistoryStatistics;
@@ -415,6 +415,10 @@ impl Formed {
         let unconfirmed = self.lookups.check_leases(&mut self.core, now, out);
         unconfirmed.into_iter().for_each(|read| self.reads.push(read));
         for (to, request) in self.peers.poll(&mut self.core, now, out) {
+            let request = match request {
+                ForLeader::Change(change) => Forwarded::Change(change),
+                ForLeader::Raise(ticket) => Forwarded::Raise(ticket),
+            };
             self.forwards.send(to, request, out);
         }
         self.writes.poll(&self.core, now, out);

@@ -39,25 +39,28 @@ mod types;
 mod writing;
 
 pub use formed::statistics::{
-    DiskStatistics, FollowerStatistics, FormedStatistics, LogStatistics, MemtablesStatistics, NodeStatistics,
+    FollowerStatistics, FormedStatistics, LogStatistics, MemtablesStatistics, NodeStatistics,
 };
 pub use forming::rejoin::{DamagedFiles, DataLoss};
 pub use node::Node;
 #[cfg(any(test, feature = "simulation"))]
 pub use planted::MUTANTS;
-pub use reading::watches::WatchBegin;
-pub use repair::integrity::{CompletePass, Finding, Hashes, Quarantine, ScrubConfig, ScrubStatus};
-pub use repair::state_repair::DamageRecord;
+pub use repair::integrity::{CompletePass, ScrubStatus};
 pub use shared::restoring::Origin;
+pub use shared::space::DiskStatistics;
 pub use shared::status::NO_LEADER_FOR_CHANGE;
 pub use shared::warnings::{Warning, WarningKind};
-pub use storage::history_limits::HistoryDefaults;
-pub use storage::idle::MemoryDefaults;
 pub use transfer::backups::place_after_history;
-pub use types::config::{NodeConfig, Restored, RestoredLog, RestoredState, RetentionConfig};
+pub use types::config::{
+    HistoryDefaults, MemoryDefaults, NodeConfig, Restored, RestoredLog, RestoredState, RetentionConfig,
+    ScrubConfig,
+};
+pub use types::damage_record::DamageRecord;
 pub use types::event::{
     Effect, Event, ForwardOutcome, Hop, LookupNumber, PartTaken, ReceivedState, SnapshotNumber, Token,
+    WatchBegin,
 };
 pub use types::log_event::{LogEvent, Trouble};
+pub use types::quarantine::{Finding, Hashes, Quarantine};
 pub use writing::backlog::Backlog;
 pub use writing::throttle::{FlushRate, Throttle};

@@ -15,13 +15,15 @@ use super::formed::Formed;
 use super::forming::bootstrap::Bootstrapped;
 use super::forming::bootstrapping::Bootstrapping;
 use super::forming::rejoin::{DataLoss, Progress};
-use super::peers::{ignored_flags, may_grow, not_named};
+use super::peers::{ignored_flags, not_named};
 use super::repair::state_repair::DAMAGED;
+use super::shared::members::may_grow;
 use super::shared::outbox::{Outbox, Ticket};
 use super::shared::warnings::Reported;
-use super::storage::history_limits::HistoryDefaults;
-use super::storage::idle::MemoryDefaults;
-use super::{Effect, Event, LogEvent, NodeConfig, Origin, Quarantine, Restored, ScrubStatus, Warning};
+use super::{
+    Effect, Event, HistoryDefaults, LogEvent, MemoryDefaults, NodeConfig, Origin, Quarantine, Restored,
+    ScrubStatus, Warning,
+};
 use crate::membership::FIRST_EPOCH;
 use crate::store::{Store, StoreNumber};
 

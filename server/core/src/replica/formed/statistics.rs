@@ -5,6 +5,7 @@ use std::time::Duration;
 use raftkv_protocol::{NodeName, Revision, Status};
 use raftkv_raft::{Index, PeerProgress, ProgressState, Time};
 
+use crate::replica::DiskStatistics;
 use crate::replica::Node;
 use crate::replica::shared::core::Core;
 
@@ -79,17 +80,6 @@ pub struct MemtablesStatistics {
     pub limit_bytes: u64,
     /// Number of frozen memtables that are not flushed yet, including the one being flushed.
     pub pending_flushes: usize,
-}
-
-/// Free space on the disk of the data directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DiskStatistics {
-    /// Result of the last measurement; `None` before the first one.
-    pub free_bytes: Option<u64>,
-    /// Free space below which puts are refused.
-    pub reserve_bytes: u64,
-    /// Whether puts are refused at present.
-    pub is_low: bool,
 }
 
 impl Node {

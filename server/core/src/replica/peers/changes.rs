@@ -23,13 +23,13 @@ use raftkv_raft::{
     self as raft, ChangeChecks, ChangeError, ConfigurationChange, Index, RoleName, Stamp, Time,
 };
 
+use super::ForLeader;
 use super::Peers;
 use super::rejoins::roster_with_successor;
 use crate::membership::{Initiator, Membership, Roster};
 use crate::replica::Hop;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::{Outbox, Ticket};
-use crate::replica::writing::forwarding::Forwarded;
 
 /// Interval between two attempts to advance the pending changes. Their next step may depend on any event.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
@@ -211,7 +211,7 @@ impl Peers {
         core: &mut Core,
         now: Time,
         out: &mut Outbox,
-    ) -> Vec<(Address, Forwarded)> {
+    ) -> Vec<(Address, ForLeader)> {
         let mut forwarded = Vec::new();
         self.tell_complete_change(core, out);
         if now < self.changes.next_look || !self.has_changes(core) {
@@ -357,7 +357,7 @@ impl Peers {
         now: Time,
         change: PendingChange,
         out: &mut Outbox,
-    ) -> Option<(Address, Forwarded)> {
+    ) -> Option<(Address, ForLeader)> {
         if now >= change.ticket.deadline || (change.stage == Stage::Fresh && self.is_late(core, now, &change))
         {
             let response = self.change_too_late(core, now, &change);
@@ -375,7 +375,7 @@ impl Peers {
                 out.answer(change.ticket, core.refusal(ErrorCode::NotLeader, message));
             }
             (None, Hop::First) => self.changes.pending.push(change),
-            (Some(to), Hop::First) => return Some((to, Forwarded::Change(change))),
+            (Some(to), Hop::First) => return Some((to, ForLeader::Change(change))),
         }
         None
     }

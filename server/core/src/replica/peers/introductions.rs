@@ -11,6 +11,7 @@ use raftkv_raft::{self as raft, Time};
 use super::Peers;
 use crate::membership::Membership;
 use crate::replica::shared::core::Core;
+use crate::replica::shared::members::may_grow;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::restoring::is_waiting;
 use crate::replica::types::log_event::Repeated;
@@ -89,13 +90,6 @@ impl Meeting {
     pub(super) fn heard_from(&mut self, node: raft::NodeId) {
         self.spoken.insert(node);
     }
-}
-
-/// Returns whether the cluster was bootstrapped by one node alone. Such a cluster admits the peers that its
-/// flags list.
-pub(in crate::replica) fn may_grow(bootstrap: Option<&Bytes>) -> bool {
-    let bootstrap = bootstrap.and_then(|payload| Membership::decode(payload).ok());
-    bootstrap.is_some_and(|bootstrap| bootstrap.members.len() == 1)
 }
 
 /// Log event for flags that differ from the stored membership, which takes precedence.

@@ -18,10 +18,10 @@ use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, RoleName, Time};
 
 use super::Peers;
-use super::introductions::may_grow;
 use crate::replica::Effect;
 use crate::replica::peers::new_nodes::send_version;
 use crate::replica::shared::core::Core;
+use crate::replica::shared::members::may_grow;
 use crate::replica::shared::outbox::Outbox;
 
 /// Time for which a join request proves that the node is running.

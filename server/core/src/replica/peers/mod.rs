@@ -24,17 +24,23 @@ use raftkv_raft::{Index, Time};
 use crate::replica::peers::new_nodes::NewNodes;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::{Outbox, Ticket};
-use crate::replica::writing::forwarding::Forwarded;
 use changes::{Changes, Stage};
 pub(super) use changes::{MAX_PENDING, PendingChange, Requested};
 use claims::Claims;
 use forced_transfer::Relief;
 use introductions::Meeting;
-pub(super) use introductions::{ignored_flags, may_grow, not_named};
+pub(super) use introductions::{ignored_flags, not_named};
 use joining::Joining;
-pub(super) use presence::{Presences, is_only_voter, lease_drift_ppm};
 use raising::Raising;
 use rejoins::Rejoins;
+
+/// A request that this node cannot carry out, because it does not lead.
+#[derive(Debug)]
+pub(super) enum ForLeader {
+    Change(PendingChange),
+    /// A raise of the cluster version.
+    Raise(Ticket),
+}
 
 /// Contacts with other nodes, and changes of the members.
 #[derive(Debug)]
@@ -109,7 +115,7 @@ impl Peers {
     }
 
     /// Sends and changes what is due. Returns the requests to forward to the leader.
-    pub(super) fn poll(&mut self, core: &mut Core, now: Time, out: &mut Outbox) -> Vec<(Address, Forwarded)> {
+    pub(super) fn poll(&mut self, core: &mut Core, now: Time, out: &mut Outbox) -> Vec<(Address, ForLeader)> {
         core.poll_restoring(now, out);
         self.request_to_join(core, now, out);
         let mut forwarded = self.drive_changes(core, now, out);

@@ -15,12 +15,12 @@ use raftkv_protocol::{Address, Answer, ClusterVersion, ErrorCode, Member, NodeId
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, ChangeChecks, RoleName, Time};
 
+use super::ForLeader;
 use super::{Peers, changes};
 use crate::replica::Hop;
 use crate::replica::peers::new_nodes::send_version;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::{Outbox, Ticket};
-use crate::replica::writing::forwarding::Forwarded;
 
 /// Interval between attempts to advance the requests, and so between repeated queries.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
@@ -155,7 +155,7 @@ impl Peers {
         core: &mut Core,
         now: Time,
         out: &mut Outbox,
-    ) -> Vec<(Address, Forwarded)> {
+    ) -> Vec<(Address, ForLeader)> {
         let mut forwarded = Vec::new();
         if now < self.raising.next_deadline() {
             return forwarded;
@@ -166,7 +166,7 @@ impl Peers {
                 Next::Wait => self.raising.pending.push(raise),
                 Next::Forward(to) => {
                     assert!(!raise.is_proposed, "a proposed raise is never sent on");
-                    forwarded.push((to, Forwarded::Raise(raise.ticket)));
+                    forwarded.push((to, ForLeader::Raise(raise.ticket)));
                 }
                 Next::Answer(response) => out.answer(raise.ticket, *response),
             }

@@ -15,8 +15,8 @@ use std::time::Duration;
 use raftkv_protocol::{Consistency, NodeId};
 use raftkv_raft::{LeaderLease, RoleName, Time};
 
-use crate::replica::peers::lease_drift_ppm;
 use crate::replica::shared::core::Core;
+use crate::replica::shared::presences::lease_drift_ppm;
 
 /// Consistency level that a read is served with.
 #[derive(Clone, Copy, Debug)]

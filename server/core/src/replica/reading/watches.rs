@@ -9,24 +9,8 @@ use raftkv_raft::simulation::mark;
 use super::reads::{PendingRead, Wanted};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::{Outbox, Ticket};
-use crate::replica::{Effect, Token};
-use crate::store::MemoryView;
+use crate::replica::{Effect, WatchBegin};
 use crate::watch::compacted;
-
-/// Start of a watch. Every event after the header's revision is in an [`Effect::Record`] that follows this
-/// effect.
-#[derive(Debug)]
-pub struct WatchBegin {
-    /// Token of the watch request, which the parts of the watch answer.
-    pub token: Token,
-    /// Requested keys and options.
-    pub request: WatchRequest,
-    /// Last applied revision, and the current term.
-    pub header: Header,
-    /// Memtables of the snapshot that the watch begins with, if it was requested. The rest comes from the LSM
-    /// store as it is when this effect is carried out.
-    pub snapshot: Option<MemoryView>,
-}
 
 /// Time without a known leader after which watches end. The node may be disconnected and miss all changes, so
 /// clients should watch through another node.

@@ -21,7 +21,8 @@ use raftkv_raft::{self as raft, EntryId, RoleName, Time};
 use crate::membership::Membership;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::{Effect, ReceivedState};
+use crate::replica::types::damage_record::MOST_REPAIRS;
+use crate::replica::{DamageRecord, Effect, ReceivedState};
 use crate::store::StoreNumber;
 use fetching::Fetching;
 
@@ -29,40 +30,11 @@ use fetching::Fetching;
 pub(crate) const DAMAGED: &str =
     "the data of this node is damaged, so it serves no requests until it is repaired; use another node";
 
-/// Maximum number of repairs within [`REPAIR_PERIOD`]. More damage suggests a failing disk.
-const MOST_REPAIRS: usize = 3;
+/// Time in which [`MOST_REPAIRS`] are allowed.
 const REPAIR_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 /// Number of election time-outs for which a member is not offered the leadership again.
 const PASSED_OVER_FOR: u32 = 3;
-
-/// The stored record of damage to the state; see [`crate::data_directory::damage_record`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct DamageRecord {
-    /// The stores up to this number are damaged; `None`: the last repair is complete.
-    pub store: Option<StoreNumber>,
-    /// Whether the limit of repairs was reached, which is final.
-    pub is_stopped: bool,
-    /// Starts of the last repairs in microseconds since 1970, oldest first; 0: none.
-    pub began_us: [u64; MOST_REPAIRS],
-    /// The latest damage.
-    pub cause: String,
-}
-
-impl DamageRecord {
-    /// Chooses the number of the empty store that takes the place of one that cannot be opened. `current` is the
-    /// number of that one, if it is known, and `highest` the highest one on the disk. Stores from the result on are
-    /// leftovers of this repair.
-    pub fn stand_in(&mut self, current: Option<StoreNumber>, highest: Option<StoreNumber>) -> StoreNumber {
-        let marked = self.store.filter(|marked| current <= Some(*marked));
-        let damaged = marked.or(highest.max(current)).unwrap_or(StoreNumber::FIRST);
-        let number = StoreNumber(damaged.0 + 1);
-        // A repair that a restart has interrupted is not counted again.
-        self.store = marked.map(|_| number);
-        number
-    }
-}
 
 /// A complete copy of another member's state.
 #[derive(Debug)]

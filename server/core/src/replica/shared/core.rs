@@ -16,13 +16,12 @@ use raftkv_raft::{
 };
 
 use super::log_clock::LogClock;
-use super::members::{Members, contradiction};
+use super::members::{Members, contradiction, may_grow};
 use super::outbox::Outbox;
+use super::presences::Presences;
 use super::restoring::Restoring;
 use super::space::Space;
 use super::waits::Waits;
-use crate::replica::peers::Presences;
-use crate::replica::peers::may_grow;
 use crate::replica::{
     Effect, HistoryDefaults, MemoryDefaults, NodeConfig, Quarantine, ReceivedState, Restored, RestoredState,
     SnapshotNumber,

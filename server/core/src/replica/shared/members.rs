@@ -249,3 +249,10 @@ impl Members {
 pub(crate) fn contradiction(what: String) -> raft::RestoreError {
     raft::RestoreError::Contradiction { what }
 }
+
+/// Returns whether the cluster was bootstrapped by one node alone. Such a cluster admits the peers that its
+/// flags list.
+pub(crate) fn may_grow(bootstrap: Option<&Bytes>) -> bool {
+    let bootstrap = bootstrap.and_then(|payload| Membership::decode(payload).ok());
+    bootstrap.is_some_and(|bootstrap| bootstrap.members.len() == 1)
+}

@@ -5,6 +5,7 @@
 //! outbox.rs     outputs of the current batch, and tickets of pending requests
 //! status.rs     headers and refusals
 //! members.rs    configurations in the log
+//! presences.rs  addresses of the members, and whether this node participates
 //! restoring.rs  one cluster from nodes that were restored separately
 //! log_clock.rs  log time, the clock for leases and expiring keys
 //! space.rs      puts refused before the disk is full
@@ -19,6 +20,7 @@ pub(super) mod expiry;
 pub(super) mod log_clock;
 pub(super) mod members;
 pub(super) mod outbox;
+pub(super) mod presences;
 pub(super) mod restoring;
 pub(super) mod space;
 pub(super) mod status;

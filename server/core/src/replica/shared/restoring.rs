@@ -32,8 +32,8 @@ use raftkv_raft::{Index, Time};
 use super::core::{Core, Ending};
 use super::members::Members;
 use super::outbox::Outbox;
+use super::presences::is_only_voter;
 use crate::membership::Membership;
-use crate::replica::peers::is_only_voter;
 use crate::replica::types::log_event::Repeated;
 use crate::replica::{Effect, LogEvent};
 

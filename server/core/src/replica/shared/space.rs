@@ -3,7 +3,16 @@
 
 use raftkv_raft::Time;
 
-use crate::replica::DiskStatistics;
+/// Free space on the disk of the data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskStatistics {
+    /// Result of the last measurement; `None` before the first one.
+    pub free_bytes: Option<u64>,
+    /// Free space below which puts are refused.
+    pub reserve_bytes: u64,
+    /// Whether puts are refused at present.
+    pub is_low: bool,
+}
 
 /// Free space before the first measurement.
 const UNKNOWN: u64 = u64::MAX;

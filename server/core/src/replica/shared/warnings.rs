@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use raftkv_raft::Time;
 
 use super::core::Core;
+use super::presences::is_only_voter;
 use super::restoring::others;
-use crate::replica::peers::is_only_voter;
 
 /// Kind of a [`Warning`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,25 +9,12 @@
 use raftkv_protocol::{ClusterVersion, Revision};
 use raftkv_raft::Time;
 
+use crate::replica::HistoryDefaults;
 use crate::replica::shared::core::Core;
 use crate::store::history::{HistoryLimits, HistoryStatistics};
 
 const RECENT_US: u64 = 15 * 60 * 1_000_000;
 const RECENT_FACTOR: u64 = 8;
-
-/// Which limits of history are defaults. By default none is, so all of them always hold.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct HistoryDefaults {
-    /// The operator has not set the age.
-    pub age: bool,
-    /// The operator has not set the number of events.
-    pub events: bool,
-    /// The operator has not set the size.
-    pub bytes: bool,
-    /// Number of open files from which the defaults apply in any case; `None`: there is no such limit.
-    pub max_files: Option<u64>,
-}
 
 /// The facts that decide whether default limits give way.
 #[derive(Clone, Copy, Debug)]

@@ -6,6 +6,7 @@
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Index, Time};
 
+use crate::replica::MemoryDefaults;
 use crate::replica::shared::core::Core;
 
 /// Length of a period, as a fraction of the age at which a memtable is frozen: a minute by default.
@@ -13,16 +14,6 @@ const PERIODS_OF_A_MEMTABLE: u32 = 5;
 
 /// Maximum number of requests and entries in an idle period.
 const MOST_WORK: u64 = 300;
-
-/// Which budgets of memory are defaults, and can shrink. By default none is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct MemoryDefaults {
-    /// The operator has not set the budget of the memtables.
-    pub memtables: bool,
-    /// The operator has not set the size of the cache.
-    pub cache: bool,
-}
 
 /// The work in the present period, and the result of the last one.
 #[derive(Debug)]

@@ -1,12 +1,13 @@
 //! Settings and restored state that a node starts with.
 
+use std::time::Duration;
+
 use raftkv_protocol::{Address, Introduction};
 use raftkv_raft::{self as raft, Entry};
 
 use crate::disk::Disk;
 use crate::log::{Log, Recovered};
 use crate::replica::Quarantine;
-use crate::replica::repair::integrity::ScrubConfig;
 use crate::store::history::HistoryLimits;
 use crate::store::{FlushMetadata, StoreConfig, StoreNumber, Tables};
 
@@ -29,7 +30,7 @@ pub struct NodeConfig {
     /// memtables of the moment when its read started.
     pub page_readers: usize,
     /// Maximum time that a request waits for a leader.
-    pub leader_wait: std::time::Duration,
+    pub leader_wait: Duration,
     /// Memory limits of the store.
     pub store: StoreConfig,
     /// Triggers of a flush, and the retained amount of log and history.
@@ -50,7 +51,7 @@ pub struct RetentionConfig {
     /// 4096 bytes in the log files.
     pub freeze_log_writes: u64,
     /// Age at which the active memtable is frozen.
-    pub freeze_age: std::time::Duration,
+    pub freeze_age: Duration,
     /// Bytes of flushed log entries to retain, so that lagging followers can catch up without a snapshot.
     pub log_tail_bytes: u64,
     /// Maximum number of such entries.
@@ -67,7 +68,7 @@ impl Default for RetentionConfig {
         RetentionConfig {
             freeze_log_bytes: 96 << 20,
             freeze_log_writes: 1 << 16,
-            freeze_age: std::time::Duration::from_secs(300),
+            freeze_age: Duration::from_secs(300),
             log_tail_bytes: 64 << 20,
             log_tail_entries: 1_000_000,
             history: HistoryLimits {
@@ -78,6 +79,60 @@ impl Default for RetentionConfig {
             reserve_bytes: 512 << 20,
         }
     }
+}
+
+/// Schedule and chunk size of the scrub. The leader's settings apply to all nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScrubConfig {
+    /// Interval between the starts of two passes over all keys; `None`: no automatic passes.
+    pub interval: Option<Duration>,
+    /// Delay between the first data that a process sees and its first pass, unless another pass is seen
+    /// before that. A new cluster is still being filled: a pass over its first keys would be the last one for
+    /// a whole interval.
+    pub first: Duration,
+    /// Minimum interval between the chunks of a pass.
+    pub pace: Duration,
+    /// Maximum number of keys in a chunk.
+    pub piece_keys: u32,
+    /// Maximum number of bytes of keys and values in a chunk, unless it is a single record.
+    pub piece_bytes: u32,
+}
+
+impl Default for ScrubConfig {
+    /// Limits reading and hashing to 1 MiB per second.
+    fn default() -> ScrubConfig {
+        ScrubConfig {
+            interval: Some(Duration::from_secs(24 * 3600)),
+            first: Duration::from_secs(600),
+            pace: Duration::from_secs(1),
+            piece_keys: 4_000,
+            piece_bytes: 1 << 20,
+        }
+    }
+}
+
+/// Which limits of history are defaults. By default none is, so all of them always hold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HistoryDefaults {
+    /// The operator has not set the age.
+    pub age: bool,
+    /// The operator has not set the number of events.
+    pub events: bool,
+    /// The operator has not set the size.
+    pub bytes: bool,
+    /// Number of open files from which the defaults apply in any case; `None`: there is no such limit.
+    pub max_files: Option<u64>,
+}
+
+/// Which budgets of memory are defaults, and can shrink. By default none is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemoryDefaults {
+    /// The operator has not set the budget of the memtables.
+    pub memtables: bool,
+    /// The operator has not set the size of the cache.
+    pub cache: bool,
 }
 
 /// Durable state that a node restarts from.

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_protocol::{Address, Failure, PeerMessage, Request, Response, Revision};
+use raftkv_protocol::{Address, Failure, Header, PeerMessage, Request, Response, Revision, WatchRequest};
 use raftkv_raft::{self as raft, Entry, EntryId, Fetch, Index, Time, Write, WriteNumber};
 
 use crate::cold_files::FilesChecked;
 use crate::membership::Membership;
-use crate::replica::{LogEvent, Quarantine, WatchBegin};
+use crate::replica::{LogEvent, Quarantine};
 use crate::store::history::{EventBlock, HistoryStatistics};
 use crate::store::{
-    BaseRecords, FlushMetadata, ImmutableMemtable, MemtableNumber, Overtaken, PageJob, PageNumber,
-    PageOutcome, ScanWanted, ScrubJob, ScrubNumber, Scrubbed, StoreNumber, Tables,
+    BaseRecords, FlushMetadata, ImmutableMemtable, MemoryView, MemtableNumber, Overtaken, PageJob,
+    PageNumber, PageOutcome, ScanWanted, ScrubJob, ScrubNumber, Scrubbed, StoreNumber, Tables,
 };
 
 /// Identifies a request until it is answered; never reused while the process runs.
@@ -148,6 +148,21 @@ pub struct ReceivedState {
     pub flush_metadata: FlushMetadata,
     /// Tables that are held completely in memory.
     pub tables: Tables,
+}
+
+/// Start of a watch. Every event after the header's revision is in an [`Effect::Record`] that follows this
+/// effect.
+#[derive(Debug)]
+pub struct WatchBegin {
+    /// Token of the watch request, which the parts of the watch answer.
+    pub token: Token,
+    /// Requested keys and options.
+    pub request: WatchRequest,
+    /// Last applied revision, and the current term.
+    pub header: Header,
+    /// Memtables of the snapshot that the watch begins with, if it was requested. The rest comes from the LSM
+    /// store as it is when this effect is carried out.
+    pub snapshot: Option<MemoryView>,
 }
 
 /// Output of a node, for its driver to carry out in order. No effect blocks the next one.

@@ -1,11 +1,15 @@
 //! What does a node start with, and what does it exchange with its driver?
 //!
 //! ```text
-//! config.rs     settings and restored state
-//! event.rs      events and effects
-//! log_event.rs  log events for operators
+//! config.rs         settings and restored state
+//! event.rs          events and effects
+//! log_event.rs      log events for operators
+//! damage_record.rs  what a data directory remembers about damage
+//! quarantine.rs     the report of a diverged replica
 //! ```
 
 pub(super) mod config;
+pub(super) mod damage_record;
 pub(super) mod event;
 pub(super) mod log_event;
+pub(super) mod quarantine;

@@ -4,7 +4,7 @@
 //! interval. A replica with a different hash at that index broadcasts its own, and then every replica does. A
 //! replica that finds a majority of the voters agreed on another hash stops serving; the others continue.
 //! With two voters it is impossible to know which one is wrong: both report the difference and continue. The
-//! finding is stored durably (`quarantine.rs`).
+//! finding is stored durably (`types/quarantine.rs`).
 //!
 //! Each hash covers all entries before it, so one comparison covers the whole past. The last comparison that
 //! matched shows how far the states agreed, and is part of the report to the operator.

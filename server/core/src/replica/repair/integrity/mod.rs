@@ -2,7 +2,6 @@
 
 mod cold_files;
 mod divergence;
-mod quarantine;
 mod requests;
 mod scrub;
 
@@ -11,12 +10,11 @@ use raftkv_raft::{self as raft, EntryId, Time};
 
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::{Warning, WarningKind};
+use crate::replica::{ScrubConfig, Warning, WarningKind};
 use cold_files::ColdFiles;
 use divergence::{Compared, Divergence};
-pub use quarantine::{Finding, Hashes, Quarantine};
 use scrub::Scrub;
-pub use scrub::{CompletePass, ScrubConfig, ScrubStatus};
+pub use scrub::{CompletePass, ScrubStatus};
 
 /// Comparison of this replica with the others, and verification of its files.
 #[derive(Debug)]

@@ -89,7 +89,7 @@ impl Integrity {
                 .as_ref()
                 .map(|pass| self.scrub_pass(core, now, pass)),
             differing: differing.collect(),
-            quarantine: quarantine.map(super::Quarantine::report),
+            quarantine: quarantine.map(crate::replica::Quarantine::report),
             files: self.files.report(now),
         }
     }

@@ -33,40 +33,11 @@ use raftkv_raft::{self as raft, EntryId, Index, RoleName, Term, Time};
 
 use super::Integrity;
 use super::divergence::Piece;
+use crate::replica::ScrubConfig;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::{Effect, LogEvent};
 use crate::store::{Overtaken, ScrubJob, ScrubNumber, ScrubWanted, Scrubbed};
-
-/// Schedule and chunk size of the scrub. The leader's settings apply to all nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ScrubConfig {
-    /// Interval between the starts of two passes over all keys; `None`: no automatic passes.
-    pub interval: Option<Duration>,
-    /// Delay between the first data that a process sees and its first pass, unless another pass is seen
-    /// before that. A new cluster is still being filled: a pass over its first keys would be the last one for
-    /// a whole interval.
-    pub first: Duration,
-    /// Minimum interval between the chunks of a pass.
-    pub pace: Duration,
-    /// Maximum number of keys in a chunk.
-    pub piece_keys: u32,
-    /// Maximum number of bytes of keys and values in a chunk, unless it is a single record.
-    pub piece_bytes: u32,
-}
-
-impl Default for ScrubConfig {
-    /// Limits reading and hashing to 1 MiB per second.
-    fn default() -> ScrubConfig {
-        ScrubConfig {
-            interval: Some(Duration::from_secs(24 * 3600)),
-            first: Duration::from_secs(600),
-            pace: Duration::from_secs(1),
-            piece_keys: 4_000,
-            piece_bytes: 1 << 20,
-        }
-    }
-}
 
 /// Progress of the scrub, as seen by one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,0 +1,292 @@
+//! Addresses and incarnations of the members, which announce them to each other. So an address may change
+//! while the identity stays, a removed node learns of its removal, and two processes on copies of one data
+//! directory are detected.
+//!
+//! ```text
+//! start ──(the stored address is this node's)──► participates ──(Duplicate, Removed)──► suspended
+//!   └─────(another address is stored)──────────► asks ──(Welcome)──► participates
+//! ```
+//! A node that asks or is suspended neither sends nor accepts consensus messages: it does not vote or
+//! acknowledge entries. If two processes have one identity, the one that is known to be alive wins; the later
+//! one waits until nobody has heard of the other for [`ALIVE`].
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftkv_protocol::{Address, NodeId, Presence};
+use raftkv_raft::{self as raft, LeaderLeases, Time};
+
+use crate::membership::Membership;
+use crate::replica::types::log_event::Repeated;
+
+/// Interval between the announcements of a member that participates.
+pub(crate) const TELL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Time for which a process counts as alive after it was heard of. It covers several announcements.
+pub(crate) const ALIVE: Duration = Duration::from_secs(5);
+
+/// Maximum number of remembered addresses, which exceeds the size of any cluster.
+const MAX_CONTACTS: usize = 256;
+
+/// Participation of this node in consensus.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    Takes,
+    /// This node's address differs from the stored one: a member must confirm that no other process has its
+    /// identity.
+    Asks,
+    /// Another process with this identity is alive.
+    Duplicate {
+        address: Address,
+        since: Time,
+    },
+    Removed,
+    /// This cluster of one does not serve because of another cluster; see `peers/claims.rs` and `restoring.rs`.
+    GivenWay {
+        explanation: String,
+    },
+}
+
+/// Last information about the process that uses an identity.
+#[derive(Clone, Debug)]
+pub(crate) struct Seen {
+    /// `None`: the process has sent only consensus messages so far.
+    pub(crate) incarnation: Option<u64>,
+    /// If the process has not announced its address: the one in this node's configuration, which may be
+    /// outdated.
+    pub(crate) address: Address,
+    pub(crate) heard: Option<Time>,
+    pub(crate) lease_drift_ppm: Option<u32>,
+    /// Process at another address that claims this identity.
+    pub(crate) claim: Option<Claim>,
+}
+
+/// A process that is either the source of a member's consensus messages, or runs on a copy of its data.
+#[derive(Clone, Debug)]
+pub(crate) struct Claim {
+    pub(crate) incarnation: u64,
+    pub(crate) address: Address,
+    pub(crate) since: Time,
+}
+
+/// Result of the check of an announcement.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Itself,
+    /// Another process with the identity is alive at this address.
+    Duplicate(Address),
+    /// Not decidable yet: a member that participates sends an announcement every [`TELL_INTERVAL`].
+    Unsure,
+}
+
+/// Addresses and incarnations of the members, and this node's own participation.
+#[derive(Debug)]
+pub(crate) struct Presences {
+    pub(crate) incarnation: u64,
+    pub(crate) part: Part,
+    pub(crate) next_telling: Time,
+    pub(crate) seen: BTreeMap<NodeId, Seen>,
+    /// Indirectly learned addresses of identities that no local configuration lists yet.
+    pub(crate) learned_addresses: BTreeMap<NodeId, Address>,
+    pub(crate) leases_said: Repeated,
+}
+
+impl Presences {
+    pub(crate) fn new(
+        incarnation: u64,
+        ours: (NodeId, &Address),
+        stored: &Membership,
+        now: Time,
+    ) -> Presences {
+        let (identity, address) = ours;
+        let is_alone = is_only_voter(stored, identity);
+        let stored = stored.member(raft::NodeId(identity.0));
+        let moved = stored.is_some_and(|member| member.address != *address);
+        Presences {
+            incarnation,
+            part: if moved && !is_alone {
+                Part::Asks
+            } else {
+                Part::Takes
+            },
+            next_telling: now,
+            seen: BTreeMap::new(),
+            learned_addresses: BTreeMap::new(),
+            leases_said: Repeated::default(),
+        }
+    }
+
+    pub(crate) fn incarnation(&self) -> u64 {
+        self.incarnation
+    }
+
+    pub(crate) fn takes_part(&self) -> bool {
+        self.part == Part::Takes
+    }
+
+    /// Returns whether this node is permanently outside of its cluster, and thus knows neither leader nor
+    /// members.
+    pub(crate) fn is_out(&self) -> bool {
+        matches!(self.part, Part::Removed | Part::GivenWay { .. })
+    }
+
+    pub(crate) fn is_removed(&self) -> bool {
+        self.part == Part::Removed
+    }
+
+    /// Returns whether the other members send their announcements to this process.
+    pub(crate) fn expects_announcements(&self) -> bool {
+        matches!(self.part, Part::Takes | Part::Asks)
+    }
+
+    /// Time of a member's last message, unless its process has ended since.
+    pub(crate) fn last_heard(&self, identity: NodeId) -> Option<Time> {
+        self.seen.get(&identity)?.heard
+    }
+
+    pub(crate) fn next_telling(&self) -> Time {
+        self.next_telling
+    }
+
+    /// Address that an identity has announced since this process started.
+    pub(crate) fn address(&self, identity: NodeId) -> Option<&Address> {
+        let seen = self.seen.get(&identity)?;
+        match seen.incarnation {
+            Some(_) => Some(&seen.address),
+            None => seen.claim.as_ref().map(|claim| &claim.address),
+        }
+    }
+
+    /// Sends the next announcement at once, for example because new members do not know this node.
+    pub(crate) fn tell_now(&mut self) {
+        self.next_telling = Time(0);
+    }
+
+    pub(crate) fn learned_addresses(&self, identity: NodeId) -> Option<&Address> {
+        self.learned_addresses.get(&identity)
+    }
+
+    /// Stores an indirectly learned address.
+    pub(crate) fn learn(&mut self, identity: NodeId, address: &Address) {
+        if self.learned_addresses.len() < MAX_CONTACTS || self.learned_addresses.contains_key(&identity) {
+            self.learned_addresses.insert(identity, address.clone());
+        }
+    }
+
+    /// Notes a consensus message of a member, whose configured address is `configured`.
+    pub(crate) fn heard_from(&mut self, identity: NodeId, configured: &Address, now: Time) {
+        match self.seen.get_mut(&identity) {
+            Some(seen) => {
+                seen.heard = Some(now);
+                if seen.incarnation.is_none() && seen.address != *configured {
+                    seen.address = configured.clone();
+                }
+            }
+            None => {
+                let seen = Seen {
+                    incarnation: None,
+                    address: configured.clone(),
+                    heard: Some(now),
+                    lease_drift_ppm: None,
+                    claim: None,
+                };
+                self.seen.insert(identity, seen);
+            }
+        }
+    }
+
+    /// Notes that the process at this address has ended.
+    pub(crate) fn reset(&mut self, address: &Address) {
+        for seen in self.seen.values_mut().filter(|seen| seen.address == *address) {
+            seen.heard = None;
+        }
+    }
+
+    /// Checks whether an announcement comes from the process that is known to be alive, if there is one.
+    pub(crate) fn judge(&mut self, presence: &Presence, now: Time) -> Verdict {
+        let Some(seen) = self.seen.get_mut(&presence.identity) else {
+            return Verdict::Itself;
+        };
+        let is_other = seen.address != presence.address && seen.incarnation != Some(presence.incarnation);
+        let is_alive = seen.heard.is_some_and(|heard| now.since(heard) < ALIVE);
+        if !is_other || !is_alive {
+            return Verdict::Itself;
+        }
+        if seen.incarnation.is_some() {
+            return Verdict::Duplicate(seen.address.clone());
+        }
+        let is_same = |claim: &&Claim| claim.incarnation == presence.incarnation;
+        match seen.claim.as_ref().filter(is_same) {
+            Some(claim) if now.since(claim.since) > TELL_INTERVAL * 2 => Verdict::Itself,
+            Some(_) => Verdict::Unsure,
+            None => {
+                seen.claim = Some(Claim {
+                    incarnation: presence.incarnation,
+                    address: presence.address.clone(),
+                    since: now,
+                });
+                Verdict::Unsure
+            }
+        }
+    }
+
+    /// Returns whether all these voters have announced the same limit of clock drift for leader leases.
+    pub(crate) fn leases_agree(&self, ours: Option<u32>, mut others: impl Iterator<Item = NodeId>) -> bool {
+        others.all(|voter| {
+            let seen = self.seen.get(&voter).filter(|seen| seen.incarnation.is_some());
+            seen.is_some_and(|seen| seen.lease_drift_ppm == ours)
+        })
+    }
+
+    /// Stops serving, in favour of the cluster that lists this node as a member.
+    pub(crate) fn give_way(&mut self, explanation: String) {
+        self.part = Part::GivenWay { explanation };
+        self.tell_now();
+    }
+
+    pub(crate) fn has_given_way(&self) -> bool {
+        matches!(self.part, Part::GivenWay { .. })
+    }
+
+    /// Serves again, because no other cluster lists this node any more.
+    pub(crate) fn serve_again(&mut self) {
+        self.part = Part::Takes;
+    }
+
+    /// Explains why this node does not participate, if that is so.
+    pub(crate) fn explanation(&self) -> Option<String> {
+        match &self.part {
+            Part::Takes => None,
+            Part::Asks => Some(
+                "this node's address differs from the one that the cluster has stored; waiting for a member \
+                 to confirm that no other process uses its identity"
+                    .to_owned(),
+            ),
+            Part::Duplicate { address, .. } => Some(format!(
+                "another server with this node's identity is running at {address}, so one data directory is \
+                 a copy of the other: stop one of the two, and start new nodes with an empty --data-dir"
+            )),
+            Part::Removed => Some(
+                "this node was removed from the cluster; to add it again, empty its data directory and start \
+                 it with --join. With the flags of etcd, delete the directory `member`, run `etcdctl member add`, and \
+                 start it with the printed settings"
+                    .to_owned(),
+            ),
+            Part::GivenWay { explanation } => Some(explanation.clone()),
+        }
+    }
+}
+
+/// Returns whether no other member votes, so that nobody could confirm this node.
+pub(crate) fn is_only_voter(members: &Membership, identity: NodeId) -> bool {
+    let mut everyone = members.everyone();
+    everyone.all(|member| member.identity == identity || !member.voter)
+}
+
+/// Limit of clock drift for leader leases; `None`: they are off.
+pub(crate) fn lease_drift_ppm(leases: LeaderLeases) -> Option<u32> {
+    match leases {
+        LeaderLeases::Off => None,
+        LeaderLeases::On { max_clock_drift_ppm } => Some(max_clock_drift_ppm),
+    }
+}
