@@ -3,7 +3,8 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use raftkv_core::replica::{Effect, Event, Hop, Node, NodeConfig, RetentionConfig, ScrubConfig, Token};
+use raftkv_core::internal::{Found, Input, Output, ReadOptions, Replica, Start};
+use raftkv_core::replica::{Effect, Event, Hop, NodeConfig, RetentionConfig, ScrubConfig, Token};
 use raftkv_core::store::StoreConfig;
 use raftkv_protocol::{Address, CheckedCommand, Introduction, Limits, NodeId, NodeName, Request};
 use raftkv_raft::{Config, Time};
@@ -26,21 +27,28 @@ pub fn put() -> Operation {
 }
 
 struct Single {
-    node: Node,
+    node: Replica,
     now: Time,
     tokens: u64,
-    effects: Vec<Effect>,
+    outputs: Vec<Output>,
 }
 
 impl Single {
     /// Returns a node that has bootstrapped its cluster and accepts writes.
     fn new() -> Single {
-        let node = Node::new(config(), None, SEED, Time(0)).expect("the settings are valid");
+        let start = Start {
+            settings: config().into(),
+            restored: None,
+            found: Found::default(),
+            seed: SEED,
+            now: Time(0),
+        };
+        let node = Replica::new(start).expect("the settings are valid");
         let mut single = Single {
             node,
             now: Time(0),
             tokens: 0,
-            effects: Vec::new(),
+            outputs: Vec::new(),
         };
         while !single.node.status(single.now).ready {
             let next = single.node.next_deadline();
@@ -55,11 +63,12 @@ impl Single {
         self.now = self.now.after(Duration::from_micros(100));
         for command in commands {
             self.tokens += 1;
-            let request = Event::Request {
+            let request = Input::Request {
                 token: Token(self.tokens),
                 request: Request::Write(command.clone()),
                 hop: Hop::First,
                 deadline: self.now.after(TIMEOUT),
+                read: ReadOptions::default(),
             };
             self.node.handle(self.now, request);
         }
@@ -70,21 +79,26 @@ impl Single {
     fn work(&mut self) -> usize {
         let mut answers = 0;
         loop {
-            self.node.poll(self.now, &mut self.effects);
-            if self.effects.is_empty() {
+            self.node.poll(self.now, &mut self.outputs);
+            if self.outputs.is_empty() {
                 return answers;
             }
-            for effect in self.effects.drain(..) {
-                match effect {
-                    Effect::Write(write) => self.node.handle(self.now, Event::Persisted(write.number)),
-                    Effect::CreateLog { .. } => self.node.handle(self.now, Event::LogCreated),
-                    Effect::Answer { response, .. } => {
+            for output in self.outputs.drain(..) {
+                let event = match output {
+                    Output::Effect(Effect::Write(write)) => Event::Persisted(write.number),
+                    Output::Effect(Effect::CreateLog { .. }) => Event::LogCreated,
+                    Output::Effect(Effect::Answer { response, .. }) => {
                         assert!(black_box(response).outcome.is_ok(), "a put succeeds");
                         answers += 1;
+                        continue;
                     }
                     // There are no peers, all data is in memory, and no flush ever runs.
-                    other => drop(black_box(other)),
-                }
+                    other => {
+                        drop(black_box(other));
+                        continue;
+                    }
+                };
+                self.node.handle(self.now, event.into());
             }
         }
     }

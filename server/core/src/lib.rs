@@ -9,6 +9,8 @@ pub mod cold_files;
 pub mod data_directory;
 pub mod disk;
 mod identity_file;
+#[doc(hidden)]
+pub mod internal;
 pub mod log;
 pub mod membership;
 pub mod rate_limits;

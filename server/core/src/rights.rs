@@ -18,6 +18,7 @@ use raftkv_protocol::{ClusterVersion, Failure, Guard, HistorySubject, KeySpan, K
 use raftkv_raft::simulation::planted;
 use raftkv_raft::{RoleName, Time};
 
+use crate::internal::Replica;
 use crate::replica::Node;
 use crate::store::AuthState;
 
@@ -224,6 +225,13 @@ impl Edition {
     /// The edition after a poll of the node; `None`: it equals this one.
     #[must_use]
     pub fn next(&self, node: &Node, now: Time) -> Option<Edition> {
+        self.after_poll(&node.replica, now)
+    }
+
+    /// Like [`Edition::next`]. The method is unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after_poll(&self, node: &Replica, now: Time) -> Option<Edition> {
         let (store, raft) = (node.store()?, node.raft()?);
         let (users, has_caught_up) = (store.auth(), node.has_caught_up());
         let can_have_users = match has_caught_up {

@@ -14,8 +14,8 @@ use super::limiter::Limiter;
 use super::login_expiry::LoginExpiry;
 use super::passwords::Passwords;
 use super::{ANONYMOUS, Admitted, Basis, Grants, Listing};
+use crate::internal::Replica;
 use crate::load::LoadMeter;
-use crate::replica::Node;
 use crate::rights::{Edition, Need, Rights};
 use crate::store::{AuthState, StoredLimit};
 
@@ -64,7 +64,7 @@ pub(crate) struct Applied {
 
 impl Users {
     /// Publishes the state of the node, and returns whether its users are new. Only that wakes the subscribers.
-    pub(crate) fn publish(&self, node: &Node, now: Time) -> bool {
+    pub(crate) fn publish(&self, node: &Replica, now: Time) -> bool {
         let is_new = self.publish_edition(node, now);
         if let Some(store) = node.store() {
             self.key_renewal.publish(store);
@@ -72,7 +72,7 @@ impl Users {
         is_new
     }
 
-    fn publish_edition(&self, node: &Node, now: Time) -> bool {
+    fn publish_edition(&self, node: &Replica, now: Time) -> bool {
         if node
             .store()
             .is_some_and(|store| !store.auth().limits().is_empty())
@@ -80,7 +80,7 @@ impl Users {
             self.log_time_us
                 .store(node.log_time_us(now).unwrap_or_default(), Ordering::Release);
         }
-        let Some(edition) = self.applied.borrow().edition.next(node, now) else {
+        let Some(edition) = self.applied.borrow().edition.after_poll(node, now) else {
             return false;
         };
         log_expired_limits(self.applied().state().limits(), node);
@@ -161,7 +161,7 @@ impl Users {
 }
 
 /// Lets the leader log those of the published limits whose time has passed.
-fn log_expired_limits(published: &[StoredLimit], node: &Node) {
+fn log_expired_limits(published: &[StoredLimit], node: &Replica) {
     let leads = node.raft().is_some_and(|raft| raft.role() == RoleName::Leader);
     let Some(store) = node.store().filter(|_| leads) else {
         return;

@@ -3,12 +3,12 @@
 use std::cell::RefCell;
 
 use super::event_queue::EventQueue;
-use crate::replica::Event;
+use crate::internal::Input;
 
 /// Events for the next batch of the event loop. The loop and the tasks of its thread share the queue.
 #[derive(Debug)]
 pub(crate) struct LocalEvents {
-    events: RefCell<Vec<Event>>,
+    events: RefCell<Vec<Input>>,
     event_queue: EventQueue,
 }
 
@@ -22,12 +22,12 @@ impl LocalEvents {
     }
 
     /// Queues an event for the loop's next batch.
-    pub(crate) fn push(&self, event: Event) {
+    pub(crate) fn push(&self, input: impl Into<Input>) {
         let mut events = self.events.borrow_mut();
         if events.is_empty() {
             self.wake();
         }
-        events.push(event);
+        events.push(input.into());
     }
 
     /// Starts a batch of the loop, with or without events.
@@ -36,7 +36,7 @@ impl LocalEvents {
     }
 
     /// Swaps the queued events with the empty `events`.
-    pub(crate) fn swap(&self, events: &mut Vec<Event>) {
+    pub(crate) fn swap(&self, events: &mut Vec<Input>) {
         std::mem::swap(&mut *self.events.borrow_mut(), events);
     }
 }

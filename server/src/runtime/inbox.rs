@@ -15,10 +15,11 @@ use super::occupancy::Occupancy;
 use super::pending::{Origin, Pending, Waiting};
 use crate::access::{Admitted, LeaseCheck, Users};
 use crate::client::{Client, ClientKey};
+use crate::internal::{Input, ReadOptions};
 use crate::load::Traced;
 use crate::metrics::{Asking, RequestKind};
 use crate::queues::{Clock, LocalEvents};
-use crate::replica::{Event, Hop, Token};
+use crate::replica::{Hop, Token};
 use crate::rights::Need;
 
 /// A received request.
@@ -50,10 +51,6 @@ pub(crate) struct Inbox {
     refusals: RefCell<Vec<Refusal>>,
     pending: RefCell<Pending>,
     checks: RefCell<BTreeMap<Token, WaitingCheck>>,
-    /// The clients of the requests for pages among `events`.
-    pub(super) readers: RefCell<Vec<(Token, ClientKey)>>,
-    /// The further keys of the gets among `events`.
-    pub(super) further_keys: RefCell<Vec<(Token, Box<[Bytes]>)>>,
     occupancy: RefCell<Occupancy>,
     is_closed: Cell<bool>,
 }
@@ -74,8 +71,6 @@ impl Inbox {
             refusals: RefCell::default(),
             pending: RefCell::default(),
             checks: RefCell::default(),
-            readers: RefCell::default(),
-            further_keys: RefCell::default(),
             is_closed: Cell::new(false),
         }
     }
@@ -130,25 +125,21 @@ impl Inbox {
             occupancy.add(token, owner, size_bytes);
         }
         let deadline = now.after(asked.timeout);
-        if matches!(
-            request,
-            Request::Range(_) | Request::History(_) | Request::Backup(_)
-        ) {
-            self.readers.borrow_mut().push((token, asked.client.share()));
-        }
-        if let Some(keys) = further_keys {
-            self.further_keys.borrow_mut().push((token, keys));
-        }
+        let client = match request {
+            Request::Range(_) | Request::History(_) | Request::Backup(_) => asked.client.share(),
+            _ => ClientKey::Unknown,
+        };
         if let Some(check) = check {
             self.checks
                 .borrow_mut()
                 .insert(token, (check, asked.client, deadline));
         }
-        self.events.push(Event::Request {
+        self.events.push(Input::Request {
             token,
             request,
             hop: asked.hop,
             deadline,
+            read: ReadOptions { client, further_keys },
         });
     }
 
@@ -267,7 +258,7 @@ mod tests {
         assert_eq!(refusals[0].failure.code, ErrorCode::Overloaded);
         let mut events = Vec::new();
         local_events.swap(&mut events);
-        let [Event::Request { token, .. }, Event::Request { .. }] = events[..] else {
+        let [Input::Request { token, .. }, Input::Request { .. }] = events[..] else {
             panic!("expected two requests, got {events:?}");
         };
         assert!(inbox.pending().remove(token).is_some());

@@ -34,9 +34,10 @@ use super::reply_batch::ReplyBatch;
 use super::slow_log::SlowLog;
 use super::watch_registry::WatchRegistry;
 use crate::error::ServerError;
+use crate::internal::{Handled, Input, Output, Replica};
 use crate::metrics::{EventCounts, Requests, WorkStatistics};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent, WallClock, Work};
-use crate::replica::{Effect, Event, Node, Token};
+use crate::replica::{Effect, Event, Token};
 use crate::transport::{Forward, ForwardLinks, NodeContext, PeerLinks, Probes};
 use crate::workers::{LogWorkers, SnapshotWorkers, StoreWorkers, WatchKey};
 
@@ -45,7 +46,7 @@ const FAREWELL: Duration = Duration::from_millis(150);
 
 /// State of the event loop.
 pub(crate) struct NodeLoop {
-    node: Node,
+    node: Replica,
     clock: Clock,
     wall_clock: WallClock,
     event_queue: EventQueue,
@@ -83,14 +84,14 @@ pub(crate) struct NodeLoop {
     answered_at: Time,
     // Reused between batches to avoid allocations.
     loop_events: Vec<LoopEvent>,
-    events: Vec<Event>,
-    effects: Vec<Effect>,
+    inputs: Vec<Input>,
+    outputs: Vec<Output>,
     to_flush: Vec<Rc<ClientOutbox>>,
 }
 
 /// Components of a [`NodeLoop`].
 pub(crate) struct Parts {
-    pub(crate) node: Node,
+    pub(crate) node: Replica,
     pub(crate) clock: Clock,
     pub(crate) event_queue: EventQueue,
     pub(crate) local_events: Rc<LocalEvents>,
@@ -148,8 +149,8 @@ impl NodeLoop {
             last_request: Time(0),
             answered_at: Time(0),
             loop_events: Vec::new(),
-            events: Vec::new(),
-            effects: Vec::new(),
+            inputs: Vec::new(),
+            outputs: Vec::new(),
             to_flush: Vec::new(),
         }
     }
@@ -192,44 +193,45 @@ impl NodeLoop {
     }
 
     fn batch(&mut self, shutdown_timeout: Duration) -> Result<(), ServerError> {
-        self.local_events.swap(&mut self.events);
-        for (token, client) in self.inbox.readers.borrow_mut().drain(..) {
-            self.node.name_reader(token, client);
-        }
-        for (token, keys) in self.inbox.further_keys.borrow_mut().drain(..) {
-            self.node.name_further_keys(token, keys);
-        }
+        self.local_events.swap(&mut self.inputs);
         self.read_loop_events(shutdown_timeout)?;
         self.follow_history();
         let now = self.clock.now();
         if let Some(origin_us) = self.wall_clock.changed(now) {
-            self.node.handle(now, Event::WallClock { origin_us });
+            self.node.handle(now, Event::WallClock { origin_us }.into());
         }
-        for event in self.events.drain(..) {
-            if matches!(event, Event::Request { .. } | Event::Shutdown) {
+        for input in self.inputs.drain(..) {
+            if matches!(input, Input::Request { .. } | Input::Event(Event::Shutdown)) {
                 self.last_request = now;
             }
-            self.node.handle(now, event);
+            self.node.handle(now, input);
         }
-        let mut effects = std::mem::take(&mut self.effects);
-        self.node.poll(now, &mut effects);
-        self.drive_repair();
+        for member in self.probes.take_answered() {
+            self.node.handle(now, Input::ProbeAnswered(member));
+        }
+        let mut outputs = std::mem::take(&mut self.outputs);
+        self.node.poll(now, &mut outputs);
         self.publish_state();
         self.publish_users(now);
         self.publish_watch_start();
         self.answered_at = self.clock.now();
         self.note_applied(now);
         self.slow_log.note_batch((now, self.answered_at), &self.node);
-        for effect in effects.drain(..) {
-            self.carry_out(effect)?;
+        for output in outputs.drain(..) {
+            match output {
+                Output::Effect(effect) => self.carry_out(effect)?,
+                Output::RecordDamage(record) => self.snapshots.record_damage(self.context.identity, *record),
+                Output::SwitchStore(store) => self.snapshots.switch(store),
+                Output::Probe { member, address } => self.probes.start(self.context.clone(), member, address),
+                Output::LogWarning(line) => tracing::warn!("{line}"),
+            }
         }
-        self.effects = effects;
+        self.outputs = outputs;
         if let Some(store) = self.node.store() {
             let (_, active) = store.memtables_bytes();
             self.store.set_pressure(active, store.budget().memtable_bytes());
         }
         self.report_repairs(now);
-        self.probe_silent_members(now);
         self.look_whether_ready(now);
         self.answer_refusals(now);
         self.peers.flush();
@@ -239,15 +241,9 @@ impl NodeLoop {
         Ok(())
     }
 
-    fn probe_silent_members(&mut self, now: Time) {
-        for member in self.probes.take_answered() {
-            if let Some(explanation) = self.node.probe_answered(now, member) {
-                tracing::warn!("{explanation}");
-            }
-        }
-        for (member, address) in self.node.take_probes(now) {
-            self.probes.start(self.context.clone(), member, address);
-        }
+    /// Passes an input to the node at once, before the queued ones of this batch.
+    fn handle(&mut self, input: Input) -> Handled {
+        self.node.handle(self.clock.now(), input)
     }
 
     fn flush_answers(&mut self) {
@@ -262,12 +258,12 @@ impl NodeLoop {
         self.event_queue.take_into(&mut loop_events);
         for loop_event in loop_events.drain(..) {
             match loop_event {
-                LoopEvent::Event(event) => self.events.push(event),
+                LoopEvent::Event(event) => self.inputs.push(Input::Event(event)),
                 LoopEvent::Persisted { last, took } => {
                     if let Some(took) = took {
                         self.work.log_writes.record(took);
                     }
-                    self.events.push(Event::Persisted(last));
+                    self.inputs.push(Input::Event(Event::Persisted(last)));
                 }
                 LoopEvent::Took(Work::FlushMemtable, took) => self.work.flushes.record(took),
                 LoopEvent::Took(Work::FlushEnd, took) => self.work.flush_ends.record(took),
@@ -278,21 +274,23 @@ impl NodeLoop {
                 LoopEvent::Top(question) => self.take_top_question(question),
                 LoopEvent::LogMade(log) => {
                     self.log.start(log)?;
-                    self.events.push(Event::LogCreated);
+                    self.inputs.push(Input::Event(Event::LogCreated));
                 }
                 LoopEvent::FetchDamaged(fetch, damage, error) => {
-                    if !self.node.fetch_damaged(fetch, damage) {
+                    if self.handle(Input::FetchDamaged { fetch, damage }) == Handled::Unrepairable {
                         return Err(error.into());
                     }
                 }
                 LoopEvent::FilesChecked(checked, of_log) => {
-                    self.node.files_checked(self.clock.now(), checked, of_log)
+                    self.handle(Input::FilesChecked { checked, of_log });
                 }
                 LoopEvent::LogFailed(error) => return Err(error.into()),
                 LoopEvent::StoreFailed(store, error) => self.store_failed(store, error)?,
                 // Without a repair the node continues, with the warning of the check.
                 LoopEvent::StoreDamaged(store, error) => drop(self.store_failed(Some(store), error)),
-                LoopEvent::DamageLocated(cause) => self.node.describe_damage(cause),
+                LoopEvent::DamageLocated(cause) => {
+                    self.handle(Input::DamageLocated { cause });
+                }
                 LoopEvent::Switched(store) => self.switched(store)?,
                 LoopEvent::QuarantineFailed(error) => return Err(error.into()),
                 LoopEvent::Watch { connection, bundle } => {
@@ -306,7 +304,7 @@ impl NodeLoop {
                     tracing::info!("stopping: new requests are refused, pending ones are answered");
                     self.context.begin_stop();
                     self.shutdown_until = Some(self.clock.now().after(shutdown_timeout));
-                    self.events.push(Event::Shutdown);
+                    self.inputs.push(Input::Event(Event::Shutdown));
                 }
                 LoopEvent::Stop => {}
             }
@@ -503,9 +501,9 @@ impl NodeLoop {
     fn refuse_unhandled(&mut self) {
         let header = self.header(self.clock.now());
         self.inbox.close();
-        self.local_events.swap(&mut self.events);
-        for event in std::mem::take(&mut self.events) {
-            if let Event::Request { token, .. } = event {
+        self.local_events.swap(&mut self.inputs);
+        for input in std::mem::take(&mut self.inputs) {
+            if let Input::Request { token, .. } = input {
                 let outcome = Err(node_handle::stopping());
                 self.answer(token, Response { header, outcome });
             }

@@ -64,7 +64,7 @@ pub(crate) struct NodeState {
     pub(crate) removal: Stop,
     /// Begins when the node learns of its removal before it has known a leader: it was started with a former directory.
     pub(crate) outdated: Stop,
-    /// Begins when the node has to start again; see [`crate::replica::Node::is_superseded`].
+    /// Begins when the node has to start again; see [`crate::internal::Replica::is_superseded`].
     pub(crate) superseded: Stop,
 }
 
@@ -104,7 +104,7 @@ impl NodeState {
         *self.watch_start.lock().unwrap_or_else(PoisonError::into_inner) = start;
     }
 
-    /// See [`Node::local_watch_start`](crate::replica::Node::local_watch_start). It is also `None` near the limit of
+    /// See [`Replica::local_watch_start`](crate::internal::Replica::local_watch_start). It is also `None` near the limit of
     /// watches.
     pub(crate) fn watch_start(&self) -> Option<Header> {
         *self.watch_start.lock().unwrap_or_else(PoisonError::into_inner)

@@ -6,9 +6,9 @@ use raftkv_protocol::{Answer, Failure};
 use raftkv_raft::{RoleName, Time};
 
 use crate::config::SlowLogFlags;
+use crate::internal::Replica;
 use crate::load::{Progress, Route, Timeline, Traced, answer_load};
 use crate::logging::{BoundedLines, excerpt};
-use crate::replica::Node;
 use crate::store::Store;
 
 static LINES: BoundedLines = BoundedLines::new("slow calls");
@@ -30,7 +30,7 @@ impl SlowLog {
     }
 
     /// Notes the start and end of a batch, before its answers.
-    pub(super) fn note_batch(&mut self, times: (Time, Time), node: &Node) {
+    pub(super) fn note_batch(&mut self, times: (Time, Time), node: &Replica) {
         let progress = node.raft().map(|raft| Progress {
             last: raft.last().index.get(),
             persisted: raft.persisted_index().get(),

@@ -11,14 +11,14 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 
-use super::settings::ReplicaSettings;
 use super::storage::{Storage, full_path};
 use super::{ServerSettings, StorageSettings, etcd_data};
 use crate::disk::{Disk, RealDisk};
 use crate::error::ServerError;
+use crate::internal::{Found, Input, Replica, ReplicaSettings, Start};
 use crate::native::{self, ListenerContext};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent};
-use crate::replica::{DataLoss, Event, Node, WarningKind};
+use crate::replica::{DataLoss, Event, WarningKind};
 use crate::runtime::{
     Calls, Clients, Inbox, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, SlowLog, WatchRegistry,
 };
@@ -149,28 +149,30 @@ fn assemble(setup: NodeSetup) -> Result<Parts, ServerError> {
     Ok(parts)
 }
 
-/// Makes the node from its stored state, and tells it what the start has found.
+/// Makes the node from its stored state, and from what the start has found.
 fn make_node(
     settings: ReplicaSettings,
     storage: &mut Storage,
     loss: Option<DataLoss>,
     clock: Clock,
-) -> Result<Node, ServerError> {
-    let seed = getrandom::u64().map_err(ServerError::Randomness)?;
-    let mut node = Node::new(settings.node, storage.restored.take(), seed, clock.now())?;
-    node.set_history_defaults(settings.history_defaults);
-    node.set_memory_defaults(settings.memory_defaults);
-    node.set_repair(settings.may_repair);
-    loss.into_iter().for_each(|loss| node.set_loss(loss));
-    storage.given_up.report_to(&mut node);
-    node.advertise(settings.urls);
-    if let Some(origin) = storage.origin {
-        node.set_origin(clock.now(), origin);
-    }
+) -> Result<Replica, ServerError> {
+    let mut node = Replica::new(Start {
+        settings,
+        restored: storage.restored.take(),
+        found: Found {
+            origin: storage.origin,
+            loss,
+            damage: std::mem::take(&mut storage.damage_record),
+            discarded_log: storage.given_up.log.take(),
+            discarded_history: storage.given_up.history.take(),
+        },
+        seed: getrandom::u64().map_err(ServerError::Randomness)?,
+        now: clock.now(),
+    })?;
     if let Some(warning) = etcd_data::warning(&storage.place.directory) {
-        node.warn(warning, Time::NEVER);
+        let until = Time::NEVER;
+        node.handle(clock.now(), Input::Warning { warning, until });
     }
-    node.set_damage_record(std::mem::take(&mut storage.damage_record));
     Ok(node)
 }
 

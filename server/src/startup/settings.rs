@@ -18,6 +18,7 @@ use crate::config::{
     Config, ConfigError, HostPort, Invocation, LimitFlags, LoginFlags, NetworkSettings, RequestSettings,
     SlowLogFlags,
 };
+use crate::internal::ReplicaSettings;
 use crate::log::LogConfig;
 use crate::replica::{HistoryDefaults, MemoryDefaults, NodeConfig};
 use crate::store::StoreConfig;
@@ -41,16 +42,6 @@ pub(crate) struct ServerSettings {
     pub(crate) stop_with_input: bool,
     /// The process ends like etcd when the node is removed from its cluster.
     pub(crate) ends_when_removed: bool,
-}
-
-/// The settings of the replica.
-#[derive(Clone, Debug)]
-pub(crate) struct ReplicaSettings {
-    pub(crate) node: NodeConfig,
-    pub(crate) history_defaults: HistoryDefaults,
-    pub(crate) memory_defaults: MemoryDefaults,
-    pub(crate) may_repair: bool,
-    pub(crate) urls: Urls,
 }
 
 /// The settings of a data directory, for a server and for the commands that work on its files.

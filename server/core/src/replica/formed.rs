@@ -1,6 +1,6 @@
 //! A node that belongs to a cluster: a list of parts, and the order in which they run.
 //!
-//! Each part owns its state. It sees the shared core (`core.rs`), and no other part: what another part needs is
+//! Each part owns its state. It sees the shared core (`shared/core.rs`), and no other part: what another part needs is
 //! an argument or a result, and this module passes it on. The parts have the same methods, as far as they need
 //! them:
 //!
@@ -22,39 +22,50 @@
 //! 4. **Serve reads**, which the applied entries may have completed. Not earlier, because step 3 also installs a
 //!    received snapshot, from which this node reads already.
 //! 5. **`submit` of each part**: disks work while the node waits for the next event.
+//!
+//! ```text
+//! requests.rs        which part serves a request
+//! starting.rs        requests that wait for the replay of the log, or for the present users
+//! apply.rs           carries out a `Ready` of the consensus core
+//! repairing.rs       the start and the end of a repair
+//! pause_detector.rs  time in which the process did not run
+//! status.rs          readiness; statistics.rs has the numbers for monitoring
+//! invariants.rs      what holds after each poll
+//! ```
 
 mod apply;
+mod invariants;
 mod pause_detector;
 mod repairing;
 mod requests;
 mod starting;
 pub(super) mod statistics;
+mod status;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Address, ErrorCode, GroupId, MembershipMessage, NodeId, PeerMessage, RaftMessage, Response, Status,
+    Address, ErrorCode, GroupId, MembershipMessage, NodeId, PeerMessage, RaftMessage, Response,
     VersionMessage,
 };
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, Entry, RestoreError, Time};
 
-use self::pause_detector::Attention;
+use self::pause_detector::PauseDetector;
 use self::starting::{Starting, own_purpose};
-use super::forming::hold_release::Releasing;
-use super::node::Asked;
+use super::forming::hold_release::HoldRelease;
 use super::peers::reachability::Reachability;
 use super::peers::{ForLeader, Peers};
 use super::reading::lookups::Lookups;
 use super::reading::ranges::Ranges;
 use super::reading::reads::Reads;
 use super::reading::watches::Watches;
-use super::repair::discarding::GivingUp;
+use super::repair::discarding::Discarding;
 use super::repair::integrity::Integrity;
 use super::repair::state_repair::StateRepair;
 use super::shared::core::Core;
-use super::shared::outbox::Outbox;
+use super::shared::outbox::{Asked, Outbox};
 use super::shared::translate;
 use super::shared::waits::Work;
 use super::storage::commit_writes::CommitWrites;
@@ -63,10 +74,11 @@ use super::storage::idle::Idle;
 use super::transfer::backups::Backups;
 use super::transfer::receiving::{NewState, Receiving};
 use super::transfer::sending::Sendings;
+use super::types::config::ReplicaSettings;
 use super::writing::backlog::{Backlog, Delays};
 use super::writing::forwarding::{Forwarded, Forwards};
 use super::writing::writes::Writes;
-use super::{Effect, Event, FormedStatistics, LogEvent, NodeConfig, Restored, ScrubStatus, Warning};
+use super::{Effect, Event, FormedStatistics, LogEvent, Restored, ScrubStatus, Warning};
 use crate::store::history::HistoryStatistics;
 use crate::store::{MemtableNumber, StoreNumber};
 
@@ -91,9 +103,9 @@ pub(super) struct Formed {
     integrity: Integrity,
     flushes: FlushCycle,
     idle: Idle,
-    pub(super) giving_up: GivingUp,
-    attention: Attention,
-    releasing: Releasing,
+    pub(super) discarding: Discarding,
+    pause_detector: PauseDetector,
+    hold_release: HoldRelease,
     delays: Delays,
     /// Committed entries that are not applied yet.
     unapplied: VecDeque<Entry>,
@@ -102,7 +114,7 @@ pub(super) struct Formed {
 impl Formed {
     /// Creates the node from a log and an LSM store that were recovered or created just now.
     pub(super) fn new(
-        config: NodeConfig,
+        config: ReplicaSettings,
         restored: Restored,
         seed: u64,
         now: Time,
@@ -127,9 +139,9 @@ impl Formed {
             integrity: Integrity::new(now, &core.config.scrub),
             flushes: FlushCycle::new(&core, base, now),
             idle: Idle::new(&core),
-            giving_up: GivingUp::default(),
-            attention: Attention::starting(now),
-            releasing: Releasing::default(),
+            discarding: Discarding::default(),
+            pause_detector: PauseDetector::starting(now),
+            hold_release: HoldRelease::default(),
             delays: Delays::default(),
             unapplied: VecDeque::new(),
             core,
@@ -137,7 +149,7 @@ impl Formed {
     }
 
     pub(super) fn handle(&mut self, now: Time, event: Event, out: &mut Outbox) {
-        self.attention.look_around(&mut self.core, now);
+        self.pause_detector.look_around(&mut self.core, now);
         let Some(event) = self.pass_to_repair(now, event, out) else {
             return;
         };
@@ -252,19 +264,19 @@ impl Formed {
                 Work::LogRead => out.log_reads.current(),
                 Work::SnapshotRead => out.snapshot_reads.current(),
             };
-            core.waits.follow(now, work, step.filter(|_| !core.is_damaged));
+            core.waits.follow(now, work, step.filter(|_| core.mode().applies));
         }
         core.waits.is_flush_urgent = self.flushes.is_urgent(core);
     }
 
     fn freeze_if_due(&mut self, now: Time, out: &mut Outbox) {
-        let wanted = self.backups.wanted_flush().max(self.giving_up.wanted_flush());
+        let wanted = self.backups.wanted_flush().max(self.discarding.wanted_flush());
         let wanted = wanted.max(self.idle.wanted_flush());
         self.flushes.freeze_if_due(&mut self.core, now, wanted, out);
     }
 
     /// Ends the backups with an error that their clients retry.
-    pub(super) fn end_backups(&mut self, why: &str, out: &mut Outbox) {
+    fn end_backups(&mut self, why: &str, out: &mut Outbox) {
         self.backups.end(&self.core, (ErrorCode::NotServing, why), out);
     }
 
@@ -318,7 +330,7 @@ impl Formed {
         self.writes.survey_again();
         self.ranges.release_kept_states(out);
         self.integrity.state_replaced();
-        self.giving_up.state_replaced();
+        self.discarding.state_replaced();
         self.flushes = FlushCycle::new(&self.core, self.core.raft.base().index, now);
         self.repair.state_replaced(&mut self.core, now);
         self.writes.end_replaced(&self.core, last.index, out);
@@ -338,7 +350,7 @@ impl Formed {
             mark("message for another node or of another cluster dropped");
             return;
         }
-        if !self.core.presences.takes_part() {
+        if !self.core.mode().votes {
             mark("consensus message dropped by a node that takes no part");
             return;
         }
@@ -388,17 +400,21 @@ impl Formed {
     /// or an applied entry may unblock something else, so the work is repeated until nothing changes: the
     /// next event may be hours away. Returns the requests that have waited for the start of the node.
     pub(super) fn poll(&mut self, now: Time, is_stopping: bool, out: &mut Outbox) -> Vec<Asked> {
-        self.attention.look_around(&mut self.core, now);
+        self.pause_detector.look_around(&mut self.core, now);
         self.commit_writes.is_stopping = is_stopping;
         while self.act(now, out) {}
         match self.unapplied.is_empty() {
             true => self.delays.clear(),
             false => self.delays.poll(&self.core, now, self.reads.is_caught_up(), out),
         }
-        let is_caught_up = self.reads.is_caught_up() && !self.core.is_damaged;
+        let is_caught_up = self.reads.is_caught_up() && self.core.mode().applies;
         if is_caught_up {
             self.repair.caught_up();
         }
+        if cfg!(debug_assertions) {
+            self.assert_invariants(now);
+        }
+        self.reachability.poll(&self.core, now, out);
         let progress = (is_caught_up, is_stopping);
         self.starting.poll(&self.core, now, progress, out)
     }
@@ -409,7 +425,7 @@ impl Formed {
         let mut has_moved = false;
         self.follow_waits(now, out);
         self.peers.end_silent_accusation(&mut self.core, now, out);
-        if self.core.presences.takes_part() && now >= self.core.raft.next_deadline() {
+        if self.core.mode().votes && now >= self.core.raft.next_deadline() {
             self.core.raft.tick(now);
         }
         let unconfirmed = self.lookups.check_leases(&mut self.core, now, out);
@@ -430,12 +446,12 @@ impl Formed {
         self.receiving.poll(&self.core, out);
         self.backups.poll(&self.core, now, out);
         self.watches.poll(&self.core, now, out);
-        for fetch in self.giving_up.take_cut(&self.flushes) {
+        for fetch in self.discarding.take_cut(&self.flushes) {
             self.fetched(now, fetch, None, out);
         }
         self.repair
             .poll(&mut self.core, now, self.receiving.is_busy(), out);
-        if self.core.is_damaged {
+        if !self.core.mode().applies {
             return self.act_without_state(now, out);
         }
         self.integrity.poll(&mut self.core, now, out);
@@ -445,7 +461,7 @@ impl Formed {
         loop {
             self.core.propose_wall_time(now);
             self.flushes.propose(&mut self.core, now);
-            self.releasing.propose(&mut self.core, now);
+            self.hold_release.propose(&mut self.core, now);
             let flush = self.flushes.rate_in_progress();
             for (to, request) in self.writes.submit(&mut self.core, now, flush, out) {
                 self.forwards.send(to, request, out);
@@ -466,7 +482,7 @@ impl Formed {
         self.release_flushed(out);
         self.freeze_if_due(now, out);
         self.flushes.flush_sealed(&self.core, now, out);
-        self.giving_up.submit(&self.flushes, now, out);
+        self.discarding.submit(&self.flushes, now, out);
         self.lookups.submit(&self.core, out);
         self.ranges.submit(&mut self.core, now, out);
         self.integrity.submit(&self.core, out);
@@ -475,17 +491,20 @@ impl Formed {
 
     /// Latest time at which [`Formed::poll`] must be called again.
     pub(super) fn next_deadline(&self) -> Time {
-        let consensus = match self.core.presences.takes_part() {
+        let consensus = match self.core.mode().votes {
             true => self.core.raft.next_deadline(),
             false => Time::NEVER,
         };
-        let of_state = match self.core.is_damaged {
-            true => self.repair.next_deadline(),
-            false => self.next_deadline_of_state(),
+        let of_state = match self.core.mode().applies {
+            true => self.next_deadline_of_state(),
+            false => self.repair.next_deadline(),
         };
         consensus
             .min(of_state)
-            .min(self.attention.next_look(self.core.config.raft.heartbeat_interval))
+            .min(
+                self.pause_detector
+                    .next_look(self.core.config.raft.heartbeat_interval),
+            )
             .min(self.peers.next_deadline(&self.core))
             .min(self.writes.next_deadline(&self.core))
             .min(self.forwards.next_deadline())
@@ -506,20 +525,8 @@ impl Formed {
             .min(self.reads.next_deadline(&self.core))
             .min(self.flushes.next_deadline(&self.core))
             .min(self.idle.next_deadline())
-            .min(self.giving_up.next_deadline())
+            .min(self.discarding.next_deadline())
             .min(self.integrity.next_deadline(&self.core))
-    }
-
-    /// Status for clients and operators.
-    pub(super) fn status(&self, now: Time) -> Status {
-        let mut status = self.with_obstacle(self.core.status(&self.reads));
-        self.backlog(now).complete_status(&mut status);
-        self.reachability.complete_status(&self.core, now, &mut status);
-        if let Some(stuck) = self.core.waits.explanation(now) {
-            let reason = status.not_ready_because.map(|reason| reason + "; ");
-            status.not_ready_because = Some(reason.unwrap_or_default() + &stuck);
-        }
-        self.receiving.complete_status(&self.core, status)
     }
 
     pub(super) fn backlog(&self, now: Time) -> Backlog {
@@ -540,7 +547,7 @@ impl Formed {
         of_members.into_iter().flatten().chain(of_data).chain(of_retries)
     }
 
-    /// See [`Node::is_superseded`](super::Node::is_superseded).
+    /// See [`Replica::is_superseded`](crate::internal::Replica::is_superseded).
     pub(super) fn is_superseded(&self) -> bool {
         self.core.restoring.is_superseded() || self.peers.is_empty_substitute(&self.core)
     }

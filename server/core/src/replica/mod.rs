@@ -1,14 +1,14 @@
-//! How does one node turn requests and messages into a replicated store? As a deterministic state machine
-//! that is driven by events.
+//! How does one node turn requests and messages into a replicated store? As a deterministic state machine.
 //!
 //! ```text
 //! event loop of the server (and of the simulator):
-//!     for each queued event { node.handle(now, event) }
-//!     node.poll(now, &mut effects)            // one batch: propose, replicate, apply, answer
-//!     carry out every effect, in order
+//!     for each queued input { replica.handle(now, input) }
+//!     replica.poll(now, &mut outputs)         // one batch: propose, replicate, apply, answer
+//!     carry out every output, in order
 //! ```
 //! There is no clock, randomness or I/O in this folder: time and a seed are arguments, and everything else
-//! leaves as an [`Effect`].
+//! leaves as an output. That interface is unstable, so that it can grow. Other programs use [`Node`], which
+//! takes an [`Event`] and gives an [`Effect`].
 //!
 //! # Invariants
 //! - A node that has a log keeps it. A node without a log has no vote and serves no requests.
@@ -21,9 +21,37 @@
 //! - A request waits for a leader for at most [`NodeConfig::leader_wait`], and for anything else until its
 //!   deadline.
 //! - At most [`NodeConfig::max_pending_requests`] requests are pending; further ones are refused at once.
+//!
+//! # Parts
+//! Imports lead only downwards, and parts in one group do not import each other. `server/src/layers/parts.rs`
+//! tests that.
+//! ```text
+//! node.rs      the released interface, an adapter
+//!
+//! interface/   Replica: its start, inputs and outputs
+//!
+//! formed/      a node in a cluster: runs the parts below in their order
+//!
+//! forming/     a node without a log
+//! repair/      wrong and damaged data
+//!
+//! transfer/    snapshots and backups
+//!
+//! reading/     reads, and the start of watches
+//! storage/     flushes, cuts of the log, trims of history
+//!
+//! writing/     writes on their way into the log
+//!
+//! peers/       who joins, leaves or leads the cluster
+//!
+//! shared/      consensus, store, members and mode, which all parts see
+//!
+//! types/       settings, events and outputs
+//! ```
 
 mod formed;
 mod forming;
+mod interface;
 mod node;
 mod peers;
 #[cfg(any(test, feature = "simulation"))]
@@ -37,6 +65,15 @@ mod tests;
 mod transfer;
 mod types;
 mod writing;
+
+/// The items of [`crate::internal`].
+pub(crate) mod unstable {
+    pub use super::interface::{Found, Handled, Input, Replica, Start};
+    pub use super::shared::mode::{Mode, Outage};
+    pub use super::shared::outbox::ReadOptions;
+    pub use super::types::config::ReplicaSettings;
+    pub use super::types::output::Output;
+}
 
 pub use formed::statistics::{
     FollowerStatistics, FormedStatistics, LogStatistics, MemtablesStatistics, NodeStatistics,

@@ -30,7 +30,7 @@ pub(crate) struct Admitted {
     pub(crate) check: Option<Box<LeaseCheck>>,
     /// The rules under which it was admitted; `None`: no client gets its answer, or another node has checked it.
     pub(crate) guard: Option<Guard>,
-    /// See [`Node::name_further_keys`](crate::replica::Node::name_further_keys). The caller has checked their rights.
+    /// See [`ReadOptions`](crate::internal::ReadOptions). The caller has checked their rights.
     pub(crate) further_keys: Option<Box<[Bytes]>>,
 }
 

@@ -4,6 +4,7 @@ use std::thread::JoinHandle;
 
 use super::NodeLoop;
 use crate::error::ServerError;
+use crate::internal::{Handled, Input};
 use crate::store::{StoreError, StoreNumber};
 use crate::workers::StoreWorkers;
 
@@ -24,12 +25,12 @@ impl NodeLoop {
     /// Starts a repair, or returns `error` if it is no damage or the node cannot repair itself.
     pub(crate) fn repair_or_fail(&mut self, error: ServerError) -> Result<(), ServerError> {
         let is_new = !self.node.is_state_damaged();
-        let Some(cause) = error
-            .state_damage()
-            .filter(|cause| self.node.state_damaged(cause))
-        else {
+        let Some(cause) = error.state_damage() else {
             return Err(error);
         };
+        if self.handle(Input::StateDamaged { cause: cause.clone() }) == Handled::Unrepairable {
+            return Err(error);
+        }
         if is_new {
             tracing::error!("the state is damaged, so this node stops serving, and keeps voting: {cause}");
             if matches!(error, ServerError::Store(StoreError::Engine { .. })) {
@@ -39,21 +40,11 @@ impl NodeLoop {
         Ok(())
     }
 
-    /// Passes on what the last poll has decided about the repair. It precedes the effects of that poll.
-    pub(super) fn drive_repair(&mut self) {
-        if let Some(record) = self.node.take_damage_record() {
-            self.snapshots.record_damage(self.context.identity, record);
-        }
-        if let Some(store) = self.node.take_switch() {
-            self.snapshots.switch(store);
-        }
-    }
-
     /// Continues with the fetched store, which has become the current one.
     pub(super) fn switched(&mut self, store: StoreNumber) -> Result<(), ServerError> {
         let former = self.use_received(store)?;
         self.snapshots.cleaner(store, former)();
-        self.node.state_switched(self.clock.now());
+        self.handle(Input::StoreSwitched);
         Ok(())
     }
 

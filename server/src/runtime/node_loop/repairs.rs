@@ -7,6 +7,7 @@ use raftkv_protocol::{Repair, RepairKind, RepairStep};
 use raftkv_raft::Time;
 
 use super::NodeLoop;
+use crate::internal::Input;
 
 /// Minimum interval between two log lines about the same step.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -56,11 +57,11 @@ impl NodeLoop {
     /// Continues the repair of the current history, or forbids it.
     pub(super) fn follow_history(&mut self) {
         let history = &self.store.files().history;
-        if !self.node.may_repair() {
+        if !self.node.settings().may_repair {
             return history.forbid_repair();
         }
         if let Some(repair) = history.take_repair() {
-            self.node.history_repair(&repair);
+            self.handle(Input::HistoryRepair(repair));
             self.store.finish_repair();
         }
     }

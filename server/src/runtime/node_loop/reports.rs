@@ -7,6 +7,7 @@ use raftkv_raft::{Index, Raft, Time};
 use tracing::info;
 
 use super::NodeLoop;
+use crate::internal::Input;
 use crate::metrics::Statistics;
 use crate::replica::{LogEvent, Warning};
 use crate::store::Store;
@@ -139,7 +140,8 @@ impl NodeLoop {
     }
 
     pub(super) fn warn(&mut self, warning: Warning) {
-        self.node.warn(warning, self.clock.now().after(WARNING_TIME));
+        let until = self.clock.now().after(WARNING_TIME);
+        self.handle(Input::Warning { warning, until });
     }
 
     /// Logs once that the node is ready.

@@ -6,6 +6,7 @@ use super::super::pending::{Origin, Waiting};
 use super::super::watch_registry::SaidBefore;
 use super::NodeLoop;
 use crate::error::ServerError;
+use crate::internal::Input;
 use crate::replica::WatchBegin;
 use crate::store::Store;
 use crate::store::base::Base;
@@ -25,12 +26,16 @@ impl NodeLoop {
         self.state.publish_watch_start(start);
     }
 
+    fn report_need_of_previous(&mut self) {
+        let is_wanted = self.watches.watch_sender().needs_previous();
+        self.node.handle(self.answered_at, Input::KeepReplaced(is_wanted));
+    }
+
     /// Records events. They are in history before the watch thread receives them, because watches read
     /// skipped events from there.
     pub(super) fn record(&mut self, mut events: EventBlock) {
         self.event_counts.count_changes(&events);
-        self.node
-            .keep_replaced(self.watches.watch_sender().needs_previous());
+        self.report_need_of_previous();
         if self.watches.watch_sender().watching() == 0 {
             self.store.record(events);
             return;
@@ -111,8 +116,7 @@ impl NodeLoop {
             watched,
             place,
         });
-        self.node
-            .keep_replaced(self.watches.watch_sender().needs_previous());
+        self.report_need_of_previous();
         Ok(())
     }
 

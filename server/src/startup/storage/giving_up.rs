@@ -6,7 +6,6 @@ use super::{Storage, has_base, open_base, place};
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::log::{Log, LogDamage, LogError};
-use crate::replica::Node;
 use crate::startup::StorageSettings;
 use crate::store::history::{History, store_of};
 use crate::store::{FlushMetadata, StoreError, StoreNumber, current_store};
@@ -14,9 +13,9 @@ use crate::store::{FlushMetadata, StoreError, StoreNumber, current_store};
 /// The losses of a start.
 #[derive(Debug, Default)]
 pub(crate) struct GivenUp {
-    log: Option<LogDamage>,
+    pub(crate) log: Option<LogDamage>,
     /// The damage, and the oldest revision that remains.
-    history: Option<(String, Revision)>,
+    pub(crate) history: Option<(String, Revision)>,
 }
 
 /// Like [`super::open_on`], but gives up such files if that is necessary and allowed.
@@ -35,15 +34,6 @@ pub(super) fn open_on(
 }
 
 impl GivenUp {
-    pub(crate) fn report_to(&self, node: &mut Node) {
-        if let Some(damage) = &self.log {
-            node.log_given_up(damage);
-        }
-        if let Some((cause, oldest_kept)) = &self.history {
-            node.history_given_up(cause, *oldest_kept);
-        }
-    }
-
     /// Returns whether the cause of `error` was removed. Each kind is cured only once.
     fn cure(
         &mut self,

@@ -50,7 +50,7 @@ impl Formed {
 
     /// Sends a message of the core. It is dropped if the receiver's address is unknown, as after its removal.
     fn send_envelope(&self, envelope: Envelope, out: &mut Outbox) {
-        if !self.core.presences.takes_part() {
+        if !self.core.mode().votes {
             return;
         }
         if let Some(address) = self.core.address_of(envelope.to) {

@@ -15,13 +15,13 @@ const OVERSLEPT_AFTER: u32 = 3;
 
 /// Time of the last wakeup.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Attention {
+pub(crate) struct PauseDetector {
     looked: Time,
 }
 
-impl Attention {
-    pub(crate) fn starting(now: Time) -> Attention {
-        Attention { looked: now }
+impl PauseDetector {
+    pub(crate) fn starting(now: Time) -> PauseDetector {
+        PauseDetector { looked: now }
     }
 
     pub(crate) fn next_look(self, heartbeat: Duration) -> Time {
@@ -50,15 +50,15 @@ mod tests {
     #[test]
     fn late_is_who_did_not_run_when_he_wanted_to() {
         const HEARTBEAT: Duration = Duration::from_millis(50);
-        let mut attention = Attention::starting(Time(0));
+        let mut pause_detector = PauseDetector::starting(Time(0));
         let mut look = |millis: u64| {
-            let by = attention.look(Time(millis * 1000), HEARTBEAT);
+            let by = pause_detector.look(Time(millis * 1000), HEARTBEAT);
             by.map(|by| by.as_millis())
         };
         assert_eq!(look(100), None);
         assert_eq!(look(250), None, "a little late is nothing");
         assert_eq!(look(750), Some(400));
         assert_eq!(look(750), None);
-        assert_eq!(attention.next_look(HEARTBEAT), Time(850_000));
+        assert_eq!(pause_detector.next_look(HEARTBEAT), Time(850_000));
     }
 }

@@ -1,15 +1,18 @@
 //! The start and the end of a repair of the state, which concern all parts (`state_repair.rs`).
 
-use raftkv_protocol::{RaftBody, RaftMessage, Repair, Status};
-use raftkv_raft::Time;
+use raftkv_protocol::{RaftBody, RaftMessage, Repair};
 use raftkv_raft::simulation::mutant;
+use raftkv_raft::{Fetch, Time};
 
 use super::Formed;
-use crate::replica::repair::state_repair::{DAMAGED, Fetched};
+use crate::log::LogDamage;
+use crate::replica::repair::state_repair::Fetched;
 use crate::replica::shared::core::Ending;
+use crate::replica::shared::mode::DAMAGED;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::transfer::receiving::NewState;
 use crate::replica::{DamageRecord, Event};
+use crate::store::history::HistoryRepair;
 
 impl Formed {
     /// Continues from the record of an earlier process.
@@ -26,6 +29,22 @@ impl Formed {
             self.stop_using_state(out);
         }
         self.core.is_damaged
+    }
+
+    /// Plans the cut of a damaged segment. Returns `false` if no cut can remove the damage.
+    pub(in crate::replica) fn log_damaged(&mut self, damage: LogDamage, fetch: Option<Fetch>) -> bool {
+        self.discarding.log_damaged(&self.core, damage, fetch)
+    }
+
+    /// Follows a step in the repair of history. Backups may refer to the values that it deletes.
+    pub(in crate::replica) fn history_repair(&mut self, repair: &HistoryRepair, out: &mut Outbox) {
+        self.discarding.follow_history(&self.core, repair);
+        if !repair.is_done && repair.has_value {
+            self.end_backups(
+                "this node has given up damaged history: start the backup again",
+                out,
+            );
+        }
     }
 
     fn stop_using_state(&mut self, out: &mut Outbox) {
@@ -98,15 +117,6 @@ impl Formed {
             received,
         };
         self.replace_state(now, new, out);
-    }
-
-    /// Adds the reason why a repair does not proceed.
-    pub(super) fn with_obstacle(&self, mut status: Status) -> Status {
-        let obstacle = self.state_repair().and_then(|repair| repair.obstacle);
-        if let Some((reason, obstacle)) = status.not_ready_because.as_mut().zip(obstacle) {
-            *reason = format!("{reason}; {obstacle}");
-        }
-        status
     }
 
     /// The latest repair of the state.

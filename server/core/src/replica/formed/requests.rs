@@ -7,7 +7,7 @@ use raftkv_protocol::{
 use raftkv_raft::Time;
 
 use super::Formed;
-use crate::replica::node::Asked;
+use crate::client::ClientKey;
 use crate::replica::peers::{MAX_PENDING, Requested};
 use crate::replica::reading::consistency::ReadConsistency;
 use crate::replica::reading::lookups::several;
@@ -15,24 +15,21 @@ use crate::replica::reading::ranges::AskedPage;
 use crate::replica::reading::reads::{PendingRead, Wanted};
 use crate::replica::reading::watches::Watches;
 use crate::replica::shared::core::Ending;
-use crate::replica::shared::outbox::{Outbox, Ticket};
+use crate::replica::shared::outbox::{Asked, Outbox, Ticket};
 use crate::replica::writing::forwarding::Forwarded;
 use crate::replica::writing::writes::WaitingWrite;
 use crate::replica::{Effect, LogEvent};
 use crate::store::{PREFETCHED_AT_ONCE, PageNumber, PageOutcome};
 
 impl Formed {
-    /// Accepts a request. The caller has checked the request limit and the timeout.
+    /// Accepts a request. The caller has checked the mode, the request limit and the timeout.
     pub(in crate::replica) fn take_request(&mut self, now: Time, asked: Asked, out: &mut Outbox) {
-        if let Some(explanation) = self.core.why_not_serving() {
-            out.answer(
-                asked.ticket,
-                self.core.refusal(ErrorCode::NotServing, &explanation),
-            );
-            return;
-        }
         self.idle.note_request();
-        let Asked { ticket, request } = asked;
+        let Asked {
+            ticket,
+            request,
+            read: options,
+        } = asked;
         match request {
             Request::Member(_) | Request::Roster(_) | Request::RaiseClusterVersion
                 if self.peers.pending_changes() + self.forwards.changes() >= MAX_PENDING =>
@@ -54,23 +51,16 @@ impl Formed {
                 }
             },
             Request::RaiseClusterVersion => self.peers.take_raise(&self.core, ticket),
-            Request::NodeInfo => {
-                out.answer(ticket, self.core.respond(Ok(Answer::NodeInfo(self.core.info()))))
-            }
             Request::Scrub(ScrubCommand::Start) => {
                 if let Some((to, request)) = self.integrity.start_scrub(&self.core, now, ticket, out) {
                     self.forwards.send(to, request, out);
                 }
             }
-            Request::Scrub(ScrubCommand::Status) => {
-                out.answer(ticket, self.integrity.status(&self.core, now))
+            Request::Status | Request::NodeInfo | Request::Scrub(ScrubCommand::Status) => {
+                unreachable!("a replica answers requests about itself in any mode")
             }
-            Request::Status => out.answer(
-                ticket,
-                self.core.respond(Ok(Answer::Status(Box::new(self.status(now))))),
-            ),
             Request::Get { key, consistency } => {
-                let wanted = several::wanted(key, out.take_further_keys(&ticket), consistency);
+                let wanted = several::wanted(key, options.further_keys, consistency);
                 let consistency = ReadConsistency::of(&self.core, now, consistency);
                 let read = PendingRead {
                     ticket,
@@ -84,16 +74,18 @@ impl Formed {
                     }
                 }
             }
-            Request::Range(range) => self.take_page_request(now, ticket, AskedPage::Range(range), out),
+            Request::Range(range) => {
+                self.take_page_request(now, ticket, AskedPage::Range(range), options.client, out)
+            }
             Request::History(history) => {
-                self.take_page_request(now, ticket, AskedPage::History(history), out)
+                self.take_page_request(now, ticket, AskedPage::History(history), options.client, out)
             }
             Request::Watch(watch) => {
                 let read = self.watches.take_request(&self.core, ticket, watch, out);
                 read.into_iter().for_each(|read| self.reads.push(read));
             }
             Request::Backup(BackupRequest::Archive(ArchiveRequest::Changes(changes))) => {
-                self.take_page_request(now, ticket, AskedPage::Archive(changes), out)
+                self.take_page_request(now, ticket, AskedPage::Archive(changes), options.client, out)
             }
             Request::Backup(BackupRequest::Archive(ArchiveRequest::Report { source, time_us })) => {
                 let outcome = self.core.take_archive_report(now, source, time_us);
@@ -136,12 +128,21 @@ impl Formed {
         }
     }
 
-    fn take_page_request(&mut self, now: Time, ticket: Ticket, page: AskedPage, out: &mut Outbox) {
-        let read = self.ranges.take_request(&self.core, now, ticket, page, out);
+    fn take_page_request(
+        &mut self,
+        now: Time,
+        ticket: Ticket,
+        page: AskedPage,
+        client: ClientKey,
+        out: &mut Outbox,
+    ) {
+        let read = self
+            .ranges
+            .take_request(&self.core, now, ticket, page, client, out);
         read.into_iter().for_each(|read| self.reads.push(read));
     }
 
-    /// See [`Node::local_watch_start`](crate::replica::Node::local_watch_start).
+    /// See [`Replica::local_watch_start`](crate::internal::Replica::local_watch_start).
     pub(in crate::replica) fn local_watch_start(&self, out: &Outbox) -> Option<Header> {
         let is_caught_up = self.starting.has_caught_up() && self.reads.is_caught_up();
         Watches::local_start(&self.core, out).filter(|_| is_caught_up)

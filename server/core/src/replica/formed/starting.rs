@@ -14,9 +14,8 @@ use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{Entry, EntryKind, Fetch, FetchPurpose, Index, Time};
 
 use crate::replica::Effect;
-use crate::replica::node::Asked;
 use crate::replica::shared::core::Core;
-use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::outbox::{Asked, Outbox};
 
 /// Size of the entries that one fetch examines.
 const FETCH_BYTES: usize = 1 << 20;
@@ -105,11 +104,10 @@ impl Starting {
 
     /// Returns whether the wait is over. A node that serves no data refuses at once.
     fn is_met(&self, core: &Core, now: Time, condition: Condition) -> bool {
-        core.quarantine.is_some()
-            || core.is_damaged
+        !core.mode().has_sound_state()
             || match condition {
                 Condition::Replayed => self.is_replayed(core),
-                Condition::UsersKnown => self.knows_users(core, now) || !core.presences.takes_part(),
+                Condition::UsersKnown => self.knows_users(core, now) || !core.mode().votes,
             }
     }
 

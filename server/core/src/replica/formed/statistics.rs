@@ -6,7 +6,6 @@ use raftkv_protocol::{NodeName, Revision, Status};
 use raftkv_raft::{Index, PeerProgress, ProgressState, Time};
 
 use crate::replica::DiskStatistics;
-use crate::replica::Node;
 use crate::replica::shared::core::Core;
 
 /// Statistics of any node.
@@ -80,26 +79,6 @@ pub struct MemtablesStatistics {
     pub limit_bytes: u64,
     /// Number of frozen memtables that are not flushed yet, including the one being flushed.
     pub pending_flushes: usize,
-}
-
-impl Node {
-    /// Collects the statistics. This allocates memory, so it is meant for periodic collection and not for
-    /// each request.
-    #[must_use]
-    pub fn statistics(&self, now: Time) -> NodeStatistics {
-        NodeStatistics {
-            status: self.status(now),
-            waiting_requests: self.waiting_requests(),
-            formed: self.formed().map(|formed| formed.statistics(now)),
-        }
-    }
-
-    /// Statistics of the idempotency keys; `None` until the node belongs to a cluster. The method is unstable.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn idempotency_keys(&self, now: Time) -> Option<crate::store::IdempotencyKeys> {
-        Some(self.store()?.idempotency_keys(self.log_time_us(now)?))
-    }
 }
 
 impl FormedStatistics {

@@ -3,7 +3,8 @@
 //!
 //! A cluster is bootstrapped only when every listed peer has answered, has no log either, and lists the same
 //! peers. Then the node with the smallest name alone writes the bootstrap entry, and all others receive it
-//! from a member. The front page of `replica` lists the messages.
+//! from a member. `mod.rs` lists the messages. A majority is not enough: if A and B began without C, and B lost its
+//! disk, B and C could form a second cluster.
 //!
 //! Messages may be delayed or duplicated, and disks may be lost. So the answer of a peer counts only if it
 //! names the identity of the bootstrapping node: each new disk gets a new identity, so such an answer is

@@ -8,9 +8,9 @@ use crate::replica::shared::core::Core;
 
 /// The release that this node has proposed.
 #[derive(Debug, Default)]
-pub(crate) struct Releasing(Option<EntryId>);
+pub(crate) struct HoldRelease(Option<EntryId>);
 
-impl Releasing {
+impl HoldRelease {
     /// Proposes the release, if this node leads and it is due.
     pub(crate) fn propose(&mut self, core: &mut Core, now: Time) {
         if core.store.hold() != Some(Hold::Members) {

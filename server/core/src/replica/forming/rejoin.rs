@@ -1,10 +1,9 @@
 //! The return of a node that has lost its data: what its driver knows, and the progress after its admission.
 
 use raftkv_protocol::{Address, PeerMessage, RaftBody, Repair, RepairKind, RepairStep};
-use raftkv_raft::Time;
 
 use crate::replica::Event;
-use crate::replica::formed::Formed;
+use crate::replica::shared::core::Core;
 use crate::store::StoreNumber;
 
 /// The damage for which a node starts without its log; see [`Node::set_loss`](crate::replica::Node::set_loss).
@@ -71,11 +70,10 @@ impl Progress {
     }
 
     /// Follows the node, until it serves in the role of the former member.
-    pub(crate) fn follow(&mut self, formed: &Formed, now: Time) {
+    pub(crate) fn follow(&mut self, core: &Core, is_ready: impl FnOnce() -> bool) {
         if self.0.step == RepairStep::Done {
             return;
         }
-        let core = &formed.core;
         if core.store_number != StoreNumber::FIRST {
             self.0.step = RepairStep::CatchingUp;
         }
@@ -83,7 +81,7 @@ impl Progress {
         let itself = members.member(core.raft.id());
         let has_its_role =
             itself.is_some_and(|member| member.voter || members.held.contains(&member.identity));
-        if has_its_role && members.outgoing.is_none() && formed.status(now).ready {
+        if has_its_role && members.outgoing.is_none() && is_ready() {
             self.0.step = RepairStep::Done;
         }
     }

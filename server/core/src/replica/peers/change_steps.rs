@@ -146,7 +146,7 @@ impl Peers {
         learner: NodeId,
     ) -> Result<Option<Step>, Unfit> {
         let current = core.members.current();
-        let theirs = self.candidate(core, now, name).filter(|_| core.may_repair);
+        let theirs = self.candidate(core, now, name).filter(|_| core.config.may_repair);
         let lost = theirs.and_then(|theirs| occupant(current, theirs));
         match (theirs, lost.filter(|lost| lost.identity == learner)) {
             (Some(_), Some(_)) if core.is_alive(now, learner) => Ok(None),
@@ -160,7 +160,7 @@ impl Peers {
             }
             // The request succeeds when the learner answers.
             (None, _)
-                if core.may_repair
+                if core.config.may_repair
                     && core.members.roster().successor(name, core.log_time_now_us(now)) == Some(learner) =>
             {
                 Ok(None)

@@ -202,7 +202,7 @@ impl Peers {
     /// Returns whether this cluster of one has no data, and has given way to an available cluster.
     pub(in crate::replica) fn is_empty_substitute(&self, core: &Core) -> bool {
         self.claims.is_confirmed
-            && core.may_repair
+            && core.config.may_repair
             && core.presences.has_given_way()
             && (core.store.revision() == Revision(1) || mutant("written_cluster_of_one_given_up"))
     }

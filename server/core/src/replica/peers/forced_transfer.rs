@@ -128,12 +128,12 @@ impl Relief {
 
 /// Returns whether this node could not do the work of a leader now.
 fn is_unable(core: &Core, now: Time) -> bool {
-    core.waits.stuck(now).is_some() || core.is_damaged || core.quarantine.is_some()
+    core.waits.stuck(now).is_some() || !core.mode().has_sound_state()
 }
 
 /// Sends this node's waits to a member.
 fn send_waits(core: &Core, now: Time, to: raft::NodeId, out: &mut Outbox) {
-    let Some(address) = core.address_of(to).filter(|_| core.presences.takes_part()) else {
+    let Some(address) = core.address_of(to).filter(|_| core.mode().votes) else {
         return;
     };
     let report = VersionMessage::Waits {

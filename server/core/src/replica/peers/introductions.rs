@@ -254,7 +254,7 @@ impl Peers {
         if formed.members.len() == 1 && has_others && is_due {
             *answered_at = Some(now);
             let mut ours = core.introduction();
-            if let (Some(formed), false) = (&mut ours.formed, core.presences.takes_part()) {
+            if let (Some(formed), false) = (&mut ours.formed, core.mode().votes) {
                 // A suspended node may not know the present members.
                 formed.members.clear();
             }

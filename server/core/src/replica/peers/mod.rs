@@ -1,5 +1,24 @@
 //! Membership: the nodes of the cluster, their addresses, and who joins or leaves. Everything between nodes
 //! except consensus.
+//!
+//! `kvctl member add` adds a node as a learner, and the leader promotes it when it has caught up. A node with a
+//! reservation from etcd's `MemberAdd` is added without a request. `membership.rs` is only the format of the list.
+//!
+//! ```text
+//! introductions.rs     contacts with nodes outside of the cluster
+//! claims.rs            a second cluster that was created by mistake
+//! joining.rs           join requests and admission
+//! rejoins.rs           replacement of a member that has lost its log
+//! new_nodes.rs         cluster versions of nodes without a log
+//! changes.rs           membership requests; roster_changes.rs has those by public id
+//! change_steps.rs      the configuration that each request leads to
+//! follow_ups.rs        automatic membership changes
+//! raising.rs           requests to raise the cluster version
+//! presence.rs          announcements of addresses and incarnations; urls.rs has those of URLs
+//! reachability.rs      members that cannot reach this node
+//! planned_transfer.rs  transfers of leadership on request, and before a stop
+//! forced_transfer.rs   transfers of leadership away from a node that cannot work
+//! ```
 
 mod change_steps;
 mod changes;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Address, MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, PeerMessage, Presence,
+    MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, PeerMessage, Presence,
 };
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, Time};
@@ -25,7 +25,7 @@ impl Peers {
         if now < core.presences.next_telling {
             return;
         }
-        let interval = if core.presences.takes_part() {
+        let interval = if core.mode().votes {
             TELL_INTERVAL
         } else {
             ASK_INTERVAL
@@ -126,7 +126,7 @@ impl Peers {
         let ours = &core.config.introduction;
         let is_member = membership.member(raft::NodeId(presence.identity.0)).is_some();
         let membership_status = if presence.identity == ours.identity {
-            if presence.incarnation == core.presences.incarnation || !core.presences.takes_part() {
+            if presence.incarnation == core.presences.incarnation || !core.mode().votes {
                 return;
             }
             mark("our own identity spoke to us from another process");
@@ -247,7 +247,7 @@ impl Peers {
             },
             (MembershipStatus::Removed, _) => Part::Removed,
         };
-        let (did, does) = (core.presences.takes_part(), next == Part::Takes);
+        let (did, does) = (core.mode().votes, next == Part::Takes);
         let is_news = std::mem::discriminant(&next) != std::mem::discriminant(&core.presences.part);
         core.presences.part = next;
         match (did, does) {

@@ -8,10 +8,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_protocol::{Address, NodeId, Status};
+use raftkv_protocol::NodeId;
 use raftkv_raft::{self as raft, Time};
 
 use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::types::output::Output;
 
 /// Silence after which a member is probed. It exceeds the interval between announcements.
 const SILENCE: Duration = Duration::from_secs(3);
@@ -47,10 +49,10 @@ impl Reachability {
         }
     }
 
-    /// Returns the members to probe now. It needs no deadline, because the node is polled every other heartbeat.
-    pub(crate) fn take_probes(&mut self, core: &Core, now: Time) -> Vec<(NodeId, Address)> {
+    /// Probes the silent members. It needs no deadline, because the node is polled every other heartbeat.
+    pub(crate) fn poll(&mut self, core: &Core, now: Time, out: &mut Outbox) {
         if now < self.next_probes || !core.presences.expects_announcements() {
-            return Vec::new();
+            return;
         }
         self.next_probes = now.after(PROBE_INTERVAL);
         let is_silent = |member: &NodeId| {
@@ -61,19 +63,24 @@ impl Reachability {
         let members = core.members.current().members.iter();
         let silent: Vec<NodeId> = members.map(|member| member.identity).filter(is_silent).collect();
         self.answers.retain(|member, _| silent.contains(member));
-        let with_address = |member: NodeId| Some((member, core.address_of(raft::NodeId(member.0))?.clone()));
-        silent.into_iter().filter_map(with_address).collect()
+        for member in silent {
+            if let Some(address) = core.address_of(raft::NodeId(member.0)).cloned() {
+                out.output(Output::Probe { member, address });
+            }
+        }
     }
 
-    /// Notes the answer to a probe. Returns the explanation if the member has just proven not to reach this node.
-    pub(crate) fn answered(&mut self, core: &Core, now: Time, member: NodeId) -> Option<String> {
+    /// Notes the answer to a probe. Logs a warning if the member has just proven not to reach this node.
+    pub(crate) fn answered(&mut self, core: &Core, now: Time, member: NodeId, out: &mut Outbox) {
         let was_known = self.misses_this_node(core, now, member);
         let first = self
             .current(core, now, member)
             .map_or(now, |answers| answers.first);
         self.answers.insert(member, Answers { first, last: now });
         let is_news = !was_known && self.misses_this_node(core, now, member);
-        is_news.then(|| self.explanation(core, now)).flatten()
+        if is_news && let Some(explanation) = self.explanation(core, now) {
+            out.output(Output::LogWarning(explanation));
+        }
     }
 
     /// The answers of a member that still runs, and was not heard since the first one.
@@ -89,7 +96,8 @@ impl Reachability {
         answers.is_some_and(|answers| answers.last.since(answers.first) >= patience)
     }
 
-    fn explanation(&self, core: &Core, now: Time) -> Option<String> {
+    /// Names the members that cannot reach this node. It stays ready: a node that its leader reaches can serve.
+    pub(crate) fn explanation(&self, core: &Core, now: Time) -> Option<String> {
         let members = core.members.current().members.iter();
         let missing = members.filter(|member| self.misses_this_node(core, now, member.identity));
         let names: Vec<&str> = missing.map(|member| &*member.name.0).collect();
@@ -101,13 +109,5 @@ impl Reachability {
                 core.config.introduction.address
             )
         })
-    }
-
-    /// Adds the explanation to a status. The readiness stays: a node that its leader reaches can serve.
-    pub(crate) fn complete_status(&self, core: &Core, now: Time, status: &mut Status) {
-        if let Some(explanation) = self.explanation(core, now) {
-            let reasons = status.not_ready_because.take().into_iter().chain([explanation]);
-            status.not_ready_because = Some(reasons.collect::<Vec<_>>().join("; "));
-        }
     }
 }

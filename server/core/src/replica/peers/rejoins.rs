@@ -119,7 +119,7 @@ pub(super) fn roster_with_successor(core: &Core, now: Time, theirs: &Introductio
 
 /// Returns whether this node rejoins members. Cluster version 1 has no roster for their ids and records.
 fn keeps_places(core: &Core) -> bool {
-    core.may_repair && core.members.version() > ClusterVersion::V1
+    core.config.may_repair && core.members.version() > ClusterVersion::V1
 }
 
 /// Explains that a member was replaced too often, if that is so.
@@ -174,8 +174,7 @@ impl Peers {
             return;
         };
         let current = core.members.current();
-        let may_ask =
-            keeps_places(core) && core.presences.takes_part() && !current.was_removed(theirs.identity);
+        let may_ask = keeps_places(core) && core.mode().votes && !current.was_removed(theirs.identity);
         let Some(old) = occupant(current, theirs).filter(|_| may_ask).cloned() else {
             return;
         };
@@ -269,7 +268,8 @@ impl Peers {
         (name, force): (&NodeName, Force),
     ) -> bool {
         let successor = core.members.roster().successor(name, core.log_time_now_us(now));
-        let Some(new) = successor.filter(|_| core.may_repair && self.candidate(core, now, name).is_none())
+        let Some(new) =
+            successor.filter(|_| core.config.may_repair && self.candidate(core, now, name).is_none())
         else {
             return false;
         };

@@ -16,10 +16,10 @@ impl Peers {
     /// Reports this node's URLs if the stored ones differ.
     pub(super) fn report_urls(&mut self, core: &Core, out: &mut Outbox) {
         let identity = core.config.introduction.identity;
-        if !core.presences.takes_part() || urls_to_store(core, identity, &core.urls).is_none() {
+        if !core.mode().votes || urls_to_store(core, identity, &core.config.urls).is_none() {
             return;
         }
-        let report = UrlReport::new(core.members.current().cluster, identity, core.urls.clone());
+        let report = UrlReport::new(core.members.current().cluster, identity, core.config.urls.clone());
         if core.raft.role() == RoleName::Leader {
             self.urls_received(core, &report);
         } else if let Some(leader) = core.leader_address() {

@@ -35,7 +35,7 @@ use crate::replica::shared::outbox::{Outbox, Ticket};
 use crate::store::{
     BeforeFirstRecord, Keep, Page, PageAt, PageContent, PageJob, PageNumber, PageOutcome, PageSource,
 };
-pub(crate) use requests::AskedPage;
+pub(in crate::replica) use requests::AskedPage;
 
 /// Limit of the pending range reads, without its reserve. Further ones are refused as `Overloaded`. Each may return
 /// a page of 1 MiB.

@@ -71,7 +71,7 @@ impl Watches {
 
     /// The state after which a watch can begin without a confirmation, on a node that has caught up.
     pub(crate) fn local_start(core: &Core, out: &Outbox) -> Option<Header> {
-        let serves = core.quarantine.is_none() && !core.is_damaged && core.why_not_serving().is_none();
+        let serves = core.mode().outage.is_none();
         // A follower can answer a write before it has applied it.
         let is_shown_applied = out.shown_revision() <= core.store.revision() && !core.store.is_within_entry();
         (serves && is_shown_applied && core.raft.leader().is_some()).then(|| core.header())

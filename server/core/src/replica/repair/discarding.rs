@@ -8,12 +8,11 @@ use raftkv_protocol::{Repair, RepairKind, RepairStep, Revision};
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{Fetch, Index, Time};
 
-use crate::cold_files::FilesChecked;
 use crate::log::LogDamage;
+use crate::replica::Effect;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::storage::flushes::FlushCycle;
-use crate::replica::{Effect, Event, Node};
 use crate::store::history::HistoryRepair;
 
 /// Interval between requests for a cut. The log refuses one until it has stored a commit index beyond it.
@@ -21,7 +20,7 @@ const CUT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The repairs of history and log.
 #[derive(Debug, Default)]
-pub(crate) struct GivingUp {
+pub(crate) struct Discarding {
     /// The history that is not deleted yet, and the last entry that must be flushed for that.
     history: Option<(String, Option<Index>)>,
     cut: Option<Cut>,
@@ -46,7 +45,7 @@ fn log_lost(LogDamage { cause, through }: &LogDamage) -> String {
     format!("{cause}; this node cuts its log through entry {through}, and loses no data")
 }
 
-impl GivingUp {
+impl Discarding {
     /// The repair that waits, or else the last one.
     pub(crate) fn repair(&self) -> Option<Repair> {
         let history = self.history.as_ref().map(|(cause, _)| cause.clone());
@@ -57,6 +56,26 @@ impl GivingUp {
             waiting.or_else(|| self.done.clone())?,
             step,
         ))
+    }
+
+    /// Notes that the start has cut a damaged segment.
+    pub(crate) fn log_discarded(&mut self, damage: &LogDamage) {
+        self.done = Some(log_lost(damage));
+    }
+
+    /// Notes that the start has also discarded the history before this revision.
+    pub(crate) fn history_discarded(&mut self, cause: &str, oldest_kept: Revision) {
+        let earlier = self.done.take().map(|earlier| earlier + "; ");
+        self.done = Some(earlier.unwrap_or_default() + &history_lost(cause, oldest_kept));
+    }
+
+    /// Follows a step in the repair of history.
+    pub(crate) fn follow_history(&mut self, core: &Core, repair: &HistoryRepair) {
+        let cause = history_lost(&repair.cause, repair.oldest_kept);
+        match repair.is_done {
+            true => (self.history, self.done) = (None, Some(cause)),
+            false => self.history = Some((cause, repair.needs_flush.then(|| core.applied()))),
+        }
     }
 
     /// The last entry that must be flushed.
@@ -96,8 +115,9 @@ impl GivingUp {
         self.cut.as_ref().map_or(Time::NEVER, |cut| cut.ask_at)
     }
 
-    fn log_damaged(&mut self, core: &Core, damage: LogDamage, fetch: Option<Fetch>) -> bool {
-        if !core.may_repair || damage.through > core.applied() {
+    /// Returns false if the node has not applied the damaged entries, or must not repair itself.
+    pub(crate) fn log_damaged(&mut self, core: &Core, damage: LogDamage, fetch: Option<Fetch>) -> bool {
+        if !core.config.may_repair || damage.through > core.applied() {
             return false;
         }
         let cut = self.cut.get_or_insert_with(|| Cut {
@@ -110,63 +130,5 @@ impl GivingUp {
         }
         cut.fetches.extend(fetch);
         true
-    }
-}
-
-impl Node {
-    /// Passes on the result of [`History::take_repair`](crate::store::history::History::take_repair), before the
-    /// events of the reader that has met the damage.
-    pub fn history_repair(&mut self, repair: &HistoryRepair) {
-        let Some((formed, out)) = self.formed_with_outbox() else {
-            return;
-        };
-        let cause = history_lost(&repair.cause, repair.oldest_kept);
-        if repair.is_done {
-            (formed.giving_up.history, formed.giving_up.done) = (None, Some(cause));
-            return;
-        }
-        let flush = repair.needs_flush.then(|| formed.core.applied());
-        formed.giving_up.history = Some((cause, flush));
-        if repair.has_value {
-            formed.end_backups(
-                "this node has given up damaged history: start the backup again",
-                out,
-            );
-        }
-    }
-
-    /// Reports the damage that [`Effect::Fetch`] has met, in place of an answer. Returns false if no cut can remove it,
-    /// because the node has not applied its entries or must not repair itself.
-    #[must_use]
-    pub fn fetch_damaged(&mut self, fetch: Fetch, damage: LogDamage) -> bool {
-        self.log_damaged(damage, Some(fetch))
-    }
-
-    /// Handles the result of [`check_and_locate`](crate::cold_files::check_and_locate), like [`Event::FilesChecked`].
-    pub fn files_checked(&mut self, now: Time, mut checked: FilesChecked, of_log: Option<LogDamage>) {
-        if of_log.is_some_and(|damage| self.log_damaged(damage, None)) {
-            checked.damage.drain(..checked.damage.len().min(1));
-        }
-        self.handle(now, Event::FilesChecked(checked));
-    }
-
-    /// Records that the start has given up the history before this revision.
-    pub fn history_given_up(&mut self, cause: &str, oldest_kept: Revision) {
-        if let Some((formed, _)) = self.formed_with_outbox() {
-            let earlier = formed.giving_up.done.take().map(|earlier| earlier + "; ");
-            formed.giving_up.done = Some(earlier.unwrap_or_default() + &history_lost(cause, oldest_kept));
-        }
-    }
-
-    /// Records that the start has cut a damaged segment. It must precede [`Node::history_given_up`].
-    pub fn log_given_up(&mut self, damage: &LogDamage) {
-        if let Some((formed, _)) = self.formed_with_outbox() {
-            formed.giving_up.done = Some(log_lost(damage));
-        }
-    }
-
-    fn log_damaged(&mut self, damage: LogDamage, fetch: Option<Fetch>) -> bool {
-        self.formed_with_outbox()
-            .is_some_and(|(formed, _)| formed.giving_up.log_damaged(&formed.core, damage, fetch))
     }
 }

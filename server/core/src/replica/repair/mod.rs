@@ -1,5 +1,12 @@
 //! How does a node find wrong data, and what does it do about damage?
 //!
+//! | damage | repair |
+//! |---|---|
+//! | history | The node discards it through the damaged memtable. Other members keep theirs. |
+//! | a log segment | The node cuts it once its entries are flushed. |
+//! | the state | The node keeps voting, and reads a backup from any member. |
+//! | term, vote or an unflushed entry | None: the node rejoins with a new identity (`forming/rejoin.rs`). |
+//!
 //! ```text
 //! integrity/       comparison of states and stored records, and verification of files
 //! state_repair.rs  a damaged state, fetched again from another member

@@ -22,13 +22,10 @@ use crate::membership::Membership;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::types::damage_record::MOST_REPAIRS;
+use crate::replica::types::output::Output;
 use crate::replica::{DamageRecord, Effect, ReceivedState};
 use crate::store::StoreNumber;
 use fetching::Fetching;
-
-/// Error message for requests and watches. It names no file, because clients without a login receive it too.
-pub(crate) const DAMAGED: &str =
-    "the data of this node is damaged, so it serves no requests until it is repaired; use another node";
 
 /// Time in which [`MOST_REPAIRS`] are allowed.
 const REPAIR_PERIOD: Duration = Duration::from_secs(24 * 3600);
@@ -81,7 +78,7 @@ fn has_other_voter(membership: &Membership, own: NodeId) -> bool {
 impl Core {
     /// Returns whether this node may fetch its state again.
     pub(crate) fn can_repair(&self) -> bool {
-        self.may_repair && has_other_voter(self.members.current(), self.config.introduction.identity)
+        self.config.may_repair && has_other_voter(self.members.current(), self.config.introduction.identity)
     }
 }
 
@@ -134,7 +131,7 @@ impl StateRepair {
             self.count(core, now);
         }
         if !core.is_damaged {
-            if !is_receiving && core.may_repair && self.record.store.take().is_some() {
+            if !is_receiving && core.config.may_repair && self.record.store.take().is_some() {
                 self.is_record_due = true;
             }
             return;
@@ -202,6 +199,11 @@ impl StateRepair {
         }
     }
 
+    /// Returns whether damage was found, and no other state has taken its place.
+    pub(crate) fn lacks_state(&self) -> bool {
+        !matches!(self.stage, Stage::Intact | Stage::CatchingUp | Stage::Done)
+    }
+
     /// Returns whether the current store is about to change, so that no other snapshot may be received.
     pub(crate) fn is_switching(&self) -> bool {
         matches!(self.stage, Stage::Switching(_))
@@ -247,12 +249,16 @@ impl StateRepair {
         }
     }
 
-    pub(crate) fn take_record(&mut self) -> Option<DamageRecord> {
-        std::mem::take(&mut self.is_record_due).then(|| self.record.clone())
-    }
-
-    pub(crate) fn take_switch(&mut self) -> Option<StoreNumber> {
-        self.switch.take()
+    /// Takes the durable work that is due. It precedes the parts of snapshots in its batch.
+    pub(crate) fn take_outputs(&mut self) -> Vec<Output> {
+        let mut outputs = Vec::new();
+        if std::mem::take(&mut self.is_record_due) {
+            outputs.push(Output::RecordDamage(Box::new(self.record.clone())));
+        }
+        if let Some(store) = self.switch.take() {
+            outputs.push(Output::SwitchStore(store));
+        }
+        outputs
     }
 
     /// The latest repair of this process, for operators.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use raftkv_protocol::{
     Address, CheckedCommand, FormedIn, GroupId, Introduction, MemberId, NodeId, PeerMessage, RaftBody,
-    RaftMessage, Urls,
+    RaftMessage,
 };
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{
@@ -22,16 +22,16 @@ use super::presences::Presences;
 use super::restoring::Restoring;
 use super::space::Space;
 use super::waits::Waits;
+use crate::replica::types::config::ReplicaSettings;
 use crate::replica::{
-    Effect, HistoryDefaults, MemoryDefaults, NodeConfig, Quarantine, ReceivedState, Restored, RestoredState,
-    SnapshotNumber,
+    Effect, NodeConfig, Quarantine, ReceivedState, Restored, RestoredState, SnapshotNumber,
 };
 use crate::store::{PageNumber, Store, StoreNumber};
 
 /// Shared state of a node that belongs to a cluster.
 #[derive(Debug)]
 pub(crate) struct Core {
-    pub(crate) config: NodeConfig,
+    pub(crate) config: ReplicaSettings,
     pub(crate) raft: Raft,
     pub(crate) store: Store,
     /// Number of the store; a received snapshot brings a new one.
@@ -39,17 +39,11 @@ pub(crate) struct Core {
     pub(crate) members: Members,
     /// Public id from this node's admission, which its log shows only later.
     pub(crate) admitted_as: Option<MemberId>,
-    /// URLs with which this node was started.
-    pub(crate) urls: Urls,
     pub(crate) presences: Presences,
     pub(crate) restoring: Restoring,
     pub(crate) clock: LogClock,
     pub(crate) space: Space,
     pub(crate) waits: Waits,
-    pub(crate) history_defaults: HistoryDefaults,
-    pub(crate) memory_defaults: MemoryDefaults,
-    /// See [`Node::set_repair`](crate::replica::Node::set_repair).
-    pub(crate) may_repair: bool,
     /// Whether the store is unusable, until `state_repair.rs` has replaced it.
     pub(crate) is_damaged: bool,
     /// Finding that made this replica stop serving, if it has diverged.
@@ -76,7 +70,7 @@ pub(crate) enum Ending {
 impl Core {
     /// Creates the state from a log and an LSM store that were recovered or created just now.
     pub(crate) fn new(
-        config: NodeConfig,
+        config: ReplicaSettings,
         restored: Restored,
         seed: u64,
         now: Time,
@@ -103,7 +97,8 @@ impl Core {
                 log.base
             )));
         };
-        let store = restored_store(&config, &members, log.base.index, state);
+        let mut store = restored_store(&config, &members, log.base.index, state);
+        store.set_flexible_budget(config.memory_defaults.memtables);
         let to_raft = raft::Restored {
             hard_state: log.hard_state,
             base: log.base,
@@ -124,13 +119,9 @@ impl Core {
             store_number,
             members,
             admitted_as: None,
-            urls: Urls::default(),
             clock: LogClock::restored(log.log_times),
             space: Space::new(config.retention.reserve_bytes),
             waits: Waits::new(config.raft.election_timeout),
-            history_defaults: HistoryDefaults::default(),
-            memory_defaults: MemoryDefaults::default(),
-            may_repair: true,
             is_damaged: false,
             quarantine: quarantine.filter(|_| !mutant("quarantine_forgotten_at_restart")),
             fresh_as_of: None,
@@ -199,12 +190,13 @@ impl Core {
         self.store = Store::over_base(&received.flush_metadata, received.tables, self.config.store);
         self.store_number = received.store;
         self.members = members;
-        self.set_memory_defaults(self.memory_defaults);
+        self.store
+            .set_flexible_budget(self.config.memory_defaults.memtables);
     }
 
-    pub(crate) fn set_memory_defaults(&mut self, defaults: MemoryDefaults) {
-        self.memory_defaults = defaults;
-        self.store.set_flexible_budget(defaults.memtables);
+    pub(crate) fn set_config(&mut self, config: ReplicaSettings) {
+        self.store.set_flexible_budget(config.memory_defaults.memtables);
+        self.config = config;
     }
 
     /// Maximum age of the store: it contains everything that was acknowledged earlier. `None`: unproven.

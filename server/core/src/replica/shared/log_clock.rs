@@ -6,6 +6,10 @@
 //!
 //! Between entries every node extrapolates log time with its own clock. So ticks can be rare while the next
 //! deadline is distant: they only limit the time that is lost when the next leader has restarted.
+//!
+//! Without writes, a tick comes at each deadline, and after a sixteenth of the time until the next one, within 0.5 to
+//! 20 s. Log time pauses while there is no leader. A new leader continues from the last message of the former one. It
+//! ticks at once, and again whenever a member has restarted or received an entry late.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -379,14 +383,6 @@ impl Core {
             return self.clock.stamped_at.after(BACKLOG_TICK_INTERVAL);
         }
         self.clock.next_tick(deadline_us)
-    }
-}
-
-impl crate::replica::Node {
-    /// Present log time, in microseconds; `None` before the node belongs to a cluster.
-    #[must_use]
-    pub fn log_time_us(&self, now: Time) -> Option<u64> {
-        self.formed().map(|formed| formed.core.log_time_now_us(now))
     }
 }
 

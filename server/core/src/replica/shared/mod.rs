@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! core.rs       consensus, store, members and settings
+//! mode.rs       whether the node votes, applies and serves
 //! outbox.rs     outputs of the current batch, and tickets of pending requests
 //! status.rs     headers and refusals
 //! members.rs    configurations in the log
@@ -19,6 +20,7 @@ pub(super) mod core;
 pub(super) mod expiry;
 pub(super) mod log_clock;
 pub(super) mod members;
+pub(super) mod mode;
 pub(super) mod outbox;
 pub(super) mod presences;
 pub(super) mod restoring;

@@ -1,14 +1,14 @@
-//! Effects of the current batch, and the tickets of pending requests.
+//! Outputs of the current batch, and the tickets of pending requests.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::{Response, Revision};
+use raftkv_protocol::{Request, Response, Revision};
 use raftkv_raft::Time;
 
 use super::waits::Jobs;
 use crate::client::ClientKey;
+use crate::replica::types::output::Output;
 use crate::replica::{Effect, Hop, LogEvent, Token};
 
 /// A pending request. The ticket cannot be copied and its answer consumes it, so no request is answered twice.
@@ -35,16 +35,30 @@ impl Ticket {
     }
 }
 
-/// Effects that the next poll returns.
+/// A request that no part of the node has taken yet.
+#[derive(Debug)]
+pub(crate) struct Asked {
+    pub(crate) ticket: Ticket,
+    pub(crate) request: Request,
+    pub(crate) read: ReadOptions,
+}
+
+/// The parts of a read that its released [`Request`] cannot carry.
+#[derive(Debug, Default)]
+pub struct ReadOptions {
+    /// The client of a request for a page. Clients share the read threads.
+    pub client: ClientKey,
+    /// Further keys of a linearizable or stale [`Request::Get`]. The answer may then be a range: it covers the first
+    /// `count` of all keys, at least one, and has the records of those that exist, in the same order.
+    pub further_keys: Option<Box<[Bytes]>>,
+}
+
+/// Outputs that the next poll returns.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    effects: Vec<Effect>,
+    outputs: Vec<Output>,
     /// Tickets that were issued and not answered yet.
     waiting: usize,
-    /// The clients that [`Node::name_reader`](crate::replica::Node::name_reader) has named in this batch.
-    pub(crate) readers: BTreeMap<Token, ClientKey>,
-    /// The keys that [`Node::name_further_keys`](crate::replica::Node::name_further_keys) has named in this batch.
-    pub(crate) further_keys: BTreeMap<Token, Box<[Bytes]>>,
     shown_revision: Revision,
     /// The effects for the reader of the log, and for the reader of snapshots.
     pub(crate) log_reads: Jobs,
@@ -58,11 +72,22 @@ impl Outbox {
             Effect::OpenSnapshot(_) | Effect::ReadPart { .. } => self.snapshot_reads.asked(),
             _ => {}
         }
-        self.effects.push(effect);
+        self.output(Output::Effect(effect));
+    }
+
+    pub(crate) fn output(&mut self, output: Output) {
+        self.outputs.push(output);
+    }
+
+    /// Puts these outputs before all others of the batch.
+    pub(crate) fn prepend(&mut self, outputs: Vec<Output>) {
+        if !outputs.is_empty() {
+            self.outputs.splice(..0, outputs);
+        }
     }
 
     pub(crate) fn log_event(&mut self, log_event: LogEvent) {
-        self.effects.push(Effect::LogEvent(log_event));
+        self.push(Effect::LogEvent(log_event));
     }
 
     /// Issues the ticket of a request that has arrived.
@@ -74,16 +99,6 @@ impl Outbox {
             deadline,
             leader_deadline: deadline,
         }
-    }
-
-    /// Takes the client that was named for a request.
-    pub(crate) fn take_reader(&mut self, ticket: &Ticket) -> ClientKey {
-        self.readers.remove(&ticket.token).unwrap_or_default()
-    }
-
-    /// Takes the further keys that were named for a request.
-    pub(crate) fn take_further_keys(&mut self, ticket: &Ticket) -> Option<Box<[Bytes]>> {
-        self.further_keys.remove(&ticket.token)
     }
 
     /// The highest revision in the header of any answer so far.
@@ -101,7 +116,7 @@ impl Outbox {
     #[allow(clippy::needless_pass_by_value, reason = "the answer consumes the ticket")]
     pub(crate) fn answer_by(&mut self, ticket: Ticket, effect: impl FnOnce(Token) -> Effect) {
         self.waiting -= 1;
-        self.effects.push(effect(ticket.token));
+        self.output(Output::Effect(effect(ticket.token)));
     }
 
     /// Number of pending requests.
@@ -110,22 +125,16 @@ impl Outbox {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.effects.is_empty()
+        self.outputs.is_empty()
     }
 
-    /// Moves the effects to `effects`. If that is empty, as usual, the two vectors are swapped and nothing is
+    /// Moves the outputs to `outputs`. If that is empty, as usual, the two vectors are swapped and nothing is
     /// copied.
-    pub(crate) fn drain_into(&mut self, effects: &mut Vec<Effect>) {
-        if !self.readers.is_empty() {
-            self.readers.clear();
-        }
-        if !self.further_keys.is_empty() {
-            self.further_keys.clear();
-        }
-        if effects.is_empty() {
-            std::mem::swap(effects, &mut self.effects);
+    pub(crate) fn drain_into(&mut self, outputs: &mut Vec<Output>) {
+        if outputs.is_empty() {
+            std::mem::swap(outputs, &mut self.outputs);
         } else {
-            effects.append(&mut self.effects);
+            outputs.append(&mut self.outputs);
         }
     }
 }

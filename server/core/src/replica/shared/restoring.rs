@@ -43,9 +43,6 @@ const FRESHNESS: Duration = Duration::from_secs(3);
 /// Time after which the log names the missing peers.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-const FORMING: &str = "the restored cluster is being formed: this node serves when a second node of --peers has \
-    received the data and votes";
-
 /// The restore or recovery that has created a data directory; see [`crate::data_directory::origin`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -197,9 +194,9 @@ impl Restoring {
         self.obstacle.is_some()
     }
 
-    /// Explains why a node that takes part in consensus does not serve yet.
-    pub(crate) fn forming_explanation(&self) -> Option<&'static str> {
-        self.is_forming.then_some(FORMING)
+    /// Returns whether requests wait for a second voter.
+    pub(crate) fn is_forming(&self) -> bool {
+        self.is_forming
     }
 
     /// Adds the origin and the stage to this node's introduction.
@@ -388,11 +385,11 @@ impl Core {
     }
 
     fn decide_restoring(&mut self, now: Time) {
-        let restoring = &mut self.restoring;
         // The node is suspended for another reason.
-        if restoring.obstacle.is_none() && !self.presences.takes_part() {
+        if self.restoring.obstacle.is_none() && !self.mode().votes {
             return;
         }
+        let restoring = &mut self.restoring;
         let obstacle = match restoring.stage {
             Stage::Superseded => return,
             Stage::Waiting => restoring.first_obstacle(&self.config.introduction, now),

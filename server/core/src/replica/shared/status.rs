@@ -1,15 +1,13 @@
-//! Status of a node that belongs to a cluster, headers of its responses, and refusals.
+//! Headers of the responses of a node that belongs to a cluster, and its refusals.
 
 use raftkv_protocol::{
-    Answer, CheckedCommand, ClusterVersion, ErrorCode, Failure, Header, LeaseQuery, MemberId, MemberList,
-    NodeId, NodeInfo, NodeName, Response, RoleName, Status,
+    Answer, CheckedCommand, ClusterVersion, ErrorCode, Failure, Header, LeaderHint, LeaseQuery, MemberId,
+    MemberList, NodeId, NodeInfo, NodeName, Response,
 };
+use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
-use raftkv_raft::{self as raft, Time};
 
 use super::core::Core;
-use crate::replica::reading::reads::Reads;
-use crate::replica::repair::state_repair::DAMAGED;
 
 /// Message for a membership change while no leader is known.
 pub const NO_LEADER_FOR_CHANGE: &str = "no leader is known, so members can not be changed: start nodes until a majority runs; \
@@ -46,11 +44,14 @@ impl Core {
         self.respond(Err(Failure {
             code,
             message: message.to_owned(),
-            leader: match self.presences.has_given_way() {
-                true => None,
-                false => self.members.hint(self.raft.leader()),
-            },
+            leader: self.leader_hint(),
         }))
+    }
+
+    /// The leader to which a refused client can turn.
+    pub(crate) fn leader_hint(&self) -> Option<LeaderHint> {
+        let leader = self.raft.leader().filter(|_| !self.presences.has_given_way());
+        self.members.hint(leader)
     }
 
     /// Refusal for a write that may have been applied, or may be applied later.
@@ -143,62 +144,6 @@ impl Core {
         self.refusal(ErrorCode::NoLeader, NO_LEADER_FOR_CHANGE)
     }
 
-    pub(crate) fn status(&self, reads: &Reads) -> Status {
-        let not_ready_because = self.not_ready_because(reads);
-        let ready = not_ready_because.is_none();
-        // A node that is ready may still have a problem to report.
-        let not_ready_because = not_ready_because.or_else(|| self.hindrance());
-        Status {
-            name: self.config.introduction.name.clone(),
-            role: self.role(),
-            leader: self.leader_name(),
-            term: self.raft.term().0,
-            commit_index: self.raft.commit().get(),
-            applied_index: self.applied().get(),
-            revision: self.store.revision(),
-            cluster: Some(self.members.current().cluster),
-            version: self.config.version.clone(),
-            members: self.members.current().everyone().cloned().collect(),
-            ready,
-            not_ready_because,
-        }
-    }
-
-    /// Reason why this node refuses all requests, although its data is sound.
-    pub(crate) fn why_not_serving(&self) -> Option<String> {
-        let forming = || self.restoring.forming_explanation().map(str::to_owned);
-        self.presences.explanation().or_else(forming)
-    }
-
-    /// Problem that an operator should fix although the node is ready.
-    fn hindrance(&self) -> Option<String> {
-        let disk = self.space.is_low().then_some(
-            "its disk is nearly full: puts are refused while this node leads, so another node should lead; \
-             free disk space",
-        );
-        disk.or_else(|| self.store.hold_explanation()).map(str::to_owned)
-    }
-
-    fn role(&self) -> RoleName {
-        match self.raft.role() {
-            _ if self.presences.is_out() => RoleName::Learner,
-            raft::RoleName::Leader => RoleName::Leader,
-            raft::RoleName::PreCandidate | raft::RoleName::Candidate => RoleName::Candidate,
-            raft::RoleName::Follower if self.is_voter() => RoleName::Follower,
-            raft::RoleName::Follower => RoleName::Learner,
-        }
-    }
-
-    fn is_voter(&self) -> bool {
-        let id = self.raft.id();
-        let configuration = self.raft.configuration();
-        let in_outgoing = configuration
-            .outgoing
-            .as_ref()
-            .is_some_and(|voters| voters.contains(&id));
-        configuration.voters.contains(&id) || in_outgoing
-    }
-
     /// Returns whether this node was admitted to a running cluster and has not yet read the log up to its
     /// admission.
     pub(crate) fn has_joined(&self) -> bool {
@@ -206,48 +151,10 @@ impl Core {
         !self.members.current().was_removed(identity) && !self.members.ever_named(self.raft.id())
     }
 
-    fn leader_name(&self) -> Option<NodeName> {
+    pub(crate) fn leader_name(&self) -> Option<NodeName> {
         if self.presences.is_out() {
             return None;
         }
         self.members.hint(self.raft.leader()).map(|hint| hint.name)
-    }
-
-    /// Reason why the node is not ready. A ready node is a member that knows a leader, and has applied what
-    /// that leader had committed at the first contact.
-    fn not_ready_because(&self, reads: &Reads) -> Option<String> {
-        if let Some(quarantine) = self.quarantine.as_ref() {
-            return Some(quarantine.explanation());
-        }
-        if self.is_damaged {
-            return Some(DAMAGED.to_owned());
-        }
-        let membership = self.members.current();
-        if let Some(explanation) = self.why_not_serving() {
-            return Some(explanation);
-        }
-        if membership.member(self.raft.id()).is_none() && self.has_joined() {
-            return Some(
-                "joining: this node has not received the log entries that list it as a member yet".to_owned(),
-            );
-        }
-        if membership.member(self.raft.id()).is_none() {
-            let name = &self.config.introduction.name;
-            return Some(format!(
-                "cluster {} no longer lists this node as a member; to add it again, run: kvctl member replace {name}",
-                membership.cluster
-            ));
-        }
-        let Some(leader) = self.leader_name() else {
-            let voters = self.raft.configuration().voters.len();
-            return Some(format!(
-                "no leader is known; {} of {voters} voters must be up and reach each other",
-                voters / 2 + 1
-            ));
-        };
-        (!reads.is_caught_up()).then(|| {
-            let (applied, commit) = (self.applied(), self.raft.commit());
-            format!("catching up with the leader {leader}: applied index {applied}, commit index {commit}")
-        })
     }
 }

@@ -104,7 +104,7 @@ impl Core {
     /// Warns if this node accepts writes alone although its flags name other nodes.
     pub(crate) fn only_voter_warning(&self) -> Option<Warning> {
         let ours = &self.config.introduction;
-        if !self.presences.takes_part() || !is_only_voter(self.members.current(), ours.identity) {
+        if !self.mode().votes || !is_only_voter(self.members.current(), ours.identity) {
             return None;
         }
         let cure = match &self.config.join {

@@ -36,7 +36,7 @@ pub(crate) fn oldest_within_limits(core: &Core, now: Time, history: &HistoryStat
         return oldest_within(history, limits, u64::MAX, now_us);
     }
     let leeway = Leeway {
-        defaults: core.history_defaults,
+        defaults: core.config.history_defaults,
         is_compaction_expected: now_us < core.store.compaction_expected_until_us(),
         max_bytes: core.space.most_history_bytes(history.bytes),
     };
@@ -45,7 +45,7 @@ pub(crate) fn oldest_within_limits(core: &Core, now: Time, history: &HistoryStat
 
 /// The log time before which nothing is trimmed for its age alone.
 pub(crate) fn age_applies_from_us(core: &Core) -> u64 {
-    match core.history_defaults.age {
+    match core.config.history_defaults.age {
         true => core.store.compaction_expected_until_us(),
         false => 0,
     }

@@ -48,7 +48,7 @@ impl Idle {
 
     /// Begins or ends a period.
     pub(crate) fn poll(&mut self, core: &mut Core, now: Time) {
-        if core.memory_defaults == MemoryDefaults::default() {
+        if core.config.memory_defaults == MemoryDefaults::default() {
             return;
         }
         let next_end = now.after(core.config.retention.freeze_age / PERIODS_OF_A_MEMTABLE);
@@ -68,10 +68,10 @@ impl Idle {
             return;
         }
         core.raft.release_entries();
-        if core.memory_defaults.cache {
+        if core.config.memory_defaults.cache {
             core.store.shrink_cache();
         }
-        if core.memory_defaults.memtables && core.store.is_worth_an_idle_flush() {
+        if core.config.memory_defaults.memtables && core.store.is_worth_an_idle_flush() {
             mark("memtable of an idle node flushed");
             self.wanted_flush = Some(core.applied());
         }
@@ -84,7 +84,7 @@ impl Idle {
 
     /// Returns whether flushed memtables are freed although their budget has room.
     pub(crate) fn frees_memtables(&self, core: &Core) -> bool {
-        self.was_idle && core.memory_defaults.memtables && self.work(core) <= MOST_WORK
+        self.was_idle && core.config.memory_defaults.memtables && self.work(core) <= MOST_WORK
     }
 
     pub(crate) fn next_deadline(&self) -> Time {

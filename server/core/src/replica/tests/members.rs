@@ -611,7 +611,7 @@ fn the_only_voter_goes_on_when_nobody_speaks_of_a_rival_any_more() {
     let mut cluster = Cluster::new(vec![config(1, &[])], 271);
     cluster.start(0);
     cluster.run_until("it is ready", |cluster| is_ready(cluster, 0));
-    let formed = cluster.node(0).formed().expect("formed");
+    let formed = cluster.node(0).replica.formed().expect("formed");
     let verdict = MembershipStatusReply {
         to: cluster.node(0).identity(),
         incarnation: formed.core.presences.incarnation(),
@@ -636,7 +636,7 @@ fn late_replies_do_not_undo_a_removal() {
     cluster.isolate(removed);
     let duplicate = MembershipStatus::Duplicate { address: address(9) };
     for membership_status in [duplicate, MembershipStatus::Welcome] {
-        let formed = cluster.node(removed).formed().expect("formed");
+        let formed = cluster.node(removed).replica.formed().expect("formed");
         let reply = MembershipStatusReply {
             to: cluster.node(removed).identity(),
             incarnation: formed.core.presences.incarnation(),
@@ -647,7 +647,7 @@ fn late_replies_do_not_undo_a_removal() {
         cluster.inject(removed, message);
         cluster.run_for(Duration::from_secs(6));
     }
-    let formed = cluster.node(removed).formed().expect("formed");
+    let formed = cluster.node(removed).replica.formed().expect("formed");
     assert!(!formed.core.presences.takes_part());
     assert!(cluster.node(removed).is_removed());
 }

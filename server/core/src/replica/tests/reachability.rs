@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::Cluster;
+use crate::internal::{Input, Output};
 
 /// Runs for this number of seconds, in which the probes of `machine` are answered or not. Returns the number of its
 /// probes, and its lines for the log.
@@ -17,9 +18,17 @@ fn probe_for(
         cluster.run_for(Duration::from_millis(100));
         let now = cluster.now;
         let node = cluster.node_mut(machine);
-        for (member, _) in node.take_probes(now) {
-            count += 1;
-            lines.extend(are_answered.then(|| node.probe_answered(now, member)).flatten());
+        for output in std::mem::take(&mut node.dropped) {
+            match output {
+                Output::Probe { member, .. } => {
+                    count += 1;
+                    if are_answered {
+                        node.replica.handle(now, Input::ProbeAnswered(member));
+                    }
+                }
+                Output::LogWarning(line) => lines.push(line),
+                other => panic!("the adapter has dropped {other:?}"),
+            }
         }
     }
     (count, lines)

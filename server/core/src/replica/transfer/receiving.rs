@@ -2,7 +2,7 @@
 //! replaces state and log. After one that did not fit on the disk, the node waits (`shortage.rs`).
 
 use bytes::Bytes;
-use raftkv_protocol::{RaftBody, RaftMessage, SnapshotProgress, Status};
+use raftkv_protocol::{RaftBody, RaftMessage, SnapshotProgress};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{
     self as raft, Install, ReplicationSession, SnapshotOffer, SnapshotVerdict, Time, WriteNumber,
@@ -114,15 +114,10 @@ impl Receiving {
         self.current.is_some() || self.installing.is_some()
     }
 
-    /// Marks the node as not ready while it lacks the disk space to catch up.
-    pub(crate) fn complete_status(&self, core: &Core, mut status: Status) -> Status {
-        if let Some(waiting) = self.waiting.filter(|waiting| waiting.lasts(core)) {
-            let other = status.not_ready_because.map(|other| format!("; {other}"));
-            status.not_ready_because =
-                Some(format!("{}{}", waiting.shortage(core), other.unwrap_or_default()));
-            status.ready = false;
-        }
-        status
+    /// Describes the disk space that the node lacks to catch up, if any.
+    pub(crate) fn shortage(&self, core: &Core) -> Option<String> {
+        let waiting = self.waiting.filter(|waiting| waiting.lasts(core))?;
+        Some(waiting.shortage(core).to_string())
     }
 
     fn store_part(

@@ -122,7 +122,7 @@ impl Sendings {
     /// Starts to send a snapshot, as requested by the core.
     pub(crate) fn start(&mut self, core: &mut Core, now: Time, wanted: SendSnapshot, out: &mut Outbox) {
         self.stop_sending_to(wanted.to, out);
-        if core.quarantine.is_some() || core.is_damaged {
+        if !core.mode().has_sound_state() {
             // A diverged or damaged state must not spread. The next leader sends its own.
             mark("snapshot refused in quarantine");
             core.raft.snapshot_failed(now, wanted);
@@ -323,7 +323,7 @@ impl Sendings {
 
     /// Repeats parts without a reply, and aborts the transfers to followers that do not respond.
     pub(crate) fn poll(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
-        if core.quarantine.is_some() || core.is_damaged {
+        if !core.mode().has_sound_state() {
             let peers: Vec<_> = self.by_peer.keys().copied().collect();
             peers
                 .into_iter()

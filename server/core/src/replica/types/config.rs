@@ -1,8 +1,9 @@
 //! Settings and restored state that a node starts with.
 
+use std::ops::Deref;
 use std::time::Duration;
 
-use raftkv_protocol::{Address, Introduction};
+use raftkv_protocol::{Address, Introduction, Urls};
 use raftkv_raft::{self as raft, Entry};
 
 use crate::disk::Disk;
@@ -39,6 +40,42 @@ pub struct NodeConfig {
     pub scrub: ScrubConfig,
     /// Program version, reported by `status`.
     pub version: String,
+}
+
+/// All settings of a replica. The released [`NodeConfig`] cannot grow, so new ones stand beside it.
+#[derive(Clone, Debug)]
+pub struct ReplicaSettings {
+    /// The released settings, whose fields can be read as if they stood here.
+    pub node: NodeConfig,
+    /// The limits of history that give way to clients that compact it.
+    pub history_defaults: HistoryDefaults,
+    /// The budgets of memory that shrink for large values, and while the node is idle.
+    pub memory_defaults: MemoryDefaults,
+    /// Whether the node repairs itself.
+    pub may_repair: bool,
+    /// The URLs that the member list shows for this node from cluster version 2 on. Peer URLs count only if they
+    /// contain the node's address, and none were set by a reservation or an update.
+    pub urls: Urls,
+}
+
+impl From<NodeConfig> for ReplicaSettings {
+    fn from(node: NodeConfig) -> ReplicaSettings {
+        ReplicaSettings {
+            node,
+            history_defaults: HistoryDefaults::default(),
+            memory_defaults: MemoryDefaults::default(),
+            may_repair: true,
+            urls: Urls::default(),
+        }
+    }
+}
+
+impl Deref for ReplicaSettings {
+    type Target = NodeConfig;
+
+    fn deref(&self) -> &NodeConfig {
+        &self.node
+    }
 }
 
 /// Triggers of a flush besides memtable size, and the retained amount of log and history.

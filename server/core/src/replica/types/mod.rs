@@ -3,6 +3,7 @@
 //! ```text
 //! config.rs         settings and restored state
 //! event.rs          events and effects
+//! output.rs         effects, and the outputs that were added later
 //! log_event.rs      log events for operators
 //! damage_record.rs  what a data directory remembers about damage
 //! quarantine.rs     the report of a diverged replica
@@ -12,4 +13,5 @@ pub(super) mod config;
 pub(super) mod damage_record;
 pub(super) mod event;
 pub(super) mod log_event;
+pub(super) mod output;
 pub(super) mod quarantine;

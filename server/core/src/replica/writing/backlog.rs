@@ -5,10 +5,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftkv_protocol::{BACKLOG, RoleName, Status, VersionMessage};
+use raftkv_protocol::{BACKLOG, RoleName, VersionMessage};
 use raftkv_raft::{self as raft, Index, Time};
 
-use crate::replica::Node;
 use crate::replica::peers::new_nodes::send_version;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
@@ -47,32 +46,20 @@ impl Backlog {
     /// Describes the backlog for an operator; `None`: it is too small to matter.
     #[must_use]
     pub fn explanation(&self) -> Option<String> {
-        if self.apply_delay >= SHOWN_DELAY {
-            let seconds = self.apply_delay.as_secs();
-            return Some(format!(
-                "{BACKLOG}: committed entries have waited {seconds} s to be applied"
-            ));
-        }
         let refusing = "it is overloaded, and refuses writes of the clients that cause the most work; kvctl top \
                         names them";
-        self.is_refusing.then(|| refusing.to_owned())
+        let refusing = self.is_refusing.then(|| refusing.to_owned());
+        self.delay_explanation().or(refusing)
     }
 
-    /// Adds the backlog to the status of a node that is otherwise ready.
-    pub(crate) fn complete_status(&self, status: &mut Status) {
-        if status.ready && (status.not_ready_because.is_none() || self.apply_delay >= SHOWN_DELAY) {
-            status.not_ready_because = self.explanation();
-            status.ready = self.apply_delay < UNREADY_DELAY || status.role == RoleName::Leader;
-        }
+    pub(crate) fn delay_explanation(&self) -> Option<String> {
+        let seconds = self.apply_delay.as_secs();
+        (self.apply_delay >= SHOWN_DELAY)
+            .then(|| format!("{BACKLOG}: committed entries have waited {seconds} s to be applied"))
     }
-}
 
-impl Node {
-    /// The work that waits at this node.
-    #[must_use]
-    pub fn backlog(&self, now: Time) -> Backlog {
-        let backlog = self.formed().map(|formed| formed.backlog(now));
-        backlog.unwrap_or_default()
+    pub(crate) fn prevents_readiness(&self, role: RoleName) -> bool {
+        self.apply_delay >= UNREADY_DELAY && role != RoleName::Leader
     }
 }
 
@@ -131,7 +118,7 @@ impl Delays {
         }
         let delay = self.backlog(core, now).apply_delay;
         self.report_at = Some(now.after(REPORT_INTERVAL));
-        if delay >= REPORTED_DELAY && core.presences.takes_part() {
+        if delay >= REPORTED_DELAY && core.mode().votes {
             let report = VersionMessage::Backlog {
                 identity: core.config.introduction.identity,
                 delay_ms: u32::try_from(delay.as_millis()).unwrap_or(u32::MAX),

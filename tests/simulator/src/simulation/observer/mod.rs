@@ -51,8 +51,9 @@ mod watches;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use raftkv_core::internal::{Output, Replica};
 use raftkv_core::membership::cluster_version_in;
-use raftkv_core::replica::{Effect, LogEvent, Node};
+use raftkv_core::replica::{Effect, LogEvent};
 use raftkv_model::Model;
 use raftkv_raft::Index;
 
@@ -289,14 +290,14 @@ impl Observer {
     }
 
     /// Checks the decisions of a poll, before any of its effects is carried out.
-    pub(crate) fn polled(&mut self, slot: usize, node: &Node, effects: &[Effect]) {
+    pub(crate) fn polled(&mut self, slot: usize, node: &Replica, outputs: &[Output]) {
         if !self.is_watched(slot) {
             return;
         }
         let view = self.current[slot];
         let governing = self.views[view].configuration();
         self.views[view].governing = governing;
-        for effect in effects {
+        for effect in outputs.iter().filter_map(Output::effect) {
             match effect {
                 Effect::Write(write) => self.write_asked(view, write),
                 Effect::FlushMemtable { immutable, .. } => {
@@ -383,7 +384,7 @@ impl Observer {
         }
     }
 
-    fn check_state(&mut self, view: usize, node: &Node) {
+    fn check_state(&mut self, view: usize, node: &Replica) {
         let Some(raft) = node.raft() else { return };
         self.check_term(view, raft);
         self.check_commit(view, raft);

@@ -3,10 +3,12 @@
 
 use std::time::Duration;
 
+use raftkv_core::internal::Output;
 use raftkv_core::replica::{Effect, LogEvent, Token};
 use raftkv_protocol::{PeerMessage, Response};
 
 use super::clients::Reply;
+use super::damage::RepairStep;
 use super::machine::Waiting;
 use super::watch_threads::Order;
 use super::watchers::Received;
@@ -23,41 +25,45 @@ impl World {
             return;
         };
         process.is_poll_arranged = false;
-        let mut effects = std::mem::take(&mut self.effects_buffer);
-        process.node.poll(local, &mut effects);
-        process.note_batch(&effects);
+        let mut outputs = std::mem::take(&mut self.outputs_buffer);
+        process.node.poll(local, &mut outputs);
+        process.note_batch(&outputs);
         // All decisions are checked before any of them is visible, so a crash in between changes nothing.
-        self.observer.polled(id.slot, &process.node, &effects);
+        self.observer.polled(id.slot, &process.node, &outputs);
         let longest = Duration::from_micros(2 * self.scenario.plan.raft.heartbeat_interval_us);
-        if process.timer_wrongly_restarted(&effects, local, longest) {
+        if process.timer_wrongly_restarted(&outputs, local, longest) {
             let what = "a vote request that it refused restarted its election timer".to_owned();
             self.observer.violate("I20", Some(id.slot), what);
         }
         self.publish_users(id);
-        self.check_quarantine(id, &effects);
-        self.drive_repair(id, &effects);
-        self.check_queues(id, &effects);
-        for effect in effects.drain(..) {
-            if self.is_killed_here(id) {
-                break;
+        self.check_quarantine(id, &outputs);
+        self.check_refusals(id, &outputs);
+        self.check_queues(id, &outputs);
+        for output in outputs.drain(..) {
+            match output {
+                Output::Effect(_) if self.is_killed_here(id) => break,
+                Output::Effect(effect) => self.carry_out(id, effect),
+                Output::RecordDamage(record) => self.arrange_repair(id, RepairStep::Record(*record)),
+                Output::SwitchStore(store) => self.arrange_repair(id, RepairStep::Switch(store)),
+                // Handshakes are not simulated, and a probe changes only the text of the status.
+                Output::Probe { .. } | Output::LogWarning(_) => {}
             }
-            self.carry_out(id, effect);
         }
-        effects.clear();
-        self.effects_buffer = effects;
+        self.outputs_buffer = outputs;
         self.restart_if_superseded(id);
         self.arrange_timer(id);
     }
 
     /// Checks the limits of all queues of a node (I19).
-    fn check_queues(&mut self, id: ProcessId, effects: &[Effect]) {
+    fn check_queues(&mut self, id: ProcessId, outputs: &[Output]) {
         let Some(process) = self.machines[id.slot].process_of(id.life) else {
             return;
         };
         // Reads and forwarded requests wait in addition to the writes. Requests answered now no longer wait.
         // After a pause, these include the excess ones that arrived during it.
-        let answers = effects
+        let answers = outputs
             .iter()
+            .filter_map(Output::effect)
             .filter(|effect| matches!(effect, Effect::Answer { .. }));
         let (waiting, limit) = (
             process.waiting.len().saturating_sub(answers.count()),

@@ -2,6 +2,7 @@
 //! nodes, and none may stop (I20).
 
 use raftkv_core::disk::{Disk, SimulatedDisk};
+use raftkv_core::internal::Input;
 use raftkv_core::log::{Log, LogConfig, LogError, Recovered, is_segment};
 use raftkv_core::store::base::{Base, TwinBase};
 use raftkv_core::store::history::{History, store_of};
@@ -137,13 +138,11 @@ impl World {
         }
         let Some(repair) = repair else { return };
         process.is_giving_up = !repair.is_done;
-        process.node.history_repair(&repair);
-        process.handled += 1;
         if !machine.is_rotten && !machine.has_cold_damage {
             let what = format!("gives up history on an intact disk: {repair:?}");
             self.observer.violate("I20", Some(id.slot), what);
         }
-        self.wants_poll(id);
+        self.handle(id, Input::HistoryRepair(repair));
         self.arrange_store_step(id, 0, StoreStep::FinishRepair(store));
     }
 

@@ -4,6 +4,7 @@
 //! fail like a wrong checksum, and so do some starts.
 
 use raftkv_core::data_directory::{damage_record, quarantine};
+use raftkv_core::internal::{Handled, Input, Output};
 use raftkv_core::log::{Log, LogConfig};
 use raftkv_core::replica::{DamageRecord, Effect, Restored, RestoredLog};
 use raftkv_core::store::history::History;
@@ -150,7 +151,8 @@ impl World {
         if process.node.store_number() != Some(store) {
             return true;
         }
-        if !process.node.state_damaged(CAUSE) {
+        let (local, cause) = (machine.clock.local(self.now), CAUSE.to_owned());
+        if process.node.handle(local, Input::StateDamaged { cause }) == Handled::Unrepairable {
             // The only voter stops, and an operator restores its files.
             machine.damage.store = None;
             self.kill(id.slot, Remains::PageCache, 0);
@@ -184,8 +186,8 @@ impl World {
         }
     }
 
-    /// Checks that a node serves no request that arrived after it found damage, and starts what it has decided.
-    pub(super) fn drive_repair(&mut self, id: ProcessId, effects: &[Effect]) {
+    /// Checks that a node serves no request that arrived after it found damage.
+    pub(super) fn check_refusals(&mut self, id: ProcessId, outputs: &[Output]) {
         let Some(process) = self.machines[id.slot].process_of(id.life) else {
             return;
         };
@@ -193,32 +195,38 @@ impl World {
             process.refuses_from = None;
         }
         let is_late = |token: u64| process.refuses_from.is_some_and(|from| token >= from);
-        let is_served = effects.iter().any(|effect| match effect {
-            Effect::Answer { token, response } => {
-                is_late(token.0)
-                    && !matches!(
-                        response.outcome,
-                        Ok(Answer::Status(_) | Answer::Roster(_)) | Err(_)
-                    )
-            }
-            Effect::BeginWatch(begin) => is_late(begin.token.0),
-            _ => false,
-        });
-        let record = process.node.take_damage_record().map(RepairStep::Record);
-        let switch = process.node.take_switch();
-        if let Some(last) = switch.and_then(|store| process.snapshots.last_of(store)) {
-            self.observer.state_fetched(id.slot, last.index.get());
-        }
-        let steps: Vec<_> = record.into_iter().chain(switch.map(RepairStep::Switch)).collect();
-        let count = steps.len();
-        process.repair_steps.extend(steps);
-        for _ in 0..count {
-            self.arrange_store_step(id, self.scenario.plan.store.seal_us, StoreStep::Repair);
-        }
+        let is_served = outputs
+            .iter()
+            .filter_map(Output::effect)
+            .any(|effect| match effect {
+                Effect::Answer { token, response } => {
+                    is_late(token.0)
+                        && !matches!(
+                            response.outcome,
+                            Ok(Answer::Status(_) | Answer::Roster(_)) | Err(_)
+                        )
+                }
+                Effect::BeginWatch(begin) => is_late(begin.token.0),
+                _ => false,
+            });
         if is_served {
             let what = "its state is damaged, but it serves requests".to_owned();
             self.observer.violate("I36", Some(id.slot), what);
         }
+    }
+
+    /// Starts a disk operation of a repair.
+    pub(super) fn arrange_repair(&mut self, id: ProcessId, step: RepairStep) {
+        let Some(process) = self.machines[id.slot].process_of(id.life) else {
+            return;
+        };
+        if let RepairStep::Switch(store) = step
+            && let Some(last) = process.snapshots.last_of(store)
+        {
+            self.observer.state_fetched(id.slot, last.index.get());
+        }
+        process.repair_steps.push_back(step);
+        self.arrange_store_step(id, self.scenario.plan.store.seal_us, StoreStep::Repair);
     }
 
     /// Completes the oldest disk operation of a repair.
@@ -257,7 +265,7 @@ impl World {
         let local = self.machines[id.slot].clock.local(self.now);
         if let Some(process) = self.machines[id.slot].process_of(id.life) {
             process.snapshots.installed = Some(store);
-            process.node.state_switched(local);
+            process.node.handle(local, Input::StoreSwitched);
         }
         self.wants_poll(id);
         self.tend_values(id);

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use raftkv_core::disk::SimulatedDisk;
+use raftkv_core::internal::{Output, Replica};
 use raftkv_core::log::{Log, LogReader};
 use raftkv_core::membership::Membership;
-use raftkv_core::replica::{DamagedFiles, Effect, Node, NodeConfig, Token};
+use raftkv_core::replica::{DamagedFiles, Effect, NodeConfig, Token};
 use raftkv_core::store::base::{TwinBase, TwinView};
 use raftkv_core::store::history::History;
 use raftkv_core::store::{PageReader, Store, StoreNumber};
@@ -52,7 +53,7 @@ pub(super) enum Waiting {
 /// Running process.
 pub(super) struct Process {
     pub(super) life: Life,
-    pub(super) node: Node,
+    pub(super) node: Replica,
     pub(super) log: Option<Log<SimulatedDisk>>,
     pub(super) reader: Option<LogReader<SimulatedDisk>>,
     /// Number of the current store.
@@ -101,7 +102,7 @@ pub(super) struct Process {
 impl Process {
     pub(super) fn new(
         life: Life,
-        node: Node,
+        node: Replica,
         log: Option<Log<SimulatedDisk>>,
         (store, history): (StoreNumber, History<SimulatedDisk>),
         watches: HubSettings,
@@ -159,7 +160,7 @@ impl Process {
     /// `longest` is the time after which a node that was not polled does not count the time since.
     pub(super) fn timer_wrongly_restarted(
         &mut self,
-        effects: &[Effect],
+        outputs: &[Output],
         now: Time,
         longest: Duration,
     ) -> bool {
@@ -172,19 +173,22 @@ impl Process {
         let Some(core) = self.node.raft().filter(|core| core.role() == RoleName::Follower) else {
             return false;
         };
-        let is_refused = effects.iter().any(|effect| match effect {
-            Effect::Send {
-                message: PeerMessage::Raft(raft),
-                ..
-            } => {
-                let no_vote = matches!(
-                    raft.body,
-                    RaftBody::PreVoteReply { .. } | RaftBody::VoteReply { granted: false }
-                );
-                no_vote && raft.to == asker
-            }
-            _ => false,
-        });
+        let is_refused = outputs
+            .iter()
+            .filter_map(Output::effect)
+            .any(|effect| match effect {
+                Effect::Send {
+                    message: PeerMessage::Raft(raft),
+                    ..
+                } => {
+                    let no_vote = matches!(
+                        raft.body,
+                        RaftBody::PreVoteReply { .. } | RaftBody::VoteReply { granted: false }
+                    );
+                    no_vote && raft.to == asker
+                }
+                _ => false,
+            });
         handled == 1 && !has_overslept && is_refused && core.election_deadline() > before
     }
 
@@ -196,11 +200,14 @@ impl Process {
 
     /// Records the maximum size that a poll can have added to the memtables, as if each change had a key of
     /// its own.
-    pub(super) fn note_batch(&mut self, effects: &[Effect]) {
-        let added = effects.iter().map(|effect| match effect {
-            Effect::Record(events) => events.size_bytes() + events.count() * MAP_ENTRY_BYTES,
-            _ => 0,
-        });
+    pub(super) fn note_batch(&mut self, outputs: &[Output]) {
+        let added = outputs
+            .iter()
+            .filter_map(Output::effect)
+            .map(|effect| match effect {
+                Effect::Record(events) => events.size_bytes() + events.count() * MAP_ENTRY_BYTES,
+                _ => 0,
+            });
         self.largest_batch = self.largest_batch.max(added.sum());
     }
 

@@ -79,8 +79,9 @@ mod workers;
 use std::collections::BTreeMap;
 use std::io::Write as Out;
 
+use raftkv_core::internal::{Input, Output};
 use raftkv_core::membership::Membership;
-use raftkv_core::replica::{Effect, Event, ForwardOutcome, Token};
+use raftkv_core::replica::{Event, ForwardOutcome, Token};
 use raftkv_protocol::PeerMessage;
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, Fetch, HardState};
@@ -342,7 +343,7 @@ pub(crate) struct World {
     /// Whether any disk was nearly full at some time.
     was_space_low: bool,
     arrivals: Vec<Arrival>,
-    effects_buffer: Vec<Effect>,
+    outputs_buffer: Vec<Output>,
     happened: u64,
 }
 
@@ -382,7 +383,7 @@ impl World {
             was_recovered: false,
             was_space_low: false,
             arrivals: Vec::new(),
-            effects_buffer: Vec::new(),
+            outputs_buffer: Vec::new(),
             happened: 0,
             scenario,
         };
@@ -501,15 +502,15 @@ impl World {
         }
     }
 
-    /// Passes an event to a process, if this incarnation still runs.
-    fn handle(&mut self, id: ProcessId, event: Event) {
+    /// Passes an input to a process, if this incarnation still runs.
+    fn handle(&mut self, id: ProcessId, input: impl Into<Input>) {
         let machine = &mut self.machines[id.slot];
         let local = machine.clock.local(self.now);
         let Some(process) = machine.process_of(id.life) else {
             return;
         };
         process.handled += 1;
-        process.node.handle(local, event);
+        process.node.handle(local, input.into());
         self.wants_poll(id);
     }
 

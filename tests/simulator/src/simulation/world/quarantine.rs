@@ -1,6 +1,7 @@
 //! A node that is reported as the diverged replica, and must stay in quarantine.
 
 use raftkv_core::data_directory::quarantine;
+use raftkv_core::internal::Output;
 use raftkv_core::replica::{Effect, Event, Quarantine};
 use raftkv_protocol::{Answer, ClusterId, GroupId, NodeId, PeerMessage, RaftBody, RaftMessage};
 
@@ -70,7 +71,7 @@ impl World {
 
     /// Checks that a node with a durable quarantine is in quarantine, and answers only requests for its
     /// status.
-    pub(super) fn check_quarantine(&mut self, id: ProcessId, effects: &[Effect]) {
+    pub(super) fn check_quarantine(&mut self, id: ProcessId, outputs: &[Output]) {
         let machine = &self.machines[id.slot];
         let (Some(process), Some(since)) = (&machine.process, machine.quarantined_in) else {
             return;
@@ -78,14 +79,17 @@ impl World {
         let is_forgotten = process.node.raft().is_some() && process.node.quarantine().is_none();
         // Reads and watches accepted before the quarantine may still complete in that incarnation.
         let is_served = process.life > since
-            && effects.iter().any(|effect| match effect {
-                // Every node reports its status and its members.
-                Effect::Answer { response, .. } => !matches!(
-                    response.outcome,
-                    Ok(Answer::Status(_) | Answer::Roster(_)) | Err(_)
-                ),
-                other => matches!(other, Effect::BeginWatch(_)),
-            });
+            && outputs
+                .iter()
+                .filter_map(Output::effect)
+                .any(|effect| match effect {
+                    // Every node reports its status and its members.
+                    Effect::Answer { response, .. } => !matches!(
+                        response.outcome,
+                        Ok(Answer::Status(_) | Answer::Roster(_)) | Err(_)
+                    ),
+                    other => matches!(other, Effect::BeginWatch(_)),
+                });
         if is_forgotten || is_served {
             let what = "it was put in quarantine, but serves requests again".to_owned();
             self.observer.violate("I7", Some(id.slot), what);

@@ -3,7 +3,7 @@
 //! A machine whose files are refused gets an empty disk at once. It stands for the directory in which a real node runs
 //! beside those files.
 
-use raftkv_core::replica::{DamagedFiles, DataLoss, Event, Node};
+use raftkv_core::replica::{DamagedFiles, DataLoss, Event};
 use raftkv_protocol::{
     ClusterVersion, Introduction, MembershipMessage, NodeId, PeerMessage, RejoinMessage, VersionMessage,
 };
@@ -20,11 +20,13 @@ const POSE_INTERVAL_US: Micros = 200_000;
 const IMPOSTOR: NodeId = NodeId(2);
 
 impl Machine {
-    /// Tells a starting node of its damaged files.
-    pub(super) fn report_loss(&self, node: &mut Node) {
-        if let Some(files) = self.damaged_files {
-            node.set_loss(DataLoss::new("a bit has flipped", files, Vec::new()));
-        }
+    /// The damage for which its node starts without a log.
+    pub(super) fn loss(&self) -> Option<DataLoss> {
+        Some(DataLoss::new(
+            "a bit has flipped",
+            self.damaged_files?,
+            Vec::new(),
+        ))
     }
 }
 

@@ -117,18 +117,16 @@ impl World {
         })
     }
 
-    /// Gives a starting node its URLs, in runs with requests by public id.
-    pub(super) fn advertise(&mut self, slot: usize) {
-        let machine = &mut self.machines[slot];
-        let Some(process) = machine.process.as_mut() else {
-            return;
-        };
-        if self.scenario.plan.operators.roster_calls_per_minute > 0 {
-            let client = format!("http://{}:{}", machine.name, 2379 + machine.life / 2);
-            let urls = Urls::new(vec![url(&machine.address)], vec![client]);
-            self.observer.advertises(&machine.name, &urls);
-            process.node.advertise(urls);
+    /// The URLs of a starting node. It has some in runs with requests by public id.
+    pub(super) fn urls(&mut self, slot: usize) -> Urls {
+        if self.scenario.plan.operators.roster_calls_per_minute == 0 {
+            return Urls::default();
         }
+        let machine = &self.machines[slot];
+        let client = format!("http://{}:{}", machine.name, 2379 + machine.life / 2);
+        let urls = Urls::new(vec![url(&machine.address)], vec![client]);
+        self.observer.advertises(&machine.name, &urls);
+        urls
     }
 
     /// Returns whether a machine can become a member without a further request.

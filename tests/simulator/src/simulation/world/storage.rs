@@ -5,8 +5,9 @@ use std::fmt::Display;
 
 use raftkv_core::data_directory::{damage_record, quarantine};
 use raftkv_core::disk::{SimulatedDisk, SmallFileError};
+use raftkv_core::internal::{Found, Handled, Input, Replica, ReplicaSettings, Start};
 use raftkv_core::log::{Log, LogConfig, LogError, LogOwner, Marked, Recovered};
-use raftkv_core::replica::{DamageRecord, Event, Node, Restored, RestoredLog};
+use raftkv_core::replica::{DamageRecord, Event, Restored, RestoredLog};
 use raftkv_core::store::history::History;
 use raftkv_protocol::ClusterId;
 use raftkv_raft::Fetch;
@@ -201,13 +202,14 @@ impl World {
     }
 
     pub(super) fn read(&mut self, id: ProcessId, fetch: Fetch) {
+        let local = self.machines[id.slot].clock.local(self.now);
         let Some(process) = self.machines[id.slot].process_of(id.life) else {
             return;
         };
         let Some(reader) = &process.reader else { return };
         let read = reader.read(fetch.from, fetch.to, fetch.max_bytes);
         if let Some(damage) = read.as_ref().err().and_then(|error| reader.damage(error))
-            && process.node.fetch_damaged(fetch, damage)
+            && process.node.handle(local, Input::FetchDamaged { fetch, damage }) == Handled::Accepted
         {
             return self.wants_poll(id);
         }
@@ -387,30 +389,42 @@ impl World {
         let lost_before = self.machines[slot].lost_history_before;
         self.observer.past_given_up(self.machines[slot].given_up);
         self.observer.history_found(slot, &store.1, lost_before);
+        let urls = self.urls(slot);
         let plan = &self.scenario.plan;
-        let config = node_config(plan, &self.machines, slot);
-        let memory_defaults = plan.store.memory_defaults();
+        let settings = ReplicaSettings {
+            memory_defaults: plan.store.memory_defaults(),
+            urls,
+            ..node_config(plan, &self.machines, slot).into()
+        };
         let seed = seed_of(plan.seed, Stream::Node, (slot as u64) << 32 | u64::from(life));
         let machine = &mut self.machines[slot];
         let local = machine.clock.local(self.now);
-        match Node::new(config, restored, seed, local) {
+        let found = Found {
+            loss: machine.loss(),
+            damage: record,
+            ..Found::default()
+        };
+        match Replica::new(Start {
+            settings,
+            restored,
+            found,
+            seed,
+            now: local,
+        }) {
             Ok(mut node) => {
-                machine.report_loss(&mut node);
-                node.set_memory_defaults(memory_defaults);
                 // Each machine's wall clock is correct at the start of its process, and then drifts with its
                 // own clock.
                 let origin_us = WORLD_BEGINS_US + self.now - local.0;
-                node.handle(local, Event::WallClock { origin_us });
-                node.set_damage_record(record);
+                node.handle(local, Event::WallClock { origin_us }.into());
+                let cause = CAUSE.to_owned();
                 assert!(
-                    !is_stand_in || node.state_damaged(CAUSE),
+                    !is_stand_in || node.handle(local, Input::StateDamaged { cause }) == Handled::Accepted,
                     "its start has found another voter"
                 );
                 let has_log = log.is_some();
                 machine.process = Some(Process::new(life, node, log, store, plan.watches.settings()));
                 let id = ProcessId { slot, life };
                 self.expect_refusals(id, is_stand_in);
-                self.advertise(slot);
                 self.wants_poll(id);
                 self.begin_store(id);
                 if has_log {

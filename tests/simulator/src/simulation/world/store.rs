@@ -9,6 +9,7 @@ use bytes::Bytes;
 use raftkv_core::cold_files::check_and_locate;
 use raftkv_core::disk::SimulatedDisk;
 use raftkv_core::disk::simulated::steps::Step;
+use raftkv_core::internal::Input;
 use raftkv_core::replica::{Effect, Event, LookupNumber, Quarantine, RestoredState};
 use raftkv_core::store::base::{Base, Collection};
 use raftkv_core::store::history::History;
@@ -318,12 +319,7 @@ impl World {
             let what = format!("intact files are reported as damaged: {damage}");
             self.observer.violate("I7", Some(id.slot), what);
         }
-        let local = self.machines[id.slot].clock.local(self.now);
-        if let Some(process) = self.machines[id.slot].process_of(id.life) {
-            process.handled += 1;
-            process.node.files_checked(local, checked, of_log);
-        }
-        self.wants_poll(id);
+        self.handle(id, Input::FilesChecked { checked, of_log });
     }
 
     fn write_events(&mut self, id: ProcessId) {

@@ -203,7 +203,7 @@ impl World {
             return;
         };
         let Door { edition, visits, .. } = self.visitors.door(id);
-        let Some(next) = edition.next(&process.node, local) else {
+        let Some(next) = edition.after_poll(&process.node, local) else {
             return;
         };
         let is_new = next.number() != edition.number();

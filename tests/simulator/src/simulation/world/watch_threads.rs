@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use raftkv_core::internal::Input;
 use raftkv_core::replica::WatchBegin;
 use raftkv_core::store::base::{Base, TwinView};
 use raftkv_core::store::history::EventBlock;
@@ -119,6 +120,7 @@ impl World {
             header,
             snapshot,
         } = begin;
+        let local = self.machines[id.slot].clock.local(self.now);
         let base = self.machines[id.slot].base.clone();
         let Some(process) = self.machines[id.slot].process_of(id.life) else {
             return;
@@ -133,7 +135,8 @@ impl World {
         };
         process.watches.watching += 1;
         // The previous records of some events come from memory, those of others from history.
-        process.node.keep_replaced(header.revision.0.is_multiple_of(2));
+        let is_wanted = header.revision.0.is_multiple_of(2);
+        process.node.handle(local, Input::KeepReplaced(is_wanted));
         let start = match request.start {
             WatchStart::Now => Start::From(Revision(header.revision.0 + 1)),
             WatchStart::Revision(from) => Start::From(from),

@@ -32,9 +32,10 @@ impl Ranges {
         now: Time,
         ticket: Ticket,
         asked: AskedPage,
+        client: ClientKey,
         out: &mut Outbox,
     ) -> Option<PendingRead> {
-        let (revision, consistency, wanted) = match self.checked(core, asked, out.take_reader(&ticket)) {
+        let (revision, consistency, wanted) = match self.checked(core, asked, client) {
             Ok(checked) => checked,
             Err(failure) => {
                 out.answer(ticket, core.refusal(failure.code, &failure.message));

@@ -24,7 +24,6 @@
 //! automatic passes are off.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{CheckedCommand, Revision};

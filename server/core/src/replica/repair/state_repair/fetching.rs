@@ -12,8 +12,9 @@ use raftkv_protocol::{Answer, BackupPiece, BackupRequest, ErrorCode, Request, Re
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, EntryId, Index, Term, Time};
 
-use super::{DAMAGED, Fetched, Stage, StateRepair};
+use super::{Fetched, Stage, StateRepair};
 use crate::replica::shared::core::Core;
+use crate::replica::shared::mode::DAMAGED;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::transfer::backups::place_at;
 use crate::replica::transfer::shortage::{Attempt, Waiting};
@@ -110,7 +111,7 @@ impl Fetching {
 
     pub(super) fn poll(&mut self, core: &Core, now: Time, is_receiving: bool, out: &mut Outbox) {
         let has_room = self.shortage.is_none_or(|waiting| waiting.is_due(core, now));
-        let may_begin = now >= self.not_before && has_room && !is_receiving && core.presences.takes_part();
+        let may_begin = now >= self.not_before && has_room && !is_receiving && core.mode().votes;
         if self.transfer.is_none() && may_begin {
             self.choose_member(core, now);
         }

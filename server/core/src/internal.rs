@@ -1,0 +1,3 @@
+//! Items that only the crates of raftkv need. **They are unstable:** any release can change or remove them.
+
+pub use crate::replica::unstable::*;

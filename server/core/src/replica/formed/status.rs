@@ -1,0 +1,107 @@
+//! The status of a node that belongs to a cluster. `/readyz`, gRPC health, `kvctl status` and the console show it.
+//!
+//! A ready node serves, is a member, knows a leader, and has applied what that leader had committed at the first
+//! contact. It neither lags for long nor waits for disk space. A ready node can still report problems.
+
+use raftkv_protocol::{RoleName, Status};
+use raftkv_raft::{self as raft, Time};
+
+use super::Formed;
+use crate::replica::shared::core::Core;
+
+impl Formed {
+    pub(in crate::replica) fn status(&self, now: Time) -> Status {
+        let (core, role, backlog) = (&self.core, role(&self.core), self.backlog(now));
+        let (shortage, obstacle) = (self.receiving.shortage(core), self.obstacle());
+        let ready = shortage.is_none() && obstacle.is_none() && !backlog.prevents_readiness(role);
+        let main = obstacle
+            .or_else(|| backlog.delay_explanation())
+            .or_else(|| hindrance(core))
+            .or_else(|| backlog.explanation());
+        let problems = [
+            shortage,
+            main,
+            self.state_repair().and_then(|repair| repair.obstacle),
+            self.reachability.explanation(core, now),
+            core.waits.explanation(now),
+        ];
+        Status {
+            name: core.config.introduction.name.clone(),
+            role,
+            leader: core.leader_name(),
+            term: core.raft.term().0,
+            commit_index: core.raft.commit().get(),
+            applied_index: core.applied().get(),
+            revision: core.store.revision(),
+            cluster: Some(core.members.current().cluster),
+            version: core.config.version.clone(),
+            members: core.members.current().everyone().cloned().collect(),
+            ready,
+            not_ready_because: problems
+                .into_iter()
+                .flatten()
+                .reduce(|all, next| all + "; " + &next),
+        }
+    }
+
+    /// The first condition of readiness that does not hold.
+    fn obstacle(&self) -> Option<String> {
+        let core = &self.core;
+        if let Some(outage) = core.mode().outage {
+            return Some(core.explain(outage));
+        }
+        let membership = core.members.current();
+        if membership.member(core.raft.id()).is_none() && core.has_joined() {
+            return Some(
+                "joining: this node has not received the log entries that list it as a member yet".to_owned(),
+            );
+        }
+        if membership.member(core.raft.id()).is_none() {
+            let name = &core.config.introduction.name;
+            return Some(format!(
+                "cluster {} no longer lists this node as a member; to add it again, run: kvctl member replace {name}",
+                membership.cluster
+            ));
+        }
+        let Some(leader) = core.leader_name() else {
+            let voters = core.raft.configuration().voters.len();
+            return Some(format!(
+                "no leader is known; {} of {voters} voters must be up and reach each other",
+                voters / 2 + 1
+            ));
+        };
+        (!self.reads.is_caught_up()).then(|| {
+            let (applied, commit) = (core.applied(), core.raft.commit());
+            format!("catching up with the leader {leader}: applied index {applied}, commit index {commit}")
+        })
+    }
+}
+
+/// Problem that an operator should fix although the node is ready.
+fn hindrance(core: &Core) -> Option<String> {
+    let disk = core.space.is_low().then_some(
+        "its disk is nearly full: puts are refused while this node leads, so another node should lead; \
+         free disk space",
+    );
+    disk.or_else(|| core.store.hold_explanation()).map(str::to_owned)
+}
+
+fn role(core: &Core) -> RoleName {
+    match core.raft.role() {
+        _ if core.presences.is_out() => RoleName::Learner,
+        raft::RoleName::Leader => RoleName::Leader,
+        raft::RoleName::PreCandidate | raft::RoleName::Candidate => RoleName::Candidate,
+        raft::RoleName::Follower if is_voter(core) => RoleName::Follower,
+        raft::RoleName::Follower => RoleName::Learner,
+    }
+}
+
+fn is_voter(core: &Core) -> bool {
+    let id = core.raft.id();
+    let configuration = core.raft.configuration();
+    let in_outgoing = configuration
+        .outgoing
+        .as_ref()
+        .is_some_and(|voters| voters.contains(&id));
+    configuration.voters.contains(&id) || in_outgoing
+}

@@ -1,0 +1,272 @@
+//! What a driver can read of a replica. None of it changes anything.
+
+use raftkv_protocol::{
+    Address, ClusterVersion, Header, Member, MemberId, MemberList, NodeId, NodeInfo, Repair, Revision,
+    RoleName, Status,
+};
+use raftkv_raft::{self as raft, Time};
+
+use super::{Phase, Replica};
+use crate::replica::formed::Formed;
+use crate::replica::forming::rejoin::Progress;
+use crate::replica::shared::mode::{Mode, Outage, SHUTTING_DOWN};
+use crate::replica::types::config::ReplicaSettings;
+use crate::replica::{Backlog, NodeStatistics, Quarantine, ScrubStatus, Warning};
+use crate::store::{IdempotencyKeys, Store, StoreNumber};
+
+impl Replica {
+    /// Whether the node votes, applies and serves.
+    #[must_use]
+    pub fn mode(&self) -> Mode {
+        let mode = self.formed().map_or(Mode::UNFORMED, |formed| formed.core.mode());
+        let outage = self.is_stopping.then_some(Outage::Stopping).or(mode.outage);
+        Mode { outage, ..mode }
+    }
+
+    /// The message for clients and operators about an outage.
+    pub(super) fn explain(&self, now: Time, outage: Outage) -> String {
+        match &self.phase {
+            _ if outage == Outage::Stopping => SHUTTING_DOWN.to_owned(),
+            Phase::Bootstrapping(bootstrapping) => bootstrapping.explanation(now),
+            Phase::Creating { .. } => "the cluster is being formed, retry".to_owned(),
+            Phase::Formed(formed) => formed.core.explain(outage),
+        }
+    }
+
+    /// The settings.
+    #[must_use]
+    pub fn settings(&self) -> &ReplicaSettings {
+        &self.settings
+    }
+
+    /// Returns whether the node neither applies nor serves because of damage. A snapshot must then share no files with
+    /// the current store.
+    #[must_use]
+    pub fn is_state_damaged(&self) -> bool {
+        self.formed().is_some_and(|formed| !formed.core.mode().applies)
+    }
+
+    /// The latest repair of each kind.
+    #[must_use]
+    pub fn repairs(&self) -> Vec<Repair> {
+        let of_history = self.formed().and_then(|formed| formed.discarding.repair());
+        let of_state = self.formed().and_then(Formed::state_repair);
+        of_history
+            .into_iter()
+            .chain(of_state)
+            .chain(self.rejoin_repair())
+            .collect()
+    }
+
+    fn rejoin_repair(&self) -> Option<Repair> {
+        match &self.phase {
+            Phase::Bootstrapping(bootstrapping) => bootstrapping.repair(),
+            Phase::Creating { .. } | Phase::Formed(_) => self.rejoin.as_ref().map(Progress::repair),
+        }
+    }
+
+    /// Returns whether the node cannot continue with its data directory. The driver then stops it, and starts it again:
+    /// - with an empty directory, if it was restored and has never served, and a peer has started the cluster;
+    /// - with its new identity and without its damaged files, if it was admitted; see [`Found::loss`](super::Found::loss);
+    /// - with another identity, if it has no log and its identity has had one;
+    /// - like a damaged node, if it has created an empty cluster in place of a member.
+    #[must_use]
+    pub fn is_superseded(&self) -> bool {
+        match &self.phase {
+            Phase::Bootstrapping(bootstrapping) => bootstrapping.rejoining.is_superseded(),
+            Phase::Creating { .. } => false,
+            Phase::Formed(formed) => formed.is_superseded(),
+        }
+    }
+
+    /// Returns whether a member has reported the removal of this node, which is final. The driver then sends the
+    /// clients elsewhere.
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.formed()
+            .is_some_and(|formed| formed.core.presences.is_removed())
+    }
+
+    /// Dangers to the data. The answer to `Request::NodeInfo` contains their texts.
+    #[must_use]
+    pub fn warnings(&self, now: Time) -> Vec<Warning> {
+        let own = self.formed().into_iter().flat_map(|formed| formed.warnings(now));
+        own.chain(self.reported.current(now)).collect()
+    }
+
+    /// The applied state, after a poll, if a watch can begin there without asking the leader. That state may lag, but
+    /// contains everything that this node has shown to a client, and its users are known.
+    #[must_use]
+    pub fn local_watch_start(&self) -> Option<Header> {
+        let formed = self.formed().filter(|_| !self.is_stopping)?;
+        formed.local_watch_start(&self.out)
+    }
+
+    /// Identity of the node's data directory.
+    #[must_use]
+    pub fn identity(&self) -> NodeId {
+        self.settings.introduction.identity
+    }
+
+    /// Public id of the node. Before its admission this is its identity.
+    #[must_use]
+    pub fn member_id(&self) -> MemberId {
+        let known = self.formed().and_then(|formed| formed.core.member_id());
+        known.unwrap_or_else(|| self.identity().into())
+    }
+
+    /// The committed members and reservations.
+    #[must_use]
+    pub fn member_list(&self) -> MemberList {
+        self.formed()
+            .map(|formed| formed.core.member_list())
+            .unwrap_or_default()
+    }
+
+    /// The consensus core, if the node belongs to a cluster; for status and the simulator's observer.
+    #[must_use]
+    pub fn raft(&self) -> Option<&raft::Raft> {
+        self.formed().map(|formed| &formed.core.raft)
+    }
+
+    /// The store, if the node belongs to a cluster.
+    #[must_use]
+    pub fn store(&self) -> Option<&Store> {
+        self.formed().map(|formed| &formed.core.store)
+    }
+
+    /// Progress of the scrub, if the node belongs to a cluster.
+    #[must_use]
+    pub fn scrub(&self) -> Option<ScrubStatus> {
+        self.formed().map(|formed| formed.scrub_progress())
+    }
+
+    /// Finding that made this replica stop serving, if it has diverged.
+    #[must_use]
+    pub fn quarantine(&self) -> Option<&Quarantine> {
+        self.formed().and_then(|formed| formed.core.quarantine.as_ref())
+    }
+
+    /// Number of the store that [`Replica::store`] returns. It changes as soon as a snapshot is received
+    /// completely.
+    #[must_use]
+    pub fn store_number(&self) -> Option<StoreNumber> {
+        self.formed().map(|formed| formed.core.store_number)
+    }
+
+    /// Returns whether the node has caught up with a leader since its start and its last snapshot.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.formed()
+            .is_some_and(|formed| formed.starting.has_caught_up())
+    }
+
+    /// Returns whether the applied users may decide about local reads.
+    #[must_use]
+    pub fn knows_users(&self, now: Time) -> bool {
+        self.formed()
+            .is_some_and(|formed| formed.starting.knows_users(&formed.core, now))
+    }
+
+    /// Latest time for which it is proven that the store contains everything acknowledged before.
+    #[must_use]
+    pub fn fresh_as_of(&self) -> Option<Time> {
+        self.formed()?.core.fresh_as_of
+    }
+
+    /// Returns whether the graceful shutdown has started and all pending requests are answered.
+    #[must_use]
+    pub fn is_shut_down(&self) -> bool {
+        self.is_stopping && self.out.waiting() == 0
+    }
+
+    /// Returns whether leadership is being transferred because of a graceful shutdown. It is worth a short
+    /// wait.
+    #[must_use]
+    pub fn is_handing_over(&self) -> bool {
+        self.is_stopping && self.formed().is_some_and(|formed| formed.core.could_hand_over())
+    }
+
+    /// Role, leader, indices, members, and readiness.
+    #[must_use]
+    pub fn status(&self, now: Time) -> Status {
+        match &self.phase {
+            Phase::Formed(formed) => formed.status(now),
+            Phase::Bootstrapping(_) | Phase::Creating { .. } => Status {
+                name: self.settings.introduction.name.clone(),
+                role: RoleName::Learner,
+                leader: None,
+                term: 0,
+                commit_index: 0,
+                applied_index: 0,
+                revision: Revision(1),
+                cluster: None,
+                version: self.settings.version.clone(),
+                members: Vec::new(),
+                ready: false,
+                not_ready_because: Some(self.explain(now, Outage::Unformed)),
+            },
+        }
+    }
+
+    /// The cluster version, the highest one of this build, and the repairs.
+    #[must_use]
+    pub fn info(&self) -> NodeInfo {
+        let mut info = self
+            .formed()
+            .map_or(NodeInfo::new(None, ClusterVersion::HIGHEST), |formed| {
+                formed.core.info()
+            });
+        info.repairs = self.repairs();
+        info
+    }
+
+    /// Collects the statistics. This allocates memory, so it is meant for periodic collection and not for
+    /// each request.
+    #[must_use]
+    pub fn statistics(&self, now: Time) -> NodeStatistics {
+        NodeStatistics {
+            status: self.status(now),
+            waiting_requests: self.out.waiting(),
+            formed: self.formed().map(|formed| formed.statistics(now)),
+        }
+    }
+
+    /// The work that waits at this node.
+    #[must_use]
+    pub fn backlog(&self, now: Time) -> Backlog {
+        let backlog = self.formed().map(|formed| formed.backlog(now));
+        backlog.unwrap_or_default()
+    }
+
+    /// Present log time, in microseconds; `None` before the node belongs to a cluster.
+    #[must_use]
+    pub fn log_time_us(&self, now: Time) -> Option<u64> {
+        self.formed().map(|formed| formed.core.log_time_now_us(now))
+    }
+
+    /// Statistics of the idempotency keys; `None` until the node belongs to a cluster.
+    #[must_use]
+    pub fn idempotency_keys(&self, now: Time) -> Option<IdempotencyKeys> {
+        Some(self.store()?.idempotency_keys(self.log_time_us(now)?))
+    }
+
+    /// The receiver of an [`Effect::Forward`](crate::replica::Effect::Forward) to this address; `None`: no member is
+    /// there.
+    #[must_use]
+    pub fn receiver_at(&self, address: &Address) -> Option<NodeId> {
+        let core = &self.formed()?.core;
+        if core.leader_address() == Some(address) {
+            return core.raft.leader().map(|leader| NodeId(leader.0));
+        }
+        let members = core.members.current();
+        let is_there = |member: &&Member| core.address_of(raft::NodeId(member.identity.0)) == Some(address);
+        let there = members.everyone().filter(is_there).map(|member| member.identity);
+        // A successor has the address of the member that it replaces, and an announcement is newer than the log.
+        there.max_by_key(|member| {
+            (
+                !members.is_replaced(*member),
+                core.presences.address(*member).is_some(),
+            )
+        })
+    }
+}

@@ -1,0 +1,105 @@
+//! Acceptance of requests: a replica answers them itself, holds them back, refuses them, or passes them to a part.
+
+use raftkv_protocol::{Answer, ErrorCode, Failure, Header, Request, Response, Revision, ScrubCommand};
+use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::{RoleName, Time};
+
+use super::Replica;
+use crate::membership::FIRST_EPOCH;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::mode::Outage;
+use crate::replica::shared::outbox::{Asked, Ticket};
+
+impl Replica {
+    /// Handles a request of any protocol.
+    pub(super) fn request(&mut self, now: Time, mut asked: Asked) {
+        asked.ticket.start_leader_wait(now, self.settings.leader_wait);
+        let must_wait = self
+            .formed()
+            .is_some_and(|formed| formed.starting.must_wait(&formed.core, now, &asked));
+        if !must_wait && let Some(response) = self.about_itself(now, &asked.request) {
+            return self.out.answer(asked.ticket, response);
+        }
+        let outage = self.mode().outage;
+        let outage = outage.filter(|outage| *outage != Outage::Damaged || !mutant("damaged_node_serves"));
+        // The request can be one for the status, which only a stop prevents.
+        let outage = outage.filter(|outage| !must_wait || *outage == Outage::Stopping);
+        let refusal = match outage {
+            Some(outage) => Some((outage.code(), self.explain(now, outage))),
+            None => self.excess(now, &asked.ticket),
+        };
+        if let Some((code, message)) = refusal {
+            return self.refuse(asked.ticket, code, message);
+        }
+        let formed = self
+            .phase
+            .formed_mut()
+            .expect("a node without a log has an outage");
+        match must_wait {
+            true => formed.starting.hold(asked),
+            false => formed.take_request(now, asked, &mut self.out),
+        }
+    }
+
+    /// The answer to a request about the node itself, which it gives in any mode.
+    fn about_itself(&self, now: Time, request: &Request) -> Option<Response> {
+        let answer = match request {
+            Request::Status => Answer::Status(Box::new(self.status(now))),
+            Request::NodeInfo => {
+                let mut info = self.info();
+                info.warnings
+                    .extend(self.warnings(now).into_iter().map(|warning| warning.text));
+                Answer::NodeInfo(info)
+            }
+            Request::Roster(roster) if !roster.is_change() => Answer::Roster(Ok(self.member_list()).into()),
+            Request::Scrub(ScrubCommand::Status) => return Some(self.formed()?.scrub_status(now)),
+            _ => return None,
+        };
+        let (header, outcome) = (self.header(), Ok(answer));
+        Some(Response { header, outcome })
+    }
+
+    /// The limit that a request exceeds, if any.
+    fn excess(&self, now: Time, ticket: &Ticket) -> Option<(ErrorCode, String)> {
+        // The request itself has a ticket too.
+        let others = self.out.waiting() - 1;
+        if others >= self.settings.max_pending_requests {
+            mark("request refused: too many wait");
+            let message = format!(
+                "{others} requests are already pending on this node; nothing was proposed, retry later"
+            );
+            return Some((ErrorCode::Overloaded, message));
+        }
+        let message = "the request had timed out before it arrived; nothing was proposed";
+        (ticket.deadline <= now).then(|| (ErrorCode::NoLeader, message.to_owned()))
+    }
+
+    fn refuse(&mut self, ticket: Ticket, code: ErrorCode, message: String) {
+        let core = self.formed().map(|formed| &formed.core);
+        // A client would return to a damaged leader at once.
+        let core = core.filter(|core| core.mode().applies || core.raft.role() != RoleName::Leader);
+        let leader = core.and_then(Core::leader_hint);
+        let (header, outcome) = (
+            self.header(),
+            Err(Failure {
+                code,
+                message,
+                leader,
+            }),
+        );
+        self.out.answer(ticket, Response { header, outcome });
+    }
+
+    fn header(&self) -> Header {
+        match self.formed() {
+            Some(formed) => formed.core.header(),
+            None => Header {
+                cluster: None,
+                node: self.identity(),
+                term: 0,
+                revision: Revision(1),
+                epoch: FIRST_EPOCH,
+            },
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! The value from which a replica is made.
+
+use raftkv_protocol::Revision;
+use raftkv_raft::{RestoreError, Time};
+
+use super::{Phase, Replica};
+use crate::log::LogDamage;
+use crate::replica::formed::Formed;
+use crate::replica::forming::bootstrapping::Bootstrapping;
+use crate::replica::peers::{ignored_flags, not_named};
+use crate::replica::shared::core::Core;
+use crate::replica::shared::members::may_grow;
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::warnings::Reported;
+use crate::replica::types::config::ReplicaSettings;
+use crate::replica::{DamageRecord, DataLoss, LogEvent, Origin, Restored};
+use raftkv_raft::simulation::mark;
+
+/// Everything that a replica starts with.
+#[derive(Debug)]
+pub struct Start {
+    /// The settings.
+    pub settings: ReplicaSettings,
+    /// Log and state; `None` if there is no log yet.
+    pub restored: Option<Restored>,
+    /// What else the start has found in the data directory.
+    pub found: Found,
+    /// Source of all randomness, including the id of a new cluster. The server passes a random one.
+    pub seed: u64,
+    /// The present time.
+    pub now: Time,
+}
+
+/// Traces of restores and damage in a data directory. The default describes an ordinary one.
+#[derive(Clone, Debug, Default)]
+pub struct Found {
+    /// The restore or recovery that has created it.
+    pub origin: Option<Origin>,
+    /// The damage for which the node starts without its log.
+    pub loss: Option<DataLoss>,
+    /// What it remembers about damage to the state.
+    pub damage: DamageRecord,
+    /// A damaged segment that the start has cut from the log.
+    pub discarded_log: Option<LogDamage>,
+    /// The cause for which the start has discarded history, and the oldest revision that remains.
+    pub discarded_history: Option<(String, Revision)>,
+}
+
+impl Replica {
+    /// Makes a replica.
+    ///
+    /// # Errors
+    /// When the restored state is inconsistent or the settings are invalid: the node must not start.
+    pub fn new(start: Start) -> Result<Replica, RestoreError> {
+        let Start {
+            settings,
+            restored,
+            found,
+            seed,
+            now,
+        } = start;
+        settings.raft.validate()?;
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut out = Outbox::default();
+        let phase = match restored {
+            None => {
+                let mut bootstrapping =
+                    Bootstrapping::new(settings.introduction.clone(), settings.join.clone(), now);
+                bootstrapping.rejoining.is_off = !settings.may_repair;
+                Phase::Bootstrapping(Box::new(bootstrapping))
+            }
+            Some(restored) => {
+                let formed = Formed::new(settings.clone(), restored, rng.u64(..), now)?;
+                log_restart(&formed.core, &mut out);
+                Phase::Formed(Box::new(formed))
+            }
+        };
+        let mut replica = Replica {
+            settings,
+            rng,
+            phase,
+            is_stopping: false,
+            wall_origin_us: None,
+            reported: Reported::default(),
+            rejoin: None,
+            out,
+        };
+        replica.note_found(now, found);
+        Ok(replica)
+    }
+
+    /// Continues from what the start has found. [`Node`](crate::replica::Node) passes that on piece by piece.
+    pub(in crate::replica) fn note_found(&mut self, now: Time, found: Found) {
+        match &mut self.phase {
+            Phase::Bootstrapping(bootstrapping) => {
+                if let Some(loss) = found.loss {
+                    bootstrapping.set_loss(loss);
+                }
+            }
+            Phase::Creating { .. } => {}
+            Phase::Formed(formed) => {
+                if let Some(damage) = &found.discarded_log {
+                    formed.discarding.log_discarded(damage);
+                }
+                if let Some((cause, oldest_kept)) = &found.discarded_history {
+                    formed.discarding.history_discarded(cause, *oldest_kept);
+                }
+                if let Some(origin) = found.origin {
+                    formed.core.set_origin(now, origin);
+                }
+                if found.damage != DamageRecord::default() {
+                    formed.restore_damage(found.damage, &mut self.out);
+                }
+            }
+        }
+    }
+
+    /// Changes the settings, for the setters of [`Node`](crate::replica::Node).
+    pub(in crate::replica) fn change_settings(&mut self, change: impl FnOnce(&mut ReplicaSettings)) {
+        change(&mut self.settings);
+        match &mut self.phase {
+            Phase::Bootstrapping(bootstrapping) => bootstrapping.rejoining.is_off = !self.settings.may_repair,
+            Phase::Creating { .. } => {}
+            Phase::Formed(formed) => formed.core.set_config(self.settings.clone()),
+        }
+    }
+}
+
+/// Logs the flags that the stored members override, and a quarantine: the log of this process does not contain the
+/// message of the process that found it.
+fn log_restart(core: &Core, out: &mut Outbox) {
+    let (ours, stored) = (&core.config.introduction, core.members.current());
+    let may_grow = may_grow(core.members.bootstrap_payload().as_ref());
+    let ignored_join = core.config.join.clone().filter(|_| core.is_bootstrapped_alone());
+    let log_events = [
+        ignored_flags(ours, stored).filter(|_| !may_grow),
+        not_named(ours, stored),
+        ignored_join.map(|at| LogEvent::JoinIgnored { at }),
+    ];
+    for log_event in log_events.into_iter().flatten() {
+        out.log_event(log_event);
+    }
+    if let Some(quarantine) = &core.quarantine {
+        mark("quarantined replica started");
+        let explanation = quarantine.report();
+        out.log_event(LogEvent::Quarantined { explanation });
+    }
+}

@@ -1,0 +1,114 @@
+//! Whether a node votes, applies and serves, and why not. The mode is derived, and never stored.
+//!
+//! | outage | votes | applies | ends |
+//! |---|---|---|---|
+//! | none | yes | yes | |
+//! | `Stopping` | as before | as before | with the process |
+//! | `Unformed` | no | no | with a bootstrap or an admission |
+//! | `Diverged` | yes | yes | never |
+//! | `Damaged` | yes | no | with a copy of another member's state |
+//! | `Suspended` | no | yes | when a member confirms the node, or the other cluster is gone; never after a removal |
+//! | `Restoring` | yes | yes | when a second node votes |
+//!
+//! Several can hold at once. Then each takes away what it takes alone, and the first one is reported.
+
+use raftkv_protocol::ErrorCode;
+
+use super::core::Core;
+use crate::replica::Quarantine;
+
+/// Error message for requests and watches during a graceful shutdown.
+pub(crate) const SHUTTING_DOWN: &str = "this node is shutting down; use another node";
+
+/// Error message for requests and watches. It names no file, because clients without a login receive it too.
+pub(crate) const DAMAGED: &str =
+    "the data of this node is damaged, so it serves no requests until it is repaired; use another node";
+
+const RESTORING: &str = "the restored cluster is being formed: this node serves when a second node of --peers has \
+    received the data and votes";
+
+/// What a node does at present.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mode {
+    /// Whether it takes part in consensus, as a voter or a learner.
+    pub votes: bool,
+    /// Whether it applies committed entries.
+    pub applies: bool,
+    /// The reason why it refuses requests; `None`: it serves.
+    pub outage: Option<Outage>,
+}
+
+/// The reason why a node refuses all requests, except those about itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outage {
+    /// A graceful shutdown has begun.
+    Stopping,
+    /// It has no log yet.
+    Unformed,
+    /// Its state differs from that of the majority, so it is in quarantine.
+    Diverged,
+    /// A file of its state is damaged.
+    Damaged,
+    /// It was removed, another process may have its identity, or another cluster lists it.
+    Suspended,
+    /// Its restored cluster waits for a second voter.
+    Restoring,
+}
+
+impl Mode {
+    pub(crate) const UNFORMED: Mode = Mode {
+        votes: false,
+        applies: false,
+        outage: Some(Outage::Unformed),
+    };
+
+    /// Returns whether the state is neither damaged nor diverged, so that others may get it.
+    pub(crate) fn has_sound_state(self) -> bool {
+        self.applies && self.outage != Some(Outage::Diverged)
+    }
+}
+
+impl Outage {
+    /// The code of a refusal. Both tell a client that nothing has happened.
+    pub(crate) fn code(self) -> ErrorCode {
+        match self {
+            Outage::Unformed | Outage::Diverged => ErrorCode::NoLeader,
+            Outage::Stopping | Outage::Damaged | Outage::Suspended | Outage::Restoring => {
+                ErrorCode::NotServing
+            }
+        }
+    }
+}
+
+impl Core {
+    /// The mode, apart from a shutdown, which changes nothing for the parts of a node.
+    pub(crate) fn mode(&self) -> Mode {
+        let (votes, applies) = (self.presences.takes_part(), !self.is_damaged);
+        let outage = if self.quarantine.is_some() {
+            Some(Outage::Diverged)
+        } else if !applies {
+            Some(Outage::Damaged)
+        } else if !votes {
+            Some(Outage::Suspended)
+        } else {
+            self.restoring.is_forming().then_some(Outage::Restoring)
+        };
+        Mode {
+            votes,
+            applies,
+            outage,
+        }
+    }
+
+    /// The message about the outage of [`Core::mode`].
+    pub(crate) fn explain(&self, outage: Outage) -> String {
+        let explanation = match outage {
+            Outage::Diverged => self.quarantine.as_ref().map(Quarantine::explanation),
+            Outage::Damaged => Some(DAMAGED.to_owned()),
+            Outage::Suspended => self.presences.explanation(),
+            Outage::Restoring => Some(RESTORING.to_owned()),
+            Outage::Stopping | Outage::Unformed => None,
+        };
+        explanation.expect("the outage is that of the core's mode")
+    }
+}

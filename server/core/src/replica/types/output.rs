@@ -1,0 +1,33 @@
+//! Outputs of a replica.
+
+use raftkv_protocol::{Address, NodeId};
+
+use crate::replica::{DamageRecord, Effect};
+use crate::store::StoreNumber;
+
+/// Work for the driver of a replica, which starts it in this order. No output blocks the next one.
+#[derive(Debug)]
+pub enum Output {
+    /// One of the released effects.
+    Effect(Effect),
+    /// Store this record durably. Records, switches and [`Effect::TakePart`] take effect in their order.
+    RecordDamage(Box<DamageRecord>),
+    /// Durably make this received store the current one, and keep the log; answered by `Input::StoreSwitched`.
+    SwitchStore(StoreNumber),
+    /// Try a handshake with a silent member; answered by `Input::ProbeAnswered` if it succeeds.
+    #[allow(missing_docs)]
+    Probe { member: NodeId, address: Address },
+    /// Log this line as a warning.
+    LogWarning(String),
+}
+
+impl Output {
+    /// The released effect, if this is one.
+    #[must_use]
+    pub fn effect(&self) -> Option<&Effect> {
+        match self {
+            Output::Effect(effect) => Some(effect),
+            _ => None,
+        }
+    }
+}
