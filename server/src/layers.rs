@@ -1,5 +1,6 @@
 //! The layers of the server, and a test that all imports lead downwards.
 
+mod parts;
 mod store;
 
 use std::path::{Path, PathBuf};
@@ -31,6 +32,7 @@ const LAYERS: &[&[&str]] = &[
     &["data_directory"],
     &["rate_limits"],
     &["rights"],
+    &["internal"],
     &["replica"],
     &["cold_files", "watch"],
     &["log", "store"],
@@ -39,7 +41,13 @@ const LAYERS: &[&[&str]] = &[
 ];
 
 /// Files outside of the layers: the roots of library and program, and these tests.
-const ROOTS: [&str; 4] = ["lib.rs", "main.rs", "layers.rs", "layers/store.rs"];
+const ROOTS: [&str; 5] = [
+    "lib.rs",
+    "main.rs",
+    "layers.rs",
+    "layers/parts.rs",
+    "layers/store.rs",
+];
 
 fn layer_of(module: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| layer.contains(&module))

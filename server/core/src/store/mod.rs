@@ -43,7 +43,7 @@
 //!   even for a value of a hundred bytes.
 //!
 //! # Parts
-//! Imports lead only downwards, and parts in one group do not import each other. `server/src/layers/store.rs`
+//! Imports lead only downwards, and parts in one group do not import each other. `server/src/layers/parts.rs`
 //! tests that.
 //! ```text
 //! salvage/        the certain part of a damaged store, for a recovery
