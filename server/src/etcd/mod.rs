@@ -19,6 +19,18 @@
 //! last_deletes.rs the deletes in a snapshot
 //! ```
 //! gRPC and the JSON gateway differ mainly in `requests.rs` and `reply.rs`. All of it runs on the HTTP threads.
+//!
+//! # The way of a call
+//! 1. `methods.rs` finds the handler, `call.rs` identifies the client, and `requests.rs` decodes the request within its
+//!    limits and the node's memory budget.
+//! 2. The handler translates it into native requests. `session.rs` checks their permissions and passes them to the node.
+//! 3. `reply.rs` encodes the response. A large one is encoded as the client reads it, and other calls run between its
+//!    pieces (`http/pacing.rs`).
+//!
+//! A `Txn` that can write becomes one command with etcd's rules (`Dialect` in `protocol/src/txn.rs`). If it has ranges,
+//! the `lookup` thread plans it on a snapshot view (`store/apply/txn/view.rs`). A `Txn` that cannot write reads its single
+//! keys with one request (`txn/latest.rs`). A new watch is announced at the revision that the node has published, and
+//! begins in the background.
 
 mod auth;
 mod call;

@@ -4,6 +4,8 @@
 //! shares the tasks by work stealing. Each connection is a task, which does TLS and the framing of HTTP/2. Its
 //! requests decode, check and encode in that task or in their own (`executor.rs`). So a single connection can use several
 //! threads, and its requests have no order among each other. The messages of one stream keep theirs.
+//!
+//! State that requests share needs a lock, or a shard for each thread (`metrics/sharded.rs`).
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};

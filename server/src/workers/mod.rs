@@ -15,6 +15,16 @@
 //! periodic.rs          repeats work in an interval
 //! panic_guard.rs       reports the panic of a thread
 //! ```
+//!
+//! | threads | work | files in the data directory |
+//! |---|---|---|
+//! | `log`, `log reader`, `log spares` | write, read, prepare log files | `*.raftlog`, `*.spare` |
+//! | `history` | writes changes, deletes old ones | `*.events` |
+//! | `flush`, `release`, `compact` | flush, free memtables, merge tables and value files | `base-NNNN/`, `*.images`, `*.metadata` |
+//! | `lookup`, `range` (pools) | read records; read listings and past states. Counts leave two threads to listings. | |
+//! | `watch` | finds the watches of each change | |
+//! | `snapshot out`, `snapshot in` | send and receive snapshots | `store.current`, `repairs` |
+//! | `check`, `free space`, `tls files`, `access file`, `log lines` | as their names say | |
 
 mod compactor;
 mod log_workers;

@@ -43,6 +43,12 @@
 //! places.rs       the limit of watches, shared by clients
 //! resuming.rs     watches that begin before the retained history
 //! ```
+//!
+//! # The way of an event
+//! Applying an entry records its changes (`store/history/buffer.rs`). The server's event loop sends them to the history
+//! thread and the watch thread, where the hub makes one part for all watches of the same request. The first receiver of
+//! each protocol encodes that part, and all sockets send the same bytes. Each flush extends a bounded summary of the
+//! changed keys (`store/reads/trimmed.rs`), so that a watch whose keys have not changed can skip trimmed history.
 
 mod catching_up;
 mod delivery;

@@ -18,6 +18,22 @@
 //! outcome.rs      results of commands, stored for retries
 //! planted.rs      wrong logic of planted bugs
 //! ```
+//!
+//! # A new table
+//! A table with its command touches these files:
+//!
+//! | files | change |
+//! |---|---|
+//! | `store/tables/NAME.rs` | the table: `impl Table`, and what the command does |
+//! | `store/records/rows.rs`, `store/tables/mod.rs` | its key space; its line in the list, for restart, snapshot and backup |
+//! | `protocol/src/command.rs`, `effort.rs` | the command, its checks and its cluster version; its work |
+//! | `store/apply/needs.rs`, `store/apply/execute.rs` | the records that it reads; the call |
+//! | `store/effects.rs` | its number in the state hash |
+//! | `access/admission.rs` | the right to send it |
+//! | `protocol/src/used_leases.rs`, `store/tables/auth/guards.rs` | only if it names leases, or it is a command of the leader |
+//! | `protocol/src/request.rs`, `wire/client.rs`, `store/tables/outcome.rs` | only for a new kind of answer |
+//!
+//! Each interface that offers the command adds its own files, and the simulator its model.
 
 pub(super) mod auth;
 pub(super) mod compactions;

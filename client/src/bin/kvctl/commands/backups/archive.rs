@@ -15,6 +15,11 @@
 //! catalog.rs    lists an archive, and deletes old files
 //! run.rs, extract.rs, inspect.rs, log.rs   the commands
 //! ```
+//!
+//! `run` asks for the changes after its last file, and creates the next numbered one. Only one writer can create a
+//! name. It regularly lists the files of the newest point, and takes a full backup after a loss. Headers and trailers
+//! stay clear in an encrypted archive, so the archiver needs no secret. `extract` sorts a full backup and the later
+//! changes on disk, up to a revision or time, and `server restore` reads the result (`protocol/src/archive/state.rs`).
 
 mod catalog;
 mod cluster;
