@@ -10,7 +10,7 @@ const MOST_LOCK_STEPS: usize = 8;
 const MOST_LOCK_BYTES: usize = 1024;
 
 /// The start of a status's explanation while committed entries wait long to be applied.
-pub const BACKLOG: &str = "it has a backlog";
+pub const BACKLOG: &str = crate::internal::Reason::Backlog.text();
 
 /// A number for the client that has sent a write. It is the same on all nodes; the default is an unknown client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -52,6 +52,8 @@ mod foreign;
 mod frame;
 mod handshake;
 mod history;
+#[doc(hidden)]
+pub mod internal;
 mod kv;
 mod limits;
 mod membership;

@@ -47,8 +47,7 @@ pub const MAX_TXN_DEPTH: usize = 8;
 const MAX_ETCD_TXN_DEPTH: usize = 40;
 
 /// Message of the failure of a transaction that writes a key twice.
-pub const WRITTEN_TWICE: &str = "a transaction can write each key at most once; this one writes a key twice, or puts a key of a range that it deletes: \
-     nothing was changed";
+pub const WRITTEN_TWICE: &str = crate::internal::Reason::WrittenTwice.text();
 
 /// The rules by which a transaction runs, including its nested ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,8 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Instant;
 
-use raftkv_protocol::{ErrorCode, Failure, RateLimit, Request, Response};
+use raftkv_protocol::internal::Reason;
+use raftkv_protocol::{Failure, RateLimit, Request, Response};
 use raftkv_raft::Time;
 
 use super::Admitted;
@@ -16,15 +17,7 @@ use crate::rate_limits::{Call, Counters, Demand, LimitSet, answer_bytes};
 use crate::store::StoredLimit;
 use crate::sync::{Mutex, MutexGuard};
 
-/// Beginning of the message of each refusal.
-const REFUSAL: &str = "the rate limit of ";
-
 static REFUSED: BoundedLines = BoundedLines::new("calls above a rate limit");
-
-/// Returns whether a rate limit has caused a failure.
-pub(crate) fn is_rate_limited(failure: &Failure) -> bool {
-    failure.code == ErrorCode::Overloaded && failure.message.starts_with(REFUSAL)
-}
 
 /// One list of limits, which is not empty.
 #[derive(Debug)]
@@ -124,10 +117,7 @@ impl Meter {
             let limit = excerpt(limit.scope.to_string());
             tracing::info!(caller, address, limit, "a rate limit has refused a call");
         }
-        let (scope, rates) = (&limit.scope, limit.rates());
-        let message =
-            format!("{REFUSAL}{scope} is reached: {rates} at each node; the request was not processed");
-        Failure::new(ErrorCode::Overloaded, message)
+        Reason::rate_limit(limit)
     }
 }
 
@@ -163,7 +153,7 @@ mod tests {
                 let (key, consistency) = (vec![b'k'; 10_000].into(), Consistency::Stale);
                 let counted = meter.count(&Request::Get { key, consistency });
                 counted
-                    .inspect_err(|failure| assert!(is_rate_limited(failure)))
+                    .inspect_err(|failure| assert_eq!(Reason::of(failure), Some(Reason::RateLimit)))
                     .is_ok()
             };
             let other = shuttle::thread::spawn(move || is_admitted(other));

@@ -54,7 +54,7 @@ pub(crate) use admission::{Admitted, LeaseCheck};
 pub(crate) use caller::Caller;
 pub use file::{AccessError, AccessFile};
 pub(crate) use key_renewal::renew_login_key;
-pub(crate) use limiter::{Meter, is_rate_limited};
+pub(crate) use limiter::Meter;
 pub use login::{Certificate, Credentials, Login, LoginError};
 pub(crate) use login_expiry::Periods;
 pub(crate) use nodes::{KnownNodes, Listing, NodeRule, Standing};

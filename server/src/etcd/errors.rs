@@ -2,9 +2,8 @@
 
 pub(super) use raftkv_etcd::COMPACTED;
 use raftkv_etcd::{Code, Status};
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{Answer, ErrorCode, Failure};
-
-use crate::access::is_rate_limited;
 
 macro_rules! errors {
     ($($name:ident: $code:ident $text:literal;)*) => {
@@ -42,8 +41,10 @@ errors! {
 
 /// Translates the failure of a request that changes nothing.
 pub(super) fn of_read(failure: Failure) -> Status {
+    let reason = Reason::of(&failure);
     match failure.code {
-        _ if is_rate_limited(&failure) => Status::new(
+        _ if reason == Some(Reason::WrittenTwice) => DUPLICATE_KEY,
+        _ if reason == Some(Reason::RateLimit) => Status::new(
             TOO_MANY_REQUESTS.code,
             format!("{TOO_MANY_REQUESTS}: {}", failure.message),
         ),
@@ -71,7 +72,7 @@ pub(super) fn of_read(failure: Failure) -> Status {
 /// Translates the failure of a write.
 pub(super) fn of_write(failure: Failure) -> Status {
     match failure.code {
-        ErrorCode::Overloaded if !is_rate_limited(&failure) => TOO_MANY_REQUESTS,
+        ErrorCode::Overloaded if Reason::of(&failure) != Some(Reason::RateLimit) => TOO_MANY_REQUESTS,
         _ => of_read(failure),
     }
 }

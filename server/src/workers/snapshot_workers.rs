@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{NodeId as Identity, Revision};
 use raftkv_raft::{EntryId, NodeId};
 
@@ -17,7 +18,7 @@ use crate::error::ServerError;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::{DamageRecord, Event, PartTaken, ReceivedState, SnapshotNumber, WarningKind};
 use crate::store::base::{BaseConfig, LsmBase, LsmView, damaged_table};
-use crate::store::snapshot::{Intake, NO_ROOM, Position, Source, Stores, Taken, remove_history_of};
+use crate::store::snapshot::{Intake, Position, Source, Stores, Taken, remove_history_of};
 use crate::store::{StoreError, StoreNumber, make_current};
 
 enum SendJob {
@@ -430,7 +431,7 @@ impl Taker {
         Ok(match taken {
             Taken::Next(position) => PartTaken::Wanted(position.encode()),
             Taken::Broken(what) => {
-                if what == NO_ROOM {
+                if Reason::NoRoom.is_stated_by(what) {
                     tracing::warn!("{}", intake.shortage());
                 }
                 self.give_up();

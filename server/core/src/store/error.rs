@@ -46,6 +46,12 @@ pub enum StoreError {
 /// Start of `what` in [`StoreError::Engine`] if the engine has read invalid data.
 pub(super) const UNREADABLE: &str = "a file is damaged or missing";
 
+/// `action` in [`StoreError::Engine`] after which the list of tables on the disk is unknown.
+const CHANGING_TABLES: &str = "changing its list of tables";
+
+/// `what` in [`StoreError::Engine`] if a full disk has caused that.
+const DISK_FULL: &str = "the disk is full";
+
 /// Error number of a sector that the disk cannot read.
 const EIO: i32 = 5;
 
@@ -55,6 +61,33 @@ pub(super) fn is_disk_fault(error: &io::Error) -> bool {
 }
 
 impl StoreError {
+    /// This error, for an engine that it has interrupted while it changed its list of tables.
+    pub(super) fn while_changing_tables(self) -> StoreError {
+        StoreError::Engine {
+            action: CHANGING_TABLES,
+            what: match self {
+                StoreError::Engine { what, .. } => what,
+                StoreError::BaseFull { .. } => DISK_FULL.to_owned(),
+                other => other.to_string(),
+            },
+        }
+    }
+
+    /// Returns whether a write has failed because the disk is full or the quota is used up.
+    pub(super) fn is_full(&self) -> bool {
+        match self {
+            StoreError::BaseFull { .. } => true,
+            StoreError::Io { source, .. } => {
+                matches!(
+                    source.kind(),
+                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+                )
+            }
+            StoreError::Engine { what, .. } => what == DISK_FULL,
+            _ => false,
+        }
+    }
+
     /// Describes the damage without a cure, for a node that repairs it.
     #[must_use]
     pub fn damage(&self) -> String {
@@ -73,9 +106,7 @@ impl StoreError {
     pub fn is_damage(&self) -> bool {
         match self {
             StoreError::Damaged { .. } => true,
-            StoreError::Engine { action, what } => {
-                *action != "changing its list of tables" && what.starts_with(UNREADABLE)
-            }
+            StoreError::Engine { action, what } => *action != CHANGING_TABLES && what.starts_with(UNREADABLE),
             StoreError::Io { action, source, .. } => *action == "reading" && is_disk_fault(source),
             StoreError::BaseFull { .. }
             | StoreError::UnexpectedFile { .. }

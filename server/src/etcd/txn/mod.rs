@@ -10,14 +10,11 @@ mod read;
 mod responses;
 
 use bytes::Bytes;
-use raftkv_etcd::Code;
 use raftkv_etcd::messages::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, ResponseOp, TxnRequest,
     TxnResponse,
 };
-use raftkv_protocol::{
-    Answer, ClusterVersion, Command, Dialect, Request, Revision, Txn, TxnResult, WRITTEN_TWICE,
-};
+use raftkv_protocol::{Answer, ClusterVersion, Command, Dialect, Request, Revision, Txn, TxnResult};
 
 use super::session::Session;
 use super::{Result, errors, records};
@@ -109,12 +106,7 @@ async fn write(session: &Session, request: &TxnRequest) -> Result<TxnResponse> {
         Dialect::Native => Command::Txn(txn),
         Dialect::Etcd => Command::EtcdTxn(txn),
     };
-    let (header, result) = match run(session, &command).await {
-        Err(status) if status.code == Code::InvalidArgument && status.message.ends_with(WRITTEN_TWICE) => {
-            return Err(errors::DUPLICATE_KEY);
-        }
-        outcome => outcome?,
-    };
+    let (header, result) = run(session, &command).await?;
     Ok(TxnResponse {
         header,
         ..responses.of(request, result).await?

@@ -17,7 +17,8 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use raftkv_etcd::messages::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
-use raftkv_protocol::{self as native, ErrorCode, Failure, Header, Request, RequestId, Revision, WatchStart};
+use raftkv_protocol::internal::Reason;
+use raftkv_protocol::{self as native, ErrorCode, Header, Request, RequestId, Revision, WatchStart};
 
 use self::beginning::Allowance;
 use self::sharing::Unsent;
@@ -356,7 +357,7 @@ impl Watches {
         let part = match outcome {
             Ok(shared) => Some(shared),
             Err(failure) if failure.code == ErrorCode::Compacted => None,
-            Err(failure) if is_watch_limit(&failure) => {
+            Err(failure) if Reason::of(&failure) == Some(Reason::WatchLimit) => {
                 let is_first = self.beginning.pop_front_if(|first| *first == request).is_some();
                 let created = is_first && !watch.is_announced;
                 let end = WatchResponse {
@@ -410,11 +411,6 @@ impl Watches {
         };
         self.unsent.push_back(end.into());
     }
-}
-
-/// Tells the node's limit of watches from a passing overload, which has the same code.
-fn is_watch_limit(failure: &Failure) -> bool {
-    failure.code == ErrorCode::Overloaded && failure.message.contains(" watches")
 }
 
 fn created(header: &Header, watch_id: i64) -> Unsent {

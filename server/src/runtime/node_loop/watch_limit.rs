@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{ErrorCode, Failure};
+use raftkv_protocol::Failure;
+use raftkv_protocol::internal::Reason;
 use raftkv_raft::Time;
 
 use super::super::pending::Origin;
@@ -28,13 +29,7 @@ impl NodeLoop {
         };
         let max = self.context.bounds.max_watches;
         let taken = self.watches.watch_sender().places().take(client, key, max as u64);
-        let failure = || {
-            let message = format!(
-                "this node has reached its limit of {max} watches, and no client has more of them than this one; \
-                 cancel some, or use another node"
-            );
-            Failure::new(ErrorCode::Overloaded, message)
-        };
+        let failure = || Reason::watch_limit(max);
         if !matches!(taken, Some((_, None))) {
             self.warn_of_watches(self.answered_at, max);
         }

@@ -13,6 +13,7 @@
 //! Several can hold at once. Then each takes away what it takes alone, and the first one is reported.
 
 use raftkv_protocol::ErrorCode;
+use raftkv_protocol::internal::Reason;
 
 use super::core::Core;
 use crate::replica::Quarantine;
@@ -20,9 +21,8 @@ use crate::replica::Quarantine;
 /// Error message for requests and watches during a graceful shutdown.
 pub(crate) const SHUTTING_DOWN: &str = "this node is shutting down; use another node";
 
-/// Error message for requests and watches. It names no file, because clients without a login receive it too.
-pub(crate) const DAMAGED: &str =
-    "the data of this node is damaged, so it serves no requests until it is repaired; use another node";
+/// Error message for requests and watches.
+pub(crate) const DAMAGED: &str = Reason::Damaged.text();
 
 const RESTORING: &str = "the restored cluster is being formed: this node serves when a second node of --peers has \
     received the data and votes";

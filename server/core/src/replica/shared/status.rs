@@ -1,5 +1,6 @@
 //! Headers of the responses of a node that belongs to a cluster, and its refusals.
 
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{
     Answer, CheckedCommand, ClusterVersion, ErrorCode, Failure, Header, LeaderHint, LeaseQuery, MemberId,
     MemberList, NodeId, NodeInfo, NodeName, Response,
@@ -94,11 +95,7 @@ impl Core {
 
     /// Explains that a call needs a higher cluster version.
     pub(crate) fn needs_version(&self, needed: ClusterVersion) -> String {
-        format!(
-            "this call needs cluster version {needed}, and the cluster has version {}; nothing was changed. Upgrade \
-             all nodes, then run: kvctl cluster-version raise",
-            self.members.version()
-        )
+        Reason::version_too_low(needed, self.members.version())
     }
 
     /// Public id of this node, if its log or its admission shows one.

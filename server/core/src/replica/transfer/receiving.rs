@@ -2,6 +2,7 @@
 //! replaces state and log. After one that did not fit on the disk, the node waits (`shortage.rs`).
 
 use bytes::Bytes;
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{RaftBody, RaftMessage, SnapshotProgress};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{
@@ -15,7 +16,7 @@ use crate::replica::shared::outbox::Outbox;
 use crate::replica::types::event::{PartTaken, ReceivedState};
 use crate::replica::{Effect, LogEvent, SnapshotNumber};
 use crate::store::StoreNumber;
-use crate::store::snapshot::{NO_ROOM, Position, announced_bytes, positions_of};
+use crate::store::snapshot::{Position, announced_bytes, positions_of};
 
 /// The snapshot that is being received; one at a time.
 #[derive(Debug, Default)]
@@ -172,7 +173,7 @@ impl Receiving {
             PartTaken::Wanted(position) => {
                 reply(core, (offer, snapshot), SnapshotProgress::Wanted, position, out);
             }
-            PartTaken::Broken(NO_ROOM) => {
+            PartTaken::Broken(what) if Reason::NoRoom.is_stated_by(what) => {
                 self.waiting = Some(Waiting::after(incoming.attempt, self.waiting, now));
                 self.current = None;
                 out.push(Effect::AbandonSnapshot);

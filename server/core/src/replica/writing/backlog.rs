@@ -5,7 +5,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftkv_protocol::{BACKLOG, RoleName, VersionMessage};
+use raftkv_protocol::internal::Reason;
+use raftkv_protocol::{RoleName, VersionMessage};
 use raftkv_raft::{self as raft, Index, Time};
 
 use crate::replica::peers::new_nodes::send_version;
@@ -54,8 +55,7 @@ impl Backlog {
 
     pub(crate) fn delay_explanation(&self) -> Option<String> {
         let seconds = self.apply_delay.as_secs();
-        (self.apply_delay >= SHOWN_DELAY)
-            .then(|| format!("{BACKLOG}: committed entries have waited {seconds} s to be applied"))
+        (self.apply_delay >= SHOWN_DELAY).then(|| Reason::backlog(seconds))
     }
 
     pub(crate) fn prevents_readiness(&self, role: RoleName) -> bool {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{Address, Answer, ErrorCode, Request, Response, ScrubCommand};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, mutant};
@@ -16,7 +17,6 @@ use crate::replica::shared::core::Core;
 use crate::replica::shared::expiry::Expiry;
 use crate::replica::shared::outbox::{Outbox, Ticket};
 use crate::replica::{Effect, ForwardOutcome, Token};
-use crate::store::AuthState;
 
 /// Maximum time to wait for answers of a former leader once another node leads: it may be disconnected and
 /// never answer. A longer election timeout extends it.
@@ -280,5 +280,5 @@ fn is_urgent(response: &Response) -> bool {
 /// Returns whether nothing was proposed and another node may accept the request.
 fn is_not_leader(response: &Response) -> bool {
     let is_passed_over = |code| matches!(code, ErrorCode::NotLeader | ErrorCode::NotServing);
-    matches!(&response.outcome, Err(failure) if is_passed_over(failure.code) && !AuthState::is_refusal_of_guard(failure))
+    matches!(&response.outcome, Err(failure) if is_passed_over(failure.code) && Reason::of(failure) != Some(Reason::OutdatedRights))
 }

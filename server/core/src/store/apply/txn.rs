@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{
     Branch, Compare, Dialect, ErrorCode, Failure, KeyValue, Keys, LeaseId, Lifetime, Op, OpResult, Previous,
     Query, Revision, Shape, Test, Txn, without_records,
@@ -24,7 +25,7 @@ use raftkv_raft::simulation::{mark, mutant, planted};
 
 use super::machine::Store;
 use super::needs::{Need, need_of, nested};
-use super::written::{Fate, Written, twice};
+use super::written::{Fate, Written};
 use crate::store::history::KeyRange;
 use crate::store::reads::empty_ranges::EmptyRange;
 use crate::store::records::record::{Lineage, Stored};
@@ -431,7 +432,7 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
         if self.dialect == Dialect::Etcd && self.written.fate(key) == Fate::Gone {
             // The delete has not changed a key that did not exist.
             if self.source.get(key, Need::Record)?.is_some() {
-                return Err(twice().into());
+                return Err(Reason::written_twice().into());
             }
             self.written.put_new(key, place);
             self.cleared.retain(|empty| !empty.range.contains(key));

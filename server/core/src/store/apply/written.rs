@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-use raftkv_protocol::{ErrorCode, Failure, Spans, WRITTEN_TWICE};
+use raftkv_protocol::internal::Reason;
+use raftkv_protocol::{Failure, Spans};
 
 /// Effect of the transaction on a key so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +59,7 @@ impl<'a> Written<'a> {
                 self.puts.insert(key, place);
                 Ok(())
             }
-            Fate::Put(_) | Fate::Gone => Err(twice()),
+            Fate::Put(_) | Fate::Gone => Err(Reason::written_twice()),
         }
     }
 
@@ -75,7 +76,7 @@ impl<'a> Written<'a> {
     pub(super) fn delete(&mut self, key: &'a [u8]) -> Result<(), Failure> {
         match !self.puts.contains_key(key) && self.deletes.insert(key) {
             true => Ok(()),
-            false => Err(twice()),
+            false => Err(Reason::written_twice()),
         }
     }
 
@@ -85,7 +86,7 @@ impl<'a> Written<'a> {
     /// If one of its keys was already put.
     pub(super) fn delete_range(&mut self, from: &'a [u8], to: Option<&'a [u8]>) -> Result<(), Failure> {
         if self.put_in(from, to).next().is_some() {
-            return Err(twice());
+            return Err(Reason::written_twice());
         }
         self.ranges.insert(from, to);
         Ok(())
@@ -95,10 +96,6 @@ impl<'a> Written<'a> {
 /// Returns whether no key can be in `from..to`.
 fn is_empty(from: &[u8], to: Option<&[u8]>) -> bool {
     to.is_some_and(|to| to <= from)
-}
-
-pub(super) fn twice() -> Failure {
-    Failure::new(ErrorCode::BadRequest, WRITTEN_TWICE)
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use crate::store::base::Base;
 use crate::store::{StoreError, StoreNumber};
 
 /// Reason in [`Taken::Broken`] for a valid snapshot that does not fit on the disk.
-pub const NO_ROOM: &str = "it does not fit on the disk";
+pub const NO_ROOM: &str = raftkv_protocol::internal::Reason::NoRoom.text();
 
 /// A difference can always take this fraction of the free space, also of the reserve: it may bring the deletes
 /// that a nearly full disk needs.
@@ -106,7 +106,7 @@ impl<B: Base, D: Disk> Intake<B, D> {
         loop {
             match self.try_take(stores, part) {
                 // The content of the failed file is unknown (R37), but nothing reads it again.
-                Err(error) if room::is_full(&error) => {
+                Err(error) if error.is_full() => {
                     self.way = None;
                     stores.remove(self.store);
                     if std::mem::replace(&mut self.is_tight, true) {

@@ -1,7 +1,6 @@
 //! Disk space for a snapshot that is being received.
 
 use std::fmt;
-use std::io::ErrorKind;
 
 use crate::disk::Disk;
 use crate::store::StoreError;
@@ -18,19 +17,6 @@ pub(super) fn check(disk: &impl Disk, floor_bytes: u64, bytes: u64) -> Result<()
         false => Err(StoreError::BaseFull {
             action: "receiving a snapshot",
         }),
-    }
-}
-
-/// Returns whether a write has failed because the disk is full or the quota is used up.
-pub(super) fn is_full(error: &StoreError) -> bool {
-    match error {
-        StoreError::BaseFull { .. } => true,
-        StoreError::Io { source, .. } => {
-            matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
-        }
-        // The engine has failed to write its list of tables.
-        StoreError::Engine { what, .. } => what == "the disk is full",
-        _ => false,
     }
 }
 

@@ -8,6 +8,7 @@ use raftkv_client::{
     Transaction,
 };
 use raftkv_etcd::messages::KeyValue;
+use raftkv_protocol::internal::Reason;
 use serde::{Deserialize, Serialize};
 
 use super::MigrationError;
@@ -208,7 +209,7 @@ fn explained(mut error: Error) -> Trouble {
             ErrorCode::LeaseNotFound => return MigrationError::LeaseEnded.into(),
             ErrorCode::PermissionDenied => failure.message += "; a migration needs the right `admin`",
             // Older nodes cannot decode the command.
-            ErrorCode::BadRequest if !failure.message.contains("cluster version") => {
+            ErrorCode::BadRequest if Reason::of(failure) != Some(Reason::VersionTooLow) => {
                 failure.message += "; a migration needs version 0.3 or later on all nodes"
             }
             _ => {}

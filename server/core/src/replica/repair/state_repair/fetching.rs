@@ -8,18 +8,18 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::backup_file::Title;
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{Answer, BackupPiece, BackupRequest, ErrorCode, Request, Response};
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, EntryId, Index, Term, Time};
 
 use super::{Fetched, Stage, StateRepair};
 use crate::replica::shared::core::Core;
-use crate::replica::shared::mode::DAMAGED;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::transfer::backups::place_at;
 use crate::replica::transfer::shortage::{Attempt, Waiting};
 use crate::replica::{Effect, ForwardOutcome, PartTaken, SnapshotNumber, Token};
-use crate::store::snapshot::{NO_ROOM, announced_bytes};
+use crate::store::snapshot::announced_bytes;
 
 /// Time for an answer, in election time-outs. It doubles with each miss, because a backup begins with a flush.
 const PATIENCE: u32 = 10;
@@ -297,7 +297,7 @@ impl StateRepair {
             _ if !is_member => "another node runs at its address".to_owned(),
             Ok(Answer::Backup(piece)) => return self.fetching.take_piece(core, now, piece, out),
             Ok(_) => "its answer is no backup".to_owned(),
-            Err(failure) if failure.message == DAMAGED => {
+            Err(failure) if Reason::of(&failure) == Some(Reason::Damaged) => {
                 self.pass_over(core, now, from);
                 "it is damaged too".to_owned()
             }
@@ -336,7 +336,8 @@ impl StateRepair {
             }
             PartTaken::Broken(why) => {
                 let before = fetching.shortage.take();
-                fetching.shortage = (why == NO_ROOM).then(|| Waiting::after(backup.attempt, before, now));
+                let lacks_room = Reason::NoRoom.is_stated_by(why);
+                fetching.shortage = lacks_room.then(|| Waiting::after(backup.attempt, before, now));
                 fetching.give_up(core, now, why, out);
             }
             PartTaken::Whole(received) => {

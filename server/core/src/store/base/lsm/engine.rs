@@ -553,14 +553,7 @@ impl Shared {
             return error;
         }
         self.commits.close();
-        StoreError::Engine {
-            action: "changing its list of tables",
-            what: match error {
-                StoreError::Engine { what, .. } => what,
-                StoreError::BaseFull { .. } => "the disk is full".to_owned(),
-                other => other.to_string(),
-            },
-        }
+        error.while_changing_tables()
     }
 
     /// Deletes unfinished tables after `error`, because their disk space is needed.

@@ -1,6 +1,7 @@
 //! Guards: a node admits a request by the rules that it has applied, which can be outdated. The guard names
 //! those rules, and is checked again where the request takes effect.
 
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{
     Command, ErrorCode, Failure, Guard, Hold, KeySpan, LeaseId, Owner, Permission, Replay, split_guard,
 };
@@ -8,9 +9,6 @@ use raftkv_raft::Entry;
 
 use super::{AuthState, User};
 use crate::store::tables::leases::Leases;
-
-const OUTDATED: &str =
-    "the rights of this client changed while the request was under way; it had no effect, retry";
 
 impl AuthState {
     /// The guard for the present rights of a user, who has logged in with the token of this hash, if any.
@@ -45,15 +43,7 @@ impl AuthState {
                 self.user(name).is_some_and(is_unchanged) && self.is_same_login(guard)
             }
         };
-        holds
-            .then_some(())
-            .ok_or_else(|| Failure::new(ErrorCode::NotServing, OUTDATED))
-    }
-
-    /// Returns whether this is the refusal of [`AuthState::confirm`], also from a released version. Every node
-    /// would give it for the same guard.
-    pub(crate) fn is_refusal_of_guard(failure: &Failure) -> bool {
-        failure.code == ErrorCode::NotServing && failure.message == OUTDATED
+        holds.then_some(()).ok_or_else(Reason::outdated_rights)
     }
 
     /// Returns whether the user of a guard still has the password and the token of that time.

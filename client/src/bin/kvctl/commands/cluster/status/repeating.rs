@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use raftkv_client::{Member, RoleName};
-use raftkv_protocol::BACKLOG;
+use raftkv_protocol::internal::Reason;
 use tokio::time::{Instant, sleep};
 
 use super::{NodeStatus, Survey, is_of_another};
@@ -71,7 +71,7 @@ fn readiness(survey: &Survey) -> Result<(), String> {
 /// A leader stays ready with a backlog, so that a load balancer keeps one node.
 fn is_serving(status: &NodeStatus) -> bool {
     let remark = status.not_ready_because.as_deref();
-    status.ready && !remark.is_some_and(|remark| remark.starts_with(BACKLOG))
+    status.ready && !remark.is_some_and(|remark| Reason::Backlog.is_stated_by(remark))
 }
 
 /// Adds the explanation of a node that is not ready.
@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(
             with_reason(
                 "n1 is not ready".to_owned(),
-                Some(&leader(format!("{BACKLOG}: 3 s")))
+                Some(&leader("it has a backlog: 3 s".to_owned()))
             ),
             "n1 is not ready; n1 says: it has a backlog: 3 s"
         );
