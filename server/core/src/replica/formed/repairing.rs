@@ -1,7 +1,7 @@
 //! The start and the end of a repair of the state, which concern all parts (`state_repair.rs`).
 
 use raftkv_protocol::{RaftBody, RaftMessage, Repair};
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{Fetch, Time};
 
 use super::Formed;
@@ -73,8 +73,10 @@ impl Formed {
             | Event::MemtableFlushed { .. }
             | Event::Scrubbed { .. }
             | Event::LookedUp { .. } => {}
-            Event::Peer(_) if mutant("damaged_node_stops_voting") => {}
-            other => return Some(other),
+            other => {
+                planted!("damaged_node_stops_voting" if matches!(other, Event::Peer(_)) => return None);
+                return Some(other);
+            }
         }
         None
     }

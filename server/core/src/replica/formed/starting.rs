@@ -9,8 +9,11 @@
 //! leader it trusts its own state only if nothing suggests that authentication is enabled: no leader has appeared
 //! for a while, the user `root` does not exist, and the rest of the log changes no user.
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use raftkv_protocol::{Command, ErrorCode, ROOT, Request, ScrubCommand, WatchStart, decode_command};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{Entry, EntryKind, Fetch, FetchPurpose, Index, Time};
 
 use crate::replica::Effect;
@@ -75,12 +78,10 @@ impl Starting {
 
     /// Returns whether the applied users may decide about local reads.
     pub(crate) fn knows_users(&self, core: &Core, now: Time) -> bool {
+        planted!("restart_ignores_changes_of_users_in_the_log" => return self.trusts_applied_users(core, now));
         let has_met_leader = core.raft.leader_contact(now).is_some();
         match self.knowledge {
             Knowledge::CaughtUp => true,
-            _ if mutant("restart_ignores_changes_of_users_in_the_log") => {
-                self.is_replayed(core) && !has_met_leader && !core.store.auth().is_enabled()
-            }
             Knowledge::Alone => !has_met_leader,
             Knowledge::Listening(_) | Knowledge::Examining | Knowledge::NeedsLeader => false,
         }

@@ -23,7 +23,7 @@ use raftkv_protocol::{
     PeerMessage, Presence, Repair, VersionMessage,
 };
 use raftkv_raft::Time;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 
 use self::elsewhere::Elsewhere;
 use self::rejoining::Rejoining;
@@ -160,13 +160,12 @@ impl Bootstrapping {
     /// Lets the node join through all known addresses. Its files may be the last ones of a cluster, so it must not
     /// count as empty for a bootstrap or a restore.
     pub(crate) fn set_loss(&mut self, loss: DataLoss) {
-        if !mutant("damaged_node_bootstraps") {
-            let listed = self.peers.drain(..).map(|peer| peer.address);
-            let known = listed.chain(self.joining.at.take()).chain(loss.members.clone());
-            let known: Vec<String> = known.map(|address| address.to_string()).collect();
-            self.joining.at = Some(Address::from(known.join(",").as_str()));
-            self.ours.peers.retain(|(name, _)| *name == self.ours.name);
-        }
+        planted!("damaged_node_bootstraps" => { self.rejoining.loss = Some(loss); return });
+        let listed = self.peers.drain(..).map(|peer| peer.address);
+        let known = listed.chain(self.joining.at.take()).chain(loss.members.clone());
+        let known: Vec<String> = known.map(|address| address.to_string()).collect();
+        self.joining.at = Some(Address::from(known.join(",").as_str()));
+        self.ours.peers.retain(|(name, _)| *name == self.ours.name);
         self.rejoining.loss = Some(loss);
     }
 
@@ -295,9 +294,7 @@ impl Bootstrapping {
 
     /// The highest cluster version that all founders can apply.
     fn common_version(&self, now: Time) -> ClusterVersion {
-        if mutant("founded_above_a_founder") {
-            return ClusterVersion::HIGHEST;
-        }
+        planted!("founded_above_a_founder" => return ClusterVersion::HIGHEST);
         let peers = self.peers.iter().filter_map(Peer::identity);
         peers
             .map(|peer| self.versions.highest(now, peer))
@@ -604,11 +601,8 @@ impl Bootstrapping {
             return None;
         }
         let agreed: Vec<_> = self.peers.iter().filter_map(|peer| peer.agreed(now)).collect();
-        let is_enough = if mutant("forming_without_every_peer") {
-            agreed.len() * 2 >= self.peers.len()
-        } else {
-            agreed.len() == self.peers.len()
-        };
+        let is_enough = agreed.len() == self.peers.len();
+        planted!("forming_without_every_peer" => let is_enough = agreed.len() * 2 >= self.peers.len());
         let mut members = agreed;
         members.push(Member {
             name: self.ours.name.clone(),

@@ -1,7 +1,7 @@
 //! Acceptance of requests: a replica answers them itself, holds them back, refuses them, or passes them to a part.
 
 use raftkv_protocol::{Answer, ErrorCode, Failure, Header, Request, Response, Revision, ScrubCommand};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{RoleName, Time};
 
 use super::Replica;
@@ -21,7 +21,7 @@ impl Replica {
             return self.out.answer(asked.ticket, response);
         }
         let outage = self.mode().outage;
-        let outage = outage.filter(|outage| *outage != Outage::Damaged || !mutant("damaged_node_serves"));
+        planted!("damaged_node_serves" if outage == Some(Outage::Damaged) => let outage = None);
         // The request can be one for the status, which only a stop prevents.
         let outage = outage.filter(|outage| !must_wait || *outage == Outage::Stopping);
         let refusal = match outage {

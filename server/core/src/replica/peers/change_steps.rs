@@ -1,7 +1,7 @@
 //! Computes the configuration that a membership request leads to, starting from the one in effect.
 
 use raftkv_protocol::{Force, Introduction, Member, MemberCommand, NodeId, NodeName, Promotion};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, ChangeChecks, Time};
 
 use super::Peers;
@@ -258,8 +258,9 @@ fn named<'a>(current: &'a Membership, name: &NodeName) -> Result<&'a Member, Unf
 }
 
 fn checks(force: Force) -> ChangeChecks {
+    planted!("force_ignored" => return ChangeChecks::All);
     match force {
-        Force::Yes if !mutant("force_ignored") => ChangeChecks::SafetyAlone,
-        Force::No | Force::Yes => ChangeChecks::All,
+        Force::Yes => ChangeChecks::SafetyAlone,
+        Force::No => ChangeChecks::All,
     }
 }

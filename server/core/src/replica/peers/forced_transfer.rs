@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_protocol::{MembershipMessage, NodeId, RoomReport, VersionMessage};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{self as raft, PeerProgress, Time};
 
 use super::Peers;
@@ -116,7 +116,8 @@ impl Relief {
             mark("leader whose disk hangs hands over");
             return Some((Trouble::DiskHangs, successor));
         }
-        let (_, since) = core.waits.stuck(now).filter(|_| !mutant("stuck_leader_stays"))?;
+        planted!("stuck_leader_stays" => return None);
+        let (_, since) = core.waits.stuck(now)?;
         // A follower that lags may be waiting for the stuck work itself.
         let successor = successor(&|peer| {
             peer.matched >= Some(core.raft.commit()) && self.waits_less(core, now, peer.peer, since)

@@ -23,7 +23,7 @@ use raftkv_protocol::{
     ClusterVersion, Force, Introduction, Member, NodeId, NodeName, RejoinMessage, RejoinVerdict,
     VersionMessage,
 };
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, ChangeChecks, ChangeError, RoleName, Term, Time};
 
 use super::Peers;
@@ -154,7 +154,8 @@ fn obstacle(core: &Core, now: Time, theirs: &Introduction, old: &Member) -> Opti
     }
     let other = current.replacing.iter().find(|pair| pair.new != old.identity);
     let other = current.member(raft::NodeId(other?.new.0))?;
-    (!mutant("two_rejoins_at_once")).then(|| format!("the replacement of {} has to end first", other.name))
+    planted!("two_rejoins_at_once" => return None);
+    Some(format!("the replacement of {} has to end first", other.name))
 }
 
 impl Peers {

@@ -7,7 +7,7 @@ use raftkv_protocol::{
     At, Cursor, ErrorCode, Failure, HistoryEpoch, KeySpan, MAX_PAGE_BYTES, MAX_PAGE_KEYS, Order,
     RangeRequest, Revision, Shape, key_after,
 };
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 
 use crate::client::ClientKey;
 use crate::replica::shared::core::Core;
@@ -130,10 +130,8 @@ impl PageRead {
 fn continue_after(range: &mut KeySpan, direction: Order, last: Bytes) {
     match direction {
         Order::Ascending => {
-            let after = match mutant("last_key_of_a_page_read_again") {
-                true => last,
-                false => key_after(&last),
-            };
+            let after = key_after(&last);
+            planted!("last_key_of_a_page_read_again" => let after = last);
             range.from = after.max(std::mem::take(&mut range.from));
         }
         Order::Descending => {

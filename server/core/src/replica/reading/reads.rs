@@ -4,12 +4,15 @@
 //! many reads. Between near nodes, that batch waits for the outcome of the first. Between distant nodes, it leaves
 //! after a part of the round trip (`Raft::read_interval`).
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{ErrorCode, LeaseId, LeaseQuery, WatchRequest};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{Index, ReadError, ReadId, ReadOutcome, Time};
 
 use super::consistency::ReadConsistency;
@@ -138,10 +141,8 @@ impl Reads {
 
     pub(crate) fn push(&mut self, read: PendingRead) {
         self.until = self.until.min(read.ticket.leader_deadline);
-        match self.asked.back_mut() {
-            Some(batch) if mutant("read_joins_a_batch_in_flight") => batch.reads.push(read),
-            _ => self.gathering.push(read),
-        }
+        planted!("read_joins_a_batch_in_flight" => return self.join_last_batch(read));
+        self.gathering.push(read);
     }
 
     /// Requests confirmation at once, and proves again that this node has caught up, because the leader

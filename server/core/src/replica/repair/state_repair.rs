@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_protocol::{NodeId, Repair, RepairKind, RepairStep};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, EntryId, RoleName, Time};
 
 use crate::membership::Membership;
@@ -151,10 +151,8 @@ impl StateRepair {
         let Stage::Received(fetched) = std::mem::take(&mut self.stage) else {
             return;
         };
-        let held = match mutant("repair_switches_ahead_of_the_durable_log") {
-            true => core.raft.commit(),
-            false => core.raft.commit().min(core.raft.persisted_index()),
-        };
+        let held = core.raft.commit().min(core.raft.persisted_index());
+        planted!("repair_switches_ahead_of_the_durable_log" => let held = core.raft.commit());
         self.stage = if held < fetched.last.index {
             mark("fetched state waits for the log");
             Stage::Received(fetched)

@@ -10,7 +10,7 @@ use raftkv_protocol::{
     Address, CheckedCommand, FormedIn, GroupId, Introduction, MemberId, NodeId, PeerMessage, RaftBody,
     RaftMessage,
 };
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{
     self as raft, EntryKind, Index, Proposal, ProposeError, Raft, RestoreError, RoleName, Stamp, Time,
 };
@@ -110,6 +110,7 @@ impl Core {
         };
         let ours = (config.introduction.identity, &config.introduction.address);
         let id = raft::NodeId(ours.0.0);
+        planted!("quarantine_forgotten_at_restart" => let quarantine = None);
         Ok(Core {
             // The seed serves as incarnation: it is random, so no two processes share it.
             presences: Presences::new(seed, ours, members.current(), now),
@@ -123,7 +124,7 @@ impl Core {
             space: Space::new(config.retention.reserve_bytes),
             waits: Waits::new(config.raft.election_timeout),
             is_damaged: false,
-            quarantine: quarantine.filter(|_| !mutant("quarantine_forgotten_at_restart")),
+            quarantine,
             fresh_as_of: None,
             archive_report: None,
             next_page: PageNumber(1),

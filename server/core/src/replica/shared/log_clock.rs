@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftkv_protocol::CheckedCommand;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{Index, RoleName, Term, Time, Write};
 
 use super::core::Core;
@@ -192,15 +192,9 @@ impl LogClock {
     /// Starts the clock of a new leader. Time without a leader does not count, so it continues from the log
     /// time at the last message of the former leader.
     pub(crate) fn start(&mut self, now: Time) {
-        let ahead_us = if mutant("leases_end_at_an_election") {
-            2_000_000
-        } else {
-            0
-        };
-        self.running = Some(Running {
-            from_us: self.seen_us() + self.led_us + ahead_us,
-            since: now,
-        });
+        let from_us = self.seen_us() + self.led_us;
+        planted!("leases_end_at_an_election" => let from_us = from_us + 2_000_000);
+        self.running = Some(Running { from_us, since: now });
     }
 
     /// Notes a wall-clock record that was proposed.

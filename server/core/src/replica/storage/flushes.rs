@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use raftkv_protocol::{CheckedCommand, Command, Revision, decode_command};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{Entry, EntryId, EntryKind, Index, RoleName, Term, Time};
 
 use super::history_age::HistoryAge;
@@ -288,11 +288,7 @@ impl FlushCycle {
             store: core.store_number,
             memtable: immutable.number(),
         });
-        if mutant("log_cut_before_the_flush") {
-            out.push(Effect::CutLog {
-                keep_from: core.applied(),
-            });
-        }
+        planted!("log_cut_before_the_flush" => out.push(Effect::CutLog { keep_from: core.applied() }));
         self.phase = Phase::Sealing(immutable);
     }
 

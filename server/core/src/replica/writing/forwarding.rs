@@ -9,7 +9,7 @@ use std::time::Duration;
 use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{Address, Answer, ErrorCode, Request, Response, ScrubCommand};
 use raftkv_raft::Time;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 
 use super::writes::WaitingWrite;
 use crate::replica::peers::PendingChange;
@@ -210,10 +210,10 @@ impl Forwards {
                 out.answer(request.into_ticket(), passed_on(core, response))
             }
             ForwardOutcome::NotSent => return Some(request),
-            ForwardOutcome::Lost if is_write && mutant("forwarded_write_retried_after_lost") => {
-                return Some(request);
+            ForwardOutcome::Lost => {
+                planted!("forwarded_write_retried_after_lost" if is_write => return Some(request));
+                request.give_up(core, Silence::Lost, out);
             }
-            ForwardOutcome::Lost => request.give_up(core, Silence::Lost, out),
         }
         None
     }

@@ -1,6 +1,8 @@
 //! Pending writes: first they wait until they are proposed, and then until their log entry is applied.
 
 mod admission;
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
 mod proposals;
 mod renewals;
 mod surveys;
@@ -12,7 +14,7 @@ use std::time::Duration;
 use raftkv_protocol::{
     Address, Answer, Branch, CheckedCommand, ErrorCode, Limits, Response, Revision, TxnResult,
 };
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{EntryId, Index, Proposal, ProposeError, RoleName, Term, Time};
 
 use super::backlog::Backlog;
@@ -377,7 +379,8 @@ impl Writes {
                 }
                 first.index = first.index.plus(before_first);
                 self.admission.proposed(now, (first.index, apart), &batch);
-                self.proposed_batch(core, (first, apart), &mut batch, out);
+                planted!("X10_answer_before_commit" => planted::answer_at_once(core, &mut batch, out));
+                self.proposed_batch((first, apart), &mut batch);
                 self.give_back(batch);
             }
             Err(ProposeError::NotLeader { .. } | ProposeError::TransferUnderWay { .. }) => {
@@ -410,25 +413,12 @@ impl Writes {
     }
 
     /// Takes the proposed writes out of a batch. Their entries begin at `first`, `apart` indices from each other.
-    fn proposed_batch(
-        &mut self,
-        core: &Core,
-        (first, apart): (EntryId, u64),
-        batch: &mut Vec<WaitingWrite>,
-        out: &mut Outbox,
-    ) {
+    fn proposed_batch(&mut self, (first, apart): (EntryId, u64), batch: &mut Vec<WaitingWrite>) {
         for (number, write) in (0_u64..).zip(batch.drain(..)) {
             let place = EntryId {
                 term: first.term,
                 index: first.index.plus(number * apart),
             };
-            if mutant("X10_answer_before_commit") {
-                let revision = Revision(core.store.revision().0 + 1 + number);
-                let outcome = Ok(Answer::Put { revision });
-                let header = core.header();
-                out.answer(write.ticket, Response { header, outcome });
-                continue;
-            }
             self.note_proposed(place, write);
         }
     }
@@ -530,9 +520,7 @@ impl Writes {
 
     fn proposed_too_late(&self, core: &Core, write: &Proposed) -> Response {
         mark("deadline passed after proposing");
-        if mutant("X30_timeout_reported_as_failure") {
-            return core.refusal(ErrorCode::NoLeader, "timed out");
-        }
+        planted!("X30_timeout_reported_as_failure" => return core.refusal(ErrorCode::NoLeader, "timed out"));
         match (write.index <= core.raft.commit(), write.only_reads) {
             (true, true) => core.behind_backlog(),
             (true, false) => core.unknown("it timed out behind a backlog of entries that wait to be applied"),

@@ -11,7 +11,7 @@ use raftkv_protocol::{
     VersionMessage,
 };
 use raftkv_raft::Time;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 
 use crate::replica::forming::rejoin::{DamagedFiles, DataLoss};
 
@@ -68,10 +68,8 @@ impl Rejoining {
             && *to == itself
             && !self.is_off
         {
-            self.is_superseded |= match self.has_damaged_files() {
-                true => mutant("damaged_files_given_up_before_admission"),
-                false => *verdict == RejoinVerdict::IdentityUsed,
-            };
+            self.is_superseded |= !self.has_damaged_files() && *verdict == RejoinVerdict::IdentityUsed;
+            planted!("damaged_files_given_up_before_admission" => self.is_superseded |= self.has_damaged_files());
             self.answer = Some((*number, verdict.clone(), now));
         }
     }

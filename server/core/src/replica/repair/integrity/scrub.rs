@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftkv_protocol::{CheckedCommand, Revision};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{self as raft, EntryId, Index, RoleName, Term, Time};
 
 use super::Integrity;
@@ -285,12 +285,10 @@ impl Integrity {
 
     /// Starts reading the pending chunk.
     pub(super) fn submit_scrub(&mut self, core: &Core, out: &mut Outbox) {
-        let Some(mut job) = self.scrub.held.take() else {
+        let Some(job) = self.scrub.held.take() else {
             return;
         };
-        if mutant("scrub_of_a_later_state") {
-            job = core.store.scrub_job(job.scrub, job.wanted);
-        }
+        planted!("scrub_of_a_later_state" => let job = core.store.scrub_job(job.scrub, job.wanted));
         let store = core.store_number;
         out.push(Effect::Scrub {
             store,

@@ -3,14 +3,16 @@
 //! A backup begins with a linearizable read, so it contains everything that this node has served. Its sender verifies
 //! all checksums, and refuses if it is damaged or has diverged. The members are asked in turn.
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::backup_file::Title;
 use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{Answer, BackupPiece, BackupRequest, ErrorCode, Request, Response};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, EntryId, Index, Term, Time};
 
 use super::{Fetched, Stage, StateRepair};
@@ -134,12 +136,11 @@ impl Fetching {
             .filter(|member| *member != own)
             .min_by_key(|member| (*member <= after, *member));
         self.asked = next;
+        let request = BackupRequest::Begin;
+        planted!("repair_takes_a_stale_backup" => let request = planted::begin_stale());
         self.transfer = next.map(|from| Transfer {
             from,
-            request: match mutant("repair_takes_a_stale_backup") {
-                true => BackupRequest::Archive(ArchiveRequest::BeginStale),
-                false => BackupRequest::Begin,
-            },
+            request,
             repetitions: 0,
             phase: Phase::Due(now),
             backup: None,

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
 
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{Index, Time};
 
 use super::WaitingWrite;
@@ -204,10 +204,8 @@ impl Admission {
     fn rank(&self, owner: &Owner) -> Option<Reverse<u64>> {
         let (cost_us, _) = self.window.cost(&self.queues.get(owner)?.front()?.write.command);
         let share_us = self.shares.of(owner) + cost_us;
-        Some(Reverse(match mutant("largest_share_admitted_first") {
-            true => u64::MAX - share_us,
-            false => share_us,
-        }))
+        planted!("largest_share_admitted_first" => let share_us = u64::MAX - share_us);
+        Some(Reverse(share_us))
     }
 
     /// Takes writes from the smallest shares while there is room. The last one may exceed the room, so a write
