@@ -1,6 +1,7 @@
 //! The layers of the server, and a test that all imports lead downwards.
 
 mod parts;
+mod planted;
 mod store;
 
 use std::path::{Path, PathBuf};
@@ -41,11 +42,12 @@ const LAYERS: &[&[&str]] = &[
 ];
 
 /// Files outside of the layers: the roots of library and program, and these tests.
-const ROOTS: [&str; 5] = [
+const ROOTS: [&str; 6] = [
     "lib.rs",
     "main.rs",
     "layers.rs",
     "layers/parts.rs",
+    "layers/planted.rs",
     "layers/store.rs",
 ];
 
