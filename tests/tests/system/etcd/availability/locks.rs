@@ -61,7 +61,9 @@ fn after_an_outage_only_the_keys_of_running_calls_stay_in_the_queue() {
         cluster.network().heal();
         assert_eq!(next_change(&mut queue).await, EventType::Delete);
         cut_off.put("other", "").await;
-        let left = healthy.range(filled()).await;
+        let mut left = healthy.range(filled()).await;
+        // The keys are named after random ids.
+        left.kvs.sort_by_key(|kv| kv.create_revision);
         assert_eq!((left.count, &left.kvs[0].key), (2, &held));
         assert!(!patient.is_finished());
         healthy
