@@ -1,5 +1,6 @@
 //! Scenarios of whole nodes on a small deterministic harness. The large simulation is in the `tests` crate.
 
+mod adapter;
 mod archiving;
 mod backlog;
 mod backups;
@@ -17,6 +18,7 @@ mod local_watches;
 mod login_key;
 mod members;
 mod memory;
+mod mode;
 mod past_by_age;
 #[cfg(all(feature = "simulation", debug_assertions))]
 mod planted;
