@@ -1,22 +1,13 @@
 //! Wrong logic of the planted bugs that need no private field of a module.
 
 use crate::raft::Raft;
-use crate::role::{Role, entries_of};
+use crate::role::Role;
 use crate::shared::Shared;
-use crate::{Configuration, EntryId, Envelope, Message, Proposal, SnapshotVerdict, Time, Verdict};
+use crate::{Configuration, Envelope, Message, SnapshotVerdict, Time, Verdict};
 
 impl Raft {
     pub(crate) fn follows(&self) -> bool {
         matches!(self.role, Role::Follower(_))
-    }
-
-    /// Appends the queued proposals of a deposed leader under the newer term.
-    pub(crate) fn append(&mut self, proposals: Vec<Proposal>) -> EntryId {
-        let first = self.shared.log.last().index.next();
-        let entries = entries_of(&self.shared, first, proposals);
-        let id = entries[0].id;
-        self.shared.append(entries);
-        id
     }
 
     /// Takes back the vote of a leader or candidate for itself.

@@ -16,7 +16,7 @@ mod pre_candidate;
 
 pub(crate) use candidate::Candidate;
 pub(crate) use follower::{Append, Follower, Heartbeat};
-pub(crate) use leader::{Leader, entries_of};
+pub(crate) use leader::Leader;
 pub(crate) use pre_candidate::PreCandidate;
 
 use std::collections::BTreeMap;

@@ -287,7 +287,7 @@ fn size_bytes(proposal: &Proposal) -> usize {
 
 /// Converts proposals to entries of this term, from `first` on. They belong to the term that accepted them
 /// (R26).
-pub(crate) fn entries_of(shared: &Shared, first: Index, proposals: Vec<Proposal>) -> Vec<Entry> {
+fn entries_of(shared: &Shared, first: Index, proposals: Vec<Proposal>) -> Vec<Entry> {
     let term = shared.term();
     let numbered = proposals.into_iter().zip(first.get()..);
     numbered

@@ -1,8 +1,8 @@
 //! Wrong logic of the planted bugs in a leader.
 
-use super::Leader;
+use super::{Leader, entries_of};
 use crate::shared::Shared;
-use crate::{EntryId, Index, NodeId, Round, Time};
+use crate::{EntryId, Index, NodeId, Proposal, Raft, Round, Time};
 
 impl Leader {
     /// Returns whether reads wait for a round, and this term has sent one before.
@@ -25,6 +25,17 @@ impl Leader {
             progress.take_hint_for_match(hint.index);
             self.advance_commit(shared);
         }
+    }
+}
+
+impl Raft {
+    /// Appends the queued proposals of a deposed leader under the newer term.
+    pub(crate) fn append(&mut self, proposals: Vec<Proposal>) -> EntryId {
+        let first = self.shared.log.last().index.next();
+        let entries = entries_of(&self.shared, first, proposals);
+        let id = entries[0].id;
+        self.shared.append(entries);
+        id
     }
 }
 
