@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::{Address, Command, PeerMessage, Request, Response, decode_command};
+use raftkv_protocol::{Address, Command, Request, Response, decode_command};
 use raftkv_raft::{self as raft, Entry, EntryId, EntryKind, HardState, Index, RoleName, Term, Time, Write};
 
 use crate::cold_files::FilesChecked;
@@ -18,6 +18,7 @@ use crate::store::snapshot::{Position, Source};
 
 mod disk;
 mod distant;
+mod network;
 mod pages;
 mod requests;
 mod restores;
@@ -765,21 +766,6 @@ impl Cluster {
             former.is_none(),
             "a request is answered once, {token:?} was answered twice"
         );
-    }
-
-    fn send(&mut self, from: usize, to: &Address, message: PeerMessage) {
-        let Some(to) = self.machine_at(to) else { return };
-        self.senders.push(from);
-        let is_cut = self.isolated.contains(&from) || self.isolated.contains(&to);
-        if is_cut || self.rng.f64() < self.loss {
-            return;
-        }
-        self.deliver_after(self.distance, to, Delivery::Event(Event::Peer(message)));
-    }
-
-    /// Delivers a peer message as if another node had sent it.
-    pub(super) fn inject(&mut self, to: usize, message: PeerMessage) {
-        self.handle(to, Event::Peer(message));
     }
 
     fn deliver_soon(&mut self, to: usize, delivery: Delivery) {
