@@ -73,16 +73,6 @@ pub enum VersionMessage {
         /// Time for which the oldest of them has waited, in milliseconds.
         delay_ms: u32,
     },
-    /// Report of a member whose work is stuck, or the reply to such a report of the leader. Sent only to nodes that
-    /// support [`WAIT_REPORTS`](crate::WAIT_REPORTS).
-    Waits {
-        /// Identity of the member.
-        identity: NodeId,
-        /// Whether the member could not do the work of a leader now.
-        is_stuck: bool,
-        /// The longest of its present and recent waits for a worker, in milliseconds.
-        longest_ms: u32,
-    },
 }
 
 /// Facts about a node in addition to its [`Status`](crate::Status). Later versions append fields, which this

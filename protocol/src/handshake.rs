@@ -69,9 +69,6 @@ pub const FAIR_SHARES: u64 = 1 << 18;
 /// Feature bit: the listener understands [`AuthRequest::ChangePassword`](crate::AuthRequest::ChangePassword).
 pub const OWN_PASSWORD: u64 = 1 << 24;
 
-/// Feature bit: the listener understands [`VersionMessage::Waits`](crate::VersionMessage::Waits).
-pub const WAIT_REPORTS: u64 = 1 << 27;
-
 /// All features that this program supports.
 pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | LIFETIMES
@@ -85,7 +82,7 @@ pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | TOP
     | OWN_PASSWORD
     | RATE_LIMITS
-    | WAIT_REPORTS
+    | crate::internal::NODE_MESSAGES
     | FAIR_SHARES;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.

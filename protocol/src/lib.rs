@@ -103,8 +103,7 @@ pub use frame::{
 pub use handshake::{
     AUTHORS, CLUSTER_VERSIONS, EXPIRING_LOGINS, FAIR_SHARES, FOLDERS, HISTORY, HandshakeReply, Hello,
     KNOWN_FEATURES, LIFETIMES, MAGIC, OWN_PASSWORD, PROTOCOL_VERSIONS, RATE_LIMITS, REJOINS,
-    REQUIRED_FEATURES, ROOM_REPORTS, ROSTER, Rejection, RejectionCode, Speaker, TOP, USERS, WAIT_REPORTS,
-    Welcome,
+    REQUIRED_FEATURES, ROOM_REPORTS, ROSTER, Rejection, RejectionCode, Speaker, TOP, USERS, Welcome,
 };
 pub use history::{
     Change, DiffPage, Difference, HistoryCursor, HistoryPage, HistoryRequest, HistorySubject,

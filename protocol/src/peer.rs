@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::fixed_length;
 use crate::{
     Address, CLUSTER_VERSIONS, ClusterId, FAIR_SHARES, GroupId, Member, MembershipMessage, NodeId, NodeName,
-    REJOINS, ROOM_REPORTS, ROSTER, VersionMessage, WAIT_REPORTS,
+    REJOINS, ROOM_REPORTS, ROSTER, VersionMessage,
 };
 
 /// A message from one node to another.
@@ -37,9 +37,6 @@ impl PeerMessage {
             }
             PeerMessage::Membership(MembershipMessage::Version(VersionMessage::Backlog { .. })) => {
                 CLUSTER_VERSIONS | FAIR_SHARES
-            }
-            PeerMessage::Membership(MembershipMessage::Version(VersionMessage::Waits { .. })) => {
-                CLUSTER_VERSIONS | WAIT_REPORTS
             }
             PeerMessage::Membership(MembershipMessage::Version(_)) => CLUSTER_VERSIONS,
             PeerMessage::Membership(MembershipMessage::Urls(_)) => ROSTER,

@@ -23,6 +23,7 @@ pub use client::{
 pub use handshake::{
     decode_handshake_reply, decode_hello, encode_handshake_reply, encode_hello, encode_hello_line,
 };
+pub(crate) use peer::EXPECTED as BETWEEN_NODES;
 pub use peer::{decode_peer, encode_peer};
 
 /// Postcard output that appends directly to a buffer.
@@ -53,7 +54,7 @@ pub(crate) fn append(out: &mut BytesMut, value: &impl Serialize) {
 }
 
 /// Decodes a `T` from the start of `bytes` and returns the remaining bytes.
-fn take<'a, T: Deserialize<'a>>(
+pub(crate) fn take<'a, T: Deserialize<'a>>(
     expected: &'static str,
     bytes: &'a [u8],
 ) -> Result<(T, &'a [u8]), ProtocolError> {
@@ -61,7 +62,7 @@ fn take<'a, T: Deserialize<'a>>(
 }
 
 /// Checks that nothing follows a message without raw bytes.
-fn expect_end(expected: &'static str, rest: &[u8]) -> Result<(), ProtocolError> {
+pub(crate) fn expect_end(expected: &'static str, rest: &[u8]) -> Result<(), ProtocolError> {
     match rest.len() {
         0 => Ok(()),
         count => Err(ProtocolError::TrailingBytes { expected, count }),

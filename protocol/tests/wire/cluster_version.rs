@@ -95,22 +95,6 @@ fn the_messages_of_a_rejoin_keep_their_bytes_and_need_their_feature() {
 }
 
 #[test]
-fn a_report_of_waits_keeps_its_bytes_and_needs_its_feature() {
-    let message = PeerMessage::Membership(MembershipMessage::Version(VersionMessage::Waits {
-        identity: NodeId(7),
-        is_stuck: true,
-        longest_ms: 300,
-    }));
-    assert_eq!(
-        message.features(),
-        CLUSTER_VERSIONS | raftkv_protocol::WAIT_REPORTS
-    );
-    let encoded = body(|out| encode_peer(out, &message));
-    assert_eq!(encoded, [0, 3, 5, 5, 7, 1, 0xac, 2][..]);
-    assert_eq!(decode_peer(encoded).unwrap(), message);
-}
-
-#[test]
 fn commands_of_the_leader_keep_their_bytes_and_are_refused_from_clients() {
     for (command, golden) in [
         (CheckedCommand::wall_time(300), &[14, 0xac, 2][..]),

@@ -6,6 +6,7 @@ mod golden;
 mod history;
 mod hostile;
 mod messages;
+mod node_messages;
 mod reasons;
 mod round_trip;
 mod zero_copy;

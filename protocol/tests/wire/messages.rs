@@ -4,15 +4,16 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
+use raftkv_protocol::internal::{Message, NodeMessage, Restore};
 use raftkv_protocol::{
     Address, Admission, Answer, BackupPiece, BackupRequest, Bootstrap, CheckedCommand, CheckedFiles,
     ClusterId, Command, Condition, ConnectionContext, Consistency, DifferingMember, ErrorCode, Failure,
     Force, FormedIn, GroupId, HandshakeReply, Header, Hello, HistoryEpoch, Introduction, JoinRequest,
     JoinRequestPath, LeaderHint, Limits, MAX_TTL_MS, Member, MemberCommand, MembershipMessage,
     MembershipStatus, MembershipStatusReply, NodeId, NodeName, PeerMessage, Presence, Promotion, RaftBody,
-    RaftMessage, ReadBasis, Record, Rejection, RejectionCode, Request, Response, Revision, RoleName,
-    RoomReport, ScrubCommand, ScrubPass, ScrubState, SnapshotProgress, Speaker, Status, Welcome, WireEntry,
-    WireEntryId,
+    RaftMessage, ReadBasis, Record, Rejection, RejectionCode, RejoinMessage, Request, Response, Revision,
+    RoleName, RoomReport, ScrubCommand, ScrubPass, ScrubState, SnapshotProgress, Speaker, Status, Welcome,
+    WireEntry, WireEntryId,
 };
 
 /// Context of the connection that the responses belong to.
@@ -485,6 +486,37 @@ pub(crate) fn peer_message() -> impl Strategy<Value = PeerMessage> {
     let introduction = introduction().prop_map(PeerMessage::Introduce);
     let membership = membership_message().prop_map(PeerMessage::Membership);
     prop_oneof![6 => raft(), 1 => introduction, 1 => bootstrap(), 1 => membership]
+}
+
+pub(crate) fn node_message() -> impl Strategy<Value = Message> {
+    let boxed = || introduction().prop_map(Box::new);
+    let restore =
+        (number(), any::<bool>(), vec(node(), 0..4)).prop_map(|(origin, has_begun, waiting)| Restore {
+            origin,
+            has_begun,
+            waiting,
+        });
+    prop_oneof![
+        (boxed(), option::of(number())).prop_map(|(introduction, answered)| {
+            NodeMessage::Rejoin(RejoinMessage::Request {
+                introduction,
+                answered,
+            })
+        }),
+        (node(), any::<u32>()).prop_map(|(identity, delay_ms)| NodeMessage::Backlog { identity, delay_ms }),
+        (node(), any::<bool>(), any::<u32>()).prop_map(|(identity, is_stuck, longest_ms)| {
+            NodeMessage::Waits {
+                identity,
+                is_stuck,
+                longest_ms,
+            }
+        }),
+        (boxed(), restore).prop_map(|(introduction, restore)| NodeMessage::Restored {
+            introduction,
+            restore
+        }),
+    ]
+    .prop_map(Message::Node)
 }
 
 fn membership_message() -> impl Strategy<Value = MembershipMessage> {

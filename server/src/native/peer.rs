@@ -3,7 +3,8 @@
 use std::io;
 use std::rc::Rc;
 
-use raftkv_protocol::{Address, JoinRequestPath, MembershipMessage, NodeId, PeerMessage, decode_peer};
+use raftkv_protocol::internal::{Message, NodeMessage};
+use raftkv_protocol::{Address, JoinRequestPath, MembershipMessage, NodeId, PeerMessage};
 use raftkv_tls::Stream;
 
 use super::ListenerContext;
@@ -67,8 +68,9 @@ async fn serve_candidate(
             Standing::Client => return Err(io::ErrorKind::PermissionDenied.into()),
         }
         while let Some(frame) = incoming.next_frame()? {
-            let message = decode_peer(frame).map_err(handshake::invalid)?;
-            if tls.known().is_open_to_candidates(&subject, &message) {
+            if let Message::Peer(message) = Message::decode(frame).map_err(handshake::invalid)?
+                && tls.known().is_open_to_candidates(&subject, &message)
+            {
                 shared.local_events.push(Event::Peer(message));
             } else {
                 inquire(&shared.context, &subject);
@@ -89,7 +91,7 @@ async fn read_messages(
     loop {
         while let Some(frame) = incoming.next_frame()? {
             let bytes = frame.len();
-            let message = decode_peer(frame).map_err(handshake::invalid)?;
+            let message = Message::decode(frame).map_err(handshake::invalid)?;
             shared
                 .peers
                 .traffic()
@@ -101,7 +103,7 @@ async fn read_messages(
                 // attempt.
                 shared.peers.nudge(address);
             }
-            shared.local_events.push(Event::Peer(message));
+            shared.local_events.push(message);
         }
         if incoming.buffer.fill(stream).await? == Read::End {
             return Ok(());
@@ -110,7 +112,14 @@ async fn read_messages(
 }
 
 /// Identity and address of the sender, if the message contains them.
-fn speaker(message: &PeerMessage) -> Option<(NodeId, &Address)> {
+fn speaker(message: &Message) -> Option<(NodeId, &Address)> {
+    let message = match message {
+        Message::Peer(message) => message,
+        Message::Node(NodeMessage::Restored { introduction, .. }) => {
+            return Some((introduction.identity, &introduction.address));
+        }
+        Message::Node(_) => return None,
+    };
     match message {
         PeerMessage::Introduce(introduction) => Some((introduction.identity, &introduction.address)),
         PeerMessage::Membership(MembershipMessage::JoinRequest(join_request))

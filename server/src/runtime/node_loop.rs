@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use raftkv_protocol::internal::Message;
 use raftkv_protocol::{Header, Response};
 use raftkv_raft::Time;
 use tokio::time::{Instant, Sleep};
@@ -220,6 +221,7 @@ impl NodeLoop {
         for output in outputs.drain(..) {
             match output {
                 Output::Effect(effect) => self.carry_out(effect)?,
+                Output::Send { to, message } => self.peers.send(&to, Message::Node(message)),
                 Output::RecordDamage(record) => self.snapshots.record_damage(self.context.identity, *record),
                 Output::SwitchStore(store) => self.snapshots.switch(store),
                 Output::Probe { member, address } => self.probes.start(self.context.clone(), member, address),
@@ -315,7 +317,7 @@ impl NodeLoop {
 
     fn carry_out(&mut self, effect: Effect) -> Result<(), ServerError> {
         match effect {
-            Effect::Send { to, message } => self.peers.send(&to, message),
+            Effect::Send { to, message } => self.peers.send(&to, Message::Peer(message)),
             Effect::Write(write) => self.log.write(write),
             Effect::Fetch(fetch) => self.log.fetch(fetch),
             Effect::CreateLog {
@@ -399,7 +401,7 @@ impl NodeLoop {
         match effect {
             Effect::SendBulk { to, message } => {
                 self.note_sent_part(&message);
-                self.bulk.send(&to, message);
+                self.bulk.send(&to, Message::Peer(message));
             }
             Effect::OpenSnapshot(snapshot) => self.snapshots.open(snapshot, self.store.files().clone()),
             Effect::ReadPart { snapshot, position } => self.snapshots.read(snapshot, position),

@@ -7,7 +7,8 @@
 //! A connection to another node is not refused at once. It carries the announcements from which a moved member, a node
 //! with an empty disk, or a second cluster at a member's address learns of its situation.
 
-use raftkv_protocol::{MembershipMessage, NodeId, PeerMessage, RejoinMessage, VersionMessage};
+use raftkv_protocol::internal::{Message, NodeMessage};
+use raftkv_protocol::{MembershipMessage, NodeId, PeerMessage, RejoinMessage};
 use thiserror::Error;
 
 /// Number of reviews within which a message has to name the reached node. They cover the interval between the
@@ -46,7 +47,7 @@ impl Arrival {
     }
 
     /// Notes the receiver of a message. Returns whether to send it: a message for another node is not sent.
-    pub(super) fn admits(&mut self, message: &PeerMessage) -> bool {
+    pub(super) fn admits(&mut self, message: &Message) -> bool {
         let Some(to) = receiver(message) else { return true };
         if self.intended != Some(self.reached) {
             self.intended = Some(to);
@@ -73,15 +74,17 @@ impl Arrival {
 }
 
 /// The receiver of a message; `None`: it is for any node at the address.
-pub(crate) fn receiver(message: &PeerMessage) -> Option<NodeId> {
+pub(crate) fn receiver(message: &Message) -> Option<NodeId> {
+    let message = match message {
+        Message::Peer(message) => message,
+        Message::Node(NodeMessage::Rejoin(RejoinMessage::Answer { to, .. })) => return Some(*to),
+        Message::Node(_) => return None,
+    };
     match message {
         PeerMessage::Raft(message) => Some(message.to),
         PeerMessage::Bootstrap(bootstrap) => Some(bootstrap.to),
         PeerMessage::Membership(MembershipMessage::Admit(admission)) => Some(admission.to),
         PeerMessage::Membership(MembershipMessage::MembershipStatus(reply)) => Some(reply.to),
-        PeerMessage::Membership(MembershipMessage::Version(VersionMessage::Rejoin(
-            RejoinMessage::Answer { to, .. },
-        ))) => Some(*to),
         PeerMessage::Introduce(_) | PeerMessage::Membership(_) => None,
     }
 }
@@ -99,23 +102,23 @@ mod tests {
         reached: REACHED,
     };
 
-    fn message_for(to: NodeId) -> PeerMessage {
-        PeerMessage::Raft(RaftMessage {
+    fn message_for(to: NodeId) -> Message {
+        Message::Peer(PeerMessage::Raft(RaftMessage {
             cluster: ClusterId(1),
             group: GroupId(0),
             from: NodeId(1),
             to,
             term: 1,
             body: RaftBody::TimeoutNow,
-        })
+        }))
     }
 
-    fn announcement() -> PeerMessage {
-        PeerMessage::Membership(MembershipMessage::Room(RoomReport {
+    fn announcement() -> Message {
+        Message::Peer(PeerMessage::Membership(MembershipMessage::Room(RoomReport {
             cluster: ClusterId(1),
             identity: NodeId(1),
             is_low: false,
-        }))
+        })))
     }
 
     #[test]

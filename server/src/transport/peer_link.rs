@@ -8,7 +8,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use raftkv_protocol::{Address, PeerMessage, encode_peer};
+use raftkv_protocol::Address;
+use raftkv_protocol::internal::Message;
 use raftkv_tls::{Flushed, Stream};
 use tokio::sync::Notify;
 
@@ -60,7 +61,7 @@ impl PeerLinks {
 
     /// Queues a message. It is sent by [`PeerLinks::flush`] or once the connection is established, or
     /// dropped.
-    pub(crate) fn send(&self, to: &Address, message: PeerMessage) {
+    pub(crate) fn send(&self, to: &Address, message: Message) {
         let Some(link) = self.link(to) else {
             tracing::debug!(%to, "message dropped: too many peer addresses");
             return;
@@ -137,8 +138,7 @@ struct State {
     stream: Option<Rc<Stream>>,
     /// Set together with `stream`.
     arrival: Option<Arrival>,
-    /// Protocol features that the other side supports: an older node receives no messages that it does not
-    /// know.
+    /// Protocol features that the other side supports: an older node receives only the forms that it knows.
     features: u64,
     is_listed: bool,
     failed: Option<io::Error>,
@@ -169,7 +169,7 @@ impl PeerLink {
     }
 
     /// Queues a message. Returns whether it is the connection's first one of the batch.
-    fn push(&self, message: PeerMessage) -> bool {
+    fn push(&self, message: Message) -> bool {
         let state = &mut *self.state.borrow_mut();
         if state.stream.is_none() {
             if state.failure.is_some() {
@@ -321,15 +321,15 @@ impl State {
         self.queue.clear();
     }
 
-    /// Appends a message, unless it is for another node, or the other side lacks a feature that it requires.
-    fn encode(&mut self, message: &PeerMessage) {
+    /// Appends a message, unless it is for another node, or the other side knows no form of it.
+    fn encode(&mut self, message: &Message) {
         let is_admitted = self
             .arrival
             .as_mut()
             .is_some_and(|arrival| arrival.admits(message));
-        if is_admitted && message.features() & !self.features == 0 {
+        if is_admitted {
             let before = self.unsent.len();
-            encode_peer(&mut self.unsent, message);
+            message.encode(&mut self.unsent, self.features);
             self.traffic
                 .borrow_mut()
                 .sent(message, self.unsent.len() - before, Instant::now);

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use raftkv_protocol::internal::Message;
 use raftkv_protocol::{MembershipMessage, PeerMessage, RaftBody};
 
 /// Accounted size of a message without the payloads of its entries.
@@ -16,8 +17,8 @@ const ENTRY_OVERHEAD_BYTES: usize = 48;
 /// because the next one replaces them, and then the oldest message.
 #[derive(Debug)]
 pub(super) struct PeerQueue {
-    heartbeats: VecDeque<PeerMessage>,
-    others: VecDeque<PeerMessage>,
+    heartbeats: VecDeque<Message>,
+    others: VecDeque<Message>,
     size_bytes: usize,
     max_bytes: usize,
 }
@@ -32,7 +33,7 @@ impl PeerQueue {
         }
     }
 
-    pub(super) fn push(&mut self, message: PeerMessage) {
+    pub(super) fn push(&mut self, message: Message) {
         self.size_bytes += size_bytes(&message);
         if is_heartbeat(&message) {
             self.heartbeats.push_back(message);
@@ -45,7 +46,7 @@ impl PeerQueue {
         }
     }
 
-    pub(super) fn pop(&mut self) -> Option<PeerMessage> {
+    pub(super) fn pop(&mut self) -> Option<Message> {
         let first = self.heartbeats.pop_front();
         let message = first.or_else(|| self.others.pop_front())?;
         self.size_bytes -= size_bytes(&message);
@@ -64,19 +65,20 @@ impl PeerQueue {
     }
 }
 
-fn is_heartbeat(message: &PeerMessage) -> bool {
-    match message {
-        PeerMessage::Raft(message) => {
-            matches!(
-                message.body,
-                RaftBody::Heartbeat { .. } | RaftBody::HeartbeatReply { .. }
-            )
-        }
-        PeerMessage::Introduce(_) | PeerMessage::Bootstrap(_) | PeerMessage::Membership(_) => false,
-    }
+fn is_heartbeat(message: &Message) -> bool {
+    let Message::Peer(PeerMessage::Raft(message)) = message else {
+        return false;
+    };
+    matches!(
+        message.body,
+        RaftBody::Heartbeat { .. } | RaftBody::HeartbeatReply { .. }
+    )
 }
 
-fn size_bytes(message: &PeerMessage) -> usize {
+fn size_bytes(message: &Message) -> usize {
+    let Message::Peer(message) = message else {
+        return ENTRY_OVERHEAD_BYTES + MESSAGE_OVERHEAD_BYTES;
+    };
     let payload = match message {
         PeerMessage::Raft(message) => match &message.body {
             RaftBody::Append { entries, .. } => entries
@@ -103,18 +105,18 @@ mod tests {
 
     use super::*;
 
-    fn message(body: RaftBody) -> PeerMessage {
-        PeerMessage::Raft(RaftMessage {
+    fn message(body: RaftBody) -> Message {
+        Message::Peer(PeerMessage::Raft(RaftMessage {
             cluster: ClusterId(1),
             group: GroupId(0),
             from: NodeId(1),
             to: NodeId(2),
             term: 1,
             body,
-        })
+        }))
     }
 
-    fn heartbeat(round: u64) -> PeerMessage {
+    fn heartbeat(round: u64) -> Message {
         message(RaftBody::Heartbeat {
             session: 1,
             commit: None,
@@ -122,7 +124,7 @@ mod tests {
         })
     }
 
-    fn append(commit: u64, payload_bytes: usize) -> PeerMessage {
+    fn append(commit: u64, payload_bytes: usize) -> Message {
         let entry = WireEntry {
             term: 1,
             kind: 1,

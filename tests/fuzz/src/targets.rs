@@ -110,7 +110,7 @@ fn native_frames(input: &[u8]) -> bool {
         | native::CheckedCommand::from_client(Bytes::copy_from_slice(input), &limits).is_ok()
         | native::decode_hello(&body).is_ok()
         | native::decode_handshake_reply(&body).is_ok()
-        | native::decode_peer(body.clone()).is_ok()
+        | native::internal::Message::decode(body.clone()).is_ok()
         | native::decode_response(body, &context).is_ok()
 }
 

@@ -45,11 +45,9 @@ mod status;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftkv_protocol::{
-    Address, ErrorCode, GroupId, MembershipMessage, NodeId, PeerMessage, RaftMessage, Response,
-    VersionMessage,
-};
-use raftkv_raft::simulation::mark;
+use raftkv_protocol::internal::NodeMessage;
+use raftkv_protocol::{Address, ErrorCode, GroupId, NodeId, PeerMessage, RaftMessage, Response};
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{self as raft, Entry, RestoreError, Time};
 
 use self::pause_detector::PauseDetector;
@@ -148,6 +146,25 @@ impl Formed {
         })
     }
 
+    pub(super) fn handle_message(&mut self, now: Time, message: NodeMessage, out: &mut Outbox) {
+        self.pause_detector.look_around(&mut self.core, now);
+        planted!("damaged_node_stops_voting" if self.core.is_damaged => return);
+        let (peers, core) = (&mut self.peers, &mut self.core);
+        match message {
+            NodeMessage::Rejoin(message) => peers.rejoin_requested(core, now, &message, out),
+            NodeMessage::Backlog { identity, delay_ms } => self.follower_lags(now, identity, delay_ms),
+            NodeMessage::Waits {
+                identity,
+                is_stuck,
+                longest_ms,
+            } => peers.waits_received(core, now, identity, (is_stuck, longest_ms), out),
+            NodeMessage::Restored {
+                introduction,
+                restore,
+            } => peers.meet(core, now, &introduction, Some(&restore), out),
+        }
+    }
+
     pub(super) fn handle(&mut self, now: Time, event: Event, out: &mut Outbox) {
         self.pause_detector.look_around(&mut self.core, now);
         let Some(event) = self.pass_to_repair(now, event, out) else {
@@ -155,12 +172,10 @@ impl Formed {
         };
         match event {
             Event::Peer(PeerMessage::Raft(message)) => self.step(now, message, out),
-            Event::Peer(PeerMessage::Introduce(theirs)) => self.peers.meet(&mut self.core, now, &theirs, out),
+            Event::Peer(PeerMessage::Introduce(theirs)) => {
+                self.peers.meet(&mut self.core, now, &theirs, None, out)
+            }
             Event::Peer(PeerMessage::Bootstrap(_)) => mark("founding ignored by a formed node"),
-            Event::Peer(PeerMessage::Membership(MembershipMessage::Version(VersionMessage::Backlog {
-                identity,
-                delay_ms,
-            }))) => self.follower_lags(now, identity, delay_ms),
             Event::Peer(PeerMessage::Membership(message)) => {
                 self.peers.step(&mut self.core, now, &message, out)
             }

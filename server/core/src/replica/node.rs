@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use raftkv_protocol::internal::Message;
 #[cfg(doc)]
 use raftkv_protocol::{Answer, Request};
 use raftkv_protocol::{Header, MemberId, MemberList, NodeId, NodeInfo, Repair, Revision, Status, Urls};
@@ -158,6 +159,7 @@ impl Node {
                     read,
                 }
             }
+            Event::Peer(message) => Message::from_released(message).into(),
             event => Input::Event(event),
         };
         self.pass(input);
@@ -229,11 +231,18 @@ impl Node {
         self.reads.clear();
         self.replica.poll(now, &mut self.outputs);
         for output in self.outputs.drain(..) {
+            if let Output::Send { to, message } = &output
+                && let Some(message) = message.to_released()
+            {
+                let to = to.clone();
+                effects.push(Effect::Send { to, message });
+                continue;
+            }
             match output {
                 Output::Effect(effect) => effects.push(effect),
                 Output::RecordDamage(record) => self.record = Some(*record),
                 Output::SwitchStore(store) => self.switch = Some(store),
-                Output::Probe { .. } | Output::LogWarning(_) => {
+                Output::Send { .. } | Output::Probe { .. } | Output::LogWarning(_) => {
                     #[cfg(test)]
                     self.dropped.push(output);
                 }

@@ -17,6 +17,7 @@ mod rejoining;
 
 use std::time::Duration;
 
+use raftkv_protocol::internal::{NodeMessage, Restore};
 use raftkv_protocol::{
     Address, Admission, Bootstrap, ClusterId, ClusterVersion, FormedIn, Introduction, JoinRequest,
     JoinRequestPath, Member, MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, NodeName,
@@ -169,11 +170,19 @@ impl Bootstrapping {
         self.rejoining.loss = Some(loss);
     }
 
-    /// Handles the report of a new node, or the answer to a request for the former place.
+    /// Handles the report of a new node.
     pub(crate) fn version_received(&mut self, now: Time, message: &VersionMessage) {
+        self.versions.note(now, message);
+    }
+
+    pub(crate) fn step(&mut self, now: Time, message: NodeMessage, out: &mut Outbox) {
         match message {
-            VersionMessage::Rejoin(message) => self.rejoining.answered(now, message, self.ours.identity),
-            _ => self.versions.note(now, message),
+            NodeMessage::Rejoin(message) => self.rejoining.answered(now, &message, self.ours.identity),
+            NodeMessage::Restored {
+                introduction,
+                restore,
+            } => self.meet(now, &introduction, Some(&restore), out),
+            NodeMessage::Backlog { .. } | NodeMessage::Waits { .. } => {}
         }
     }
 
@@ -199,7 +208,13 @@ impl Bootstrapping {
     }
 
     /// Handles the introduction of another node.
-    pub(crate) fn meet(&mut self, now: Time, theirs: &Introduction, out: &mut Outbox) {
+    pub(crate) fn meet(
+        &mut self,
+        now: Time,
+        theirs: &Introduction,
+        restore: Option<&Restore>,
+        out: &mut Outbox,
+    ) {
         if theirs.identity == self.ours.identity {
             // An echo of this node, or a copy of its data directory, which must not count as a second node.
             mark("introduction with our own identity ignored");
@@ -208,7 +223,7 @@ impl Bootstrapping {
         match &theirs.formed {
             Some(cluster) => {
                 self.rejoining.learn(now, cluster, &self.ours);
-                self.meet_formed(now, theirs, cluster, out);
+                self.meet_formed(now, theirs, cluster, restore, out);
             }
             None if self.rejoining.loss.is_some() && self.peers.is_empty() => {}
             None => self.meet_unformed(now, theirs, out),
@@ -260,7 +275,7 @@ impl Bootstrapping {
             if let Some((request, members)) = self.rejoining.request(now, &self.ours) {
                 for member in members {
                     self.report_version(member, out);
-                    send_version(member, request.clone(), out);
+                    out.send(member, request.clone());
                 }
             }
             match &self.joining.at {
@@ -434,12 +449,19 @@ impl Bootstrapping {
         self.rejoining.is_heard(now) || (self.rejoining.cause().is_some() && now < self.patient_until)
     }
 
-    fn meet_formed(&mut self, now: Time, theirs: &Introduction, cluster: &FormedIn, out: &mut Outbox) {
+    fn meet_formed(
+        &mut self,
+        now: Time,
+        theirs: &Introduction,
+        cluster: &FormedIn,
+        restore: Option<&Restore>,
+        out: &mut Outbox,
+    ) {
         if self.joining.at.is_some() {
             self.meet_cluster_to_join(now, cluster, out);
             return;
         }
-        if is_waiting(theirs) {
+        if is_waiting(restore) {
             let listed = self
                 .peers
                 .iter_mut()

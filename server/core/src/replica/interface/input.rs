@@ -1,5 +1,6 @@
 //! Inputs of a replica, and the parts that take them.
 
+use raftkv_protocol::internal::{Message, NodeMessage};
 use raftkv_protocol::{ErrorCode, Failure, NodeId, PeerMessage, RaftBody, Request};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Fetch, Time};
@@ -18,6 +19,8 @@ use crate::store::history::HistoryRepair;
 pub enum Input {
     /// One of the released events.
     Event(Event),
+    /// Like [`Event::Peer`], for the messages that it cannot carry.
+    Message(NodeMessage),
     /// An [`Event::Request`] with the options of a read.
     Request {
         token: Token,
@@ -56,6 +59,15 @@ impl From<Event> for Input {
     }
 }
 
+impl From<Message> for Input {
+    fn from(message: Message) -> Input {
+        match message {
+            Message::Peer(message) => Input::Event(Event::Peer(message)),
+            Message::Node(message) => Input::Message(message),
+        }
+    }
+}
+
 /// Result of [`Replica::handle`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handled {
@@ -72,6 +84,7 @@ impl Replica {
         let (formed, out) = (self.phase.formed_mut(), &mut self.out);
         match (input, formed) {
             (Input::Event(event), _) => self.handle_event(now, event),
+            (Input::Message(message), _) => self.handle_message(now, message),
             (
                 Input::Request {
                     token,
@@ -121,6 +134,14 @@ impl Replica {
             (_, None) => {}
         }
         Handled::Accepted
+    }
+
+    fn handle_message(&mut self, now: Time, message: NodeMessage) {
+        match &mut self.phase {
+            Phase::Bootstrapping(bootstrapping) => bootstrapping.step(now, message, &mut self.out),
+            Phase::Creating { .. } => mark("event ignored while the log is created"),
+            Phase::Formed(formed) => formed.handle_message(now, message, &mut self.out),
+        }
     }
 
     fn handle_event(&mut self, now: Time, event: Event) {

@@ -16,7 +16,9 @@ impl Replica {
             return;
         };
         match event {
-            Event::Peer(PeerMessage::Introduce(theirs)) => bootstrapping.meet(now, &theirs, &mut self.out),
+            Event::Peer(PeerMessage::Introduce(theirs)) => {
+                bootstrapping.meet(now, &theirs, None, &mut self.out)
+            }
             Event::Peer(PeerMessage::Bootstrap(bootstrap)) => {
                 if let Some(bootstrapped) = bootstrapping.accept(&bootstrap) {
                     self.create_log(bootstrapped, Author::Another);

@@ -27,14 +27,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftkv_protocol::{Address, ClusterId, FormedIn, Introduction, NodeId, PeerMessage, Presence, Revision};
+use raftkv_protocol::{Address, ClusterId, FormedIn, Introduction, NodeId, Presence, Revision};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, mutant};
 
 use super::Peers;
+use crate::replica::LogEvent;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::{Effect, LogEvent};
 
 /// Minimum interval between two requests for the member list to one sender.
 const QUESTION_INTERVAL: Duration = Duration::from_secs(1);
@@ -153,10 +153,7 @@ impl Peers {
     }
 
     fn ask_who_they_are(&self, core: &Core, to: &Address, out: &mut Outbox) {
-        out.push(Effect::Send {
-            to: to.clone(),
-            message: PeerMessage::Introduce(core.introduction()),
-        });
+        core.introduce(to, out);
     }
 
     /// Handles the member list of another cluster.

@@ -16,12 +16,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_protocol::{MembershipMessage, NodeId, RoomReport, VersionMessage};
+use raftkv_protocol::internal::NodeMessage;
+use raftkv_protocol::{MembershipMessage, NodeId, RoomReport};
 use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{self as raft, PeerProgress, Time};
 
 use super::Peers;
-use crate::replica::peers::new_nodes::send_version;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::waits::HANGS_AFTER;
@@ -137,12 +137,12 @@ fn send_waits(core: &Core, now: Time, to: raft::NodeId, out: &mut Outbox) {
     let Some(address) = core.address_of(to).filter(|_| core.mode().votes) else {
         return;
     };
-    let report = VersionMessage::Waits {
+    let report = NodeMessage::Waits {
         identity: core.config.introduction.identity,
         is_stuck: is_unable(core, now),
         longest_ms: u32::try_from(core.waits.longest(now).as_millis()).unwrap_or(u32::MAX),
     };
-    send_version(address, report, out);
+    out.send(address, report);
 }
 
 impl Peers {
@@ -182,7 +182,7 @@ impl Peers {
     }
 
     /// Handles the waits of a member, and replies to a stuck leader.
-    pub(super) fn waits_received(
+    pub(crate) fn waits_received(
         &mut self,
         core: &Core,
         now: Time,

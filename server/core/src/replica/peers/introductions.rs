@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_protocol::internal::Restore;
 use raftkv_protocol::{Address, Bootstrap, FormedIn, Introduction, NodeId, NodeName, PeerMessage};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, Time};
@@ -130,12 +131,13 @@ impl Peers {
         core: &mut Core,
         now: Time,
         theirs: &Introduction,
+        restore: Option<&Restore>,
         out: &mut Outbox,
     ) {
         if theirs.identity == core.config.introduction.identity {
             return;
         }
-        core.restoring_heard(now, theirs, false);
+        core.restoring_heard(now, theirs, restore, false);
         match &theirs.formed {
             Some(formed) if formed.cluster == core.members.current().cluster => {
                 core.presences.learn(theirs.identity, &theirs.address);
@@ -144,7 +146,7 @@ impl Peers {
                 }
             }
             // One of the two has never served, so there is no second cluster.
-            Some(_) if is_waiting(theirs) || core.restoring.is_superseded() => {}
+            Some(_) if is_waiting(restore) || core.restoring.is_superseded() => {}
             Some(formed) => self.meet_foreigner(core, now, theirs, formed, out),
             None => self.meet_unformed(core, now, theirs, out),
         }
@@ -158,19 +160,21 @@ impl Peers {
             self.grow_by(core, now, theirs);
             return;
         }
-        let message = self.answer_unformed(core, theirs);
-        out.push(Effect::Send {
-            to: theirs.address.clone(),
-            message,
-        });
+        match self.way_in(core, theirs) {
+            Some(message) => out.push(Effect::Send {
+                to: theirs.address.clone(),
+                message,
+            }),
+            None => core.introduce(&theirs.address, out),
+        }
     }
 
-    /// Answer to a node without a log. A member receives the bootstrap entry or its admission; any other node
-    /// receives this node's introduction, from which it derives the command that admits it.
-    pub(super) fn answer_unformed(&self, core: &Core, theirs: &Introduction) -> PeerMessage {
+    /// The bootstrap entry or the admission for a member without a log. Any other node without a log receives
+    /// this node's introduction, from which it derives the command that admits it.
+    pub(super) fn way_in(&self, core: &Core, theirs: &Introduction) -> Option<PeerMessage> {
         let identity = raft::NodeId(theirs.identity.0);
         let is_member = core.members.current().member(identity).is_some();
-        let answer = match &self.meeting.bootstrap {
+        match &self.meeting.bootstrap {
             Some(_) | None if !is_member => None,
             // The member had a log before, and has lost its votes and acknowledgements with it: under the
             // same identity it must not return (R44).
@@ -191,8 +195,7 @@ impl Peers {
                 .then(|| self.admission(core, theirs.identity))
                 .flatten(),
             Some(_) | None => None,
-        };
-        answer.unwrap_or_else(|| PeerMessage::Introduce(core.introduction()))
+        }
     }
 
     /// Returns whether a member is known to have had a log.
@@ -258,10 +261,7 @@ impl Peers {
                 // A suspended node may not know the present members.
                 formed.members.clear();
             }
-            out.push(Effect::Send {
-                to: theirs.address.clone(),
-                message: PeerMessage::Introduce(ours),
-            });
+            core.send_introduction(ours, &theirs.address, out);
         }
     }
 
@@ -296,11 +296,7 @@ impl Peers {
         }
         self.meeting.next_join_request = now.after(JOIN_REQUEST_INTERVAL);
         for to in &self.meeting.unlisted_peers {
-            let message = PeerMessage::Introduce(core.introduction());
-            out.push(Effect::Send {
-                to: to.clone(),
-                message,
-            });
+            core.introduce(to, out);
         }
     }
 }

@@ -98,7 +98,7 @@ impl Peers {
         if theirs.identity == core.config.introduction.identity || theirs.formed.is_some() {
             return;
         }
-        core.restoring_heard(now, theirs, true);
+        core.restoring_heard(now, theirs, None, true);
         if core.members.current().was_removed(theirs.identity) {
             mark("removed identity knocked");
             self.tell_removed(core, theirs.identity, &theirs.address, out);
@@ -114,16 +114,16 @@ impl Peers {
         } else if !is_member {
             self.joining.note(now, theirs);
         }
-        let answer = self.answer_unformed(core, theirs);
-        let lets_in = !matches!(answer, PeerMessage::Introduce(_));
-        if lets_in || join_request.way == JoinRequestPath::Direct {
-            out.push(Effect::Send {
+        match self.way_in(core, theirs) {
+            Some(message) => out.push(Effect::Send {
                 to: theirs.address.clone(),
-                message: answer,
-            });
-        }
-        if !lets_in && join_request.way == JoinRequestPath::Direct {
-            self.relay(core, now, theirs, out);
+                message,
+            }),
+            None if join_request.way == JoinRequestPath::Direct => {
+                core.introduce(&theirs.address, out);
+                self.relay(core, now, theirs, out);
+            }
+            None => {}
         }
     }
 
@@ -208,10 +208,7 @@ impl Peers {
         }
         self.joining.next_call = now.after(CALL_INTERVAL);
         for to in self.changes.addresses_to_call() {
-            out.push(Effect::Send {
-                to,
-                message: PeerMessage::Introduce(core.introduction()),
-            });
+            core.introduce(&to, out);
         }
         for (identity, to) in self.silent_learners(core) {
             if let Some(message) = self.admission(core, identity) {

@@ -36,7 +36,7 @@ mod rejoins;
 mod roster_changes;
 mod urls;
 
-use raftkv_protocol::{Address, MembershipMessage, VersionMessage};
+use raftkv_protocol::{Address, MembershipMessage};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Index, Time};
 
@@ -119,14 +119,6 @@ impl Peers {
                 self.membership_status_received(core, now, reply, out)
             }
             MembershipMessage::Room(report) => self.room_received(core, now, report),
-            MembershipMessage::Version(VersionMessage::Rejoin(message)) => {
-                self.rejoin_requested(core, now, message, out)
-            }
-            MembershipMessage::Version(VersionMessage::Waits {
-                identity,
-                is_stuck,
-                longest_ms,
-            }) => self.waits_received(core, now, *identity, (*is_stuck, *longest_ms), out),
             MembershipMessage::Version(message) => self.version_received(core, now, message, out),
             MembershipMessage::Urls(report) => self.urls_received(core, report),
             MembershipMessage::Admit(_) => mark("admission ignored by a formed node"),

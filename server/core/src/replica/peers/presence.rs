@@ -209,10 +209,7 @@ impl Peers {
         }
         if is_moved {
             // The member may not know all present members.
-            out.push(Effect::Send {
-                to: presence.address.clone(),
-                message: PeerMessage::Introduce(core.introduction()),
-            });
+            core.introduce(&presence.address, out);
         }
     }
 

@@ -19,9 +19,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
     ClusterVersion, Force, Introduction, Member, NodeId, NodeName, RejoinMessage, RejoinVerdict,
-    VersionMessage,
 };
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, ChangeChecks, ChangeError, RoleName, Term, Time};
@@ -30,7 +30,6 @@ use super::Peers;
 use super::changes::{PendingChange, propose_with_roster};
 use super::follow_ups::learner;
 use crate::membership::{Initiator, Membership, Replacement, Roster};
-use crate::replica::peers::new_nodes::send_version;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::{Warning, WarningKind};
@@ -160,7 +159,7 @@ fn obstacle(core: &Core, now: Time, theirs: &Introduction, old: &Member) -> Opti
 
 impl Peers {
     /// Handles a request for the place of a member.
-    pub(super) fn rejoin_requested(
+    pub(crate) fn rejoin_requested(
         &mut self,
         core: &mut Core,
         now: Time,
@@ -193,7 +192,7 @@ impl Peers {
         if let Some(verdict) = verdict {
             let to = theirs.identity;
             let answer = RejoinMessage::Answer { to, number, verdict };
-            send_version(&old.address, VersionMessage::Rejoin(answer), out);
+            out.send(&old.address, NodeMessage::Rejoin(answer));
         }
     }
 

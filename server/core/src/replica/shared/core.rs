@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
     Address, CheckedCommand, FormedIn, GroupId, Introduction, MemberId, NodeId, PeerMessage, RaftBody,
     RaftMessage,
@@ -166,15 +167,37 @@ impl Core {
 
     pub(crate) fn introduction(&self) -> Introduction {
         let membership = self.members.current();
-        let mut ours = Introduction {
+        Introduction {
             formed: Some(FormedIn {
                 cluster: membership.cluster,
                 members: membership.members.clone(),
             }),
             ..self.config.introduction.clone()
-        };
-        self.restoring.describe(&mut ours);
-        ours
+        }
+    }
+
+    pub(crate) fn introduce(&self, to: &Address, out: &mut Outbox) {
+        self.send_introduction(self.introduction(), to, out);
+    }
+
+    /// Sends an introduction of this node. A restored node adds its origin and its progress.
+    pub(crate) fn send_introduction(&self, ours: Introduction, to: &Address, out: &mut Outbox) {
+        match self.restoring.report() {
+            Some(restore) => {
+                let introduction = Box::new(ours);
+                out.send(
+                    to,
+                    NodeMessage::Restored {
+                        introduction,
+                        restore,
+                    },
+                );
+            }
+            None => out.push(Effect::Send {
+                to: to.clone(),
+                message: PeerMessage::Introduce(ours),
+            }),
+        }
     }
 
     /// Address of a node: preferably as announced by itself, then as configured, then as learned indirectly.

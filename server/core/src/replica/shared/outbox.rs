@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::{Request, Response, Revision};
+use raftkv_protocol::internal::NodeMessage;
+use raftkv_protocol::{Address, Request, Response, Revision};
 use raftkv_raft::Time;
 
 use super::waits::Jobs;
@@ -73,6 +74,11 @@ impl Outbox {
             _ => {}
         }
         self.output(Output::Effect(effect));
+    }
+
+    pub(crate) fn send(&mut self, to: &Address, message: NodeMessage) {
+        let to = to.clone();
+        self.output(Output::Send { to, message });
     }
 
     pub(crate) fn output(&mut self, output: Output) {

@@ -18,15 +18,12 @@
 //! **Later starts do not wait.** But until a second node votes, the node stops serving when a peer answers as a node
 //! of another cluster. It serves again when that peer answers differently, or after a restart.
 //!
-//! The introduction of a restored node carries all of this in fields that released builds ignore:
-//! ```text
-//! heard            the origin, then the identities of the waiting peers that this node has heard
-//! formed.members   empty until the node has begun
-//! ```
+//! A restored node sends a [`Restore`] with each introduction.
 
 use std::time::Duration;
 
-use raftkv_protocol::{Address, ClusterId, FormedIn, Introduction, NodeId, NodeName, PeerMessage};
+use raftkv_protocol::internal::Restore;
+use raftkv_protocol::{Address, ClusterId, FormedIn, Introduction, NodeId, NodeName};
 use raftkv_raft::{Index, Time};
 
 use super::core::{Core, Ending};
@@ -34,8 +31,8 @@ use super::members::Members;
 use super::outbox::Outbox;
 use super::presences::is_only_voter;
 use crate::membership::Membership;
+use crate::replica::LogEvent;
 use crate::replica::types::log_event::Repeated;
-use crate::replica::{Effect, LogEvent};
 
 /// Time for which an answer counts at the first start. Peers repeat it at least once a second.
 const FRESHNESS: Duration = Duration::from_secs(3);
@@ -57,8 +54,8 @@ pub struct Origin {
 
 impl Origin {
     /// Equal for directories with equal data.
-    fn id(self) -> NodeId {
-        NodeId(self.backup.unwrap_or(self.cluster.0))
+    fn id(self) -> u64 {
+        self.backup.unwrap_or(self.cluster.0)
     }
 }
 
@@ -123,13 +120,9 @@ pub(crate) struct Restoring {
     missing_said: Repeated,
 }
 
-/// Returns whether the introduction is that of a restored node that has not begun.
-pub(crate) fn is_waiting(theirs: &Introduction) -> bool {
-    !theirs.heard.is_empty()
-        && theirs
-            .formed
-            .as_ref()
-            .is_some_and(|formed| formed.members.is_empty())
+/// Returns whether an introduction is that of a restored node that has not begun.
+pub(crate) fn is_waiting(restore: Option<&Restore>) -> bool {
+    restore.is_some_and(|restore| !restore.has_begun)
 }
 
 /// The nodes of `--peers`, except the node itself.
@@ -199,35 +192,43 @@ impl Restoring {
         self.is_forming
     }
 
-    /// Adds the origin and the stage to this node's introduction.
-    pub(crate) fn describe(&self, ours: &mut Introduction) {
-        let Some(origin) = self.origin else { return };
-        ours.heard = vec![origin.id()];
-        if self.stage == Stage::Waiting {
-            let waits = |peer: &&Peer| matches!(peer.answer, Some((Answer::Waits { .. }, _)));
-            ours.heard
-                .extend(self.peers.iter().filter(waits).filter_map(|peer| peer.identity));
-        }
-        if let Some(formed) = ours.formed.as_mut().filter(|_| self.stage != Stage::Begun) {
-            formed.members.clear();
-        }
+    /// The addition to this node's introduction; `None`: it was not restored.
+    pub(crate) fn report(&self) -> Option<Restore> {
+        let waits = |peer: &&Peer| {
+            self.stage == Stage::Waiting && matches!(peer.answer, Some((Answer::Waits { .. }, _)))
+        };
+        Some(Restore {
+            origin: self.origin?.id(),
+            has_begun: self.stage == Stage::Begun,
+            waiting: self
+                .peers
+                .iter()
+                .filter(waits)
+                .filter_map(|peer| peer.identity)
+                .collect(),
+        })
     }
 
     /// The answer of a node of another cluster.
-    fn judge(&self, ours: &Introduction, theirs: &Introduction, formed: &FormedIn) -> Answer {
-        let named = theirs.heard.split_first();
-        let Some((_, named)) = named.filter(|(origin, _)| Some(**origin) == self.origin.map(Origin::id))
+    fn judge(
+        &self,
+        ours: &Introduction,
+        theirs: &Introduction,
+        formed: &FormedIn,
+        restore: Option<&Restore>,
+    ) -> Answer {
+        let Some(restore) = restore.filter(|restore| Some(restore.origin) == self.origin.map(Origin::id))
         else {
             return Answer::Foreign(formed.cluster);
         };
         let has_our_name = formed.members.iter().any(|member| member.name == ours.name);
-        match is_waiting(theirs) {
-            true if lists_agree(ours, theirs) => Answer::Waits {
-                names_us: named.contains(&ours.identity),
+        match restore.has_begun {
+            false if lists_agree(ours, theirs) => Answer::Waits {
+                names_us: restore.waiting.contains(&ours.identity),
             },
-            true => Answer::OtherList,
-            false if lists(theirs, ours) && !has_our_name => Answer::Began(formed.cluster),
-            false => Answer::Foreign(formed.cluster),
+            false => Answer::OtherList,
+            true if lists(theirs, ours) && !has_our_name => Answer::Began(formed.cluster),
+            true => Answer::Foreign(formed.cluster),
         }
     }
 
@@ -340,11 +341,17 @@ impl Core {
     }
 
     /// Notes the introduction of another node, which may be part of a join request.
-    pub(crate) fn restoring_heard(&mut self, now: Time, theirs: &Introduction, asks_to_join: bool) {
+    pub(crate) fn restoring_heard(
+        &mut self,
+        now: Time,
+        theirs: &Introduction,
+        restore: Option<&Restore>,
+        asks_to_join: bool,
+    ) {
         let ours = &self.config.introduction;
         let answer = match &theirs.formed {
             Some(formed) if formed.cluster == self.members.current().cluster => Answer::Free,
-            Some(formed) => self.restoring.judge(ours, theirs, formed),
+            Some(formed) => self.restoring.judge(ours, theirs, formed, restore),
             None if lists_agree(ours, theirs) => Answer::Free,
             None if asks_to_join && others(theirs).next().is_none() => Answer::Joins,
             None => Answer::OtherList,
@@ -422,10 +429,7 @@ impl Core {
             .iter()
             .filter(|_| self.restoring.is_blocked())
         {
-            out.push(Effect::Send {
-                to: peer.address.clone(),
-                message: PeerMessage::Introduce(self.introduction()),
-            });
+            self.introduce(&peer.address, out);
         }
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_protocol::internal::{Message, NodeMessage};
 use raftkv_protocol::{Address, Command, Request, Response, decode_command};
 use raftkv_raft::{self as raft, Entry, EntryId, EntryKind, HardState, Index, RoleName, Term, Time, Write};
 
@@ -48,6 +49,8 @@ pub(super) enum Rot {
 
 enum Delivery {
     Event(Event),
+    /// A message that the adapter has no released form for.
+    Message(NodeMessage),
     /// Forwarded request: origin, its token there, the request, and its deadline.
     Forwarded(usize, Token, Request, Time),
 }
@@ -173,7 +176,7 @@ impl Cluster {
         self.machines[machine].node = None;
         self.machines[machine].unwritten.clear();
         self.in_flight.retain(|_, (to, delivery)| {
-            *to != machine || matches!(delivery, Delivery::Event(Event::Peer(_)))
+            *to != machine || matches!(delivery, Delivery::Event(Event::Peer(_)) | Delivery::Message(_))
         });
         let lost: Vec<_> = self
             .forwarded
@@ -464,6 +467,7 @@ impl Cluster {
         }
         match delivery {
             Delivery::Event(event) => self.handle(to, event),
+            Delivery::Message(message) => self.handle_message(to, message),
             Delivery::Forwarded(origin, origin_token, request, deadline) => {
                 let patience = deadline.since(self.now);
                 let token = self.enqueue(to, request, Hop::Last, patience);
@@ -509,17 +513,15 @@ impl Cluster {
         for effect in effects {
             self.carry_out(machine, effect);
         }
+        self.send_dropped(machine);
     }
 
     fn carry_out(&mut self, machine: usize, effect: Effect) {
         match effect {
             Effect::Send { to, message }
                 if message.features() & raftkv_protocol::CLUSTER_VERSIONS != 0
-                    && self
-                        .old_builds
-                        .iter()
-                        .any(|old| *old == machine || address(old + 1) == to) => {}
-            Effect::Send { to, message } => self.send(machine, &to, message),
+                    && self.involves_old_build(machine, &to) => {}
+            Effect::Send { to, message } => self.send(machine, &to, Message::Peer(message)),
             Effect::Write(write) => {
                 *self.syncs.entry(machine).or_default() += 1;
                 if self.machines[machine].stalled {
@@ -576,7 +578,7 @@ impl Cluster {
             | Effect::TrimHistory { .. }
             | Effect::CutLog { .. }
             | Effect::Discard(_) => self.carry_out_for_store(machine, effect),
-            Effect::SendBulk { to, message } => self.send(machine, &to, message),
+            Effect::SendBulk { to, message } => self.send(machine, &to, Message::Peer(message)),
             Effect::OpenSnapshot(_)
             | Effect::ReadPart { .. }
             | Effect::CloseSnapshot(_)

@@ -1,5 +1,6 @@
 //! Outputs of a replica.
 
+use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{Address, NodeId};
 
 use crate::replica::{DamageRecord, Effect};
@@ -10,6 +11,9 @@ use crate::store::StoreNumber;
 pub enum Output {
     /// One of the released effects.
     Effect(Effect),
+    /// Like [`Effect::Send`], for the messages that it cannot carry.
+    #[allow(missing_docs)]
+    Send { to: Address, message: NodeMessage },
     /// Store this record durably. Records, switches and [`Effect::TakePart`] take effect in their order.
     RecordDamage(Box<DamageRecord>),
     /// Durably make this received store the current one, and keep the log; answered by `Input::StoreSwitched`.

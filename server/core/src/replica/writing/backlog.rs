@@ -5,11 +5,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{RoleName, VersionMessage};
+use raftkv_protocol::RoleName;
+use raftkv_protocol::internal::{NodeMessage, Reason};
 use raftkv_raft::{self as raft, Index, Time};
 
-use crate::replica::peers::new_nodes::send_version;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 
@@ -119,11 +118,11 @@ impl Delays {
         let delay = self.backlog(core, now).apply_delay;
         self.report_at = Some(now.after(REPORT_INTERVAL));
         if delay >= REPORTED_DELAY && core.mode().votes {
-            let report = VersionMessage::Backlog {
+            let report = NodeMessage::Backlog {
                 identity: core.config.introduction.identity,
                 delay_ms: u32::try_from(delay.as_millis()).unwrap_or(u32::MAX),
             };
-            send_version(leader, report, out);
+            out.send(leader, report);
         }
     }
 

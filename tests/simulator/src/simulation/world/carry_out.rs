@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use raftkv_core::internal::Output;
 use raftkv_core::replica::{Effect, LogEvent, Token};
-use raftkv_protocol::{PeerMessage, Response};
+use raftkv_protocol::internal::Message;
+use raftkv_protocol::{Address, PeerMessage, Response};
 
 use super::clients::Reply;
 use super::damage::RepairStep;
 use super::machine::Waiting;
 use super::watch_threads::Order;
 use super::watchers::Received;
-use super::wire::{answer_words, fingerprint};
+use super::wire::{answer_words, describe, fingerprint};
 use super::{Arrival, Happening, LogRequest, ProcessId, World};
 use crate::simulation::random::mix_bytes;
 use crate::simulation::trace::Traced;
@@ -41,8 +42,9 @@ impl World {
         self.check_queues(id, &outputs);
         for output in outputs.drain(..) {
             match output {
-                Output::Effect(_) if self.is_killed_here(id) => break,
+                Output::Effect(_) | Output::Send { .. } if self.is_killed_here(id) => break,
                 Output::Effect(effect) => self.carry_out(id, effect),
+                Output::Send { to, message } => self.send(id.slot, &to, Message::Node(message)),
                 Output::RecordDamage(record) => self.arrange_repair(id, RepairStep::Record(*record)),
                 Output::SwitchStore(store) => self.arrange_repair(id, RepairStep::Switch(store)),
                 // Handshakes are not simulated, and a probe changes only the text of the status.
@@ -113,10 +115,8 @@ impl World {
     fn carry_out(&mut self, id: ProcessId, effect: Effect) {
         self.check_builds(id.slot, &effect);
         match effect {
-            Effect::Send { to, message } => {
-                if let Some(to) = self.reached(id.slot, &to) {
-                    self.send(id.slot, to, message);
-                }
+            Effect::Send { to, message } | Effect::SendBulk { to, message } => {
+                self.send(id.slot, &to, Message::Peer(message))
             }
             Effect::Write(write) => {
                 let words = [
@@ -179,11 +179,6 @@ impl World {
             | Effect::TrimHistory { .. }
             | Effect::CutLog { .. }
             | Effect::Discard(_) => self.carry_out_for_store(id, effect),
-            Effect::SendBulk { to, message } => {
-                if let Some(to) = self.reached(id.slot, &to) {
-                    self.send(id.slot, to, message);
-                }
-            }
             Effect::OpenSnapshot(_)
             | Effect::CloseSnapshot(_)
             | Effect::ReadPart { .. }
@@ -203,17 +198,18 @@ impl World {
         }
     }
 
-    pub(super) fn send(&mut self, from: usize, to: usize, mut message: PeerMessage) {
+    fn send(&mut self, from: usize, to: &Address, mut message: Message) {
+        let Some(to) = self.reached(from, to) else { return };
         if !self.upgrades.understands(from, &message) || self.crosses_recovery((from, to), &message) {
             return;
         }
         self.upgrades.sign(from, &mut message);
-        if let PeerMessage::Raft(raft) = &message {
+        if let Message::Peer(PeerMessage::Raft(raft)) = &message {
             self.observer.sends(from, raft);
         }
         let words = fingerprint(&message);
         self.trace.note(self.now, Some(from), Traced::Send, words, || {
-            format!("to node{}: {message:?}", to + 1)
+            format!("to node{}: {}", to + 1, describe(&message))
         });
         let mut arrivals = std::mem::take(&mut self.arrivals);
         self.network.send(self.now, from, to, &mut arrivals);
@@ -232,7 +228,7 @@ impl World {
         self.arrivals = arrivals;
     }
 
-    fn arrange_arrival(&mut self, (from, to): (usize, usize), arrival: Arrival, message: PeerMessage) {
+    fn arrange_arrival(&mut self, (from, to): (usize, usize), arrival: Arrival, message: Message) {
         let (at, message) = match arrival {
             Arrival::Whole(at) if self.scenario.plan.network.encoded => {
                 (at, self.over_the_wire(from, &message))

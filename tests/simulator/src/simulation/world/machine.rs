@@ -13,6 +13,7 @@ use raftkv_core::store::base::{TwinBase, TwinView};
 use raftkv_core::store::history::History;
 use raftkv_core::store::{PageReader, Store, StoreNumber};
 use raftkv_core::watch::HubSettings;
+use raftkv_protocol::internal::Message;
 use raftkv_protocol::{Address, Introduction, Limits, NodeId, NodeName, PeerMessage, RaftBody, Revision};
 use raftkv_raft::{Index, Install, RoleName, Time, Write, WriteNumber};
 
@@ -143,8 +144,10 @@ impl Process {
     }
 
     /// Remembers the election deadline, which a refused vote must not change.
-    pub(super) fn note_vote_request(&mut self, message: &PeerMessage) {
-        let PeerMessage::Raft(raft) = message else { return };
+    pub(super) fn note_vote_request(&mut self, message: &Message) {
+        let Message::Peer(PeerMessage::Raft(raft)) = message else {
+            return;
+        };
         let Some(core) = self.node.raft().filter(|core| core.role() == RoleName::Follower) else {
             return;
         };

@@ -82,7 +82,7 @@ use std::io::Write as Out;
 use raftkv_core::internal::{Input, Output};
 use raftkv_core::membership::Membership;
 use raftkv_core::replica::{Event, ForwardOutcome, Token};
-use raftkv_protocol::PeerMessage;
+use raftkv_protocol::internal::Message;
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, Fetch, HardState};
 
@@ -101,7 +101,7 @@ use self::tenants::{TenantStep, Tenants};
 use self::upgrades::Upgrades;
 use self::visitors::{VisitStep, Visitors};
 use self::watchers::{WatchStep, Watchers};
-use self::wire::fingerprint;
+use self::wire::{describe, fingerprint};
 use super::network::{Arrival, Network};
 use super::observer::{AppendLimits, Attempt, Observer};
 use super::plan::{Accusation, CALM_AFTER_US, Ending};
@@ -145,7 +145,7 @@ enum Happening {
     /// A message arrives at a machine.
     Message {
         to: usize,
-        message: Box<PeerMessage>,
+        message: Box<Message>,
     },
     /// A machine notices that its connections to another one broke.
     Reset {
@@ -561,7 +561,7 @@ impl World {
         }
     }
 
-    fn receive(&mut self, to: usize, message: PeerMessage) {
+    fn receive(&mut self, to: usize, message: Message) {
         if !self.upgrades.understands(to, &message) {
             return;
         }
@@ -570,12 +570,12 @@ impl World {
         };
         self.trace
             .note(self.now, Some(to), Traced::Receive, fingerprint(&message), || {
-                format!("{message:?}")
+                describe(&message)
             });
         if let Some(process) = self.machines[to].process_of(id.life) {
             process.note_vote_request(&message);
         }
-        self.handle(id, Event::Peer(message));
+        self.handle(id, message);
     }
 
     fn connection_reset(&mut self, at: usize, of: usize) {

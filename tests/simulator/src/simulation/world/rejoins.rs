@@ -4,6 +4,7 @@
 //! beside those files.
 
 use raftkv_core::replica::{DamagedFiles, DataLoss, Event};
+use raftkv_protocol::internal::{Message, NodeMessage};
 use raftkv_protocol::{
     ClusterVersion, Introduction, MembershipMessage, NodeId, PeerMessage, RejoinMessage, VersionMessage,
 };
@@ -66,11 +67,8 @@ impl World {
     }
 
     /// Returns whether a message would let the old cluster of a recovery take in a machine. Operators must prevent that.
-    pub(super) fn crosses_recovery(&self, (from, to): (usize, usize), message: &PeerMessage) -> bool {
-        let is_rejoin = matches!(
-            message,
-            PeerMessage::Membership(MembershipMessage::Version(VersionMessage::Rejoin(_)))
-        );
+    pub(super) fn crosses_recovery(&self, (from, to): (usize, usize), message: &Message) -> bool {
+        let is_rejoin = matches!(message, Message::Node(NodeMessage::Rejoin(_)));
         is_rejoin && (self.machines[from].is_left_out || self.machines[to].is_left_out)
     }
 
@@ -111,14 +109,8 @@ impl World {
             answered: self.observer.decided_configuration_index().filter(|_| is_heard),
         };
         let (identity, highest) = (IMPOSTOR, ClusterVersion::HIGHEST);
-        for message in [
-            VersionMessage::NewNode { identity, highest },
-            VersionMessage::Rejoin(request),
-        ] {
-            self.handle(
-                id,
-                Event::Peer(PeerMessage::Membership(MembershipMessage::Version(message))),
-            );
-        }
+        let report = MembershipMessage::Version(VersionMessage::NewNode { identity, highest });
+        self.handle(id, Event::Peer(PeerMessage::Membership(report)));
+        self.handle(id, Message::Node(NodeMessage::Rejoin(request)));
     }
 }

@@ -7,6 +7,7 @@ use fastrand::Rng;
 use raftkv_core::data_directory::identity::{self, IdentityError};
 use raftkv_core::membership::{Membership, cluster_version_in};
 use raftkv_core::replica::{Effect, Restored};
+use raftkv_protocol::internal::Message;
 use raftkv_protocol::{
     CLUSTER_VERSIONS, ClusterVersion, MembershipMessage, PeerMessage, Request, VersionMessage,
 };
@@ -54,15 +55,20 @@ impl Upgrades {
     }
 
     /// Returns whether the build of a machine can send and receive this message.
-    pub(super) fn understands(&self, slot: usize, message: &PeerMessage) -> bool {
-        self.highest[slot] > ClusterVersion::V1 || message.features() & CLUSTER_VERSIONS == 0
+    pub(super) fn understands(&self, slot: usize, message: &Message) -> bool {
+        let is_of_version_1 = |message: &PeerMessage| message.features() & CLUSTER_VERSIONS == 0;
+        match message {
+            _ if self.highest[slot] > ClusterVersion::V1 => true,
+            Message::Peer(message) => is_of_version_1(message),
+            Message::Node(message) => message.to_released().as_ref().is_some_and(is_of_version_1),
+        }
     }
 
     /// Makes a message report at most the version of its sender's build. A relayed report keeps its lower one.
-    pub(super) fn sign(&self, slot: usize, message: &mut PeerMessage) {
-        if let PeerMessage::Membership(MembershipMessage::Version(
+    pub(super) fn sign(&self, slot: usize, message: &mut Message) {
+        if let Message::Peer(PeerMessage::Membership(MembershipMessage::Version(
             VersionMessage::Reply { highest, .. } | VersionMessage::NewNode { highest, .. },
-        )) = message
+        ))) = message
         {
             *highest = self.highest[slot].min(*highest);
         }

@@ -3,7 +3,8 @@
 
 use bytes::{Bytes, BytesMut};
 use fastrand::Rng;
-use raftkv_protocol::{FrameDecoder, MembershipMessage, PeerMessage, Response, decode_peer, encode_peer};
+use raftkv_protocol::internal::Message;
+use raftkv_protocol::{FrameDecoder, KNOWN_FEATURES, MembershipMessage, PeerMessage, Response};
 
 use super::World;
 
@@ -12,9 +13,9 @@ const MAX_FRAME_BYTES: usize = 16 << 20;
 
 impl World {
     /// Encodes and decodes a message that arrives undamaged.
-    pub(super) fn over_the_wire(&mut self, from: usize, message: &PeerMessage) -> Option<PeerMessage> {
+    pub(super) fn over_the_wire(&mut self, from: usize, message: &Message) -> Option<Message> {
         let mut frame = encoded(message);
-        let decoded = take_frame(&mut frame).and_then(|body| decode_peer(body).ok());
+        let decoded = take_frame(&mut frame).and_then(|body| Message::decode(body).ok());
         if decoded.as_ref() != Some(message) {
             let what = format!("{message:?} comes over the wire as {decoded:?}");
             self.observer.violate("I11", Some(from), what);
@@ -23,13 +24,13 @@ impl World {
     }
 
     /// Encodes a message, flips a bit, and decodes it. The checksum of the frame must reject it.
-    pub(super) fn over_a_bad_wire(&mut self, from: usize, message: &PeerMessage) -> Option<PeerMessage> {
+    pub(super) fn over_a_bad_wire(&mut self, from: usize, message: &Message) -> Option<Message> {
         let mut frame = encoded(message);
         flip_bit(&mut frame, &mut self.machines[from].rng);
         if let Some(body) = take_frame(&mut frame) {
             let what = format!(
                 "a damaged frame was accepted: {message:?} as {:?}",
-                decode_peer(body)
+                Message::decode(body)
             );
             self.observer.violate("I11", Some(from), what);
         }
@@ -37,9 +38,9 @@ impl World {
     }
 }
 
-fn encoded(message: &PeerMessage) -> BytesMut {
+fn encoded(message: &Message) -> BytesMut {
     let mut frame = BytesMut::new();
-    encode_peer(&mut frame, message);
+    message.encode(&mut frame, KNOWN_FEATURES);
     frame
 }
 
@@ -55,9 +56,20 @@ fn flip_bit(frame: &mut BytesMut, rng: &mut Rng) {
     frame[at] ^= 1 << rng.u8(..8);
 }
 
+/// Returns the text of a message in the trace.
+pub(super) fn describe(message: &Message) -> String {
+    match message {
+        Message::Peer(message) => format!("{message:?}"),
+        Message::Node(message) => format!("{message:?}"),
+    }
+}
+
 /// Returns two words that distinguish messages in the hash of the trace.
-pub(super) fn fingerprint(message: &PeerMessage) -> [u64; 2] {
+pub(super) fn fingerprint(message: &Message) -> [u64; 2] {
     use raftkv_protocol::RaftBody as Body;
+    let Message::Peer(message) = message else {
+        return [18, 0];
+    };
     match message {
         PeerMessage::Introduce(introduction) => [1, introduction.identity.0],
         PeerMessage::Bootstrap(bootstrap) => [2, bootstrap.to.0],

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
+use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
     Address, FormedIn, Introduction, NodeId, RejoinMessage, RejoinVerdict, Repair, RepairKind, RepairStep,
-    VersionMessage,
 };
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, planted};
@@ -50,7 +50,7 @@ impl Rejoining {
     }
 
     /// The request, and its recipients.
-    pub(super) fn request(&self, now: Time, ours: &Introduction) -> Option<(VersionMessage, &[Address])> {
+    pub(super) fn request(&self, now: Time, ours: &Introduction) -> Option<(NodeMessage, &[Address])> {
         let (members, _) = self
             .members
             .as_ref()
@@ -59,7 +59,7 @@ impl Rejoining {
             introduction: Box::new(ours.clone()),
             answered: self.answer.as_ref().map(|(number, ..)| *number),
         };
-        Some((VersionMessage::Rejoin(request), members))
+        Some((NodeMessage::Rejoin(request), members))
     }
 
     /// Handles the answer of a leader.

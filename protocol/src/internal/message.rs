@@ -1,0 +1,104 @@
+//! Messages between nodes for which the released [`PeerMessage`] has no variant, and their frame.
+//!
+//! ```text
+//! PeerMessage    group, variant 0 to 3, ...
+//! NodeMessage    group 0, byte 4, the message as its type derives it
+//! ```
+
+use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+
+use crate::wire::{BETWEEN_NODES, append, expect_end, take};
+use crate::{
+    Introduction, NodeId, PeerMessage, ProtocolError, RejoinMessage, decode_peer, encode_peer, write_frame,
+};
+
+/// Feature bit: the listener understands [`NodeMessage`].
+pub const NODE_MESSAGES: u64 = 1 << 27;
+
+/// Beginning of the frame of a [`NodeMessage`].
+const HEAD: [u8; 2] = [0, 4];
+
+/// Anything that one node sends to another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Message {
+    /// A message that has only its released form.
+    Peer(PeerMessage),
+    /// A message that an older node receives in another form, or not at all.
+    Node(NodeMessage),
+}
+
+/// The kinds of messages that can grow. Variants are only appended, and each release that does so adds a feature bit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeMessage {
+    /// A node that has lost its log asks for its former place, or the leader answers it.
+    Rejoin(RejoinMessage),
+    /// Report of a follower to its leader while committed entries wait to be applied.
+    Backlog {
+        /// Identity of the follower.
+        identity: NodeId,
+        /// Time for which the oldest of them has waited, in milliseconds.
+        delay_ms: u32,
+    },
+    /// Report of a member whose work is stuck, or the reply to such a report of the leader.
+    Waits {
+        /// Identity of the member.
+        identity: NodeId,
+        /// Whether the member could not do the work of a leader now.
+        is_stuck: bool,
+        /// The longest of its present and recent waits for a worker, in milliseconds.
+        longest_ms: u32,
+    },
+    /// Introduction of a node whose cluster comes from a restore or a recovery.
+    Restored {
+        /// Description of the node and of its cluster.
+        introduction: Box<Introduction>,
+        /// Its data and its progress.
+        restore: Restore,
+    },
+}
+
+/// What a restored node tells its peers, so that only one of those with equal data begins a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// Equal for nodes with equal data.
+    pub origin: u64,
+    /// Whether the log has grown since the restore, so that the node can never wait again.
+    pub has_begun: bool,
+    /// While the node waits: the peers that it has heard waiting with equal data.
+    pub waiting: Vec<NodeId>,
+}
+
+impl Message {
+    /// Appends the message as one frame, in the form that a listener with these features understands. Appends nothing
+    /// if there is no such form.
+    pub fn encode(&self, out: &mut BytesMut, features: u64) {
+        let mut encode_known = |message: &PeerMessage| {
+            if message.features() & !features == 0 {
+                encode_peer(out, message);
+            }
+        };
+        match self {
+            Message::Peer(message) => encode_known(message),
+            Message::Node(message) if features & NODE_MESSAGES == 0 => {
+                if let Some(released) = message.to_released() {
+                    encode_known(&released);
+                }
+            }
+            Message::Node(message) => write_frame(out, |out| append(out, &(HEAD, message))),
+        }
+    }
+
+    /// Decodes the body of a frame from a node of any release. Payloads are slices of it.
+    ///
+    /// # Errors
+    /// If the body is not a message of this version.
+    pub fn decode(body: Bytes) -> Result<Message, ProtocolError> {
+        let Some(encoded) = body.strip_prefix(&HEAD) else {
+            return decode_peer(body).map(Message::from_released);
+        };
+        let (message, rest) = take(BETWEEN_NODES, encoded)?;
+        expect_end(BETWEEN_NODES, rest)?;
+        Ok(Message::Node(message))
+    }
+}

@@ -1,0 +1,131 @@
+//! The messages between nodes that have a frame of their own, and the forms in which releases up to 0.4 send them.
+
+use bytes::{Bytes, BytesMut};
+use raftkv_protocol::internal::{Message, NODE_MESSAGES, NodeMessage, Restore};
+use raftkv_protocol::{
+    ClusterId, FAIR_SHARES, FormedIn, Introduction, KNOWN_FEATURES, Member, NodeId, PeerMessage, REJOINS,
+    RejoinMessage, RejoinVerdict, decode_peer,
+};
+
+use crate::body;
+
+const OLDER: u64 = KNOWN_FEATURES & !NODE_MESSAGES;
+
+const BACKLOG: NodeMessage = NodeMessage::Backlog {
+    identity: NodeId(7),
+    delay_ms: 300,
+};
+
+const WAITS: NodeMessage = NodeMessage::Waits {
+    identity: NodeId(7),
+    is_stuck: true,
+    longest_ms: 300,
+};
+
+const REJOIN: NodeMessage = NodeMessage::Rejoin(RejoinMessage::Answer {
+    to: NodeId(7),
+    number: 9,
+    verdict: RejoinVerdict::IdentityUsed,
+});
+
+fn introduction(members: Vec<Member>) -> Introduction {
+    Introduction {
+        name: "n".into(),
+        identity: NodeId(7),
+        address: "a".into(),
+        http: None,
+        peers: Vec::new(),
+        heard: Vec::new(),
+        formed: Some(FormedIn {
+            cluster: ClusterId(5),
+            members,
+        }),
+    }
+}
+
+fn itself() -> Vec<Member> {
+    vec![Member {
+        name: "n".into(),
+        identity: NodeId(7),
+        address: "a".into(),
+        http: None,
+        voter: true,
+    }]
+}
+
+fn restored(members: Vec<Member>, has_begun: bool, waiting: Vec<NodeId>) -> NodeMessage {
+    NodeMessage::Restored {
+        introduction: Box::new(introduction(members)),
+        restore: Restore {
+            origin: 6,
+            has_begun,
+            waiting,
+        },
+    }
+}
+
+fn sent(message: &NodeMessage, features: u64) -> Bytes {
+    body(|out| Message::Node(message.clone()).encode(out, features))
+}
+
+#[test]
+fn both_forms_keep_their_bytes_and_arrive_as_the_same_message() {
+    let golden: [(_, &[u8], &[u8]); 4] = [
+        (REJOIN, &[0, 4, 0, 1, 7, 9, 3], &[0, 3, 5, 3, 1, 7, 9, 3]),
+        (BACKLOG, &[0, 4, 1, 7, 0xac, 2], &[0, 3, 5, 4, 7, 0xac, 2]),
+        (
+            restored(Vec::new(), false, vec![NodeId(8)]),
+            b"\0\x04\x03\x01n\x07\x01a\0\0\0\x01\x05\0\x06\0\x01\x08",
+            b"\0\x01\x01n\x07\x01a\0\0\x02\x06\x08\x01\x05\0",
+        ),
+        (
+            restored(itself(), true, Vec::new()),
+            b"\0\x04\x03\x01n\x07\x01a\0\0\0\x01\x05\x01\x01n\x07\x01a\0\x01\x06\x01\0",
+            b"\0\x01\x01n\x07\x01a\0\0\x01\x06\x01\x05\x01\x01n\x07\x01a\0\x01",
+        ),
+    ];
+    for (message, own, released) in golden {
+        for (features, bytes) in [(KNOWN_FEATURES, own), (OLDER, released)] {
+            let encoded = sent(&message, features);
+            assert_eq!(encoded, bytes, "{message:?}");
+            assert_eq!(Message::decode(encoded), Ok(Message::Node(message.clone())));
+        }
+    }
+    assert_eq!(sent(&WAITS, KNOWN_FEATURES), [0, 4, 2, 7, 1, 0xac, 2][..]);
+}
+
+#[test]
+fn an_older_node_receives_nothing_that_it_cannot_decode() {
+    for (message, features) in [
+        (WAITS, OLDER),
+        (BACKLOG, OLDER & !FAIR_SHARES),
+        (REJOIN, OLDER & !REJOINS),
+    ] {
+        let mut out = BytesMut::new();
+        Message::Node(message).encode(&mut out, features);
+        assert!(out.is_empty(), "{out:?}");
+    }
+}
+
+#[test]
+fn the_first_release_sees_no_members_until_a_restored_node_has_begun() {
+    let expected = Introduction {
+        heard: vec![NodeId(6)],
+        ..introduction(Vec::new())
+    };
+    let encoded = sent(&restored(itself(), false, Vec::new()), 0);
+    assert_eq!(decode_peer(encoded), Ok(PeerMessage::Introduce(expected)));
+}
+
+#[test]
+fn other_introductions_stay_as_they_are() {
+    let unformed = Introduction {
+        heard: vec![NodeId(6)],
+        formed: None,
+        ..introduction(Vec::new())
+    };
+    for introduction in [unformed, introduction(Vec::new()), introduction(itself())] {
+        let message = PeerMessage::Introduce(introduction);
+        assert_eq!(Message::from_released(message.clone()), Message::Peer(message));
+    }
+}
