@@ -7,7 +7,6 @@ use raftkv_protocol::{
 use raftkv_raft::Time;
 
 use super::Formed;
-use crate::client::ClientKey;
 use crate::replica::peers::{MAX_PENDING, Requested};
 use crate::replica::reading::consistency::ReadConsistency;
 use crate::replica::reading::lookups::several;
@@ -75,17 +74,17 @@ impl Formed {
                 }
             }
             Request::Range(range) => {
-                self.take_page_request(now, ticket, AskedPage::Range(range), options.client, out)
+                self.take_page_request(now, ticket, AskedPage::Range(range, options.client), out)
             }
             Request::History(history) => {
-                self.take_page_request(now, ticket, AskedPage::History(history), options.client, out)
+                self.take_page_request(now, ticket, AskedPage::History(history, options.client), out)
             }
             Request::Watch(watch) => {
                 let read = self.watches.take_request(&self.core, ticket, watch, out);
                 read.into_iter().for_each(|read| self.reads.push(read));
             }
             Request::Backup(BackupRequest::Archive(ArchiveRequest::Changes(changes))) => {
-                self.take_page_request(now, ticket, AskedPage::Archive(changes), options.client, out)
+                self.take_page_request(now, ticket, AskedPage::Archive(changes, options.client), out)
             }
             Request::Backup(BackupRequest::Archive(ArchiveRequest::Report { source, time_us })) => {
                 let outcome = self.core.take_archive_report(now, source, time_us);
@@ -128,17 +127,8 @@ impl Formed {
         }
     }
 
-    fn take_page_request(
-        &mut self,
-        now: Time,
-        ticket: Ticket,
-        page: AskedPage,
-        client: ClientKey,
-        out: &mut Outbox,
-    ) {
-        let read = self
-            .ranges
-            .take_request(&self.core, now, ticket, page, client, out);
+    fn take_page_request(&mut self, now: Time, ticket: Ticket, page: AskedPage, out: &mut Outbox) {
+        let read = self.ranges.take_request(&self.core, now, ticket, page, out);
         read.into_iter().for_each(|read| self.reads.push(read));
     }
 

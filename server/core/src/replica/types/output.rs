@@ -8,6 +8,7 @@ use crate::store::StoreNumber;
 
 /// Work for the driver of a replica, which starts it in this order. No output blocks the next one.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "nearly all outputs are effects")]
 pub enum Output {
     /// One of the released effects.
     Effect(Effect),

@@ -16,12 +16,12 @@ use crate::replica::reading::reads::{PendingRead, Wanted};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::{Outbox, Ticket};
 
-/// A request for a page.
+/// A request for a page, with its client.
 #[derive(Debug)]
 pub(in crate::replica) enum AskedPage {
-    Range(RangeRequest),
-    History(Box<HistoryRequest>),
-    Archive(ChangesRequest),
+    Range(RangeRequest, ClientKey),
+    History(Box<HistoryRequest>, ClientKey),
+    Archive(ChangesRequest, ClientKey),
 }
 
 impl Ranges {
@@ -32,10 +32,9 @@ impl Ranges {
         now: Time,
         ticket: Ticket,
         asked: AskedPage,
-        client: ClientKey,
         out: &mut Outbox,
     ) -> Option<PendingRead> {
-        let (revision, consistency, wanted) = match self.checked(core, asked, client) {
+        let (revision, consistency, wanted) = match self.checked(core, asked) {
             Ok(checked) => checked,
             Err(failure) => {
                 out.answer(ticket, core.refusal(failure.code, &failure.message));
@@ -71,10 +70,9 @@ impl Ranges {
         &mut self,
         core: &Core,
         asked: AskedPage,
-        client: ClientKey,
     ) -> Result<(Option<Revision>, Consistency, Wanted), Failure> {
         match asked {
-            AskedPage::Range(range) => {
+            AskedPage::Range(range, client) => {
                 range.check(&core.config.limits)?;
                 let (cursor, consistency) = (range.cursor()?, range.consistency);
                 if let Some(cursor) = &cursor {
@@ -83,11 +81,11 @@ impl Ranges {
                 let page = Box::new(PageRead::new(range, cursor, self.place(client)?));
                 Ok((page.target.revision(), consistency, Wanted::Page(page)))
             }
-            AskedPage::Archive(changes) => {
+            AskedPage::Archive(changes, client) => {
                 let page = Box::new(HistoryRead::for_archive(changes, self.place(client)?));
                 Ok((page.revision(), page.consistency(), Wanted::History(page)))
             }
-            AskedPage::History(history) => {
+            AskedPage::History(history, client) => {
                 let page = Box::new(HistoryRead::new(core, *history, self.place(client)?)?);
                 Ok((page.revision(), page.consistency(), Wanted::History(page)))
             }
