@@ -68,11 +68,11 @@ mod writing;
 
 /// The items of [`crate::internal`].
 pub(crate) mod unstable {
-    pub use super::interface::{Found, Handled, Input, Replica, Start};
-    pub use super::shared::mode::{Mode, Outage};
-    pub use super::shared::outbox::ReadOptions;
-    pub use super::types::config::ReplicaSettings;
-    pub use super::types::output::Output;
+    pub use crate::replica::interface::{Found, Handled, Input, Replica, Start};
+    pub use crate::replica::shared::mode::{Mode, Outage};
+    pub use crate::replica::shared::outbox::ReadOptions;
+    pub use crate::replica::types::config::ReplicaSettings;
+    pub use crate::replica::types::output::Output;
 }
 
 pub use formed::statistics::{
