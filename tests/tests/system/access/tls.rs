@@ -3,11 +3,12 @@
 
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, TcpStream as StdStream};
+use std::process::Command;
 
 use bytes::BytesMut;
 use raftkv_harness::{
-    Certificates, Cluster, Deadline, HttpClient, Kvctl, Links, PortBlock, TLS_FLAGS, block_on, dial, ok,
-    wait_for,
+    Binaries, Certificates, Cluster, Deadline, HttpClient, Kvctl, Links, PortBlock, TLS_FLAGS, block_on,
+    dial, ok, wait_for,
 };
 use raftkv_protocol::{
     FrameDecoder, HANDSHAKE_BYTES, HandshakeReply, Hello, NodeId, RejectionCode, Speaker,
@@ -324,20 +325,15 @@ fn a_certificate_that_does_not_name_its_node_is_reported() {
 fn nodes_that_do_not_agree_on_tls_say_so_and_certificates_are_renewed_without_a_restart() {
     let (mut cluster, certificates) = prepare(2, &[]);
     cluster.node_mut(0).start();
-    wait_for(
-        "the node to read its certificates",
-        Deadline::seconds(GENEROUS),
-        || match cluster.node(0).output().contains("starting") {
-            true => Ok(()),
-            false => Err("the node has not started"),
-        },
-    );
-    // The certificates come from a different authority.
-    let foreign = cluster.directory().join("certificates");
-    let kept = cluster.directory().join("kept");
-    std::fs::rename(&foreign, &kept).expect("a directory is renamed");
+    // The certificates of the second node come from a different authority.
+    let foreign = cluster.directory().join("foreign");
     let _ = Certificates::make(&foreign);
-    cluster.node_mut(1).start();
+    let mut server = Command::new(&Binaries::get().server);
+    for flag in TLS_FLAGS.chunks(2) {
+        cluster.node_mut(1).remove_flag(flag[0]);
+        server.args([flag[0], &flag[1].replace("certificates", "foreign")]);
+    }
+    cluster.node_mut(1).start_with(server);
     wait_for(
         "a log message with the reason for the missing connections",
         Deadline::seconds(GENEROUS),
@@ -356,7 +352,7 @@ fn nodes_that_do_not_agree_on_tls_say_so_and_certificates_are_renewed_without_a_
     );
     // The correct certificates replace them while both nodes run.
     std::fs::remove_dir_all(&foreign).expect("a directory is removed");
-    std::fs::rename(&kept, &foreign).expect("a directory is renamed");
+    std::os::unix::fs::symlink("certificates", &foreign).expect("a link is made");
     certificates.issue(&["node", "node", "--host", "127.0.0.1", "--renew"]);
     wait_for_writes(&cluster.native_ports(), &certificates, "begin");
     let renewed = cluster.node(1).output();
