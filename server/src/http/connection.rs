@@ -79,7 +79,7 @@ impl Connection {
             activity: activity.clone(),
             transfer: transfer.clone(),
             ahead: None,
-            filter: AuthorityFilter::new(),
+            filter: AuthorityFilter::default(),
         });
         let served = pin!(async {
             // With upgrades, the builder would ignore that a connection is restricted to HTTP/1.
@@ -270,23 +270,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for NotedStream<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        let read = match self.ahead.take() {
-            Some(byte) => {
-                buffer.put_slice(&[byte]);
-                Poll::Ready(Ok(()))
+        loop {
+            buffer.put_slice(&self.filter.take(buffer.remaining()));
+            if buffer.filled().len() > before || buffer.remaining() == 0 {
+                return Poll::Ready(Ok(()));
             }
-            None => Pin::new(&mut self.stream).poll_read(context, buffer),
-        };
-        if buffer.filled().len() > before {
-            self.filter.pass(&mut buffer.filled_mut()[before..]);
+            match self.ahead.take() {
+                Some(byte) => buffer.put_slice(&[byte]),
+                None => ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?,
+            }
+            let received = buffer.filled().len() - before;
+            if received == 0 {
+                return Poll::Ready(Ok(()));
+            }
+            let usable = self.filter.pass(&buffer.filled()[before..]);
+            buffer.set_filled(before + usable);
             if self.filter.is_http2() {
                 self.activity.multiplex();
                 self.stream.turn_on();
             }
             self.activity.received();
-            self.transfer.add(buffer.filled().len() - before);
+            self.transfer.add(received);
         }
-        read
     }
 }
 

@@ -55,6 +55,7 @@ mod executor;
 mod foreign_page;
 mod handlers;
 mod history;
+mod hpack;
 mod idempotency;
 mod json;
 mod json_text;

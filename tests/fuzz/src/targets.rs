@@ -1,8 +1,10 @@
 //! The parsers with their properties and valid inputs. The tests of the server include this file, too.
 
-// The filter is private to the server, and depends on nothing.
+// The filter is private to the server, and depends on nothing else in it.
 #[path = "../../../server/src/http/authority.rs"]
 mod authority;
+#[path = "../../../server/src/http/hpack.rs"]
+mod hpack;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_etcd::messages::{TxnRequest, WatchRequest};
@@ -168,26 +170,33 @@ fn gateway<M: Message + PartialEq>(mut input: &[u8]) -> bool {
 }
 
 fn authority_filter(input: &[u8]) -> bool {
-    let (output, is_http2) = in_any_pieces(input, |pieces| {
-        let (mut filter, mut output) = (authority::AuthorityFilter::new(), Vec::new());
-        for mut piece in pieces.map(Vec::from) {
-            filter.pass(&mut piece);
-            output.append(&mut piece);
+    let filtered = |pieces: std::slice::Chunks<'_, u8>| {
+        let (mut filter, mut output) = (authority::AuthorityFilter::default(), Vec::new());
+        for piece in pieces {
+            output.extend(&piece[..filter.pass(piece)]);
+            output.extend(filter.take(usize::MAX));
         }
         (output, filter.is_http2())
-    });
+    };
+    let (output, is_http2) = in_any_pieces(input, filtered);
     assert_eq!(is_http2, input.starts_with(&HTTP2[..24]));
-    let (mut header_blocks, mut at) = (Vec::new(), 24);
-    while is_http2 && let Some(&[high, middle, low, kind, ..]) = input.get(at..) {
-        let payload = at + 9..at + 9 + u32::from_be_bytes([0, high, middle, low]) as usize;
-        at = payload.end;
-        header_blocks.extend((kind == 1).then_some(payload));
+    assert!(output.len() <= input.len() && (is_http2 || output == input));
+    assert!(other_frames(input).starts_with(&other_frames(&output)));
+    !input.starts_with(&output)
+}
+
+/// The bytes of the frames of a connection that are no part of a header block.
+fn other_frames(connection: &[u8]) -> Vec<u8> {
+    let (mut others, mut rest) = (Vec::new(), connection.get(24..).unwrap_or_default());
+    while let [high, middle, low, kind, ..] = *rest {
+        let length = 9 + u32::from_be_bytes([0, high, middle, low]) as usize;
+        let (frame, after) = rest.split_at(length.min(rest.len()));
+        if ![1, 9].contains(&kind) {
+            others.extend(frame);
+        }
+        rest = after;
     }
-    for at in (0..input.len()).filter(|at| input[*at] != output[*at]) {
-        assert_eq!((input[at], output[at]), (0x41, 0x7a));
-        assert!(header_blocks.iter().any(|block| block.contains(&at)));
-    }
-    output != input
+    others
 }
 
 fn access_file(input: &[u8]) -> bool {
