@@ -1,5 +1,7 @@
 //! Flags for what a node admits from its own clients. They have no part in replication, so nodes can differ.
 
+use std::time::Duration;
+
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, FromArgMatches};
 use raftkv_protocol::MAX_VALUE_BYTES;
@@ -25,6 +27,15 @@ pub struct LimitFlags {
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = time_unit::milliseconds(100..=86_400_000))]
     pub watch_progress_notify_interval: u64,
 
+    /// Time without a request after which an HTTP/2 connection gets a ping, from 1s to 24h. Pings keep quiet watches
+    /// open through proxies, and find clients that hang. 0: no pings.
+    #[arg(long, value_name = "DURATION", default_value = "2h", value_parser = time_unit::milliseconds(0..=86_400_000))]
+    pub(crate) grpc_keepalive_interval: u64,
+
+    /// Time for the answer to such a ping, up to 24h. Then the connection is closed. 0: no pings.
+    #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = time_unit::milliseconds(0..=86_400_000))]
+    pub(crate) grpc_keepalive_timeout: u64,
+
     /// Numbers of threads and connections.
     #[command(flatten)]
     pub capacity: CapacityFlags,
@@ -36,6 +47,19 @@ pub struct LimitFlags {
     /// Times above which a call is logged.
     #[command(flatten)]
     pub slow_log: SlowLogFlags,
+}
+
+impl LimitFlags {
+    /// Interval and time-out of HTTP/2 pings; `None`: none are sent. As in gRPC, the interval is at least a second.
+    pub(crate) fn pings(&self) -> Option<(Duration, Duration)> {
+        let (interval, timeout) = (self.grpc_keepalive_interval, self.grpc_keepalive_timeout);
+        (interval > 0 && timeout > 0).then(|| {
+            (
+                Duration::from_millis(interval.max(1000)),
+                Duration::from_millis(timeout),
+            )
+        })
+    }
 }
 
 fn up_to(most: usize) -> RangedU64ValueParser<usize> {

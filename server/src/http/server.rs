@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use hyper_util::rt::TokioTimer;
 use hyper_util::server::conn::auto;
 
 use super::api::Api;
@@ -226,6 +227,13 @@ impl ConnectionGroups {
             .max_header_list_size(64 << 10)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+        // TCP keepalive passes no proxy, and finds no process that hangs.
+        if let Some((interval, timeout)) = api.flags.pings() {
+            http.http2()
+                .timer(TokioTimer::new())
+                .keep_alive_interval(interval)
+                .keep_alive_timeout(timeout);
+        }
         let main = ConnectionGroup {
             limit: ConnectionLimit::new(max_connections, files),
             http: http.clone(),

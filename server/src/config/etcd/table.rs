@@ -57,6 +57,7 @@ pub(super) const ROWS: &[(&str, Rule)] = &[
     ("max-request-bytes", Limit("max-request-bytes", raftkv_protocol::MAX_VALUE_BYTES)),
     ("max-txn-ops", Limit("max-txn-ops", raftkv_etcd::MAX_LIST_ELEMENTS)),
     ("watch-progress-notify-interval experimental-watch-progress-notify-interval", Translated("Sets `--watch-progress-notify-interval`; default 5s")),
+    ("grpc-keepalive-interval grpc-keepalive-timeout", Translated("Sets the flag of the same name, up to 24h; default 2h and 20s")),
     ("auto-compaction-mode auto-compaction-retention", Translated("Sets `--history-seconds` or `--history-events`")),
     ("quota-backend-bytes", Translated("Sets `--history-mib` to four times the quota. Only `--disk-reserve-mib` limits the data")),
     ("log-level log-format", Translated("Sets the flag of the same name; default `info` and `json`")),
@@ -103,7 +104,7 @@ pub(super) const ROWS: &[(&str, Rule)] = &[
       experimental-compact-hash-check-enabled? experimental-initial-corrupt-check?", Ignored("members always compare their state (`--scrub-hours`)")),
     ("experimental-enable-lease-checkpoint? experimental-enable-lease-checkpoint-persist? feature-gates max-learners \
       downgrade-check-time experimental-downgrade-check-time v2-deprecation next-cluster-version-compatible?", Ignored("it controls internals of etcd")),
-    ("grpc-keepalive-interval grpc-keepalive-min-time grpc-keepalive-timeout max-concurrent-streams", Ignored("connections use TCP keepalive, accept all pings and allow 10,000 streams")),
+    ("grpc-keepalive-min-time max-concurrent-streams", Ignored("connections accept all pings and allow 10,000 streams")),
     ("peer-skip-client-san-verification? experimental-peer-skip-client-san-verification?", Ignored("the certificate identifies a node, not its source address")),
     ("client-cert-file client-key-file", Ignored("the gateway needs no connection of its own")),
     ("metrics", Ignored("all metrics are always served")),

@@ -102,6 +102,8 @@ pub(super) fn translate(given: Given) -> Result<Translation> {
     translator.peers(&name.text, &mut rest)?;
     translator.finish_tls(&rest);
     translator.timing()?;
+    translator.keepalive("grpc-keepalive-interval");
+    translator.keepalive("grpc-keepalive-timeout");
     translator.history()?;
     let tokens = (translator.take("auth-token"), translator.take("auth-token-ttl"));
     if let Some((name, seconds, from)) = super::auth_token::expiry(tokens, &mut translator.notes)? {
@@ -255,6 +257,18 @@ impl Translator {
             }
         }
         Ok(())
+    }
+
+    /// Translates a time of the HTTP/2 pings. Zero turns them off.
+    fn keepalive(&mut self, flag: &str) {
+        let Some(value) = self.take(flag) else {
+            return;
+        };
+        match duration(&value, Duration::from_nanos) {
+            Ok(time) => self.set(flag, time.as_nanos().div_ceil(1_000_000).min(86_400_000), &value),
+            // A released version has started with any value.
+            Err(invalid) => self.warn(format!("{invalid}; the default applies")),
+        }
     }
 
     fn history(&mut self) -> Result<()> {

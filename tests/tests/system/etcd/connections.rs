@@ -1,16 +1,16 @@
-//! The end of calls and connections: stops of nodes, clients that leave, deadlines, and bursts of requests.
+//! The end of calls and connections: stops of nodes, clients that leave, deadlines, pings, and bursts of requests.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use futures_util::future::join_all;
 use raftkv_etcd::messages::*;
 use raftkv_etcd::{Channel, Code};
-use raftkv_harness::{Cluster, Deadline, agent, block_on, eventually, post};
+use raftkv_harness::{Cluster, Deadline, PATIENCE, agent, block_on, eventually, post};
 use tokio::net::TcpStream;
 
 use super::{Etcd, message, next};
-use crate::start_nodes;
+use crate::{start_nodes, start_nodes_with};
 
 /// Puts like etcd's Go client: it leaves a node only when the connection refuses to begin a call, and repeats
 /// nothing else. Returns the errors.
@@ -68,6 +68,48 @@ fn a_rolling_restart_fails_no_put() {
     }
     IS_DONE.store(true, Ordering::Relaxed);
     assert_eq!(writers.join().unwrap().concat(), Vec::<String>::new());
+}
+
+/// Opens an HTTP/2 connection that sends nothing on its own.
+fn quiet_connection(cluster: &Cluster) -> std::net::TcpStream {
+    let mut client =
+        std::net::TcpStream::connect(("127.0.0.1", cluster.node(0).http_port())).expect("the node listens");
+    client.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    client.write_all(preface_and_settings).expect("a connection");
+    client
+}
+
+#[test]
+fn a_quiet_client_gets_pings_and_stays_connected_while_it_answers_them() {
+    const PING: u8 = 6;
+    let cluster = start_nodes_with(
+        1,
+        &["--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=1h"],
+    );
+    let (mut client, mut pings) = (quiet_connection(&cluster), 0);
+    while pings < 2 {
+        let mut frame = vec![0; 9];
+        client.read_exact(&mut frame).expect("a frame");
+        frame.resize(9 + usize::from(frame[2]), 0);
+        client.read_exact(&mut frame[9..]).expect("its payload");
+        if frame[3] == PING {
+            pings += 1;
+            // The answer is the same frame with the flag ACK.
+            frame[4] = 1;
+            client.write_all(&frame).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_client_that_does_not_answer_a_ping_loses_its_connection() {
+    let cluster = start_nodes_with(
+        1,
+        &["--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=100ms"],
+    );
+    let ended = quiet_connection(&cluster).read_to_end(&mut Vec::new());
+    assert!(ended.is_ok(), "{ended:?}");
 }
 
 /// A request for the lock or election `l`.
