@@ -22,6 +22,7 @@ etcdctl_adds_users_and_enables_authentication() {
     prints 'Role app updated' etcdctl role grant-permission app readwrite app/ --prefix
     prints 'Role app is granted to user alice' etcdctl user grant-role alice app
     prints '*Authentication Enabled' etcdctl auth enable
+    prints 'Authentication Status: true *' etcdctl auth status
     prints 'Authentication Status: true *' root etcdctl auth status
     prints 'alice root' root etcdctl user list
     prints 'Password updated' root etcdctl user passwd alice --interactive=false <<<wonderland

@@ -96,8 +96,8 @@ pub(super) async fn authenticate(
     }
 }
 
+/// Answers every client, as etcd does since 3.7.
 pub(super) async fn status(session: &Session, _: Empty) -> Result<AuthStatusResponse> {
-    session.check_root()?;
     match ask(session, AuthRequest::Status).await? {
         (header, AuthAnswer::Status(status)) => Ok(AuthStatusResponse {
             header,

@@ -125,6 +125,9 @@ class Run(ExitStack):
         return answer
 
     def compare(self, request, caller, answers):
+        if exclusions.status_reserved_for_root(request, answers[ETCD]):
+            self.rewritten("status_reserved_for_root")
+            answers = [self.send(ETCD, request), answers[RAFTKV]]
         differed = any(differences(*map(exclusions.comparable, answers)))
         if differed:
             rule, equivalent = exclusions.equivalent(request, answers[ETCD])

@@ -8,6 +8,7 @@ from transport import as_json
 
 DUPLICATE = "etcdserver: duplicate key given in txn request"
 DENIED, INVALID_TOKEN = "etcdserver: permission denied", "etcdserver: invalid auth token"
+USER_EMPTY = "etcdserver: user name is empty"
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
 INVALID_ARGUMENT = 3
 WRITES = (pb.PutRequest, pb.DeleteRangeRequest)
@@ -130,6 +131,11 @@ def invalid_request_with_an_invalid_token(answers, ask_etcd):
     if of_etcd.get("code") != INVALID_ARGUMENT or of_raftkv.get("error") != INVALID_TOKEN:
         return False
     return ask_etcd(pb.RangeRequest(key=b"key")).get("error") == INVALID_TOKEN
+
+
+def status_reserved_for_root(request, answer_of_etcd):
+    """Before 3.7, etcd answers only root. raftkv must give everybody the answer that root gets."""
+    return isinstance(request, pb.AuthStatusRequest) and answer_of_etcd.get("error") in (DENIED, USER_EMPTY)
 
 
 def free_id_of_compacted_watch(etcd_stream, watch):
