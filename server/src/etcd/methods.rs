@@ -110,6 +110,11 @@ methods! {
     }
 }
 
+/// The names of all methods that are served.
+pub(crate) fn method_names() -> impl Iterator<Item = &'static MethodName> {
+    METHODS.iter().map(|method| &method.name)
+}
+
 /// Advice for methods that are not served, by a word in their path.
 const REPLACEMENTS: [(&str, &str); 1] = [(
     "downgrade",

@@ -62,7 +62,7 @@ mod watch;
 mod websocket;
 
 pub(crate) use ending::is_waiting_call;
-pub(crate) use methods::Route;
+pub(crate) use methods::{Route, method_names};
 use raftkv_etcd::VERSION;
 pub(crate) use reply::EndsWithClient;
 pub(crate) use session::{Service, Settings};

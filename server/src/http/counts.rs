@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use axum::http::StatusCode;
 
 use crate::access::Problems;
+use crate::etcd::method_names;
 use crate::metrics::{CallCounts, HttpStatistics, Sharded, TlsStatistics};
 
 /// Counters, shared by all clones.
@@ -58,7 +59,7 @@ impl Counts {
         HttpStatistics {
             tls,
             access,
-            etcd_calls: self.0.etcd_calls.values(),
+            etcd_calls: self.0.etcd_calls.values(method_names()),
             connections: self.0.connections.load(Ordering::Relaxed),
             refused: self.0.refused.load(Ordering::Relaxed),
             answers: answers.into_iter().collect(),

@@ -22,6 +22,24 @@ pub(crate) struct MethodName {
 /// The values of the label `client_api_version`. Clients send any text, so all others count as the first.
 const CLIENT_VERSIONS: [&str; 9] = ["unknown", "3.0", "3.1", "3.2", "3.3", "3.4", "3.5", "3.6", "3.7"];
 
+/// The codes with which a call can end.
+const CODES: [Code; 14] = [
+    Code::OK,
+    Code::Canceled,
+    Code::Unknown,
+    Code::InvalidArgument,
+    Code::DeadlineExceeded,
+    Code::NotFound,
+    Code::PermissionDenied,
+    Code::ResourceExhausted,
+    Code::FailedPrecondition,
+    Code::OutOfRange,
+    Code::Unimplemented,
+    Code::Internal,
+    Code::Unavailable,
+    Code::Unauthenticated,
+];
+
 impl MethodName {
     fn labels(&self) -> Vec<(&'static str, &'static str)> {
         vec![
@@ -103,8 +121,19 @@ impl CallCounts {
         }
     }
 
-    pub(crate) fn values(&self) -> CallStatistics {
+    /// The sums. As in etcd, each count of the `methods` exists from the start, so that `rate()` sees its first call.
+    pub(crate) fn values(&self, methods: impl Iterator<Item = &'static MethodName>) -> CallStatistics {
         let mut sum = CallStatistics::default();
+        for method in methods {
+            let none = |code, version| CallCount {
+                method,
+                code,
+                version,
+                calls: 0,
+            };
+            sum.counts.push(none(None, Some(CLIENT_VERSIONS[0])));
+            sum.counts.extend(CODES.map(|code| none(Some(code), None)));
+        }
         for shard in self.0.all() {
             shard.counts.iter().for_each(|count| sum.count(count.clone()));
             for (method, durations) in &shard.durations {

@@ -18,7 +18,7 @@ use super::handshake::{self, Incoming, closed, invalid};
 use super::socket::{self, Read};
 use super::tls::Tls;
 
-/// Size limit of an answer. The metrics of a node have less than a tenth of it.
+/// Size limit of an answer. The metrics of a node have less than a fifth of it.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
 /// Time-out that the request states. A node answers it without waiting for anything.

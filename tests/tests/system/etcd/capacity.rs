@@ -173,7 +173,8 @@ fn the_calls_of_one_connection_use_several_threads_and_all_are_counted() {
         let counts = metrics
             .lines()
             .filter(is_of_puts)
-            .filter_map(|line| line.rsplit(' ').next());
+            .filter_map(|line| line.rsplit(' ').next())
+            .filter(|count| *count != "0");
         assert_eq!(Vec::from_iter(counts), [calls.to_string()], "{counter}");
     }
 }

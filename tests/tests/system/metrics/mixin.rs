@@ -51,6 +51,24 @@ fn sum(cluster: &Cluster, node: usize, name: &str, labels: &str) -> Option<f64> 
 }
 
 #[test]
+fn the_counts_of_calls_start_at_zero() {
+    let cluster = start_nodes_with(1, &[]);
+    for (name, labels) in [
+        ("grpc_server_started_total", r#"grpc_method="LeaseKeepAlive"}"#),
+        (
+            "grpc_server_handled_total",
+            r#"grpc_method="LeaseKeepAlive",grpc_code="OK""#,
+        ),
+        (
+            "grpc_server_handled_total",
+            r#"grpc_method="Txn",grpc_code="Unavailable""#,
+        ),
+    ] {
+        assert_eq!(sum(&cluster, 0, name, labels), Some(0.0), "{name} {labels}");
+    }
+}
+
+#[test]
 fn each_series_of_the_mixin_follows_the_cluster() {
     let mut cluster = start_nodes_with(3, &["--overlay-mib", "1"]);
     let leader = cluster.wait_for_leader(Deadline::after(PATIENCE));
