@@ -16,6 +16,8 @@ use crate::output;
 use crate::running::signals::{Asked, Signals};
 
 pub(crate) mod signals;
+#[cfg(unix)]
+mod watchdog;
 
 /// End of a command.
 #[derive(Debug)]
@@ -39,7 +41,7 @@ pub(crate) fn command(line: &[OsString], options: &Options) -> Command {
 }
 
 /// Runs the command, with the lock's key and fencing token in its environment. It receives SIGTERM `notice`
-/// before another client can get the lock, and is killed if it still runs at that time.
+/// before another client can get the lock, and is killed if it still runs at that time, or if kvctl dies.
 pub(crate) async fn run_while_held(
     mut command: Command,
     guard: &LockGuard,
@@ -50,7 +52,13 @@ pub(crate) async fn run_while_held(
     command
         .env(KEY_VARIABLE, output::as_argument(token.key()))
         .env(TOKEN_VARIABLE, token.revision().to_string());
+    #[cfg(unix)]
+    let mut watchdog = watchdog::Watchdog::start();
     let mut running = Running::start(command)?;
+    #[cfg(unix)]
+    if let (Some(watchdog), Some(pid)) = (&mut watchdog, running.pid) {
+        watchdog.watch(pid, running.has_group);
+    }
     loop {
         tokio::select! {
             ended = running.child.wait() => return ended.map(End::Exited).map_err(Trouble::Runtime),

@@ -144,6 +144,48 @@ fn a_command_whose_lease_is_revoked_is_ended_and_waiters_leave_when_they_are_ask
     assert_eq!(holder.wait(soon()).code, OUTCOME_UNKNOWN);
 }
 
+/// Returns whether a process runs. One that has ended stays listed until its parent waits for it.
+#[cfg(target_os = "linux")]
+fn runs(pid: &str) -> bool {
+    std::fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|status| !status.contains("(zombie)"))
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_killed_holder_takes_its_command_and_the_children_of_that_with_it() {
+    let cluster = Cluster::start(1);
+    let script = r#"
+        trap '' TERM; sleep 120 &
+        trap 'echo asked' TERM; echo "$$ $!"
+        wait; wait"#;
+    let holder = cluster
+        .kvctl()
+        .start(&["lock", "l", "--ttl", "600s", "--", "sh", "-c", script]);
+    let pids = holder.line(soon());
+    // Like a service manager, the test asks first.
+    holder.terminate();
+    assert_eq!(holder.line(soon()), "asked");
+    assert!(pids.split(' ').all(runs), "{pids}");
+    // This sends SIGKILL.
+    drop(holder);
+    wait_for("the end of the command and its child", soon(), || {
+        pids.split(' ').find(|pid| runs(pid)).map_or(Ok(()), Err)
+    });
+}
+
+#[test]
+fn a_process_that_a_command_leaves_behind_outlives_the_release_of_the_lock() {
+    let cluster = Cluster::start(1);
+    let kvctl = cluster.kvctl();
+    let script = r#"
+        (while kill -0 $PPID 2>/dev/null; do sleep 0.02; done; "$KVCTL" set left behind) >/dev/null 2>&1 &"#;
+    ok(kvctl.run(&["lock", "l", "--", "sh", "-c", script]));
+    wait_for("the write after the end of kvctl", soon(), || {
+        let printed = kvctl.run(&["get", "left"]);
+        (printed.stdout == "behind\n").then_some(()).ok_or(printed.stderr)
+    });
+}
+
 #[test]
 fn elect_leads_until_it_is_interrupted_and_observers_see_each_leader() {
     let cluster = Cluster::start(3);

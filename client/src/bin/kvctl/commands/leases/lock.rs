@@ -28,9 +28,9 @@ const NOTICE_PART: u32 = 4;
 /// set, increment and txn are refused once the lock is lost.
 ///
 /// If the lock can not be renewed in time, the command receives SIGTERM, and is killed before another client
-/// can get the lock. If the lock's lease is revoked, the command is killed at once. If kvctl itself is
-/// killed, the command keeps running without the lock; its writes with --guarded are refused from then on.
-/// Interrupts and SIGTERM are passed on to the command. kvctl prints nothing of its own on standard output.
+/// can get the lock. If the lock's lease is revoked or kvctl itself is killed, the command is killed at once.
+/// Interrupts and SIGTERM are passed on to the command. All these signals reach its children too, unless
+/// standard input is a terminal. kvctl prints nothing of its own on standard output.
 ///
 /// Example: kvctl lock nightly -- ./report.sh --all
 #[derive(Args, Debug)]
