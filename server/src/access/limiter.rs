@@ -2,18 +2,21 @@
 //!
 //! Each protocol takes a [`Meter`] from the login when a call begins. Without limits there is none.
 
+mod stops;
+
 use std::sync::{Arc, PoisonError};
 use std::time::Instant;
 
 use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{Failure, RateLimit, Request, Response};
+use raftkv_protocol::{Answer, Failure, RateLimit, Request, Response};
 use raftkv_raft::Time;
 
-use super::Admitted;
 use super::admission::Observer;
+use super::{Admitted, Users};
 use crate::client::Client;
 use crate::logging::{BoundedLines, excerpt};
 use crate::rate_limits::{Call, Counters, Demand, LimitSet, answer_bytes};
+use crate::rights::Needs;
 use crate::store::StoredLimit;
 use crate::sync::{Mutex, MutexGuard};
 
@@ -21,7 +24,7 @@ static REFUSED: BoundedLines = BoundedLines::new("calls above a rate limit");
 
 /// One list of limits, which is not empty.
 #[derive(Debug)]
-pub(super) struct Limiter {
+pub(crate) struct Limiter {
     limits: Vec<RateLimit>,
     origin: Instant,
     counters: Mutex<Counters>,
@@ -50,12 +53,22 @@ impl Limiter {
         }))
     }
 
-    pub(super) fn meter(self: &Arc<Limiter>, client: Client) -> Arc<Meter> {
+    pub(super) fn meter(self: &Arc<Limiter>, client: Client, users: Arc<Users>) -> Arc<Meter> {
         Arc::new(Meter {
             limiter: Arc::clone(self),
             client,
+            users,
             call: Mutex::default(),
         })
+    }
+
+    fn stops(&self) -> impl Iterator<Item = &RateLimit> {
+        self.limits.iter().filter(|limit| stops::is_stop(limit))
+    }
+
+    /// The limit with the rate 0 that ends a stream of this client.
+    pub(super) fn stop_of(&self, client: &Client, needs: &Needs) -> Option<&RateLimit> {
+        self.stops().find(|limit| stops::covers(limit, client, needs))
     }
 
     fn now(&self) -> Time {
@@ -72,6 +85,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(crate) struct Meter {
     limiter: Arc<Limiter>,
     client: Client,
+    users: Arc<Users>,
     call: Mutex<Call>,
 }
 
@@ -81,11 +95,16 @@ impl Meter {
     /// # Errors
     /// `overloaded`, with the limit.
     pub(crate) fn admit(&self, admitted: Admitted) -> Result<Admitted, Failure> {
-        let Some(limits) = self.count(admitted.last_request())? else {
-            return Ok(admitted);
+        let request = admitted.last_request();
+        let charge = match self.count(request)? {
+            Some(limits) => Charge::Bytes(Arc::clone(&self.limiter), limits),
+            // The only read that passes a rate of 0 is the probe of the key `health`.
+            None => match self.stop().filter(|_| matches!(request, Request::Get { .. })) {
+                Some(limit) => Charge::Probe(Reason::rate_limit(limit)),
+                None => return Ok(admitted),
+            },
         };
-        let limiter = Arc::clone(&self.limiter);
-        Ok(admitted.observed_by(Observer::Charge(Charge { limiter, limits })))
+        Ok(admitted.observed_by(Observer::Charge(charge)))
     }
 
     /// Counts a request, and returns the limits that count its answer. The events of a watch do not count.
@@ -95,12 +114,17 @@ impl Meter {
     pub(crate) fn count(&self, request: &Request) -> Result<Option<LimitSet>, Failure> {
         let Limiter { limits, counters, .. } = &*self.limiter;
         let Some(demand) = Demand::of(limits, &self.client, request) else {
-            return Ok(None);
+            return match self.stop() {
+                Some(limit) if stops::touches_data(request, &self.client, &self.users) => {
+                    Err(refusal(&self.client, limit))
+                }
+                _ => Ok(None),
+            };
         };
         let now = self.limiter.now();
         let mut call = lock(&self.call);
         let admitted = lock(counters).admit(limits, now, &mut call, demand);
-        admitted.map_err(|limit| self.refusal(limit))?;
+        admitted.map_err(|limit| refusal(&self.client, limit))?;
         Ok(demand
             .limits_of_answer(limits)
             .filter(|_| !matches!(request, Request::Watch(_))))
@@ -111,27 +135,45 @@ impl Meter {
         Demand::of(&self.limiter.limits, &self.client, request).map(|demand| demand.limits())
     }
 
-    fn refusal(&self, limit: &RateLimit) -> Failure {
-        if REFUSED.admits(&limit.scope) {
-            let (caller, address) = super::audit::origin(&self.client);
-            let limit = excerpt(limit.scope.to_string());
-            tracing::info!(caller, address, limit, "a rate limit has refused a call");
-        }
-        Reason::rate_limit(limit)
+    /// The limit with the rate 0 for the user or the address of the client.
+    fn stop(&self) -> Option<&RateLimit> {
+        self.limiter
+            .stops()
+            .find(|limit| stops::names(limit, &self.client))
     }
 }
 
-/// The limits that wait for the size of an answer.
+/// Logs a refusal, and returns its failure.
+pub(super) fn refusal(client: &Client, limit: &RateLimit) -> Failure {
+    if REFUSED.admits(&limit.scope) {
+        let (caller, address) = super::audit::origin(client);
+        let limit = excerpt(limit.scope.to_string());
+        tracing::info!(caller, address, limit, "a rate limit has refused a call");
+    }
+    Reason::rate_limit(limit)
+}
+
+/// The part of the limits that waits for an answer.
 #[derive(Debug)]
-pub(crate) struct Charge {
-    limiter: Arc<Limiter>,
-    limits: LimitSet,
+pub(crate) enum Charge {
+    /// These limits count its size.
+    Bytes(Arc<Limiter>, LimitSet),
+    /// A client with the rate 0 gets this failure in the place of a record.
+    Probe(Failure),
 }
 
 impl Charge {
-    pub(super) fn answered(self, response: &Response) {
-        let (limiter, bytes) = (&self.limiter, response.outcome.as_ref().map_or(0, answer_bytes));
-        lock(&limiter.counters).charge(&limiter.limits, limiter.now(), self.limits, bytes);
+    pub(super) fn answered(self, response: &mut Response) {
+        match (self, &response.outcome) {
+            (Charge::Bytes(limiter, limits), outcome) => {
+                let bytes = outcome.as_ref().map_or(0, answer_bytes);
+                lock(&limiter.counters).charge(&limiter.limits, limiter.now(), limits, bytes);
+            }
+            (Charge::Probe(refusal), Ok(Answer::Found(_) | Answer::Read { record: Some(_), .. })) => {
+                response.outcome = Err(refusal);
+            }
+            (Charge::Probe(_), _) => {}
+        }
     }
 }
 
@@ -148,7 +190,7 @@ mod tests {
             let mut limit = RateLimit::new(LimitScope::Prefix("k".into()));
             limit.bytes_per_second = Some(1);
             let limiter = Limiter::of(None, vec![limit]).expect("a limit");
-            let [own, other] = [(); 2].map(|()| limiter.meter(Client::default()));
+            let [own, other] = [(); 2].map(|()| limiter.meter(Client::default(), Arc::default()));
             let is_admitted = |meter: Arc<Meter>| {
                 let (key, consistency) = (vec![b'k'; 10_000].into(), Consistency::Stale);
                 let counted = meter.count(&Request::Get { key, consistency });

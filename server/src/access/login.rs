@@ -202,7 +202,8 @@ impl Login {
     /// The meter for a new call of the client; `None`: the cluster has no rate limits.
     #[inline]
     pub(crate) fn meter(&self) -> Option<Arc<Meter>> {
-        self.limiter.as_ref().map(|limiter| limiter.meter(self.client()))
+        let limiter = self.limiter.as_ref()?;
+        Some(limiter.meter(self.client(), Arc::clone(&self.caller.users)))
     }
 
     /// Credentials of the client's connection.

@@ -17,6 +17,7 @@
 //! nodes.rs           decides which certificates identify nodes
 //! admission.rs       checks each request where it enters the cluster
 //! limiter.rs         counts calls against the rate limits
+//! limiter/stops.rs   what else a limit with the rate 0 refuses or ends
 //! audit.rs           logs changes, failed logins and denied calls
 //! ```
 //! Each node checks the requests of its own clients and trusts other nodes: a forwarded request has been checked

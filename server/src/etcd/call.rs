@@ -159,7 +159,7 @@ impl Call {
 }
 
 /// Returns whether the rate limits count a call. In a stream of watches they count each watch instead. The other
-/// methods administer the cluster, or keep or release a lease or lock.
+/// methods administer the cluster, or keep or release a lease.
 fn is_limited(method: &MethodName) -> bool {
     matches!(
         method.method,
@@ -172,7 +172,9 @@ fn is_limited(method: &MethodName) -> bool {
             | "LeaseTimeToLive"
             | "LeaseLeases"
             | "Lock"
+            | "Unlock"
             | "Campaign"
+            | "Resign"
             | "Proclaim"
             | "Leader"
             | "Observe"

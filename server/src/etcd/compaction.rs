@@ -6,11 +6,13 @@ use raftkv_protocol::{CheckedCommand, ClusterVersion, Command, Request, Revision
 
 use super::session::Session;
 use super::{Result, errors, records};
+use crate::rights::Need;
 
 pub(super) async fn compact(session: &Session, request: CompactionRequest) -> Result<Done> {
     let service = &session.service;
     let oldest = Revision(u64::try_from(request.revision).map_err(|_| errors::COMPACTED)?);
     let trim = session.admit(Request::Write(CheckedCommand::keep_history_from(oldest)))?;
+    session.check_stops(Need::Administrator)?;
     if oldest > service.catch_up().await?.revision {
         return Err(errors::FUTURE_REVISION);
     }

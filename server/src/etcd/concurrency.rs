@@ -15,7 +15,8 @@ use raftkv_etcd::messages::{
 };
 use raftkv_etcd::{Code, Status};
 use raftkv_protocol::{
-    Compare, KeySpan, Keys, Op, Previous, Relation, Request, Revision, Test, Txn, WatchRequest, WatchStart,
+    CheckedCommand, Command, Compare, KeySpan, Keys, LeaseId, Op, Previous, Relation, Request, Revision,
+    Test, Txn, WatchRequest, WatchStart,
 };
 
 use super::range::range;
@@ -45,6 +46,9 @@ pub(super) async fn lock(
 }
 
 pub(super) async fn unlock(session: &Session, UnlockRequest { key }: UnlockRequest) -> Result<Done> {
+    if let Some(done) = release(session, &key, Vec::new()).await? {
+        return Ok(done);
+    }
     let deleted = delete::delete_range(
         session,
         DeleteRangeRequest {
@@ -80,12 +84,52 @@ pub(super) async fn proclaim(session: &Session, request: ProclaimRequest) -> Res
 
 pub(super) async fn resign(session: &Session, request: ResignRequest) -> Result<Done> {
     let own = request.leader.ok_or(MISSING_LEADER)?;
-    let delete = Op::Delete {
-        keys: Keys::One(&own.key),
-        previous: Previous::Unwanted,
-    };
-    let (header, _) = execute(session, if_present(&own, vec![delete])).await?;
+    let txn = if_present(&own, vec![deletion(&own.key)]);
+    if let Some(done) = release(session, &own.key, txn.compare.clone()).await? {
+        return Ok(done);
+    }
+    let (header, _) = execute(session, txn).await?;
     Ok(Done { header })
+}
+
+/// Deletes the key of a participant past the rate limits, if the conditions hold. `None`: nothing was deleted, and
+/// the call continues as an ordinary write.
+async fn release<'a>(
+    session: &Session,
+    key: &'a [u8],
+    mut compare: Vec<Compare<'a>>,
+) -> Result<Option<Done>> {
+    let Some((id, session)) = lease_in(key).zip(session.unmetered()) else {
+        return Ok(None);
+    };
+    // The limits treat this like the revocation of the lease, which would also delete the key.
+    let revoke = CheckedCommand::new(&Command::RevokeLease { id }, session.limits());
+    session.count(&Request::Write(revoke.map_err(errors::of_write)?))?;
+    compare.push(Compare {
+        keys: Keys::One(key),
+        test: Test::Lease(Relation::Equal, Some(id)),
+    });
+    let txn = Txn {
+        compare,
+        then: vec![deletion(key)],
+        otherwise: Vec::new(),
+    };
+    let (header, result) = execute(&session, txn).await?;
+    Ok(result.succeeded().then_some(Done { header }))
+}
+
+/// The lease that the key `NAME/LEASE` names.
+fn lease_in(key: &[u8]) -> Option<LeaseId> {
+    let start = key.iter().rposition(|byte| *byte == b'/')? + 1;
+    let id = i128::from_str_radix(str::from_utf8(&key[start..]).ok()?, 16).ok()?;
+    records::lease(id as i64)
+}
+
+fn deletion(key: &[u8]) -> Op<'_> {
+    Op::Delete {
+        keys: Keys::One(key),
+        previous: Previous::Unwanted,
+    }
 }
 
 pub(super) async fn leader(session: &Session, request: LeaderRequest) -> Result<LeaderResponse> {

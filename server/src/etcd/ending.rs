@@ -73,7 +73,7 @@ impl Ending {
             tokio::select! {
                 biased;
                 // A short write must get its answer, whatever happens to its login.
-                () = session.rights_ended(), if session.needs.is_some() => RIGHTS_CHANGED,
+                status = session.rights_ended(), if session.needs.is_some() => status,
                 () = stop.begun(), if self.is_endless => errors::STOPPED,
                 status = leader_lost, if self.is_endless => status,
                 () = deadline, if self.deadline.is_some() => {

@@ -250,10 +250,34 @@ impl Session {
         }
     }
 
-    /// Waits until the login ends, or a right on which the call depends.
-    pub(super) async fn rights_ended(&self) {
-        let goes_on = |login: Login| self.locked_needs().is_none_or(|needs| login.meets(&needs));
+    /// Waits until the login ends, or a right on which the call depends, or until the call gets the rate 0.
+    pub(super) async fn rights_ended(&self) -> raftkv_etcd::Status {
+        let mut stop = None;
+        let goes_on = |login: Login| {
+            self.locked_needs().is_none_or(|needs| {
+                stop = login.check_stops(&needs).err();
+                stop.is_none() && login.meets(&needs)
+            })
+        };
         self.login.clone().lasts_while(goes_on).await;
+        stop.map_or(RIGHTS_CHANGED, errors::of_read)
+    }
+
+    /// Checks that no limit with the rate 0 covers a need.
+    pub(super) fn check_stops(&self, need: Need) -> Result<()> {
+        let checked = self.present()?.check_stops(&need.into());
+        checked.map_err(|failure| {
+            self.service.note_refused();
+            errors::of_read(failure)
+        })
+    }
+
+    /// The session for requests that the rate limits do not count; `None`: there are no limits.
+    pub(super) fn unmetered(&self) -> Option<Session> {
+        self.login.meter().map(|_| Session {
+            service: self.service.for_client(&self.login, None),
+            ..self.clone()
+        })
     }
 
     /// The session in which the node takes back a write of this call.
@@ -273,7 +297,12 @@ impl Session {
     /// Checks the permissions of the client. A stream depends on them from now on.
     pub(super) fn admit(&self, request: Request) -> Result<Request> {
         self.depend_on(|| Need::of(&request));
-        self.check(request)
+        let request = self.check(request)?;
+        // The meter of a stream has the limits of its start.
+        if let Some(need) = self.needs.as_ref().and_then(|_| Need::of(&request)) {
+            self.check_stops(need)?;
+        }
+        Ok(request)
     }
 
     /// Checks the permissions of the client.

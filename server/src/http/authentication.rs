@@ -20,7 +20,7 @@ use super::answer::{JSON, json_bytes};
 use super::documents::{Identity, KeyRange, Nullable, Octets};
 use super::error::HttpError;
 use crate::access::{Caller, Grants, Login, NodeAccess, audit};
-use crate::rights::{Need, Needs};
+use crate::rights::Need;
 
 const USAGE: &str =
     "send one header field `Authorization: Bearer TOKEN`, or the token as the password of Basic";
@@ -182,8 +182,11 @@ pub(super) fn complete(mut response: Response, login: Login, challenge: Challeng
         return response;
     }
     let need = response.extensions_mut().remove::<Need>();
-    let needs = need.map_or_else(|| login.all_rights(), Needs::from);
-    let ended = login.lasts_while(move |login| login.meets(&needs)).boxed().fuse();
+    let ended = match need {
+        Some(need) => login.lasts_while(move |login| login.continues(&need)).boxed(),
+        None => login.ended().boxed(),
+    };
+    let ended = ended.fuse();
     response.map(|body| Body::new(WhileLoggedIn { body, ended }))
 }
 

@@ -80,7 +80,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Keeps the login of a connection current, until it ends or a watch loses its right. The frames of watches cannot
+/// Keeps the login of a connection current, until it ends or a watch loses its right or gets the rate 0. The frames of watches cannot
 /// be taken back one by one, so the connection ends then, and its client resumes the other watches.
 async fn follow_rules(login: Option<&RefCell<Login>>, connection: ConnectionId, shared: &ListenerContext) {
     let first = login.map(|login| login.borrow().clone()).unwrap_or_else(|| {
@@ -95,7 +95,7 @@ async fn follow_rules(login: Option<&RefCell<Login>>, connection: ConnectionId, 
     let goes_on = |present: Login| {
         let is_permitted = shared
             .watches
-            .are_permitted(connection, |need| present.permits(need));
+            .are_permitted(connection, |need| present.continues(need));
         // A client that has a password logs in only when it connects.
         let can_log_in = present.rules() == RuleSource::Users && !present.is_by_token();
         let former = login.map(|login| login.replace(present).rules());

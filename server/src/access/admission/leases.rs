@@ -240,7 +240,7 @@ impl LeaseCheck {
 
 impl Observer {
     fn next(self, check: Option<Box<LeaseCheck>>, response: Response) -> ControlFlow<Response, Admitted> {
-        let response = match check {
+        let mut response = match check {
             None => response,
             Some(check) => match check.next(response) {
                 ControlFlow::Continue(next) => return ControlFlow::Continue(next.observed_by(self)),
@@ -249,7 +249,7 @@ impl Observer {
         };
         match self {
             Observer::Audit(entry) => entry.answered(&response),
-            Observer::Charge(charge) => charge.answered(&response),
+            Observer::Charge(charge) => charge.answered(&mut response),
         }
         ControlFlow::Break(response)
     }

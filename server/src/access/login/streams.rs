@@ -7,11 +7,11 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::OptionFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use raftkv_protocol::{Guard, RuleSource};
+use raftkv_protocol::{Failure, Guard, RuleSource};
 use raftkv_tls::token::Expiry;
 use tokio::task::unconstrained;
 
-use super::super::{Basis, Grants};
+use super::super::{Basis, Grants, limiter};
 use super::{Login, LoginError};
 use crate::rights::{Need, Needs, Rights};
 
@@ -40,6 +40,24 @@ impl Login {
         self.grants
             .as_ref()
             .is_none_or(|grants| needs.are_met(&grants.rights))
+    }
+
+    /// Checks that no limit with the rate 0 ends a stream with these needs.
+    ///
+    /// # Errors
+    /// `overloaded`, with the limit.
+    pub(crate) fn check_stops(&self, needs: &Needs) -> Result<(), Failure> {
+        let Some(limits) = &self.limiter else {
+            return Ok(());
+        };
+        let client = self.client();
+        let stop = limits.stop_of(&client, needs);
+        stop.map_or(Ok(()), |limit| Err(limiter::refusal(&client, limit)))
+    }
+
+    /// Returns whether the rights and the limits let a watch with this need continue.
+    pub(crate) fn continues(&self, need: &Need) -> bool {
+        self.permits(need) && (self.limiter.is_none() || self.check_stops(&need.clone().into()).is_ok())
     }
 
     /// The needs of a stream about which nothing else is known.

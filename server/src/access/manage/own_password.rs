@@ -11,6 +11,7 @@ use raftkv_protocol::{
 
 use super::super::{Login, NodeAccess, audit};
 use super::{Served, too_long};
+use crate::rights::Need;
 
 impl Login {
     /// Serves the request of a login that was renewed after a barrier.
@@ -32,6 +33,7 @@ impl Login {
             }
             None | Some(Guard::Local | Guard::File { .. }) => return refused(AuthError::NotEnabled),
         };
+        self.check_stops(&Need::Administrator.into())?;
         match new.0.len() {
             0 => return refused(AuthError::Invalid("the new password is empty".to_owned())),
             1..=MAX_PASSWORD_BYTES => {}

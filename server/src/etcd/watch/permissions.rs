@@ -1,4 +1,4 @@
-//! Ends the watches of a stream whose client has lost the right to read their keys.
+//! Ends the watches of a stream whose client has lost the right to read their keys, or has got the rate 0 for them.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -37,7 +37,7 @@ impl Watches {
         let forbidden = self
             .active
             .iter()
-            .filter(|(_, watch)| !login.permits(&watch.need));
+            .filter(|(_, watch)| !login.continues(&watch.need));
         // The `created` responses have to keep their order.
         let lacks_created = forbidden
             .clone()
@@ -52,16 +52,19 @@ impl Watches {
         let (header, _) = self.session.service.status().await?;
         for (request, id) in forbidden {
             self.await_beginning(request).await?;
-            if self.remove(request).is_none() {
+            let Some(watch) = self.remove(request) else {
                 continue;
-            }
+            };
             self.unsent.retain(|unsent| {
                 let response = &unsent.response;
                 response.watch_id != id || response.created || response.canceled
             });
             let end = WatchResponse {
                 canceled: true,
-                cancel_reason: cancel_reason(&errors::PERMISSION_DENIED),
+                cancel_reason: match login.permits(&watch.need) {
+                    true => errors::TOO_MANY_REQUESTS.to_string(),
+                    false => cancel_reason(&errors::PERMISSION_DENIED),
+                },
                 ..response(&header, id)
             };
             self.unsent.push_back(end.into());

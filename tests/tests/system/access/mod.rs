@@ -5,6 +5,7 @@ mod lockout;
 mod node_rights;
 mod own_password;
 mod rate_limits;
+mod rate_zero;
 mod tls;
 mod tokens;
 mod users_http;

@@ -15,7 +15,7 @@ pub(super) fn run(kvctl: &Kvctl, line: &str) -> Printed {
 }
 
 /// `kvctl` repeats a refused call until its time has passed.
-fn assert_kvctl_is_refused(kvctl: &Kvctl, line: &str, limit: &str) {
+pub(super) fn assert_kvctl_is_refused(kvctl: &Kvctl, line: &str, limit: &str) {
     eventually("a refusal that names the limit", || {
         let printed = kvctl.run(&Vec::from_iter(line.split(' ').chain(["--timeout=300ms"])));
         assert_eq!(printed.code, Some(3), "{line}: {printed:?}");
@@ -26,7 +26,7 @@ fn assert_kvctl_is_refused(kvctl: &Kvctl, line: &str, limit: &str) {
 }
 
 #[track_caller]
-fn assert_refused(reply: &Reply, limit: &str) {
+pub(super) fn assert_refused(reply: &Reply, limit: &str) {
     assert_eq!(
         (reply.status, reply.headers["retry-after"].as_bytes()),
         (429, &b"1"[..]),

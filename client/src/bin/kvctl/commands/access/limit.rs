@@ -19,7 +19,7 @@ use crate::output::{self, Format};
 /// List, set or remove rate limits for a user, an address or a prefix
 ///
 /// Each node counts the calls of its own clients, in all protocols, and refuses those above a limit as overloaded.
-/// Renewals of leases, probes and administration are never limited.
+/// Renewals of leases, probes and the management of users, members and limits are never limited.
 ///
 /// Example: kvctl limit set --for-user batch --rate 100 --bytes 10MiB --for 1h
 #[derive(Args, Debug)]
@@ -44,7 +44,7 @@ enum Action {
 struct Set {
     #[command(flatten)]
     scope: Scope,
-    /// Calls per second at each node; 0 refuses all
+    /// Calls per second at each node; 0 refuses all, and ends open watches
     #[arg(long, value_name = "N", group = "rates")]
     rate: Option<u64>,
     /// Bytes of requests and answers per second at each node, such as 500000, 64KiB or 10MB

@@ -1,0 +1,95 @@
+//! Limits with the rate 0. They also refuse requests that no rate counts, and end open streams.
+
+use raftkv_protocol::{Command, KeySpan, LimitScope, Owner, RateLimit, Request, decode_command};
+
+use super::super::Users;
+use crate::client::Client;
+use crate::rights::{Needs, Rights};
+
+/// Returns whether a limit has room for no call.
+pub(super) fn is_stop(limit: &RateLimit) -> bool {
+    limit.calls_per_second == Some(0) || limit.bytes_per_second == Some(0)
+}
+
+/// Returns whether a limit is for the user or the address of the client.
+pub(super) fn names(limit: &RateLimit, client: &Client) -> bool {
+    match &limit.scope {
+        LimitScope::User(name) => client.user.as_deref() == Some(name.as_str()),
+        LimitScope::Address(network) => client.address.is_some_and(|address| network.contains(address)),
+        _ => false,
+    }
+}
+
+/// Returns whether a stream depends on something that the limit covers. Renewals need only a name, so none covers them.
+pub(super) fn covers(limit: &RateLimit, client: &Client, needs: &Needs) -> bool {
+    let suffice = |keys: Vec<KeySpan>| needs.are_met(&Rights::listed(false, keys.clone(), keys));
+    match &limit.scope {
+        LimitScope::Prefix(prefix) => suffice(vec![KeySpan::all()]) && !suffice(keys_without(prefix)),
+        _ => names(limit, client) && !suffice(Vec::new()),
+    }
+}
+
+fn keys_without(prefix: &[u8]) -> Vec<KeySpan> {
+    let KeySpan { from, to } = KeySpan::prefix(prefix);
+    let before = KeySpan {
+        to: Some(from),
+        ..KeySpan::all()
+    };
+    let after = to.map(|from| KeySpan { from, to: None });
+    let spans = std::iter::once(before).chain(after);
+    spans.filter(|span| !span.is_empty()).collect()
+}
+
+/// Returns whether a request that no rate counts reads or changes data, beyond the client's own leases.
+pub(super) fn touches_data(request: &Request, client: &Client, users: &Users) -> bool {
+    match request {
+        Request::Backup(_) => true,
+        Request::Write(command) => changes_data(command.encoded(), client, users),
+        _ => false,
+    }
+}
+
+fn changes_data(command: &[u8], client: &Client, users: &Users) -> bool {
+    match decode_command(command) {
+        Ok(Command::Compact { .. } | Command::KeepHistoryFrom { .. } | Command::Replay(_)) => true,
+        Ok(Command::Once { command, .. }) => changes_data(command, client, users),
+        // An id that a client has chosen can have the mark of nobody.
+        Ok(Command::RevokeLease { id }) => Owner::of_lease(id).is_some_and(|owner| {
+            let owns = |name: &str| Owner::of(name) == owner;
+            !client.user.as_deref().is_some_and(owns)
+                && users.applied().state().users().any(|(name, _)| owns(name))
+        }),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rights::Need;
+
+    #[test]
+    fn a_limit_covers_the_streams_of_its_client_or_of_its_keys() {
+        let client = Client::new(Some("app".into()), None);
+        let needs = [
+            Need::Read(KeySpan::prefix(b"a/")),
+            Need::Write(KeySpan::one(b"b/1")),
+            Need::Read(KeySpan::prefix(b"c/")),
+            Need::Read(KeySpan::all()),
+            Need::Administrator,
+            Need::Listed,
+        ];
+        for (scope, covered) in [
+            (LimitScope::User("app".into()), "xxxxx-"),
+            (LimitScope::User("other".into()), "------"),
+            (LimitScope::Prefix("b/".into()), "-x-x--"),
+            (LimitScope::Prefix("a/1".into()), "x--x--"),
+            (LimitScope::Prefix("".into()), "xxxx--"),
+        ] {
+            let limit = RateLimit::new(scope);
+            let found = needs.clone().map(|need| covers(&limit, &client, &need.into()));
+            let found = String::from_iter(found.map(|covers| if covers { 'x' } else { '-' }));
+            assert_eq!(found, covered, "{}", limit.scope);
+        }
+    }
+}
