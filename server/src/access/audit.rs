@@ -1,11 +1,13 @@
-//! The audit trail: log lines about administration, failed logins and denied calls.
+//! The audit trail: log lines about administration, logins and denied calls.
 //!
 //! The node of the client writes the line of a change, because only that node knows the client's address. The leader
 //! writes those of changes that nobody has requested.
 
 mod actions;
+mod logins;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Instant;
 
 use raftkv_protocol::{
     Answer, AuthAnswer, ErrorCode, Failure, MemberCommand, NodeName, RateLimit, Request, Response,
@@ -13,13 +15,16 @@ use raftkv_protocol::{
 use tracing::{info, warn};
 
 use super::admission::Observer;
-use super::{Admitted, Caller, Users};
+use super::caller::Proof;
+use super::{Admitted, Caller, Login, Users};
 use crate::client::Client;
 use crate::logging::{BoundedLines, excerpt};
 use crate::membership::Membership;
 use crate::replica::Hop;
 use actions::Action;
+pub(super) use logins::KnownLogins;
 
+static LOGINS: BoundedLines = BoundedLines::new("logins");
 static FAILED_LOGINS: BoundedLines = BoundedLines::new("failed logins");
 static DENIED_CALLS: BoundedLines = BoundedLines::new("denied calls");
 
@@ -30,6 +35,29 @@ pub(super) fn origin(client: &Client) -> (String, String) {
         excerpt(client.user.as_deref().unwrap_or_default()),
         address.unwrap_or_default(),
     )
+}
+
+/// Logs that the rules have accepted the name of a client, unless the same login has a recent line.
+pub(super) fn login(login: &Login) {
+    if login.name().is_none() || login.grants().is_none() {
+        return;
+    }
+    let (method, hash) = match login.proof() {
+        None => ("certificate", None),
+        Some(Proof::Login(_)) => ("password", None),
+        Some(Proof::Named(hash)) => ("token", Some(hash.to_bytes())),
+        Some(Proof::Refused) => return,
+    };
+    let (client, users) = (login.client(), &login.caller().users);
+    let key = (&client.user, client.address, method, hash);
+    if users
+        .known_logins
+        .admit(Instant::now(), key, || LOGINS.admits(client.key()))
+    {
+        let ((caller, address), applied) = (origin(&client), users.applied());
+        let token = hash.and_then(|hash| Some(excerpt(&applied.state().token(&hash)?.name)));
+        info!(caller, address, method, token, "audit: login");
+    }
 }
 
 /// Logs the refusal of a password or token. `name` is the one that the client has sent.
@@ -123,12 +151,14 @@ pub(crate) struct Entry {
 }
 
 impl Admitted {
-    /// Arranges the line for a request that changes users, limits, members or the version, or begins a backup.
+    /// Arranges the line for a request that changes users, limits, members or the version, compacts the
+    /// history, or begins a backup.
     #[inline]
     pub(crate) fn audited(self, client: &Client, hop: Hop, users: &Users) -> Admitted {
         match &self.request {
             Request::Get { .. } | Request::Range(_) => self,
-            Request::Write(command) if !command.changes_users() => self,
+            // This saves the decoding of larger transactions.
+            Request::Write(command) if command.effort().steps > 1 => self,
             _ if self.is_observed() => self,
             request => match Action::of(request) {
                 None => self,

@@ -11,7 +11,7 @@ use raftkv_tls::token::{Expiry, TokenHash};
 use super::login_token::LoginToken;
 use super::passwords::Attempt;
 use super::users::Applied;
-use super::{Access, Basis, Credentials, Grants, Login, LoginError, Users, login_expiry};
+use super::{Access, Basis, Credentials, Grants, Login, LoginError, Users, audit, login_expiry};
 use crate::client::Client;
 use crate::store::AuthState;
 
@@ -71,6 +71,7 @@ impl Caller {
     pub(crate) fn log_in(&self, token: Option<&[u8]>) -> Result<Login, LoginError> {
         let login = Login::new(self.clone(), token.map(Proof::of))?;
         login.use_token()?;
+        audit::login(&login);
         Ok(login)
     }
 

@@ -170,6 +170,10 @@ impl Login {
         }
     }
 
+    pub(super) fn proof(&self) -> Option<&Proof> {
+        self.token.as_ref()
+    }
+
     pub(super) fn is_by_password(&self) -> bool {
         matches!(self.token, Some(Proof::Login(_)))
     }

@@ -10,6 +10,7 @@ use raftkv_protocol::{
     RuleSource, Secret, SigningKey, StoredToken, TokenInfo, UserInfo,
 };
 
+use super::caller::Proof;
 use super::users::pass_barrier;
 use super::{Admitted, Login, NodeAccess, audit};
 use crate::store::{AuthState, User};
@@ -31,7 +32,13 @@ impl Login {
                 let failed = |reason: &str| audit::failed_login(self.caller(), Some(&name), reason);
                 let token = self.caller().exchange(&name, password.0.as_bytes()).await;
                 match token.inspect_err(|failure| failed(&failure.message))? {
-                    Ok(token) => AuthAnswer::LoginToken(token),
+                    Ok(token) => {
+                        let proof = Proof::of(token.0.as_bytes());
+                        if let Ok(login) = Login::new(self.caller().clone(), Some(proof)) {
+                            audit::login(&login);
+                        }
+                        AuthAnswer::LoginToken(token)
+                    }
                     Err(error) => {
                         // Clients with a password try it also while authentication is disabled.
                         if error != AuthError::NotEnabled {

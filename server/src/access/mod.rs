@@ -18,7 +18,7 @@
 //! admission.rs       checks each request where it enters the cluster
 //! limiter.rs         counts calls against the rate limits
 //! limiter/stops.rs   what else a limit with the rate 0 refuses or ends
-//! audit.rs           logs changes, failed logins and denied calls
+//! audit.rs           logs changes, logins and denied calls
 //! ```
 //! Each node checks the requests of its own clients and trusts other nodes: a forwarded request has been checked
 //! already. The users that a node has applied can be outdated, so each admitted request has a [`Guard`]. The state

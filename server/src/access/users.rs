@@ -8,7 +8,7 @@ use raftkv_protocol::{Failure, Guard, Header, LeaseId, LeaseQuery, Owner, RateLi
 use raftkv_raft::{RoleName, Time};
 use tokio::sync::watch;
 
-use super::audit::{self, MemberRequests};
+use super::audit::{self, KnownLogins, MemberRequests};
 use super::key_renewal::KeyRenewal;
 use super::limiter::Limiter;
 use super::login_expiry::LoginExpiry;
@@ -46,6 +46,7 @@ pub(crate) struct Users {
     /// The load that the clients cause.
     pub(crate) load: LoadMeter,
     pub(crate) member_requests: MemberRequests,
+    pub(super) known_logins: KnownLogins,
     /// Log time of the last batch in which there were rate limits, in microseconds.
     log_time_us: AtomicU64,
 }

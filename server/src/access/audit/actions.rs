@@ -57,10 +57,7 @@ impl Action {
     /// Describes a request; `None`: it is no part of the audit trail.
     pub(super) fn of(request: &Request) -> Option<Action> {
         Some(match request {
-            Request::Write(command) => match decode_command(command.encoded()) {
-                Ok(Command::Auth(change)) => of_users(&change),
-                _ => return None,
-            },
+            Request::Write(command) => of_command(command.encoded())?,
             Request::Member(command) => of_member(command),
             Request::Roster(roster) => match &**roster {
                 RosterRequest::Change(change) => of_roster(change),
@@ -78,6 +75,17 @@ impl Action {
             },
             _ => return None,
         })
+    }
+}
+
+fn of_command(command: &[u8]) -> Option<Action> {
+    match decode_command(command).ok()? {
+        Command::Auth(change) => Some(of_users(&change)),
+        Command::Compact { oldest } | Command::KeepHistoryFrom { oldest } => {
+            Some(Action::new("compact history").with(format!("before revision {oldest}")))
+        }
+        Command::Once { command, .. } => of_command(command),
+        _ => None,
     }
 }
 

@@ -58,6 +58,7 @@ fn each_change_and_backup_has_one_line_without_secrets() {
     assert_eq!(root(&format!("token revoke {token}x --force")).code, Some(1));
     ok(root("user delete eve"));
     ok(root("set k v"));
+    http("/v3/kv/compaction", r#"{"revision":2}"#);
     http("/v1/limits", r#"{"prefix":"p","rate":5,"for_seconds":0.001}"#);
     ok(root("cluster-version raise"));
     ok(root(&format!(
@@ -77,6 +78,7 @@ fn each_change_and_backup_has_one_line_without_secrets() {
         ("root", "add role|app"),
         ("root", "grant permission|app|read prefix a/"),
         ("root", "delete user|eve"),
+        ("root", "compact history|before revision 2"),
         ("root", "set limit|prefix p|5 calls per second, for 1 ms"),
         ("root", "raise cluster version|4"),
         ("root", "begin backup"),
@@ -188,6 +190,44 @@ fn failed_logins_and_denied_calls_of_each_protocol_have_a_bounded_number_of_line
         ["root", "", "root", "", ""].map(|caller| format!("{caller}|127.0.0.1"))
     );
     assert!(!cluster.node(0).output().contains("hunter2"));
+}
+
+#[test]
+fn a_login_has_one_line_however_often_it_is_repeated() {
+    let mut cluster = start_nodes_with(1, JSON);
+    let kvctl = cluster.kvctl();
+    for name in ["native", "basic", "etcd"] {
+        ok(kvctl.run_with_input(&["user", "add", name, "--timeout=60s"], b"hunter2\n"));
+    }
+    cluster.enable_users();
+    ok(run(&cluster.kvctl(), "whoami"));
+    for _ in 0..2 {
+        ok(run(&kvctl, "--user native:hunter2 whoami"));
+        // The name is `basic`, and the password `hunter2`.
+        let basic = agent().get(cluster.url(0, "/v1/whoami"));
+        let basic = basic.header("authorization", "Basic YmFzaWM6aHVudGVyMg==");
+        assert_eq!(basic.call().expect("an answer").status(), 200);
+        let etcd = r#"{"name":"etcd","password":"hunter2"}"#;
+        assert_eq!(post(&cluster.url(0, "/v3/auth/authenticate"), etcd).status, 200);
+    }
+    ok(run(&cluster.kvctl(), "role add last"));
+    let output = cluster.node_mut(0).log_until("add role");
+    assert!(!output.contains("hunter2"), "{output}");
+    assert_eq!(
+        lines(
+            &cluster,
+            0,
+            "audit: login",
+            &["address", "caller", "method", "token"]
+        ),
+        [
+            "root|token|tests",
+            "native|password",
+            "basic|password",
+            "etcd|password"
+        ]
+        .map(|line| format!("127.0.0.1|{line}"))
+    );
 }
 
 #[test]
