@@ -9,6 +9,7 @@ use axum::response::Response;
 use futures_util::future::{FutureExt, OptionFuture};
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use raftkv_etcd::{Code, Message, Status};
+use raftkv_protocol::ErrorCode;
 use raftkv_tls::token::TOKEN_PREFIX;
 
 use super::ending::Ending;
@@ -20,7 +21,7 @@ use super::session::Session;
 use super::{Result, Service, errors, gzip};
 use crate::access::{Caller, Login, LoginError};
 use crate::client::Client;
-use crate::metrics::MethodName;
+use crate::metrics::{MethodName, RequestKind};
 use crate::runtime::{MemoryBudget, Transfer, within};
 
 const API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
@@ -267,7 +268,11 @@ async fn in_time<T>(session: &Session, read: Pin<&mut impl Future<Output = Resul
         )
     })
     .flatten()
-    .inspect_err(|_| session.service.note_refused())
+    .inspect_err(|_| {
+        session
+            .service
+            .note_refused(RequestKind::Unread, ErrorCode::BadRequest)
+    })
 }
 
 /// Sends responses until they end, or until the call has to end.

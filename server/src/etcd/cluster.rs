@@ -14,7 +14,7 @@ use raftkv_protocol::{self as native, At, KeySpan, MemberCommand, Request, RoleN
 use super::range::Pages;
 use super::session::Session;
 use super::{CLUSTER_VERSION, Result, VERSION, errors, members, records};
-use crate::metrics::Statistics;
+use crate::metrics::{RequestKind, Statistics};
 use crate::rights::Need;
 
 /// Interval at which a health watch checks the node.
@@ -94,7 +94,7 @@ pub(super) async fn defragment(session: &Session, _: Empty) -> Result<Done> {
 /// Hashes all records at a revision. The result is equal on all members, but differs from etcd's.
 pub(super) async fn hash(session: &Session, request: HashKvRequest) -> Result<HashKvResponse> {
     session.check_root()?;
-    session.check_stops(Need::Administrator)?;
+    session.check_stops(RequestKind::Range, Need::Administrator)?;
     let at = records::past(request.revision).map_or(At::Latest, At::Revision);
     let mut pages = Pages::new(
         session,

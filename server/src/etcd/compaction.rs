@@ -6,13 +6,14 @@ use raftkv_protocol::{CheckedCommand, ClusterVersion, Command, Request, Revision
 
 use super::session::Session;
 use super::{Result, errors, records};
+use crate::metrics::RequestKind;
 use crate::rights::Need;
 
 pub(super) async fn compact(session: &Session, request: CompactionRequest) -> Result<Done> {
     let service = &session.service;
     let oldest = Revision(u64::try_from(request.revision).map_err(|_| errors::COMPACTED)?);
     let trim = session.admit(Request::Write(CheckedCommand::keep_history_from(oldest)))?;
-    session.check_stops(Need::Administrator)?;
+    session.check_stops(RequestKind::Write, Need::Administrator)?;
     if oldest > service.catch_up().await?.revision {
         return Err(errors::FUTURE_REVISION);
     }

@@ -23,6 +23,7 @@ use super::range::range;
 use super::session::Session;
 use super::txn::{execute, put_op};
 use super::{Result, delete, errors, records};
+use crate::metrics::RequestKind;
 use queue::acquire;
 
 const NOT_LEADER: Status = Status::fixed(Code::Unknown, "election: not leader");
@@ -221,7 +222,7 @@ async fn next_change(session: &Session, span: KeySpan, after: i64) -> Result<i64
     let mut watch = service
         .node
         .watch(request, service.settings.request_timeout)
-        .map_err(errors::of_read)?;
+        .map_err(|failure| service.refusal(RequestKind::Watch, failure))?;
     loop {
         match watch
             .next_part()

@@ -7,6 +7,7 @@ use axum::response::Response;
 use futures_util::future::{BoxFuture, FutureExt};
 use hyper::body::Incoming;
 use raftkv_etcd::{CONTENT_TYPE, Code, Status};
+use raftkv_protocol::ErrorCode;
 
 use super::call::{Call, log_in, memory_of, without_valid_token};
 use super::pages::Page;
@@ -17,7 +18,7 @@ use super::{
     snapshot, txn, watch, websocket,
 };
 use crate::access::{Caller, Login, audit};
-use crate::metrics::MethodName;
+use crate::metrics::{MethodName, RequestKind};
 use crate::runtime::{Transfer, boxed};
 
 /// A method that is served.
@@ -236,6 +237,10 @@ impl Method {
             let login = login.or_else(|status| without_valid_token(&credentials, &self.name, status));
             if login.is_err() {
                 credentials.note_refused();
+                service
+                    .settings
+                    .refusals
+                    .count(RequestKind::Unread, ErrorCode::PermissionDenied);
                 discard_refused(&mut request, &service.settings).await;
             }
             self.call_as(&service, (login, client), encoding, request).await

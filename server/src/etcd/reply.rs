@@ -13,12 +13,13 @@ use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use raftkv_etcd::{CONTENT_TYPE, Code, Message, Status, write_frame};
+use raftkv_protocol::ErrorCode;
 use serde_json::json;
 
 use super::outgoing::{Outgoing, Prepared, Style};
 use super::pieces::Pieces;
 use super::{Result, Service, errors};
-use crate::metrics::CountedCall;
+use crate::metrics::{CountedCall, RequestKind};
 use crate::permits::Permit;
 use crate::runtime::{MemoryBudget, Reservation, Transfer};
 
@@ -205,6 +206,7 @@ impl Reply {
         let permits = Some(&service.settings.endless_answers).filter(|_| is_endless_json);
         let permit = permits.and_then(|permits| permits.try_acquire(service.owner()));
         if is_endless_json && permit.is_none() {
+            service.note_refused(RequestKind::Watch, ErrorCode::Overloaded);
             return self.refuse(&no_permit());
         }
         let memory = self.memory.clone();

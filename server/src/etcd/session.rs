@@ -19,7 +19,7 @@ use super::{Result, errors, lease};
 use crate::access::{Admitted, Login, Meter, audit};
 use crate::client::ClientKey;
 use crate::config::LimitFlags;
-use crate::metrics::{CallCounts, Statistics};
+use crate::metrics::{CallCounts, Refusals, RequestKind, Statistics};
 use crate::permits::Permits;
 use crate::rights::{Need, Needs};
 use crate::runtime::{Absence, MemoryBudget, NodeHandle, Scratch, Stop};
@@ -53,6 +53,7 @@ pub(crate) struct Settings {
     /// The step of the stop in which the node still serves.
     pub(crate) stop: Stop,
     pub(crate) memory: MemoryBudget,
+    pub(crate) refusals: Refusals,
     pub(crate) scratch: Scratch,
 }
 
@@ -119,21 +120,30 @@ impl Service {
     /// Sends a request at once, without a check of permissions.
     pub(super) fn ask(&self, request: impl Into<Admitted>) -> impl Future<Output = Result<(Header, Answer)>> {
         let request = request.into();
-        let translate: fn(Failure) -> _ = match request.last_request() {
-            Request::Write(_) => errors::of_write,
-            _ => errors::of_read,
-        };
+        let kind = RequestKind::of(request.last_request());
         self.node
             .call(request, self.settings.request_timeout)
             .map(move |response| {
-                let response = response.inspect_err(|_| self.note_refused()).map_err(translate)?;
+                let translate = match kind {
+                    RequestKind::Write => errors::of_write,
+                    _ => errors::of_read,
+                };
+                let response = response.inspect_err(|failure| self.note_refused(kind, failure.code));
+                let response = response.map_err(translate)?;
                 Ok((self.public(response.header), response.outcome.map_err(translate)?))
             })
     }
 
     /// Counts a call that does not reach the node.
-    pub(super) fn note_refused(&self) {
+    pub(super) fn note_refused(&self, kind: RequestKind, code: ErrorCode) {
         self.node.state().users.load.refused(self.node.client());
+        self.settings.refusals.count(kind, code);
+    }
+
+    /// Counts and translates the refusal of a request that does not reach the node.
+    pub(super) fn refusal(&self, kind: RequestKind, failure: Failure) -> raftkv_etcd::Status {
+        self.note_refused(kind, failure.code);
+        errors::of_read(failure)
     }
 
     /// Replaces the node's identity in a header by its public id.
@@ -264,12 +274,9 @@ impl Session {
     }
 
     /// Checks that no limit with the rate 0 covers a need.
-    pub(super) fn check_stops(&self, need: Need) -> Result<()> {
+    pub(super) fn check_stops(&self, kind: RequestKind, need: Need) -> Result<()> {
         let checked = self.present()?.check_stops(&need.into());
-        checked.map_err(|failure| {
-            self.service.note_refused();
-            errors::of_read(failure)
-        })
+        checked.map_err(|failure| self.service.refusal(kind, failure))
     }
 
     /// The session for requests that the rate limits do not count; `None`: there are no limits.
@@ -300,44 +307,45 @@ impl Session {
         let request = self.check(request)?;
         // The meter of a stream has the limits of its start.
         if let Some(need) = self.needs.as_ref().and_then(|_| Need::of(&request)) {
-            self.check_stops(need)?;
+            self.check_stops(RequestKind::of(&request), need)?;
         }
         Ok(request)
     }
 
     /// Checks the permissions of the client.
     pub(super) fn check(&self, request: Request) -> Result<Request> {
+        let kind = RequestKind::of(&request);
         self.present()?
             .admit(request, self.limits())
-            .map_err(|failure| self.refusal(failure))
+            .map_err(|failure| self.refusal(kind, failure))
     }
 
     /// Counts a request of a stream as a call of its own.
     pub(super) fn count(&self, request: &Request) -> Result<()> {
         match self.present()?.meter() {
-            Some(meter) => meter.count(request).map(drop).map_err(|failure| {
-                self.service.note_refused();
-                errors::of_read(failure)
-            }),
+            Some(meter) => meter
+                .count(request)
+                .map(drop)
+                .map_err(|failure| self.service.refusal(RequestKind::of(request), failure)),
             None => Ok(()),
         }
     }
 
-    fn refusal(&self, failure: Failure) -> raftkv_etcd::Status {
+    fn refusal(&self, kind: RequestKind, failure: Failure) -> raftkv_etcd::Status {
         audit::note_denial(self.service.node.client(), &failure);
-        self.translated(failure)
+        self.translated(kind, failure)
     }
 
-    fn translated(&self, failure: Failure) -> raftkv_etcd::Status {
+    fn translated(&self, kind: RequestKind, failure: Failure) -> raftkv_etcd::Status {
         match failure.code {
-            ErrorCode::PermissionDenied => self.denial(),
+            ErrorCode::PermissionDenied => self.denial(kind),
             _ => errors::of_read(failure),
         }
     }
 
     /// The error for a missing permission. The one for anonymous clients makes them log in.
-    fn denial(&self) -> raftkv_etcd::Status {
-        self.service.note_refused();
+    fn denial(&self, kind: RequestKind) -> raftkv_etcd::Status {
+        self.service.note_refused(kind, ErrorCode::PermissionDenied);
         match self.login.name() {
             Some(_) => errors::PERMISSION_DENIED,
             None => errors::USER_EMPTY,
@@ -351,7 +359,7 @@ impl Session {
                     self.service.node.client(),
                     "the call is reserved for administrators",
                 );
-                Err(self.denial())
+                Err(self.denial(RequestKind::Unread))
             }
             Some(_) | None => Ok(()),
         }
@@ -376,7 +384,7 @@ impl Session {
         match self.has_users() && self.login.name().is_none() {
             true => {
                 audit::denied_call(self.service.node.client(), "the call needs a login");
-                Err(errors::USER_EMPTY)
+                Err(self.denial(RequestKind::Unread))
             }
             false => Ok(()),
         }
@@ -392,7 +400,7 @@ impl Session {
         let served = served.map(|(header, answer)| (self.service.public(header), answer));
         served.map_err(|failure| match failure.code {
             ErrorCode::Overloaded => errors::TOO_MANY_REQUESTS,
-            _ => self.translated(failure),
+            _ => self.translated(RequestKind::Status, failure),
         })
     }
 
@@ -444,8 +452,9 @@ impl Session {
             Request::Get { key, .. } => Some(Need::Read(KeySpan::one(key))),
             other => Need::of(other),
         });
+        let kind = RequestKind::of(&request);
         Admitted::new(self.present()?.grants(), request, self.limits())
-            .map_err(|failure| self.refusal(failure))
+            .map_err(|failure| self.refusal(kind, failure))
     }
 
     pub(super) async fn write(&self, command: &Command<'_>) -> Result<(Header, Answer)> {

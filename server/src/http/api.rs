@@ -22,7 +22,7 @@ use super::json::{self, Node};
 use super::query::Query;
 use crate::access::{AccessFile, Admitted, Grants, audit};
 use crate::config::LimitFlags;
-use crate::metrics;
+use crate::metrics::{self, RequestKind};
 use crate::permits::Permits;
 use crate::runtime::{NodeHandle, discard, within};
 use crate::transport::PortTls;
@@ -73,11 +73,13 @@ impl Api {
         request: Request,
         timeout: Duration,
     ) -> impl Future<Output = Result<(Header, Answer), HttpError>> {
+        let kind = RequestKind::of(&request);
         let admitted = Admitted::new(self.grants.as_ref(), request, &self.limits);
         let admitted = admitted.inspect_err(|failure| audit::note_denial(self.node_handle.client(), failure));
         let asked = admitted.map(|request| self.node_handle.call(request, timeout));
         async move {
-            let response = asked?.await?;
+            let refusing = |failure| HttpError::refusing(kind, failure);
+            let response = asked.map_err(refusing)?.await.map_err(refusing)?;
             match response.outcome {
                 Ok(answer) => Ok((response.header, answer)),
                 Err(failure) => Err(HttpError::from(failure).given_by(response.header)),
@@ -86,11 +88,13 @@ impl Api {
     }
 
     /// Checks the rights of the client, and returns the request.
-    pub(super) fn admitted(&self, request: Request) -> Result<Request, Failure> {
+    pub(super) fn admitted(&self, request: Request) -> Result<Request, HttpError> {
+        let kind = RequestKind::of(&request);
         match &self.grants {
             Some(grants) => grants
                 .admit(request, &self.limits)
-                .inspect_err(|failure| audit::note_denial(self.node_handle.client(), failure)),
+                .inspect_err(|failure| audit::note_denial(self.node_handle.client(), failure))
+                .map_err(|failure| HttpError::refusing(kind, failure)),
             None => Ok(request),
         }
     }
@@ -130,7 +134,8 @@ impl Api {
 
     /// The metrics of this node in the Prometheus text format.
     pub(super) async fn metrics(&self) -> Result<String, Failure> {
-        let statistics = self.node_handle.statistics(self.request_timeout).await?;
+        let mut statistics = self.node_handle.statistics(self.request_timeout).await?;
+        self.counts.refusals().add_to(&mut statistics.requests);
         let tls = self.tls.statistics();
         let access = self.access.as_ref().map(|file| file.problems());
         Ok(metrics::text(*statistics, self.counts.statistics(tls, access)))

@@ -18,7 +18,7 @@ use raftkv_tls::token::TOKEN_PREFIX;
 
 use super::answer::{JSON, json_bytes};
 use super::documents::{Identity, KeyRange, Nullable, Octets};
-use super::error::HttpError;
+use super::error::{HttpError, Refused};
 use crate::access::{Caller, Grants, Login, NodeAccess, audit};
 use crate::rights::Need;
 
@@ -168,7 +168,9 @@ impl Challenge {
 /// with the [`Need`] among its extensions.
 pub(super) fn complete(mut response: Response, login: Login, challenge: Challenge) -> Response {
     // The node has counted the calls that it has answered.
-    if response.status() >= StatusCode::BAD_REQUEST && !response.headers().contains_key("raftkv-node-id") {
+    let is_error =
+        response.status() >= StatusCode::BAD_REQUEST || response.extensions().get::<Refused>().is_some();
+    if is_error && !response.headers().contains_key("raftkv-node-id") {
         login.caller().users.load.refused(&login.client());
     }
     if response.status() == StatusCode::FORBIDDEN && login.name().is_none() && login.caller().has_tokens() {
@@ -176,7 +178,9 @@ pub(super) fn complete(mut response: Response, login: Login, challenge: Challeng
             RuleSource::Users => "this request needs a login: send a name and password with Basic, or `Authorization: Bearer TOKEN`".to_owned(),
             _ => format!("this request needs a token: {USAGE}"),
         };
-        return challenge.refuse(Refusal::Unauthenticated(reason));
+        let mut refusal = challenge.refuse(Refusal::Unauthenticated(reason));
+        *refusal.extensions_mut() = std::mem::take(response.extensions_mut());
+        return refusal;
     }
     if response.body().size_hint().exact().is_some() {
         return response;

@@ -172,7 +172,7 @@ fn noted(
                 false => answered.as_mut().poll(context).map(Ok),
             })
             .await?;
-            counts.answered(response.status());
+            counts.answered(&response);
             add_proxy_fields(&mut response);
             if is_last {
                 response

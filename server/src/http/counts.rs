@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use axum::http::StatusCode;
+use axum::response::Response;
 
+use super::error::Refused;
 use crate::access::Problems;
 use crate::etcd::method_names;
-use crate::metrics::{CallCounts, HttpStatistics, Sharded, TlsStatistics};
+use crate::metrics::{CallCounts, HttpStatistics, Refusals, Sharded, TlsStatistics};
 
 /// Counters, shared by all clones.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +21,7 @@ struct Shared {
     connections: AtomicUsize,
     refused: AtomicU64,
     etcd_calls: CallCounts,
+    refusals: Refusals,
     answers: Sharded<BTreeMap<StatusCode, u64>>,
 }
 
@@ -39,8 +42,16 @@ impl Counts {
     }
 
     /// A request was answered.
-    pub(super) fn answered(&self, status: StatusCode) {
-        *self.0.answers.own().entry(status).or_default() += 1;
+    pub(super) fn answered(&self, response: &Response) {
+        *self.0.answers.own().entry(response.status()).or_default() += 1;
+        if let Some(&Refused(kind, code)) = response.extensions().get() {
+            self.0.refusals.count(kind, code);
+        }
+    }
+
+    /// The counters of the requests that have not reached the node.
+    pub(super) fn refusals(&self) -> &Refusals {
+        &self.0.refusals
     }
 
     /// The counters of the etcd API.

@@ -1,5 +1,6 @@
 //! Errors as HTTP answers: a status and `{"error","code"}`.
 
+use axum::Extension;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use raftkv_protocol::{ErrorCode, Failure, Header, Revision};
@@ -7,6 +8,7 @@ use raftkv_protocol::{ErrorCode, Failure, Header, Revision};
 use super::answer::{JSON, header_fields, json_bytes};
 use super::calls::{self, Served};
 use super::documents;
+use crate::metrics::RequestKind;
 
 /// Seconds until a retry: the smallest value that the header field can have.
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
@@ -21,7 +23,13 @@ pub(super) struct HttpError {
     /// Boxed, because errors are rare and their size would be part of every result.
     body: Box<documents::Error>,
     header: Option<Header>,
+    /// `None`: the node has answered and counted the request, or it is no call of the API.
+    refused: Option<Refused>,
 }
+
+/// Marks the response to a request that has not reached the node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Refused(pub(super) RequestKind, pub(super) ErrorCode);
 
 impl HttpError {
     pub(super) fn bad_request(message: impl Into<String>) -> HttpError {
@@ -30,7 +38,7 @@ impl HttpError {
 
     /// The request has no valid token. This code exists only in HTTP; the native protocol refuses the handshake.
     pub(super) fn unauthenticated(message: String) -> HttpError {
-        let mut error = HttpError::bad_request(message);
+        let mut error = HttpError::from_code(ErrorCode::PermissionDenied, message);
         error.status = StatusCode::UNAUTHORIZED;
         error.body.code = "unauthenticated";
         error
@@ -43,6 +51,7 @@ impl HttpError {
             calls::paths(served)
         ));
         error.status = StatusCode::NOT_FOUND;
+        error.refused = None;
         error
     }
 
@@ -64,6 +73,7 @@ impl HttpError {
     }
 
     pub(super) fn from_code(code: ErrorCode, message: impl Into<String>) -> HttpError {
+        let refused = Some(Refused(RequestKind::Unread, code));
         let (status, code) = status_and_code(code);
         HttpError {
             status,
@@ -75,6 +85,7 @@ impl HttpError {
                 ready: None,
             }),
             header: None,
+            refused,
         }
     }
 
@@ -115,7 +126,16 @@ impl HttpError {
     /// Adds the header fields of the node.
     pub(super) fn given_by(mut self, header: Header) -> HttpError {
         self.header = Some(header);
+        self.refused = None;
         self
+    }
+
+    /// The refusal of a request of this kind.
+    pub(super) fn refusing(kind: RequestKind, failure: Failure) -> HttpError {
+        HttpError {
+            refused: Some(Refused(kind, failure.code)),
+            ..failure.into()
+        }
     }
 
     /// Can the same request succeed soon, and is it known that it was not executed?
@@ -164,7 +184,8 @@ impl IntoResponse for HttpError {
             StatusCode::UNSUPPORTED_MEDIA_TYPE => Some((header::ACCEPT_ENCODING, PLAIN)),
             _ => None,
         });
-        (self.status, fields, json_bytes(&self.body)).into_response()
+        let refused = self.refused.map(Extension);
+        (self.status, fields, refused, json_bytes(&self.body)).into_response()
     }
 }
 

@@ -17,6 +17,7 @@ use super::number::Seconds;
 use super::parameter::{self, Parameter};
 use super::query::Query;
 use crate::access::Login;
+use crate::metrics::RequestKind;
 
 /// The path of the calls.
 pub(super) const PATH: &str = "/v1/limits";
@@ -70,7 +71,8 @@ impl Api {
         request: AuthRequest,
     ) -> Result<(Header, AuthAnswer), HttpError> {
         let node = self.node_handle.with_timeout(self.request_timeout);
-        match login.manage(&node, request).await? {
+        let served = login.manage(&node, request).await;
+        match served.map_err(|failure| HttpError::refusing(RequestKind::Status, failure))? {
             (header, AuthAnswer::Refused(error)) => {
                 let code = match error {
                     AuthError::LimitNotFound | AuthError::UserNotFound | AuthError::TokenNotFound => {

@@ -47,6 +47,7 @@ impl Services {
             endless_answers: api.watches.clone(),
             stop: stop.clone(),
             memory: memory.clone(),
+            refusals: api.counts.refusals().clone(),
             scratch: api.undo_plans.scratch.clone(),
         };
         Services {

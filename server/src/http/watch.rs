@@ -25,8 +25,8 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use hyper::body::Frame;
 use raftkv_protocol::{
-    ErrorCode, EventFilter, HistoryEpoch, KeySpan, Limits, PartKind, Request, Revision, Shape, WatchEvent,
-    WatchPart, WatchRequest, WatchStart, WhenSlow,
+    ErrorCode, EventFilter, Failure, HistoryEpoch, KeySpan, Limits, PartKind, Request, Revision, Shape,
+    WatchEvent, WatchPart, WatchRequest, WatchStart, WhenSlow,
 };
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -41,6 +41,7 @@ use super::query::{Query, refused};
 use super::read::previous;
 use super::tag::Tag;
 use crate::membership::FIRST_EPOCH;
+use crate::metrics::RequestKind;
 use crate::permits::Permit;
 use crate::rights::Need;
 use crate::runtime::{WatchSet, stopping};
@@ -94,12 +95,16 @@ async fn begin(api: &Api, uri: &Uri, headers: &HeaderMap) -> Outcome {
     // `NodeHandle::watch` does not check the rights of the client.
     api.admitted(Request::Watch(request.clone()))?;
     let need = Extension(Need::Read(request.span.clone()));
+    let refusing = |failure| HttpError::refusing(RequestKind::Watch, failure);
     let place = api.watches.try_acquire(api.node_handle.client().share());
     let place = place.ok_or_else(|| {
         let message = "limit of watches over HTTP reached: use another node, or the native protocol";
-        HttpError::from_code(ErrorCode::Overloaded, message)
+        refusing(Failure::new(ErrorCode::Overloaded, message))
     })?;
-    let mut set = api.node_handle.watch(request, api.request_timeout)?;
+    let mut set = api
+        .node_handle
+        .watch(request, api.request_timeout)
+        .map_err(refusing)?;
     let first = set.next_part().await.ok_or_else(|| HttpError::from(stopping()))?;
     let (fields, epoch) = (header_fields(&first.header), first.header.epoch);
     let part = first

@@ -33,6 +33,11 @@ impl Durations {
         self.sum_us = self.sum_us.saturating_add(other.sum_us);
     }
 
+    /// Records a number of durations of zero.
+    pub(super) fn record_instant(&mut self, count: u64) {
+        self.counts[0] += count;
+    }
+
     /// Number of recorded durations.
     #[must_use]
     pub(crate) fn count(&self) -> u64 {

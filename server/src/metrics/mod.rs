@@ -27,6 +27,6 @@ pub(crate) use etcd::{CallCounts, CountedCall, MethodName};
 pub(crate) use events::EventCounts;
 pub(crate) use exposition::{CONTENT_TYPE, text};
 pub(crate) use peers::PeerTraffic;
-pub(crate) use requests::{Asking, RequestKind, Requests};
+pub(crate) use requests::{Asking, Refusals, RequestKind, Requests};
 pub(crate) use sharded::Sharded;
 pub(crate) use statistics::{HttpStatistics, Statistics, StoreStatistics, TlsStatistics, WorkStatistics};

@@ -1,11 +1,12 @@
 //! Counters of answered requests, by kind, sender and result, with their durations.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_protocol::{ErrorCode, Request};
 
-use super::Durations;
+use super::{Durations, Sharded};
 use crate::replica::Hop;
 
 /// Kind of a request, as distinguished by metrics.
@@ -27,7 +28,7 @@ pub(crate) enum RequestKind {
     Backup,
     /// Status of the node, or of the comparison of stored records.
     Status,
-    /// A request that could not be decoded.
+    /// A request that could not be decoded, or was refused before its kind was known.
     Unread,
 }
 
@@ -139,6 +140,27 @@ impl Requests {
             let failed = failed(kind, from).map(move |(code, count)| (kind, from, Some(code), count));
             std::iter::once(well).chain(failed)
         })
+    }
+}
+
+/// The requests that the HTTP threads have refused, which the node never sees. All clones share the counters.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Refusals(Arc<Sharded<BTreeMap<(RequestKind, ErrorCode), u64>>>);
+
+impl Refusals {
+    pub(crate) fn count(&self, kind: RequestKind, code: ErrorCode) {
+        *self.0.own().entry((kind, code)).or_default() += 1;
+    }
+
+    /// Adds the refusals to the requests of the node. Like its own ones, they have taken no time.
+    pub(crate) fn add_to(&self, requests: &mut Requests) {
+        let hop = Hop::First;
+        for shard in self.0.all() {
+            for (&(kind, code), &count) in &*shard {
+                requests.took[kind as usize][hop as usize].record_instant(count);
+                *requests.failed.entry((kind, sender(hop), code)).or_default() += count;
+            }
+        }
     }
 }
 

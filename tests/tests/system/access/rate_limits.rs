@@ -338,3 +338,35 @@ fn invalid_limits_and_one_too_many_are_refused_with_the_cause() {
         assert_eq!(auth.limits().await.expect("a list").len(), 100);
     });
 }
+
+#[test]
+fn the_metrics_count_each_refusal_of_http_and_etcd_once() {
+    let mut cluster = start_nodes(1);
+    let url = cluster.url(0, "");
+    let (get, post) = (
+        |path: &str| get(&format!("{url}{path}")).status,
+        |path: &str, body: &str| post(&format!("{url}{path}"), body).status,
+    );
+    let calls = || {
+        [
+            get("/get?key=k"),
+            post("/v3/kv/range", r#"{"key":"aw=="}"#),
+            post("/set", r#"{"key":"k","value":"v"}"#),
+            post("/v3/kv/put", r#"{"key":"aw=="}"#),
+            get("/v1/watch?key=k"),
+        ]
+    };
+    let counts = |cluster: &Cluster, code: &str| {
+        ["get", "write", "watch"].map(|kind| {
+            let series = format!(r#"raftkv_requests_total{{kind="{kind}",from="client",code="{code}"}}"#);
+            cluster.node(0).metric(&series).unwrap_or_default()
+        })
+    };
+    ok(run(&cluster.kvctl(), "limit set --prefix k --rate 0"));
+    assert_eq!(calls(), [429; 5]);
+    assert_grpc_is_refused(&cluster);
+    assert_eq!(counts(&cluster, "overloaded"), [2.0, 3.0, 2.0]);
+    cluster.enable_users();
+    assert_eq!(calls(), [401, 400, 401, 400, 401]);
+    assert_eq!(counts(&cluster, "permission_denied"), [2.0, 2.0, 1.0]);
+}
