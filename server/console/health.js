@@ -24,6 +24,9 @@ export function archiveLag(members) {
   return lags.length ? Math.min(...lags) : null;
 }
 
+/** The number of rate limits in force. */
+export const rateLimits = members => Math.max(0, ...members.map(member => member.metrics.get('rate_limits') || 0));
+
 const warning = (kind, text, advice, command) => ({ kind, text, advice, command });
 
 /** The repairs of a member that are under way, stopped or recent. Only the node of the page reports `known` causes. */
@@ -111,6 +114,10 @@ export function* warnings({ self, members, leader, timeMs }) {
   if (lag > MAX_ARCHIVE_LAG_SECONDS) {
     yield warning('warn', `The archive lags by ${duration(lag)}`,
       'Check the log of kvctl archive run, and the restorable times with', 'kvctl archive status URL');
+  }
+  if (rateLimits(members)) {
+    yield warning('info', `The cluster has ${count(rateLimits(members), 'rate limit')}`,
+      'Refused calls count as failed. Administrators see the limits in Top, or with', 'kvctl limit list');
   }
   if (self.cluster_version < self.highest_cluster_version) {
     yield warning('info',

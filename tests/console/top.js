@@ -30,4 +30,17 @@ export default () => {
     // An unused response would be collected, which ends its watch.
     await Promise.allSettled(watches.map(response => response.body.cancel()));
   });
+
+  it('top and the overview show the rate limits in force', async test => {
+    const [node] = await startNodes(1);
+    await node.call('POST', '/v1/limits', { user: 'batch', rate: 0 });
+    await node.call('POST', '/v1/limits', { prefix: '<b>jobs/', bytes: 2048, for_seconds: 36000 });
+    const overview = await open(test, node, 'cluster');
+    await overview.sees('The cluster has 2 rate limits');
+
+    const ui = await open(test, node, 'top');
+    await ui.sees(/user batch 0 – never prefix <b>jobs\/ – 2 KiB in 10 h/, ui.role('table', 'Rate limits'));
+    await ui.isAccessible();
+    await ui.fitsPhone();
+  });
 };

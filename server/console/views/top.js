@@ -1,4 +1,4 @@
-// The load of the cluster by user, address or prefix.
+// The load of the cluster by user, address or prefix, and its rate limits.
 
 import { account } from '../account.js';
 import { get, poll } from '../api.js';
@@ -6,7 +6,9 @@ import { field } from '../bytes.js';
 import {
   empty, fill, form, go, h, href, keyText, labelled, problem, prose, select, table, title, update,
 } from '../dom.js';
-import { number, size } from '../format.js';
+import { duration, number, size } from '../format.js';
+import { rateLimits } from '../health.js';
+import { cluster } from '../monitor.js';
 
 const GROUPINGS = { user: 'User', address: 'Address', prefix: 'Prefix' };
 const UNKNOWN = { user: 'anonymous', address: 'no address', prefix: 'no key' };
@@ -42,6 +44,27 @@ function samples(by, depth, signal) {
   return [errors, content];
 }
 
+function limitCells(limit) {
+  const [user, prefix] = [field(limit, 'user'), field(limit, 'prefix')];
+  const scope = user !== null ? ['user ', keyText(user)]
+    : prefix !== null ? ['prefix ', prefix ? keyText(prefix) : h('em', 'empty')]
+      : ['address ', h('span.mono', limit.address)];
+  const end = Number.isFinite(limit.remaining_seconds) ? `in ${duration(limit.remaining_seconds)}` : 'never';
+  return [scope, number(limit.rate), size(limit.bytes), end];
+}
+
+function limitsInForce(signal) {
+  const content = h('div');
+  async function refresh() {
+    // The question would be a call in each sample, so it is asked only while there are limits.
+    const { limits } = rateLimits(cluster.members) ? await get('v1/limits') : { limits: [] };
+    update(content, limits.length > 0 && h('div.card',
+      table('Rate limits', ['Rate limit of', 'Calls per second', 'Bytes per second', 'Ends'], limits.map(limitCells))));
+  }
+  poll(signal, () => refresh().catch(error => update(content, problem(error))));
+  return content;
+}
+
 export function topView(parameters, signal) {
   if (!account.admin) return [title('Top'), h('div.card', empty('The load of the cluster is for administrators.'))];
   const by = Object.hasOwn(GROUPINGS, parameters.by) ? parameters.by : 'user';
@@ -52,5 +75,6 @@ export function topView(parameters, signal) {
     form(() => go(href('top', { by: grouping.value, depth: grouping.value === 'prefix' ? folders.value : null })),
       h('div.fields', labelled('By', grouping), by === 'prefix' && labelled('Folders', folders), h('button.primary', 'Show'))),
     samples(by, depth, signal),
+    limitsInForce(signal),
   ];
 }

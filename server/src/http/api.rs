@@ -138,7 +138,11 @@ impl Api {
         self.counts.refusals().add_to(&mut statistics.requests);
         let tls = self.tls.statistics();
         let access = self.access.as_ref().map(|file| file.problems());
-        Ok(metrics::text(*statistics, self.counts.statistics(tls, access)))
+        let limits = self.node_handle.state().users.applied().state().limits().len();
+        Ok(metrics::text(
+            *statistics,
+            self.counts.statistics(tls, access, limits),
+        ))
     }
 
     /// Reads a write with a JSON body. `example` is a correct body, for error messages.

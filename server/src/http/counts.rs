@@ -60,7 +60,12 @@ impl Counts {
     }
 
     /// The current values.
-    pub(super) fn statistics(&self, tls: Option<TlsStatistics>, access: Option<Problems>) -> HttpStatistics {
+    pub(super) fn statistics(
+        &self,
+        tls: Option<TlsStatistics>,
+        access: Option<Problems>,
+        rate_limits: usize,
+    ) -> HttpStatistics {
         let mut answers = BTreeMap::new();
         for shard in self.0.answers.all() {
             for (status, count) in &*shard {
@@ -70,6 +75,7 @@ impl Counts {
         HttpStatistics {
             tls,
             access,
+            rate_limits,
             etcd_calls: self.0.etcd_calls.values(method_names()),
             connections: self.0.connections.load(Ordering::Relaxed),
             refused: self.0.refused.load(Ordering::Relaxed),

@@ -433,6 +433,11 @@ impl Writer<'_> {
     }
 
     fn http(&mut self, http: &HttpStatistics) -> fmt::Result {
+        self.gauge(
+            "raftkv_rate_limits",
+            "Number of rate limits in force.",
+            http.rate_limits,
+        )?;
         self.counter(
             "raftkv_http_connections_refused_total",
             "HTTP connections refused because all others had requests in progress.",

@@ -53,6 +53,8 @@ pub(crate) struct HttpStatistics {
     pub(crate) tls: Option<TlsStatistics>,
     /// Problems of the access file; `None`: the node has no such file.
     pub(crate) access: Option<Problems>,
+    /// Number of rate limits in force.
+    pub(crate) rate_limits: usize,
     /// Number of open connections.
     pub(crate) connections: usize,
     /// Connections refused at the connection limit.

@@ -154,6 +154,7 @@ fn http() -> HttpStatistics {
             refused: 20,
         }),
         access: Some(crate::access::Problems::default()),
+        rate_limits: 2,
         connections: 16,
         refused: 19,
         answers: vec![(200, 17), (404, 18)],

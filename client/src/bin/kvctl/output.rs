@@ -2,6 +2,7 @@
 
 pub(crate) mod copy;
 pub(crate) mod escape;
+pub(crate) mod limits;
 pub(crate) mod progress;
 pub(crate) mod table;
 

@@ -370,3 +370,36 @@ fn the_metrics_count_each_refusal_of_http_and_etcd_once() {
     assert_eq!(calls(), [401, 400, 401, 400, 401]);
     assert_eq!(counts(&cluster, "permission_denied"), [2.0, 2.0, 1.0]);
 }
+
+#[test]
+fn status_and_top_show_the_limits_to_administrators() {
+    let mut cluster = start_nodes(1);
+    let anonymous = cluster.kvctl();
+    cluster.enable_users();
+    let root = cluster.kvctl();
+    let set = run(&root, "limit set --prefix app/* --rate 5");
+    assert!(set.stderr.contains("* is no wildcard"), "{set:?}");
+    assert_eq!(run(&root, "limit set --prefix app/* --rate 5 --force").stderr, "");
+    assert_eq!(cluster.node(0).metric("raftkv_rate_limits"), Some(1.0));
+
+    // The commands omit the limits if the node is slow.
+    for command in ["status", "status --wait 60s", "top"] {
+        eventually("a line for the limit", || {
+            let line = "limit: prefix \"app/*\": 5 calls per second, no end\n";
+            run(&root, command).stderr.contains(line)
+        });
+    }
+    for command in ["status -o json", "top -o json"] {
+        eventually("a field for the limit", || {
+            let document: Value = serde_json::from_str(&ok(run(&root, command))).expect("JSON");
+            document["limits"] == json!([{"prefix": "app/*", "rate": 5}])
+        });
+    }
+    let status = run(&anonymous, "status");
+    assert!(
+        status.code == Some(0) && !status.stderr.contains("limit"),
+        "{status:?}"
+    );
+    ok(run(&root, "role add last"));
+    assert!(!cluster.node_mut(0).log_until("add role").contains("was denied"));
+}

@@ -3,7 +3,7 @@
 mod format;
 mod import;
 mod lockout;
-mod mistyped;
+pub(super) mod mistyped;
 mod passwd;
 mod role;
 mod setup;

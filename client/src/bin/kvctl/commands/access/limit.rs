@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{ArgGroup, Args, Subcommand};
-use raftkv_client::{Auth, AuthError, AuthFailure, LimitScope, Network, RateLimit, RuleSource};
+use raftkv_client::{Auth, AuthError, AuthFailure, KeySpan, LimitScope, Network, RateLimit, RuleSource};
 use raftkv_protocol::parse_duration;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
-use super::auth::{listing, name};
+use super::auth::{listing, mistyped, name};
 use crate::connection::Options;
 use crate::input::confirm;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::escape::escaped;
-use crate::output::{self, Format};
+use crate::output::{self, Format, limits};
 
 /// List, set or remove rate limits for a user, an address or a prefix
 ///
@@ -56,6 +56,9 @@ struct Set {
     /// Do not ask or warn about an empty prefix
     #[arg(long)]
     all: bool,
+    /// Do not ask or warn about a prefix that looks like a pattern or a list
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Args, Debug)]
@@ -115,6 +118,11 @@ impl Set {
         if !self.all && limit.scope == LimitScope::Prefix(Bytes::new()) {
             confirm::wide_write("this limits the calls for all keys")?;
         }
+        if let LimitScope::Prefix(prefix) = &limit.scope
+            && !self.force
+        {
+            mistyped::check_effect("limits", &KeySpan::prefix(prefix))?;
+        }
         let text = format!("{}: {} at each node", limit.scope, limit.rates());
         let revision = auth.set_limit(limit).await?;
         if let Some(user) = &self.scope.user
@@ -157,40 +165,17 @@ fn parse_size(text: &str) -> Result<u64, &'static str> {
 }
 
 fn print(format: Format, limits: &[RateLimit]) -> Result<Outcome, Trouble> {
-    let (mut rows, mut objects) = (Vec::new(), Vec::new());
-    for limit in limits {
-        let (kind, value) = match &limit.scope {
-            LimitScope::User(name) => ("user", Bytes::from(name.clone())),
-            LimitScope::Prefix(prefix) => ("prefix", prefix.clone()),
-            LimitScope::Address(network) => ("address", network.to_string().into()),
-            other => ("other", other.to_string().into()),
-        };
-        let end = limit
-            .duration_ms
-            .map(|ms| format!("ends in {}s", ms.div_ceil(1000)));
-        rows.push(vec![
+    let row = |limit: &RateLimit| {
+        let (kind, value) = limits::scope(limit);
+        vec![
             kind.to_owned(),
             escaped(&value).to_string(),
             limit.rates(),
-            end.unwrap_or_else(|| "no end".to_owned()),
-        ]);
-        let mut object = Map::new();
-        output::insert_bytes(&mut object, kind, &value);
-        let seconds = limit
-            .duration_ms
-            .map(|ms| Duration::from_millis(ms).as_secs_f64());
-        let fields = [
-            ("rate", limit.calls_per_second.map(Value::from)),
-            ("bytes", limit.bytes_per_second.map(Value::from)),
-            ("remaining_seconds", seconds.map(Value::from)),
-        ];
-        object.extend(
-            fields
-                .into_iter()
-                .filter_map(|(name, value)| Some((name.to_owned(), value?))),
-        );
-        objects.push(object);
-    }
+            limits::end(limit),
+        ]
+    };
+    let rows = limits.iter().map(row).collect();
+    let objects: Vec<_> = limits.iter().map(limits::object).collect();
     listing(
         format,
         &["SCOPE", "NAME", "LIMIT", "END"],

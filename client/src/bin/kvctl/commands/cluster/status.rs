@@ -17,6 +17,7 @@ use crate::commands::cluster::cluster_version;
 use crate::connection::Options;
 use crate::connection::each::ask_each;
 use crate::outcome::{Outcome, Trouble};
+use crate::output::limits::InForce;
 use crate::output::table::{Table, columns};
 use crate::output::{self, Format};
 
@@ -25,7 +26,7 @@ const NARROW_COLUMNS: usize = 80;
 
 /// Print the status of all nodes
 ///
-/// Asks every endpoint, and every member that they report, for its own status.
+/// Asks every endpoint, and every member that they report, for its own status. An administrator also gets the rate limits.
 #[derive(Args, Debug)]
 pub(crate) struct Status {
     /// Wait up to this time until the cluster is ready, such as 30s; else exit with 3. It needs a leader, and all
@@ -63,7 +64,10 @@ impl Status {
         if self.watch {
             return repeating::watch(options).await;
         }
-        let survey = Survey::take(options, options.timeout).await?;
+        let survey = Survey::take(options, options.timeout)
+            .await?
+            .with_limits(options)
+            .await?;
         output::write(&survey.formatted(options.output))?;
         survey.print_remarks(options.output);
         let nodes = survey.nodes;
@@ -86,6 +90,7 @@ struct Survey {
     nodes: Vec<Found>,
     members: BTreeMap<String, Member>,
     cluster: Option<ClusterId>,
+    limits: InForce,
 }
 
 impl Survey {
@@ -118,10 +123,29 @@ impl Survey {
             nodes,
             members,
             cluster,
+            limits: InForce::default(),
         })
     }
 
-    /// Prints warnings, repairs and the cluster version to standard error, so that the output has one line per node.
+    /// Adds the rate limits, if a leader has answered.
+    async fn with_limits(mut self, options: &Options) -> Result<Survey, Error> {
+        let leads =
+            |status: &NodeStatus| status.role == RoleName::Leader && !is_of_another(status, self.cluster);
+        let leader = self
+            .nodes
+            .iter()
+            .find(|node| node.outcome.as_ref().is_ok_and(leads));
+        let address = leader.map(|leader| leader.address.clone());
+        let answers = ask_each(options, address, |client| async move {
+            Ok(InForce::ask(&client).await)
+        });
+        if let Some((_, Ok(limits))) = answers.await?.pop() {
+            self.limits = limits;
+        }
+        Ok(self)
+    }
+
+    /// Prints warnings, repairs, limits and the cluster version to standard error, so that the output has one line per node.
     fn print_remarks(&self, format: Format) {
         if format == Format::Json {
             return;
@@ -139,6 +163,7 @@ impl Survey {
                 infos.insert(status.name.to_string(), node.info.as_ref());
             }
         }
+        self.limits.remarks().for_each(|remark| eprintln!("{remark}"));
         let infos: Vec<_> = self.members.keys().map(|name| *infos.get(name)?).collect();
         if let Some(summary) = cluster_version::summary(&infos) {
             eprintln!("{summary}");
@@ -153,7 +178,11 @@ impl Survey {
                 text(is_wide && io::stdout().is_terminal()).into_bytes()
             }
             Format::Table => table(&self.nodes, &self.members, self.cluster),
-            Format::Json => output::document(&json(&self.nodes, &self.members, self.cluster)),
+            Format::Json => output::document(&self.limits.added_to(json(
+                &self.nodes,
+                &self.members,
+                self.cluster,
+            ))),
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::connection::Options;
 use crate::connection::each::ask_members;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::escape::escaped;
+use crate::output::limits::InForce;
 use crate::output::table::Table;
 use crate::output::{self, CLEAR_SCREEN, Format};
 
@@ -24,7 +25,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Show who loads the cluster, the heaviest first
 ///
 /// All nodes count the calls of their clients for one second. On a terminal the table refreshes until Ctrl-C; elsewhere,
-/// and as JSON, one sample is printed. It needs an administrator, but no leader.
+/// and as JSON, one sample is printed. It needs an administrator, but no leader. With a leader it also names the rate limits.
 ///
 /// CALLS, FAILED, KEYS, IN and OUT are amounts per second. TIME is the sum of the times of all calls in one second: 3.00
 /// means that three were in progress on average. COSTLY is the part of it in calls on ranges and in failed logins.
@@ -64,24 +65,35 @@ impl TopArguments {
         }
         let client = options.client_with_time(LEAST_TIMEOUT)?;
         let top = self.sample(&client, options).await?;
+        let limits = InForce::ask(&client).await;
         if options.output == Format::Json {
-            output::write(&output::document(&document(&top)))?;
+            output::write(&output::document(&limits.added_to(document(&top))))?;
         } else if self.once || !io::stdout().is_terminal() {
             output::write(&table(&top, self.by))?;
             remarks(&top).for_each(|remark| eprintln!("kvctl: {remark}"));
+            limits.remarks().for_each(|remark| eprintln!("{remark}"));
         } else {
             tokio::select! {
                 biased;
                 heard = tokio::signal::ctrl_c() => heard.map_err(Trouble::Runtime)?,
-                ended = self.refresh(top, &client, options) => ended?,
+                ended = self.refresh(top, limits, &client, options) => ended?,
             }
         }
         Ok(Outcome::Done)
     }
 
-    async fn refresh(&self, mut top: Top, client: &Client, options: &Options) -> Result<(), Trouble> {
+    async fn refresh(
+        &self,
+        mut top: Top,
+        mut limits: InForce,
+        client: &Client,
+        options: &Options,
+    ) -> Result<(), Trouble> {
         loop {
-            let remarks: String = remarks(&top).map(|remark| format!("{remark}\n")).collect();
+            let remarks: String = remarks(&top)
+                .chain(limits.remarks())
+                .map(|remark| format!("{remark}\n"))
+                .collect();
             output::write(&[CLEAR_SCREEN, remarks.as_bytes(), &table(&top, self.by)].concat())?;
             top = loop {
                 let error = match self.sample(client, options).await {
@@ -95,6 +107,8 @@ impl TopArguments {
                 output::write(&[CLEAR_SCREEN, line.as_bytes()].concat())?;
                 tokio::time::sleep(RETRY_PAUSE).await;
             };
+            // Between two samples, these calls are not part of them.
+            limits = InForce::ask(client).await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! The guard of permissions whose keys probably do not have the intended meaning.
+//! The guard of permissions and limits whose keys probably do not have the intended meaning.
 
 use raftkv_client::KeySpan;
 
@@ -8,10 +8,15 @@ use crate::outcome::Trouble;
 
 /// Asks or warns if a permission for these keys looks like a pattern, a folder or a list.
 pub(super) fn check(span: &KeySpan) -> Result<(), Trouble> {
+    check_effect("permits", span)
+}
+
+/// Like [`check`] for a change with another effect, which is a verb.
+pub(crate) fn check_effect(effect: &str, span: &KeySpan) -> Result<(), Trouble> {
     let Some(doubt) = doubt(span) else {
         return Ok(());
     };
-    confirm::doubtful_change(&format!("this permits only the {}: {doubt}", format::keys(span)))
+    confirm::doubtful_change(&format!("this {effect} only the {}: {doubt}", format::keys(span)))
 }
 
 fn doubt(span: &KeySpan) -> Option<&'static str> {

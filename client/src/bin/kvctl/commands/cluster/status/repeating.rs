@@ -27,6 +27,7 @@ pub(super) async fn wait(options: &Options, limit: Duration) -> Result<Outcome, 
         let survey = Survey::take(options, left.max(LEAST_ANSWER_TIME)).await?;
         let readiness = readiness(&survey);
         if readiness.is_ok() || start.elapsed() >= limit {
+            let survey = survey.with_limits(options).await?;
             bar.finish_and_clear();
             output::write(&survey.formatted(options.output))?;
             survey.print_remarks(options.output);
@@ -98,13 +99,14 @@ async fn print_changes(options: &Options) -> Result<Outcome, Trouble> {
     loop {
         let current = survey.formatted(options.output);
         if current != last {
+            survey = survey.with_limits(options).await?;
             match options.output {
                 Format::Json => {}
                 _ if io::stdout().is_terminal() => printed.push(CLEAR_SCREEN),
                 _ if last.is_empty() => {}
                 _ => printed.push(b"\n"),
             }
-            printed.push(&current);
+            printed.push(&survey.formatted(options.output));
             if printed.write()? == Reader::Gone {
                 return Ok(Outcome::Done);
             }
