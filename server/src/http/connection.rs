@@ -20,9 +20,9 @@ use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulConnection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::activity::{Activity, ClientEnd};
 use super::authority::AuthorityFilter;
 use super::coalesced::Coalesced;
-use super::connection_limit::{Activity, ClientEnd};
 use super::content;
 use super::counts::Counts;
 use super::error::HttpError;

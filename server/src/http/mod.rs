@@ -36,6 +36,7 @@
 //!
 //! The API has its own [`threads`], so that parsing JSON never delays consensus.
 
+mod activity;
 mod answer;
 mod api;
 mod authentication;
@@ -45,7 +46,6 @@ mod calls;
 mod cluster;
 mod coalesced;
 mod connection;
-mod connection_limit;
 mod console;
 mod content;
 mod counts;

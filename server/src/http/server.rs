@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use hyper_util::rt::TokioTimer;
 use hyper_util::server::conn::auto;
 
+use super::activity::{ConnectionLimit, Slot};
 use super::api::Api;
 use super::calls::Served;
 use super::cluster::LatestSurvey;
 use super::connection::Connection;
-use super::connection_limit::{ConnectionLimit, Slot};
 use super::counts::Counts;
 use super::executor::Executor;
 use super::services::Services;

@@ -30,9 +30,9 @@ use raftkv_protocol::{
 };
 use tokio::time::{Instant, Sleep, sleep};
 
+use super::activity::ClientEnd;
 use super::answer::header_fields;
 use super::api::{Api, Outcome, Shared};
-use super::connection_limit::ClientEnd;
 use super::documents::{Event, Octets, Record};
 use super::error::HttpError;
 use super::list;
