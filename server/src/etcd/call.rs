@@ -182,7 +182,8 @@ fn is_limited(method: &MethodName) -> bool {
     )
 }
 
-fn token(fields: &HeaderMap) -> Option<&[u8]> {
+/// The token in the header fields of a call.
+pub(crate) fn token(fields: &HeaderMap) -> Option<&[u8]> {
     let token = fields
         .get(TOKEN)
         .or_else(|| fields.get(header::AUTHORIZATION))?

@@ -61,6 +61,7 @@ mod txn;
 mod watch;
 mod websocket;
 
+pub(crate) use call::token;
 pub(crate) use ending::is_waiting_call;
 pub(crate) use methods::{Route, method_names};
 use raftkv_etcd::VERSION;

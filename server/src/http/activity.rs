@@ -1,21 +1,16 @@
-//! The connection limit of a port, and the time-outs of idle connections.
+//! The activity of a connection, and the time-outs of idle ones.
 //!
-//! When the limit is reached, a new connection replaces the one that has been idle longest. So client pools
-//! may keep idle connections for long, and new clients are refused only if every connection has a request
-//! under way.
+//! At the connection limit, idle connections give way to new ones. So client pools may keep them for long.
 //!
 //! An HTTP/2 connection is idle while it has no stream. It has no time-out, because gRPC clients keep their
 //! connection for ever and do not repeat a write that meets its end.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use tokio::task::AbortHandle;
-
 use crate::sync::{AtomicU64, Mutex, MutexGuard};
-use crate::transport::{FileBudget, FilePermit};
+use crate::transport::Usage;
 
 /// Time-out of idle connections. It is longer than that of most client pools (60 to 90 s), so that the client
 /// closes the connection. Otherwise a request could arrive on a connection that is being closed.
@@ -28,113 +23,12 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// request.
 const SPARED: Duration = Duration::from_millis(100);
 
-/// The connections of a port.
-#[derive(Clone, Debug)]
-pub(super) struct ConnectionLimit(Arc<Shared>);
-
-#[derive(Debug)]
-struct Shared {
-    most: usize,
-    /// The open files that connections of all ports share.
-    files: FileBudget,
-    /// Locked when a connection begins or ends, never for a request.
-    table: Mutex<Table>,
-}
-
-#[derive(Debug, Default)]
-struct Table {
-    taken: BTreeMap<u64, Arc<Activity>>,
-    last: u64,
-}
-
-/// One of the connections. Dropping it makes room for another.
-#[derive(Debug)]
-pub(super) struct Slot {
-    limit: ConnectionLimit,
-    name: u64,
-    activity: Arc<Activity>,
-    _file: FilePermit,
-}
-
-impl ConnectionLimit {
-    pub(super) fn new(most: usize, files: FileBudget) -> ConnectionLimit {
-        let table = Mutex::default();
-        ConnectionLimit(Arc::new(Shared { most, files, table }))
-    }
-
-    /// Is the limit reached?
-    pub(super) fn are_taken(&self) -> bool {
-        self.table().taken.len() >= self.0.most || self.0.files.is_spent()
-    }
-
-    /// Admits a new connection, if necessary by closing an idle one. `None`: all have requests under way.
-    pub(super) fn take(&self, now: Instant) -> Option<Slot> {
-        let mut table = self.table();
-        let has_slot = table.taken.len() < self.0.most;
-        let file = match has_slot.then(|| self.0.files.take()).flatten() {
-            Some(file) => file,
-            None => {
-                table.give_way(now)?;
-                self.0.files.take_over()
-            }
-        };
-        table.last += 1;
-        let (name, activity) = (table.last, Arc::new(Activity::new(now)));
-        table.taken.insert(name, activity.clone());
-        Some(Slot {
-            limit: self.clone(),
-            name,
-            activity,
-            _file: file,
-        })
-    }
-
-    /// Closes the connections whose time-out has passed.
-    pub(super) fn end_overdue(&self, now: Instant) {
-        let overdue = |_: &u64, activity: &mut Arc<Activity>| activity.is_overdue(now);
-        let ended = self.table().taken.extract_if(.., overdue).collect::<Vec<_>>();
-        ended.iter().for_each(|(_, activity)| activity.end());
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Table {
-    /// Closes the connection that has been idle longest. A search costs less than an ordered list, which each
-    /// request would have to update.
-    fn give_way(&mut self, now: Instant) -> Option<()> {
-        let waiting = self.taken.iter().filter_map(|(name, activity)| {
-            let waited = activity.waited(now)?;
-            (waited >= SPARED).then_some((waited, *name))
-        });
-        let (_, name) = waiting.max()?;
-        self.taken.remove(&name)?.end();
-        Some(())
-    }
-}
-
-impl Slot {
-    /// The record of the connection's stage.
-    pub(super) fn activity(&self) -> &Arc<Activity> {
-        &self.activity
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.limit.table().taken.remove(&self.name);
-    }
-}
-
 /// The activity of a connection.
 #[derive(Debug)]
 pub(super) struct Activity {
     began: Instant,
     /// A packed [`State`]. Each request updates it, and a lock would cost more.
     state: AtomicU64,
-    task: OnceLock<AbortHandle>,
     /// The signal for the endless answer that is being sent.
     client: Mutex<ClientEnd>,
 }
@@ -197,11 +91,10 @@ impl State {
 }
 
 impl Activity {
-    fn new(began: Instant) -> Activity {
+    pub(super) fn new(began: Instant) -> Activity {
         Activity {
             began,
             state: AtomicU64::new(State::default().pack()),
-            task: OnceLock::new(),
             client: Mutex::default(),
         }
     }
@@ -221,12 +114,6 @@ impl Activity {
         let _ = self
             .state
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, changed);
-    }
-
-    /// Sets the task that serves the connection; aborting it closes the connection.
-    pub(super) fn served_by(&self, task: AbortHandle) {
-        // Set once.
-        let _ = self.task.set(task);
     }
 
     /// The client has chosen HTTP/2.
@@ -306,6 +193,12 @@ impl Activity {
     fn waited(&self, now: Instant) -> Option<Duration> {
         self.state().waited(now.saturating_duration_since(self.began))
     }
+}
+
+impl Usage for Activity {
+    fn idle_time(&self, now: Instant) -> Option<Duration> {
+        self.waited(now).filter(|waited| *waited >= SPARED)
+    }
 
     fn is_overdue(&self, now: Instant) -> bool {
         let state = self.state();
@@ -317,12 +210,6 @@ impl Activity {
         let waited = state.waited(now.saturating_duration_since(self.began));
         !state.is_multiplexed && waited.is_some_and(|waited| waited >= timeout)
     }
-
-    fn end(&self) {
-        if let Some(task) = self.task.get() {
-            task.abort();
-        }
-    }
 }
 
 #[cfg(test)]
@@ -332,19 +219,13 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn who_has_waited_longest_gives_way_and_who_is_served_never() {
+    fn a_connection_that_is_new_or_served_is_not_idle() {
         let now = Instant::now();
-        let limit = ConnectionLimit::new(2, FileBudget::new(9));
-        let served = limit.take(now).expect("a place");
-        served.activity().asked();
-        let waits = limit.take(now + SECOND).expect("a place");
-        assert!(limit.take(now + SECOND).is_none(), "it has just come");
-        let next = limit.take(now + 2 * SECOND).expect("the place of who waits");
-        drop(waits);
-        next.activity().asked();
-        assert!(limit.take(now + 60 * SECOND).is_none(), "both are served");
-        drop(served);
-        assert!(limit.take(now + 60 * SECOND).is_some());
+        let activity = Activity::new(now);
+        assert_eq!(activity.idle_time(now), None);
+        assert_eq!(activity.idle_time(now + SECOND), Some(SECOND));
+        activity.asked();
+        assert_eq!(activity.idle_time(now + 60 * SECOND), None);
     }
 
     #[test]
@@ -419,13 +300,13 @@ mod tests {
     fn in_any_order_the_end_of_a_long_request_is_no_idle_time() {
         for streams in [0, 2] {
             crate::sync::check(move || {
-                let (now, limit) = (Instant::now(), ConnectionLimit::new(1, FileBudget::new(9)));
-                let slot = limit.take(now - 2 * IDLE_TIMEOUT).expect("a place");
+                let now = Instant::now();
+                let activity = Arc::new(Activity::new(now - 2 * IDLE_TIMEOUT));
                 if streams > 0 {
-                    slot.activity().multiplex();
+                    activity.multiplex();
                 }
                 let request = |_| {
-                    let activity = slot.activity().clone();
+                    let activity = activity.clone();
                     activity.asked();
                     move || {
                         activity.answered();
@@ -434,28 +315,12 @@ mod tests {
                 };
                 let requests: Vec<_> = (0..streams.max(1)).map(request).collect();
                 let requests: Vec<_> = requests.into_iter().map(shuttle::thread::spawn).collect();
-                limit.end_overdue(now);
-                assert!(limit.take(now).is_none(), "the connection was closed");
+                assert!(!activity.is_overdue(now) && activity.idle_time(now).is_none());
                 requests
                     .into_iter()
                     .for_each(|request| request.join().expect("no panic"));
-                assert!(slot.activity().waited(now).is_some());
+                assert!(activity.waited(now).is_some());
             });
         }
-    }
-
-    #[test]
-    fn in_any_order_one_idle_connection_gives_way_to_one_new_one() {
-        crate::sync::check(|| {
-            let (now, files) = (Instant::now(), FileBudget::new(9));
-            let limit = ConnectionLimit::new(1, files);
-            let idle = limit.take(now).expect("a place");
-            let new = [limit.clone(), limit.clone()]
-                .map(|limit| shuttle::thread::spawn(move || limit.take(now + SECOND)));
-            drop(idle);
-            let new = new.map(|new| new.join().expect("no panic"));
-            assert_eq!(new.iter().flatten().count(), 1);
-            assert!(limit.are_taken());
-        });
     }
 }

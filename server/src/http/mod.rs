@@ -90,7 +90,7 @@ mod write;
 
 pub(crate) use calls::Served;
 pub(crate) use history::UndoPlans;
-pub(crate) use server::{HttpPort, HttpServer, HttpSettings, SPARE_CONNECTIONS};
+pub(crate) use server::{HttpPort, HttpServer, HttpSettings};
 pub(crate) use sockets::{Bound, HttpSocket};
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! still serves their calls. The *end* follows that of the node, and sends the last answers.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 use hyper_util::rt::TokioTimer;
 use hyper_util::server::conn::auto;
 
-use super::activity::{ConnectionLimit, Slot};
+use super::activity::Activity;
 use super::api::Api;
 use super::calls::Served;
 use super::cluster::LatestSurvey;
@@ -23,14 +24,11 @@ use super::sockets::{Accepted, HttpSocket, Sockets};
 use super::threads;
 use super::tls::Transport;
 use crate::access::AccessFile;
+use crate::client::Client;
 use crate::config::{EtcdPorts, RequestSettings};
 use crate::permits::Permits;
 use crate::runtime::{MemoryBudget, NodeHandle, ReplyBatches, STREAM_WINDOW_BYTES, Stop, WAITING_BYTES};
-use crate::transport::{FileBudget, PortTls, Tls, Trust, credentials};
-
-/// Connections above the limit of a port: health checks are answered on them, other requests are refused as
-/// overloaded.
-pub(crate) const SPARE_CONNECTIONS: usize = 64;
+use crate::transport::{ConnectionLimit, FileBudget, Place, PortTls, Tls, Trust, credentials};
 
 /// Concurrent requests on one HTTP/2 connection. A gRPC client that reaches the limit waits without an error,
 /// and some use a stream for each watch.
@@ -42,9 +40,6 @@ const CONNECTION_WINDOW_BYTES: u32 = 2 * WAITING_BYTES;
 
 /// Interval of the search for connections that have been idle too long.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Shortest interval between two warnings that the connection limit is reached.
-const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Time for clients to finish their calls and to close their connections before the node stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -138,7 +133,7 @@ impl HttpServer {
             let sockets = Sockets::new(port.sockets)?;
             // Health checks and metrics are served to the end.
             let stop = if port.served == Served::All { &drain } else { &end };
-            let groups = ConnectionGroups::new(
+            let entrance = Entrance::new(
                 &api,
                 port.served,
                 (port.max_connections, port.files),
@@ -147,7 +142,7 @@ impl HttpServer {
             );
             runtime.spawn(serve(
                 sockets,
-                groups,
+                entrance,
                 (
                     api.tls.clients.clone(),
                     (port.served == Served::All).then(|| api.tls.etcd.clone()),
@@ -187,34 +182,28 @@ impl HttpServer {
     }
 }
 
-/// A group of connections with its limit, and the calls that are answered on them.
+/// The limit of a port, and what it serves its connections with.
 #[derive(Debug)]
-struct ConnectionGroup {
+struct Entrance {
     limit: ConnectionLimit,
     http: auto::Builder<Executor>,
+    /// For connections that end after one answer, which only HTTP/1 provides.
+    single_answer: auto::Builder<Executor>,
     services: Services,
-}
-
-/// The two groups of a port. Connections above the limit of the first get a short answer in the second.
-#[derive(Debug)]
-struct ConnectionGroups {
-    main: ConnectionGroup,
-    spare: ConnectionGroup,
     counts: Counts,
-    warned_at: Option<Instant>,
 }
 
-impl ConnectionGroups {
+impl Entrance {
     fn new(
         api: &Arc<Api>,
         served: Served,
         (max_connections, files): (usize, FileBudget),
         stop: &Stop,
         memory: &MemoryBudget,
-    ) -> ConnectionGroups {
+    ) -> Entrance {
         let mut http = auto::Builder::new(Executor);
         // hyper's own time-out begins when the previous answer is sent, and would close idle connections.
-        // [`ConnectionLimit`] has both time-outs.
+        // [`Activity`] has both time-outs.
         http.http1().header_read_timeout(None);
         // A client that shuts down its sending side after the request, as `nc -N` does, still gets its
         // answer.
@@ -234,51 +223,30 @@ impl ConnectionGroups {
                 .keep_alive_interval(interval)
                 .keep_alive_timeout(timeout);
         }
-        let main = ConnectionGroup {
-            limit: ConnectionLimit::new(max_connections, files),
-            http: http.clone(),
-            services: Services::new(api, served, stop, memory),
-        };
-        // Spare connections end after one answer, which only HTTP/1 provides.
-        http.http1().keep_alive(false);
-        let http = http.http1_only();
-        let spare = ConnectionGroup {
-            limit: ConnectionLimit::new(SPARE_CONNECTIONS, FileBudget::new(SPARE_CONNECTIONS)),
+        let mut single_answer = http.clone();
+        single_answer.http1().keep_alive(false);
+        let name = if served == Served::All { "http" } else { "probes" };
+        Entrance {
+            limit: ConnectionLimit::new(name, max_connections, files),
             http,
-            services: Services::new(api, Served::ProbesWhenFull, stop, memory),
-        };
-        ConnectionGroups {
-            main,
-            spare,
+            single_answer: single_answer.http1_only(),
+            services: Services::new(api, served, stop, memory),
             counts: api.counts.clone(),
-            warned_at: None,
         }
     }
 
-    fn warn_if_full(&mut self, now: Instant) {
-        let is_due = |at| now.saturating_duration_since(at) >= WARN_INTERVAL;
-        if self.main.limit.are_taken() && self.warned_at.is_none_or(is_due) {
-            self.warned_at = Some(now);
-            tracing::warn!(
-                "connection limit reached: new HTTP connections replace idle ones, and are refused if there \
-                 are none"
-            );
+    /// Selects how a new connection is served. If its address is all that will be known about its client, a
+    /// refusal comes before HTTP/2 begins, so that a gRPC client uses its other endpoints.
+    fn admit(
+        &self,
+        place: &Place,
+        from: Option<IpAddr>,
+        may_be_named: bool,
+    ) -> (auto::Builder<Executor>, Services) {
+        if may_be_named || place.charge(Client::new(None, from).key(), Instant::now()) {
+            return (self.http.clone(), self.services.for_connection(place.clone()));
         }
-    }
-
-    /// Admits a new connection. `None`: both groups are full, and it is closed.
-    fn admit(&self, now: Instant) -> Option<(Slot, &ConnectionGroup)> {
-        if let Some(slot) = self.main.limit.take(now) {
-            return Some((slot, &self.main));
-        }
-        self.counts.refused();
-        Some((self.spare.limit.take(now)?, &self.spare))
-    }
-
-    fn end_overdue(&self) {
-        let now = Instant::now();
-        self.main.limit.end_overdue(now);
-        self.spare.limit.end_overdue(now);
+        (self.single_answer.clone(), self.services.refusing())
     }
 }
 
@@ -290,7 +258,7 @@ async fn drain_after(removal: Stop, drain: Stop) {
 
 async fn serve(
     mut sockets: Sockets,
-    mut groups: ConnectionGroups,
+    mut entrance: Entrance,
     (tls, plain): (Option<Arc<Tls>>, Option<Arc<EtcdPorts>>),
     access: Option<Arc<AccessFile>>,
     (stop, end, removal): (Stop, Stop, Stop),
@@ -301,7 +269,7 @@ async fn serve(
         let (stream, has_tls) = tokio::select! {
             accepted = sockets.accept() => accepted,
             _ = sweep.tick() => {
-                groups.end_overdue();
+                entrance.limit.end_overdue(Instant::now());
                 continue;
             }
             () = listening.begun() => {
@@ -309,29 +277,32 @@ async fn serve(
                     break;
                 }
                 // Probes still learn the reason. A gRPC client cannot connect, and so uses its other endpoints.
-                groups.main.http = groups.spare.http.clone();
+                entrance.http = entrance.single_answer.clone();
                 listening = end.guard();
                 continue;
             }
         };
-        let now = Instant::now();
-        groups.warn_if_full(now);
-        let Some((slot, group)) = groups.admit(now) else {
+        let (now, client) = (Instant::now(), stream.client());
+        let (activity, from) = (Arc::new(Activity::new(now)), client.0.map(|from| from.ip()));
+        let Some(slot) = entrance.limit.take(from, activity.clone(), now) else {
+            entrance.counts.refused();
             continue;
         };
-        let activity = slot.activity().clone();
+        let place = slot.place().clone();
+        let may_be_named = has_tls || access.is_some() || entrance.services.users().is_enabled();
+        let (http, services) = entrance.admit(&place, from, may_be_named);
         let connection = Connection {
-            http: group.http.clone(),
-            services: group.services.for_connection(),
-            counts: groups.counts.clone(),
-            activity: activity.clone(),
-            client: stream.client(),
+            http,
+            services,
+            counts: entrance.counts.clone(),
+            activity,
+            client,
             stop: stop.clone(),
             serving: stop.guard(),
             plain: plain.clone(),
         };
         let tls = has_tls.then(|| tls.clone().expect("an address with TLS has a certificate"));
-        let (access, open) = (access.clone(), groups.counts.connection());
+        let (access, open) = (access.clone(), entrance.counts.connection());
         let task = end.spawn(async move {
             let stream: Box<dyn Transport> = match stream {
                 Accepted::Tcp(stream) => Box::new(stream),
@@ -342,7 +313,7 @@ async fn serve(
             }
             drop((slot, open));
         });
-        activity.served_by(task.abort_handle());
+        place.served_by(task.abort_handle());
     }
 }
 

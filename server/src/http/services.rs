@@ -1,17 +1,19 @@
 //! Passes each request to the etcd API, or to the router together with the context of its client.
 
+mod seat;
 mod tunnel;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::Router;
 use axum::body::Body;
-use axum::http::{Request, header};
+use axum::http::{HeaderValue, Request, Version, header};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper_util::service::TowerToHyperService;
 
+use self::seat::Seat;
 use super::api::Api;
 use super::authentication::{self, Challenge, Refusal};
 use super::calls::{Served, router};
@@ -20,7 +22,7 @@ use super::short_calls::ShortCall;
 use crate::access::{Caller, Login, Users};
 use crate::etcd;
 use crate::runtime::{MemoryBudget, Stop, Transfer, boxed, discard};
-use crate::transport::is_tunnel;
+use crate::transport::{Place, is_tunnel};
 
 pub(super) type Routes = TowerToHyperService<Router>;
 
@@ -28,6 +30,10 @@ pub(super) type Routes = TowerToHyperService<Router>;
 #[derive(Clone, Debug)]
 pub(super) struct Services {
     routes: Routes,
+    /// The routes for a client above the connection limit.
+    routes_when_full: Routes,
+    /// `None`: the connection limit has decided already.
+    seat: Option<Arc<Seat>>,
     /// The context of the connection's last request. The next one usually has the same client.
     last: Arc<Mutex<Option<Arc<Api>>>>,
     api: Arc<Api>,
@@ -57,6 +63,8 @@ impl Services {
                 api.counts.etcd_calls(),
             )),
             routes: TowerToHyperService::new(router(served)),
+            routes_when_full: TowerToHyperService::new(router(Served::ProbesWhenFull)),
+            seat: None,
             last: Arc::default(),
             api: Arc::clone(api),
             served,
@@ -65,8 +73,21 @@ impl Services {
     }
 
     /// A copy for a new connection.
-    pub(super) fn for_connection(&self) -> Services {
+    pub(super) fn for_connection(&self, place: Place) -> Services {
         Services {
+            seat: Some(Arc::new(Seat::new(place))),
+            last: Arc::default(),
+            ..self.clone()
+        }
+    }
+
+    /// Counts a client above the connection limit, and returns a copy that answers only its health checks.
+    pub(super) fn refusing(&self) -> Services {
+        self.api.counts.refused();
+        Services {
+            routes: self.routes_when_full.clone(),
+            served: Served::ProbesWhenFull,
+            seat: None,
             last: Arc::default(),
             ..self.clone()
         }
@@ -79,10 +100,27 @@ impl Services {
         client: &Transfer,
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Response> {
-        if self.served == Served::All && is_tunnel(&request) {
-            return Box::pin(std::future::ready(tunnel::open(&self.api, credentials, request)));
+        let route = etcd::Route::of(&request).filter(|route| self.served == Served::All || route.is_probe());
+        if let Some(seat) = &self.seat {
+            let (path, fields) = (request.uri().path(), request.headers());
+            if !seat.is_settled(|| etcd::token(fields).is_some()) {
+                let login = match route {
+                    Some(_) => credentials.log_in(etcd::token(fields)).ok(),
+                    None => authentication::log_in_at_once(credentials, path, fields),
+                };
+                if !seat.admits(credentials, login.as_ref()) {
+                    return last_answer(
+                        request.version(),
+                        self.refusing().call(credentials, client, request),
+                    );
+                }
+            }
+            if self.served == Served::All && is_tunnel(&request) {
+                let response = tunnel::open(&self.api, credentials, seat.place.clone(), request);
+                return Box::pin(std::future::ready(response));
+            }
         }
-        match etcd::Route::of(&request).filter(|route| self.served == Served::All || route.is_probe()) {
+        match route {
             Some(route) => route.answer(&self.etcd, (credentials, client), request),
             None => {
                 match authentication::log_in_at_once(credentials, request.uri().path(), request.headers()) {
@@ -97,6 +135,17 @@ impl Services {
                                 .with_timeout(services.api.request_timeout);
                             let (path, fields) = (request.uri().path(), request.headers());
                             let login = authentication::log_in(&credentials, &node, path, fields).await;
+                            if let (Some(seat), Ok(known)) = (&services.seat, &login)
+                                && !seat.is_settled(|| true)
+                                && !seat.admits(&credentials, Some(known))
+                            {
+                                let version = request.version();
+                                let refusal =
+                                    services
+                                        .refusing()
+                                        .call_router(&credentials, login, &client, request);
+                                return last_answer(version, refusal).await;
+                            }
                             services.call_router(&credentials, login, &client, request).await
                         })
                     }
@@ -201,4 +250,20 @@ impl Services {
             }
         }
     }
+}
+
+/// Ends an HTTP/1 connection after this answer. One of HTTP/2 stays until another connection needs its slot.
+fn last_answer(
+    version: Version,
+    answer: impl Future<Output = Response> + Send + 'static,
+) -> BoxFuture<'static, Response> {
+    Box::pin(async move {
+        let mut response = answer.await;
+        if version != Version::HTTP_2 {
+            response
+                .headers_mut()
+                .insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    })
 }

@@ -12,16 +12,16 @@ use raftkv_tls::{HandshakeError as TlsFailure, Stream};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
-use super::connection_limit::{ConnectionLimit, Slot};
 use super::node_calls::NodeCalls;
 use super::{client, peer};
-use crate::access::Standing;
+use crate::access::{Login, Standing};
 use crate::client::Client;
 use crate::queues::{EventQueue, LocalEvents};
 use crate::runtime::{Clients, Inbox, MemoryBudget, WatchRegistry};
 use crate::transport::handshake::{self, HandshakeError, Port, Speaks};
 use crate::transport::{
-    FileBudget, FilePermit, NodeContext, PeerLinks, Trust, Tunnel, Tunnels, bad_request, credentials, socket,
+    Claim, ConnectionLimit, FileBudget, FilePermit, NodeContext, PeerLinks, Place, SPARED, Trust, Tunnel,
+    Tunnels, Usage, bad_request, credentials, socket,
 };
 
 /// Pause after a failed accept, which mostly means too many open files. An immediate retry would only use CPU
@@ -60,8 +60,18 @@ impl ListenerContext {
 
 /// A new connection.
 enum Arrival {
-    Socket(TcpStream),
+    Socket(TcpStream, SocketAddr),
     Tunnel(Tunnel, FilePermit),
+}
+
+/// A connection whose handshake has begun at this time. It counts as idle, so silent ones do not block others.
+#[derive(Debug)]
+struct Greeting(std::time::Instant);
+
+impl Usage for Greeting {
+    fn idle_time(&self, now: std::time::Instant) -> Option<Duration> {
+        Some(now.saturating_duration_since(self.0)).filter(|time| *time >= SPARED)
+    }
 }
 
 /// Accepts connections until the node's thread ends. Clients share the budget `files` with those of the other
@@ -72,7 +82,7 @@ pub(crate) async fn accept(
     files: FileBudget,
     shared: Rc<ListenerContext>,
 ) {
-    let limit = ConnectionLimit::new(shared.context.bounds.max_connections, files.clone());
+    let limit = ConnectionLimit::new("native", shared.context.bounds.max_connections, files.clone());
     loop {
         // The listeners take turns, so that a busy one does not starve the others.
         if !listeners.is_empty() {
@@ -83,7 +93,7 @@ pub(crate) async fn accept(
             polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
         });
         let accepted = tokio::select! {
-            accepted = accepted => accepted.map(|(stream, _)| Arrival::Socket(stream)),
+            accepted = accepted => accepted.map(|(stream, from)| Arrival::Socket(stream, from)),
             // The permit is for the other end of the socket pair.
             tunnel = tunnels.next() => Ok(Arrival::Tunnel(tunnel, files.take_over())),
         };
@@ -95,29 +105,29 @@ pub(crate) async fn accept(
                 continue;
             }
         };
-        // At the connection limit the socket is closed unread.
-        let Some(slot) = limit.take(std::time::Instant::now()) else {
+        let from = match &arrival {
+            Arrival::Socket(_, from) => Some(*from),
+            Arrival::Tunnel(tunnel, _) => tunnel.caller.address.map(|address| SocketAddr::new(address, 0)),
+        };
+        let now = std::time::Instant::now();
+        let Some(slot) = limit.take(from.map(|from| from.ip()), Arc::new(Greeting(now)), now) else {
             continue;
         };
-        let name = slot.name();
-        let shared = shared.clone();
+        let (place, shared) = (slot.place().clone(), shared.clone());
         let task = tokio::task::spawn_local(async move {
-            let (from, ended) = match arrival {
-                Arrival::Socket(stream) => (stream.peer_addr().ok(), serve(stream, &slot, &shared).await),
-                Arrival::Tunnel(tunnel, _file) => {
-                    let from = tunnel.caller.address.map(|address| SocketAddr::new(address, 0));
-                    (from, serve_tunnel(tunnel, from, &slot, &shared).await)
-                }
+            let ended = match arrival {
+                Arrival::Socket(stream, _) => serve(stream, slot.place(), &shared).await,
+                Arrival::Tunnel(tunnel, _file) => serve_tunnel(tunnel, from, slot.place(), &shared).await,
             };
             if let Err(error) = ended {
                 tracing::debug!(from = from.map(tracing::field::display), %error, "connection closed");
             }
         });
-        limit.served_by(name, task.abort_handle());
+        place.served_by(task.abort_handle());
     }
 }
 
-async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io::Result<()> {
+async fn serve(tcp: TcpStream, place: &Place, shared: &Rc<ListenerContext>) -> io::Result<()> {
     socket::configure(&tcp)?;
     let context = &shared.context;
     let deadline = Instant::now() + context.bounds.handshake_timeout;
@@ -135,14 +145,18 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
         from,
     );
     let node = shared.node_calls(Client::default(), context.bounds.request_timeout);
-    let receiving = handshake::receive((&stream, Port::Native), context, slot.open(), &credentials, &node);
+    let admits = |login: &Login| is_admitted(place, login);
+    let receiving = handshake::receive((&stream, Port::Native), context, admits, &credentials, &node);
     let received = tokio::time::timeout_at(deadline, receiving).await;
     let (speaks, incoming) = match received.unwrap_or(Err(HandshakeError::TooSlow)) {
         Ok(greeted) => greeted,
         Err(error) if handshake::is_http(&error) => return redirect_http(&stream, context).await,
         Err(error) => return Err(handshake::invalid(error)),
     };
-    slot.greeted();
+    match speaks {
+        Speaks::Client(_) => place.stay_in_use(),
+        Speaks::Forwarder | Speaks::Peer(_) => place.belong_to_node(),
+    }
     let is_node = credentials
         .credentials
         .certificate
@@ -186,19 +200,24 @@ async fn serve(tcp: TcpStream, slot: &Slot, shared: &Rc<ListenerContext>) -> io:
 async fn serve_tunnel(
     tunnel: Tunnel,
     from: Option<SocketAddr>,
-    slot: &Slot,
+    place: &Place,
     shared: &Rc<ListenerContext>,
 ) -> io::Result<()> {
     let (context, stream) = (&shared.context, Stream::relayed(tunnel.socket, from)?);
     let node = shared.node_calls(Client::default(), context.bounds.request_timeout);
-    let receiving = handshake::receive((&stream, Port::Http), context, slot.open(), &tunnel.caller, &node);
+    let admits = |login: &Login| is_admitted(&tunnel.place, login) && is_admitted(place, login);
+    let receiving = handshake::receive((&stream, Port::Http), context, admits, &tunnel.caller, &node);
     let received = tokio::time::timeout(context.bounds.handshake_timeout, receiving).await;
     let received = received.unwrap_or(Err(HandshakeError::TooSlow));
     let (Speaks::Client(login), incoming) = received.map_err(handshake::invalid)? else {
         unreachable!("the handshake admits only clients at the HTTP port");
     };
-    slot.greeted();
+    place.stay_in_use();
     client::serve(stream, incoming, Some(login), shared).await
+}
+
+fn is_admitted(place: &Place, login: &Login) -> bool {
+    place.claim(login.caller(), Some(login)) != Claim::Refused
 }
 
 /// Performs the TLS handshake if TLS is enabled.

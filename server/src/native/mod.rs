@@ -9,10 +9,8 @@
 
 mod accept;
 mod client;
-mod connection_limit;
 mod node_calls;
 mod peer;
 mod top;
 
 pub(crate) use accept::{ListenerContext, accept};
-pub(crate) use connection_limit::RESERVED;

@@ -19,13 +19,12 @@ use crate::access::{AccessFile, Periods, Users};
 use crate::config::endpoints::{check_join, tcp_url};
 use crate::config::{Bounds, Config, Flags, HostPort, Invocation, NetworkSettings, RequestSettings};
 use crate::error::ServerError;
-use crate::http::{self, HttpPort, HttpServer, HttpSettings, HttpSocket, Served, UndoPlans};
+use crate::http::{HttpPort, HttpServer, HttpSettings, HttpSocket, Served, UndoPlans};
 use crate::logging::flush_logging;
-use crate::native;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::DataLoss;
 use crate::runtime::{MemoryBudget, NodeHandle, Stop, reply_batch};
-use crate::transport::{FileBudget, Identity, NodeContext, PortTls, open_files};
+use crate::transport::{FileBudget, Identity, NodeContext, PortTls, RESERVED, open_files};
 
 /// Starts servers.
 #[derive(Debug)]
@@ -464,12 +463,12 @@ fn advertised(said: Option<&HostPort>, asked: &HostPort, bound: SocketAddr) -> A
 /// Budget for clients' connections. Each port has additional slots for other nodes, probes and short
 /// refusals.
 fn file_budget(bounds: &Bounds, listeners: &AllListeners) -> FileBudget {
-    let of_http = listeners.http.first().map_or(0, |_| http::SPARE_CONNECTIONS);
+    let of_http = listeners.http.first().map_or(0, |_| RESERVED);
     let of_probes = listeners
         .probes
         .first()
-        .map_or(0, |_| bounds.max_probe_connections + http::SPARE_CONNECTIONS);
-    FileBudget::of_process(native::RESERVED + of_http + of_probes)
+        .map_or(0, |_| bounds.max_probe_connections + RESERVED);
+    FileBudget::of_process(RESERVED + of_http + of_probes)
 }
 
 /// Limits the connections of both ports by the flag and the open files.

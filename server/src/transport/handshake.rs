@@ -103,7 +103,8 @@ pub(crate) enum Port {
     Http,
 }
 
-/// Handshake of the listener: reads the hello, then agrees or refuses.
+/// Handshake of the listener: reads the hello, then agrees or refuses. `admits` applies the connection limit to a
+/// client that has passed all other checks.
 ///
 /// # Errors
 /// Anything that makes the connection unusable. The other side has received the reason if it understands the
@@ -111,18 +112,21 @@ pub(crate) enum Port {
 pub(crate) async fn receive(
     (stream, port): (&Stream, Port),
     context: &Rc<NodeContext>,
-    open: Open,
+    admits: impl FnOnce(&Login) -> bool,
     caller: &Caller,
     node: &impl NodeAccess,
 ) -> Result<(Speaks, Incoming), HandshakeError> {
     let mut incoming = Incoming::new(context.limits.announced().request_bytes + FRAME_SLACK_BYTES);
     let mut hello = decode_hello(&incoming.first_frame(stream).await?)?;
     let login = log_in(caller, &mut hello, node).await;
-    let availability = context.availability(open, hello.speaker);
-    let outcome = negotiate(
-        &hello,
-        &listener(context, availability, proof(context, stream, hello.speaker)),
-    );
+    let negotiated = |open| {
+        let availability = context.availability(open, hello.speaker);
+        negotiate(
+            &hello,
+            &listener(context, availability, proof(context, stream, hello.speaker)),
+        )
+    };
+    let outcome = negotiated(Open::Few);
     let outcome = match &login {
         Err(undecided) if undecided.code == RejectionCode::ShuttingDown => Err(undecided.clone()),
         _ => outcome.and_then(|welcome| login.clone().map(|_| welcome)),
@@ -134,6 +138,10 @@ pub(crate) async fn receive(
             code: RejectionCode::Authentication,
             message: "the HTTP port serves only clients: nodes connect to the port of --listen".to_owned(),
         }),
+    });
+    let outcome = outcome.and_then(|welcome| match &login {
+        Ok(login) if hello.speaker == Speaker::Client && !admits(login) => negotiated(Open::TooMany),
+        _ => Ok(welcome),
     });
     let mut reply = BytesMut::new();
     encode_handshake_reply(&mut reply, &HandshakeReply::from(outcome.clone()));

@@ -23,6 +23,7 @@
 //! plain_http.rs    answer to misdirected HTTP   survey.rs          status of other members
 //! port_tls.rs      the certificates of each port
 //! self_signed.rs   those of etcd's --auto-tls
+//! connection_limit.rs  the shares of clients in the connections of a port
 //! arrival.rs       whether a connection has reached the intended node
 //! probes.rs        whether silent members run
 //! login_survey.rs  whether all members let logins expire
@@ -33,6 +34,7 @@
 
 mod arrival;
 mod backoff;
+mod connection_limit;
 mod credentials;
 mod dial;
 mod exposure;
@@ -56,13 +58,14 @@ mod top_survey;
 mod tunnels;
 
 pub(crate) use arrival::receiver;
+pub(crate) use connection_limit::{Claim, ConnectionLimit, Place, RESERVED, SPARED, Usage};
 pub(crate) use credentials::credentials;
 pub(crate) use dial::Dialer;
 pub(crate) use exposure::{Exposure, Port, Protection};
 pub(crate) use forward_link::{Forward, ForwardLinks};
 pub(crate) use inquiry::inquire;
 pub(crate) use login_survey::survey_login_expiry;
-pub(crate) use node_context::{Identity, NodeContext, Open};
+pub(crate) use node_context::{Identity, NodeContext};
 pub(crate) use open_files::{FileBudget, FilePermit};
 pub(crate) use peer_link::PeerLinks;
 pub(crate) use plain_http::bad_request;

@@ -97,11 +97,6 @@ impl FileBudget {
         wanted.min(self.0.most - (self.0.most / 4).min(LEFT_TO_OTHERS))
     }
 
-    /// Is the budget exhausted?
-    pub(crate) fn is_spent(&self) -> bool {
-        self.0.taken.load(Ordering::Relaxed) >= self.0.most
-    }
-
     /// Takes a file from the budget; `None`: it is exhausted.
     pub(crate) fn take(&self) -> Option<FilePermit> {
         let one_more = |taken| (taken < self.0.most).then_some(taken + 1);
@@ -112,8 +107,7 @@ impl FileBudget {
         taken.is_ok().then(|| FilePermit(self.clone()))
     }
 
-    /// Takes a file for a connection that replaces another one. Until that one is closed, the budget may be
-    /// exceeded.
+    /// Takes a file that is open already, even if that exceeds the budget.
     pub(crate) fn take_over(&self) -> FilePermit {
         self.0.taken.fetch_add(1, Ordering::Relaxed);
         FilePermit(self.clone())
@@ -171,7 +165,7 @@ mod tests {
             let permits = ports.map(|port| port.join().expect("no panic"));
             assert_eq!(permits.iter().flatten().count(), 1);
             drop(permits);
-            assert!(!budget.is_spent());
+            assert!(budget.take().is_some());
         });
     }
 }

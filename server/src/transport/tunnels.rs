@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use axum::http::{Method, Request, Version, header};
 use tokio::sync::Notify;
 
+use super::Place;
 use crate::access::Caller;
 
 /// Name of the native protocol in the header field `Upgrade`.
@@ -29,6 +30,8 @@ pub(crate) struct Tunnel {
     pub(crate) socket: UnixStream,
     /// The client as the HTTP port has identified it.
     pub(crate) caller: Caller,
+    /// Its slot at the HTTP port, which learns the login from the native handshake.
+    pub(crate) place: Place,
 }
 
 /// Queue of new tunnels. Each belongs to an HTTP connection, so the limit of those bounds it.

@@ -14,25 +14,22 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::UnixStream;
 
 use crate::access::Caller;
-use crate::client::Client;
 use crate::etcd::AfterUpgrade;
 use crate::http::api::Api;
 use crate::http::error::HttpError;
-use crate::transport::{TUNNEL_PROTOCOL, Tunnel};
+use crate::transport::{Place, TUNNEL_PROTOCOL, Tunnel};
 
 /// Size of the buffer of each direction.
 const BUFFER_BYTES: usize = 32 << 10;
 
 /// Answers the request, and leaves the copying to the task of its connection. The client logs in within the native protocol.
-pub(super) fn open(api: &Api, caller: &Caller, mut request: Request<Incoming>) -> Response {
+pub(super) fn open(api: &Api, caller: &Caller, place: Place, mut request: Request<Incoming>) -> Response {
     let pair = || {
         let (ours, theirs) = UnixStream::pair()?;
         io::Result::Ok((ours, theirs.into_std()?))
     };
-    // A tunnel can last for ever, like a watch.
-    let place = api.watches.try_acquire(Client::new(None, caller.address).key());
-    let (Some(place), Ok((ours, socket))) = (place, pair()) else {
-        let message = "limit of lasting HTTP connections reached: use another node, or the port of --listen";
+    let Ok((ours, socket)) = pair() else {
+        let message = "this node has too many open files: use another node, or the port of --listen";
         return HttpError::from_code(ErrorCode::Overloaded, message).into_response();
     };
     let (node, caller) = (api.node_handle.clone(), caller.clone());
@@ -40,9 +37,12 @@ pub(super) fn open(api: &Api, caller: &Caller, mut request: Request<Incoming>) -
     let upgrade = hyper::upgrade::on(request);
     after.put(Box::pin(async move {
         let Ok(client) = upgrade.await else { return };
-        node.state().tunnels.push(Tunnel { socket, caller });
+        node.state().tunnels.push(Tunnel {
+            socket,
+            caller,
+            place,
+        });
         relay(TokioIo::new(client), ours).await;
-        drop(place);
     }));
     let fields = [
         (header::CONNECTION, "Upgrade"),

@@ -151,6 +151,36 @@ fn a_client_with_all_streams_of_http_leaves_some_to_others() {
     });
 }
 
+#[test]
+fn the_client_with_the_most_connections_loses_one_to_a_client_of_either_port() {
+    let cluster = start_nodes_with(1, &["--max-connections", "8"]);
+    let node = cluster.node(0);
+    let mut native_watch = BytesMut::new();
+    native::encode_hello(&mut native_watch, &Hello::new(Speaker::Client, None, None));
+    let watch = native::Request::Watch(native::WatchRequest::new(KeySpan::one(b"k")));
+    native::encode_request(&mut native_watch, RequestId(1), 0, &watch);
+    block_on(async {
+        let mut flood = Vec::new();
+        for _ in 0..20 {
+            let half_a_write = b"POST /set HTTP/1.1\r\nHost: h\r\nContent-Length: 100\r\n\r\n{";
+            flood.push(send(FLOODER, node.http_port(), half_a_write).await);
+            flood.push(send(FLOODER, node.native_port(), &native_watch).await);
+        }
+        let quiet = etcd_from(QUIET, node.http_port()).await;
+        quiet.put("k", "changed").await;
+        let get = native::Request::Get {
+            key: "k".into(),
+            consistency: native::Consistency::Linearizable,
+        };
+        native::encode_request(&mut native_watch, RequestId(2), 0, &get);
+        expect_text(
+            &mut send(QUIET, node.native_port(), &native_watch).await,
+            "changed",
+        )
+        .await;
+    });
+}
+
 fn start_with_few_watches(directory: &tempfile::TempDir) -> ServerHandle {
     let mut config = Config::local("node1", directory.path().join("data"));
     config.bounds.max_watches = 8;

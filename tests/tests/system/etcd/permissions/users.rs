@@ -366,6 +366,28 @@ fn failed_logins_are_limited_without_locking_out_others() {
 }
 
 #[test]
+fn an_administrator_logs_in_while_a_user_has_all_connections() {
+    let cluster = start_nodes_with(1, &["--max-connections=4"]);
+    block_on(async {
+        enable(&cluster, 0).await;
+        let mut watches = Vec::new();
+        while watches.len() < 4 {
+            let alice = Etcd::of(&cluster, 0).await.as_user("alice").await;
+            // A very recent connection of the test's start does not give way.
+            if alice
+                .call::<PutResponse>("KV/Put", message!(PutRequest { key: "k" }))
+                .await
+                .is_ok()
+            {
+                watches.push(alice.watch(message!(WatchCreateRequest { key: "k" })).await);
+            }
+        }
+        let root = Etcd::of(&cluster, 0).await.as_user("root").await;
+        root.put("k", "v").await;
+    });
+}
+
+#[test]
 fn a_hash_of_etcd_stays_valid_and_a_long_password_is_refused() {
     let cluster = start_nodes_with(1, &[]);
     block_on(async {
