@@ -12,9 +12,10 @@ use std::time::{Duration, Instant};
 
 use aws_lc_rs::hmac;
 use raftkv_cli::password_doubt;
-use raftkv_protocol::{ErrorCode, Failure, MAX_PASSWORD_BYTES, PasswordHash, ROOT};
+use raftkv_protocol::{ErrorCode, Failure, MAX_PASSWORD_BYTES, Owner, PasswordHash, ROOT};
+use tokio::sync::OwnedMutexGuard;
 
-use super::throttle::{Guess, Throttle, network};
+use super::throttle::{Guess, Limit, Throttle, network};
 use crate::client::{Client, ClientKey};
 use crate::permits::Permits;
 
@@ -26,6 +27,9 @@ const WORKERS: usize = 2;
 
 /// Number of remembered passwords at which all are forgotten.
 const MAX_REMEMBERED: usize = 50_000;
+
+/// Time for which an attempt waits at a limit of failed logins. Clients give a login at least 5 s.
+const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
 /// File in the data directory with a temporary password for `root`.
 const RESCUE_FILE: &str = "root.password";
@@ -95,6 +99,15 @@ struct Known {
     rescue_warned: Option<Instant>,
 }
 
+impl Known {
+    /// The stored hash and the digest of the right password, if that is remembered.
+    fn remembered(&self, attempt: Attempt<'_>) -> Option<&(PasswordHash, hmac::Tag)> {
+        self.right
+            .get(attempt.name)
+            .filter(|(hash, _)| Some(hash) == attempt.hash)
+    }
+}
+
 impl Default for Passwords {
     fn default() -> Passwords {
         Passwords {
@@ -133,39 +146,69 @@ impl Passwords {
     /// Returns whether the password is right.
     ///
     /// # Errors
-    /// `overloaded` after too many failures from this address. The password is not checked then.
+    /// `overloaded` if too many attempts from this address wait after failures. The password is not checked then.
     pub(super) async fn check(&self, attempt: Attempt<'_>) -> Result<bool, Failure> {
-        let guess = attempt.guess();
+        let (guess, deadline) = (attempt.guess(), Instant::now() + LONGEST_WAIT);
+        let of_name = self
+            .wait_for(Limit::Name(Owner::of(attempt.name)), attempt, deadline)
+            .await?;
+        let is_remembered = self.known().remembered(attempt).is_some();
+        let of_all = match is_remembered {
+            true => None,
+            false => self.wait_for(Limit::AllNames, attempt, deadline).await?,
+        };
         let is_right = match self.recall(attempt, guess)? {
             Some(is_right) => is_right,
             None => self.verify(attempt, guess).await?,
         };
+        drop((of_name, of_all));
         Ok(is_right || (attempt.name == ROOT && self.rescues(attempt).await?))
+    }
+
+    /// Waits until a limit allows the attempt. The next one in the line waits until the result is dropped.
+    async fn wait_for(
+        &self,
+        limit: Limit,
+        attempt: Attempt<'_>,
+        deadline: Instant,
+    ) -> Result<Option<OwnedMutexGuard<()>>, Failure> {
+        let now = Instant::now();
+        let Some(line) = self.known().throttle.source(attempt.from, now).line(limit, now) else {
+            return Ok(None);
+        };
+        let wait = async {
+            let first = line.lock_owned().await;
+            let now = Instant::now();
+            let delay = self.known().throttle.source(attempt.from, now).delay(limit, now);
+            // Even an empty sleep takes a millisecond, which would limit the rate of right passwords.
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            Some(first)
+        };
+        tokio::time::timeout_at(deadline.into(), wait)
+            .await
+            .map_err(|_| throttled())
     }
 
     /// Decides without bcrypt if that is possible, and counts a new wrong guess.
     fn recall(&self, attempt: Attempt<'_>, guess: Guess) -> Result<Option<bool>, Failure> {
         let (known, now) = (&mut *self.known(), Instant::now());
+        let is_right = known
+            .remembered(attempt)
+            .map(|(hash, digest)| hmac::verify(&key(hash), attempt.significant(), digest.as_ref()).is_ok());
         let source = known.throttle.source(attempt.from, now);
         // The limits come first. Otherwise the answer would reveal whether another client has tried this password.
         if !source.allows_name(attempt.name, now) {
             return Err(throttled());
         }
-        let remembered = known
-            .right
-            .get(attempt.name)
-            .filter(|(hash, _)| Some(hash) == attempt.hash);
-        match remembered {
-            Some((hash, digest))
-                if hmac::verify(&key(hash), attempt.significant(), digest.as_ref()).is_ok() =>
-            {
-                return Ok(Some(true));
-            }
+        match is_right {
+            Some(true) => return Ok(Some(true)),
             None if !source.allows_any(now) => return Err(throttled()),
             _ => {}
         }
         if !source.repeats(guess) {
-            if remembered.is_none() && attempt.hash.is_some() {
+            if is_right.is_none() && attempt.hash.is_some() {
                 return Ok(None);
             }
             source.note_failure(attempt.name, now);
@@ -402,6 +445,32 @@ mod tests {
                 .await,
             Ok(true)
         );
+    }
+
+    #[tokio::test]
+    async fn the_right_password_gets_its_turn_beside_a_guesser_who_stays_limited() {
+        let (passwords, hash, began) = (Passwords::default(), hash("right"), Instant::now());
+        assert_eq!(passwords.check(attempt("right", &hash)).await, Ok(true));
+        let checked = std::cell::Cell::new(0);
+        let guess = async || {
+            let outcome = passwords.check(attempt(&checked.get().to_string(), &hash)).await;
+            checked.set(checked.get() + u64::from(outcome == Ok(false)));
+            tokio::task::yield_now().await;
+        };
+        while checked.get() < 10 {
+            guess().await;
+        }
+        let guesser = async {
+            while checked.get() < 100 {
+                guess().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = guesser => panic!("the guesser is not limited"),
+            login = passwords.check(attempt("right", &hash)) => assert_eq!(login, Ok(true)),
+        }
+        assert!(checked.get() <= 11 + began.elapsed().as_secs());
     }
 
     #[tokio::test]

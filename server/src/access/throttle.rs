@@ -1,9 +1,12 @@
 //! Limits of failed logins, for each client address. They slow down guessing, and leave other addresses alone.
 //! Only a new guess counts, so a client that repeats an old password does not lock out others at its address.
+//!
+//! Attempts beyond a limit wait in a line, so a guesser cannot take each new allowance before the owner of the
+//! password. The line treats all passwords alike: any preference for the right one would reveal it without a check.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use raftkv_protocol::Owner;
@@ -31,8 +34,9 @@ pub(super) struct Guess(pub(super) [u8; 8]);
 struct Debt(Instant);
 
 impl Debt {
-    fn allows(self, Rate(burst, interval): Rate, now: Instant) -> bool {
-        self.0 <= now + interval * (burst - 1)
+    /// Time until a further attempt is allowed.
+    fn delay(self, Rate(burst, interval): Rate, now: Instant) -> Duration {
+        self.0.saturating_duration_since(now + interval * (burst - 1))
     }
 
     fn add(&mut self, Rate(_, interval): Rate, now: Instant) {
@@ -40,11 +44,20 @@ impl Debt {
     }
 }
 
+/// One of the limits of an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Limit {
+    Name(Owner),
+    AllNames,
+}
+
 /// The recent failures of one address.
 #[derive(Debug)]
 pub(super) struct Source {
     all: Debt,
     by_name: BTreeMap<Owner, Debt>,
+    /// The lines in which attempts wait.
+    lines: BTreeMap<Limit, Weak<Mutex<()>>>,
     /// The wrong guesses, with the most recently used one last.
     wrong: VecDeque<Guess>,
     /// Held while a hash is computed for this address. So parallel attempts cannot pass the limits together,
@@ -54,12 +67,34 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn allows_name(&self, name: &str, now: Instant) -> bool {
-        let debt = self.by_name.get(&Owner::of(name));
-        debt.is_none_or(|debt| debt.allows(FOR_ONE_NAME, now))
+        self.delay(Limit::Name(Owner::of(name)), now).is_zero()
     }
 
     pub(super) fn allows_any(&self, now: Instant) -> bool {
-        self.all.allows(FOR_ALL_NAMES, now)
+        self.delay(Limit::AllNames, now).is_zero()
+    }
+
+    /// Time until this limit allows a further attempt.
+    pub(super) fn delay(&self, limit: Limit, now: Instant) -> Duration {
+        match limit {
+            Limit::Name(name) => self
+                .by_name
+                .get(&name)
+                .map_or(Duration::ZERO, |debt| debt.delay(FOR_ONE_NAME, now)),
+            Limit::AllNames => self.all.delay(FOR_ALL_NAMES, now),
+        }
+    }
+
+    /// The line for this limit, which serves in the order of arrival. `None`: an attempt need not wait.
+    pub(super) fn line(&mut self, limit: Limit, now: Instant) -> Option<Arc<Mutex<()>>> {
+        let waiting = self.lines.get(&limit).and_then(Weak::upgrade);
+        if waiting.is_some() || self.delay(limit, now).is_zero() {
+            return waiting;
+        }
+        let line = Arc::default();
+        self.lines.retain(|_, line| line.strong_count() > 0);
+        self.lines.insert(limit, Arc::downgrade(&line));
+        Some(line)
     }
 
     /// Returns whether this guess has been found wrong before.
@@ -110,6 +145,7 @@ impl Throttle {
         self.0.entry(address).or_insert_with(|| Source {
             all: Debt(now),
             by_name: BTreeMap::new(),
+            lines: BTreeMap::new(),
             wrong: VecDeque::new(),
             turn: Arc::default(),
         })

@@ -54,10 +54,14 @@ fn a_change_needs_the_current_password_and_ends_the_other_logins() {
     assert!(Caller::log_in(&cluster, 0, "alice", "alice").is_none());
     assert!(Caller::log_in(&cluster, 0, "alice", "hunter2").is_some());
 
-    let mut guesses = 0;
+    let mut round = 0;
     eventually("the limit of failed logins", || {
-        guesses += 1;
-        change(&by_token, &format!("guess {guesses}"), "stolen").status == 429
+        round += 1;
+        let guess = |number| change(&by_token, &format!("guess {round} {number}"), "stolen").status;
+        thread::scope(|scope| {
+            let guesses = Vec::from_iter((0..20).map(|number| scope.spawn(move || guess(number))));
+            guesses.into_iter().any(|guess| guess.join().unwrap() == 429)
+        })
     });
     root.done("/v1/users/password", &json!({"user": "alice", "password": null}));
     cluster.node_mut(0).log_until("without a password");

@@ -8,6 +8,7 @@ use std::io::{Read, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::future::join_all;
 use raftkv_client::{Client, ErrorCode, KeySpan};
 use raftkv_etcd::Message;
 use raftkv_etcd::messages::*;
@@ -347,19 +348,19 @@ fn failed_logins_are_limited_without_locking_out_others() {
         for _ in 0..200 {
             assert_eq!(etcd.log_in("alice", "old").await.unwrap_err(), WRONG_PASSWORD);
         }
-        let mut failures = 0;
-        let refused = loop {
-            match etcd
-                .log_in("root", &format!("wrong {failures}"))
-                .await
-                .unwrap_err()
-            {
-                error if error == WRONG_PASSWORD && failures < 1000 => failures += 1,
-                error => break error,
-            }
-        };
-        assert!(failures >= 10);
-        assert_eq!(refused, "etcdserver: too many requests");
+        let guess = async |number| etcd.log_in("root", &format!("wrong {number}")).await.unwrap_err();
+        let errors = join_all((0..100).map(guess)).await;
+        let (checked, refused): (Vec<_>, Vec<_>) =
+            errors.into_iter().partition(|error| error == WRONG_PASSWORD);
+        assert!(checked.len() >= 10 && !refused.is_empty());
+        assert!(
+            refused
+                .iter()
+                .all(|error| error == "etcdserver: too many requests")
+        );
+        // The limit is used up again, and the right password waits for it.
+        assert_eq!(guess(100).await, WRONG_PASSWORD);
+        etcd.log_in("root", "root").await.unwrap();
         root.put("k", "v").await;
         etcd.as_user("alice").await.put("k", "v").await;
     });
