@@ -62,6 +62,15 @@ largest_value_passes() {
 
 write_from_page() { curl -s -H "Origin: $url" "$url/set" -d '{"key":"page","value":"1"}'; }
 
+# The client has the address 127.0.0.7, and claims another one.
+limit_follows_client() {
+    "$binaries/kvctl" --endpoints 10.0.0.1:7001 limit set --address 127.0.0.7 --rate 0 >/dev/null &&
+        eventually prints overloaded curl -s --interface 127.0.0.7 -H 'X-Forwarded-For: 192.0.2.1' "$url/get?key=key" &&
+        prints again curl -s --interface 127.0.0.8 -H 'X-Forwarded-For: 127.0.0.7' "$url/get?key=key"
+}
+
+# In this network, a connection to a node comes from the address of that node.
+export RAFTKV_TRUSTED_PROXIES=10.0.0.0/24
 for k in 1 2 3; do start_node $k; done
 for proxy in nginx haproxy caddy default_{nginx,haproxy,varnish}; do
     eventually all_nodes_are_ready
@@ -78,6 +87,7 @@ for proxy in nginx haproxy caddy default_{nginx,haproxy,varnish}; do
         check "$proxy: the largest value passes" largest_value_passes
     fi
     if [[ $proxy != default_* ]]; then
+        check "$proxy: a limit applies to the real address of a client" limit_follows_client
         stop node3 TERM
         check "$proxy: no request fails after a node has stopped" writes_and_reads
         start_node 3

@@ -396,9 +396,11 @@ pub(super) fn all_flags() -> clap::Command {
     let trust = NodeTrustFlags::augment_args(clap::Command::new("trust").next_display_order(None));
     let limits = LimitFlags::augment_args(clap::Command::new("limits").next_display_order(None));
     let repair = super::RepairFlags::augment_args(clap::Command::new("repair").next_display_order(None));
+    let proxies = super::Proxies::augment_args(clap::Command::new("proxies").next_display_order(None));
     Flags::command()
         .args(repair.get_arguments())
         .args(trust.get_arguments())
+        .args(proxies.get_arguments())
         .args(limits.get_arguments())
 }
 

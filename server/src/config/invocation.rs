@@ -11,7 +11,8 @@ use clap_complete::Shell;
 use super::flags::{Flags, all_flags, double_dashes};
 use super::settings::{self, Settings, Variables};
 use super::{
-    Config, ConfigError, EtcdSettings, LimitFlags, NodeTrustFlags, RepairFlags, etcd, help, small_volume,
+    Config, ConfigError, EtcdSettings, LimitFlags, NodeTrustFlags, Proxies, RepairFlags, etcd, help,
+    small_volume,
 };
 
 /// Name of the program in packages and images.
@@ -74,6 +75,7 @@ pub struct Invocation {
     pub limits: LimitFlags,
     /// Value in force for repairs.
     pub repair: RepairFlags,
+    pub(crate) proxies: Proxies,
     /// Source of each value. Empty for subcommands that read only their own flags.
     pub settings: Settings,
     /// Further settings of `server etcd`; `None`: the program runs with its own flags.
@@ -151,6 +153,7 @@ impl Invocation {
             node_trust: settings.flags()?,
             limits: settings.flags()?,
             repair: settings.flags()?,
+            proxies: settings.flags()?,
             settings,
             etcd: None,
             salvage: false,

@@ -1,11 +1,12 @@
 //! The sections of a server's settings that connections read. `startup/settings.rs` has the others, and fills all.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use raftkv_protocol::{Address, Limits, NodeName};
 
 use super::endpoints::Endpoints;
-use super::{Bounds, HostPort, LimitFlags, NodeTrustFlags, TlsConfig};
+use super::{Bounds, HostPort, LimitFlags, NodeTrustFlags, Proxies, TlsConfig};
 
 /// The addresses of this node and of others, and who can connect. [`Config`](super::Config) explains the fields that
 /// it has too.
@@ -50,4 +51,5 @@ pub(crate) struct RequestSettings {
     pub(crate) limits: Limits,
     pub(crate) flags: LimitFlags,
     pub(crate) bounds: Bounds,
+    pub(crate) proxies: Arc<Proxies>,
 }

@@ -25,7 +25,7 @@ use super::threads;
 use super::tls::Transport;
 use crate::access::AccessFile;
 use crate::client::Client;
-use crate::config::{EtcdPorts, RequestSettings};
+use crate::config::{EtcdPorts, Proxies, RequestSettings};
 use crate::permits::Permits;
 use crate::runtime::{MemoryBudget, NodeHandle, ReplyBatches, STREAM_WINDOW_BYTES, Stop, WAITING_BYTES};
 use crate::transport::{ConnectionLimit, FileBudget, Place, PortTls, Tls, Trust, credentials};
@@ -139,6 +139,7 @@ impl HttpServer {
                 (port.max_connections, port.files),
                 stop,
                 &settings.memory,
+                settings.requests.proxies.clone(),
             );
             runtime.spawn(serve(
                 sockets,
@@ -190,6 +191,7 @@ struct Entrance {
     /// For connections that end after one answer, which only HTTP/1 provides.
     single_answer: auto::Builder<Executor>,
     services: Services,
+    proxies: Arc<Proxies>,
     counts: Counts,
 }
 
@@ -200,6 +202,7 @@ impl Entrance {
         (max_connections, files): (usize, FileBudget),
         stop: &Stop,
         memory: &MemoryBudget,
+        proxies: Arc<Proxies>,
     ) -> Entrance {
         let mut http = auto::Builder::new(Executor);
         // hyper's own time-out begins when the previous answer is sent, and would close idle connections.
@@ -231,6 +234,7 @@ impl Entrance {
             http,
             single_answer: single_answer.http1_only(),
             services: Services::new(api, served, stop, memory),
+            proxies,
             counts: api.counts.clone(),
         }
     }
@@ -243,8 +247,14 @@ impl Entrance {
         from: Option<IpAddr>,
         may_be_named: bool,
     ) -> (auto::Builder<Executor>, Services) {
-        if may_be_named || place.charge(Client::new(None, from).key(), Instant::now()) {
-            return (self.http.clone(), self.services.for_connection(place.clone()));
+        let proxies = from
+            .filter(|from| self.proxies.trusts(*from))
+            .map(|_| self.proxies.clone());
+        if may_be_named || proxies.is_some() || place.charge(Client::new(None, from).key(), Instant::now()) {
+            return (
+                self.http.clone(),
+                self.services.for_connection(place.clone(), proxies),
+            );
         }
         (self.single_answer.clone(), self.services.refusing())
     }

@@ -20,6 +20,7 @@ use super::calls::{Served, router};
 use super::metered::Meter;
 use super::short_calls::ShortCall;
 use crate::access::{Caller, Login, Users};
+use crate::config::Proxies;
 use crate::etcd;
 use crate::runtime::{MemoryBudget, Stop, Transfer, boxed, discard};
 use crate::transport::{Place, is_tunnel};
@@ -72,10 +73,10 @@ impl Services {
         }
     }
 
-    /// A copy for a new connection.
-    pub(super) fn for_connection(&self, place: Place) -> Services {
+    /// A copy for a new connection. `proxies` is set if it comes from one of them.
+    pub(super) fn for_connection(&self, place: Place, proxies: Option<Arc<Proxies>>) -> Services {
         Services {
-            seat: Some(Arc::new(Seat::new(place))),
+            seat: Some(Arc::new(Seat::new(place, proxies))),
             last: Arc::default(),
             ..self.clone()
         }
@@ -100,6 +101,11 @@ impl Services {
         client: &Transfer,
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Response> {
+        let forwarded = self
+            .seat
+            .as_ref()
+            .and_then(|seat| seat.forwarded(credentials, request.headers()));
+        let credentials = forwarded.as_ref().unwrap_or(credentials);
         let route = etcd::Route::of(&request).filter(|route| self.served == Served::All || route.is_probe());
         if let Some(seat) = &self.seat {
             let (path, fields) = (request.uri().path(), request.headers());

@@ -98,6 +98,7 @@ impl Rote {
                     request_bytes: 4096,
                 },
                 flags: LimitFlags::default(),
+                proxies: Default::default(),
                 bounds: Bounds {
                     // Only requests to the node's thread itself have this timeout: this node never sends its
                     // statistics.

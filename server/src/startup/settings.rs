@@ -77,6 +77,7 @@ impl ServerSettings {
                 limits: config.limits.for_values_of(flags.max_request_bytes),
                 flags,
                 bounds: config.bounds,
+                proxies: invocation.map_or_else(Arc::default, |given| Arc::new(given.proxies.clone())),
             },
             logins: flags.logins,
             password_cost: etcd.and_then(|etcd| etcd.password_cost),

@@ -5,6 +5,7 @@ mod connections;
 mod lockout;
 mod node_rights;
 mod own_password;
+mod proxies;
 mod rate_limits;
 mod rate_zero;
 mod tls;

@@ -1,0 +1,82 @@
+//! The proxies that may name the address of their clients.
+
+use std::net::{IpAddr, SocketAddr};
+
+use clap::Args;
+use raftkv_protocol::Network;
+
+/// The trusted proxies.
+#[derive(Clone, Debug, Default, Args)]
+#[command(next_help_heading = "Requests")]
+pub(crate) struct Proxies {
+    /// Addresses or networks of HTTP proxies, separated by commas. In their requests, X-Forwarded-For names the
+    /// client for shares, limits and logs. Each of them must set or extend that field. Default: none
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    trusted_proxies: Vec<Network>,
+}
+
+impl Proxies {
+    pub(crate) fn trusts(&self, address: IpAddr) -> bool {
+        self.trusted_proxies
+            .iter()
+            .any(|network| network.contains(address))
+    }
+
+    /// The client of a request from `peer` with these lines of `X-Forwarded-For`.
+    ///
+    /// Each proxy appends the address of its own peer, and a client can write anything before that. So the list is
+    /// read from its end, and only as long as the writer of an entry is trusted.
+    pub(crate) fn client<'a>(
+        &self,
+        peer: IpAddr,
+        lines: impl DoubleEndedIterator<Item = &'a [u8]>,
+    ) -> IpAddr {
+        let mut entries = lines.rev().flat_map(|line| line.rsplit(|byte| *byte == b','));
+        let mut client = peer;
+        while self.trusts(client)
+            && let Some(address) = entries.next().and_then(address_of)
+        {
+            client = address;
+        }
+        client
+    }
+}
+
+/// Some load balancers add the port.
+fn address_of(entry: &[u8]) -> Option<IpAddr> {
+    let text = str::from_utf8(entry.trim_ascii()).ok()?;
+    let with_port = || text.parse().ok().as_ref().map(SocketAddr::ip);
+    text.parse().ok().or_else(with_port)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_a_trusted_proxy_has_written_counts() {
+        let trusted_proxies = vec!["10.0.0.0/24".parse().unwrap()];
+        let proxies = Proxies { trusted_proxies };
+        let cases: [(&str, &[&[u8]], &str); 11] = [
+            ("192.0.2.9", &[b"192.0.2.1"], "192.0.2.9"),
+            ("10.0.0.1", &[], "10.0.0.1"),
+            ("::ffff:10.0.0.1", &[b"192.0.2.1"], "192.0.2.1"),
+            ("10.0.0.1", &[b"192.0.2.6, 192.0.2.1"], "192.0.2.1"),
+            ("10.0.0.1", &[b"192.0.2.6", b"192.0.2.1"], "192.0.2.1"),
+            (
+                "10.0.0.1",
+                &[b"192.0.2.6,10.0.0.3, 192.0.2.1", b"10.0.0.2"],
+                "192.0.2.1",
+            ),
+            ("10.0.0.1", &[b"\xff, 192.0.2.1"], "192.0.2.1"),
+            ("10.0.0.1", &[b"192.0.2.6, unknown"], "10.0.0.1"),
+            ("10.0.0.1", &[b"192.0.2.6,"], "10.0.0.1"),
+            ("10.0.0.1", &[b"192.0.2.1:4711"], "192.0.2.1"),
+            ("10.0.0.1", &[b"[2001:db8::1]:4711"], "2001:db8::1"),
+        ];
+        for (peer, lines, expected) in cases {
+            let client = proxies.client(peer.parse().unwrap(), lines.iter().copied());
+            assert_eq!(client.to_string(), expected, "{peer}: {lines:?}");
+        }
+    }
+}
