@@ -55,6 +55,8 @@ type cluster struct {
 	// The end of the previous load.
 	idleSince     time.Time
 	hasNativeKeys bool
+	// The quiet client of a flood also opens new connections.
+	isShortOfConnections bool
 }
 
 // The ports lie below those of outgoing connections, of which the loads open thousands.

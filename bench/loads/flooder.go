@@ -25,6 +25,7 @@ var floods = []flood{
 	{"lists", manyKeys, false, largeLists, "100 lists and counts of 50,000 keys at once"},
 	{"stalled", largeValues, false, stalledReaders, "50 connections that ask for 10 MB and read nothing"},
 	{"watches", nothing, false, leakedWatches, "up to 150,000 watches on 300 streams, none of which is cancelled"},
+	{"connections", fewConnections, false, manyConnections, "2,000 connections with a watch each, where 500 are free"},
 	{"logins", users, true, logins, "64 logins at once, with right and wrong passwords"},
 }
 
@@ -46,6 +47,20 @@ func manyKeys(c *cluster) {
 
 func largeValues(c *cluster) {
 	prepare(40, func(i int) error { return errorOf(c.Put(ctx, fmt.Sprint("flood/", i), randomBytes(250_000))) })
+}
+
+// fewConnections restarts raftkv with a connection limit that the flood reaches. etcd has no such setting.
+func fewConnections(c *cluster) {
+	c.isShortOfConnections = true
+	if c.store != raftkv {
+		return
+	}
+	c.kill()
+	for _, n := range c.nodes {
+		// A few more are for the quiet client and the harness.
+		n.command = append(n.command, "--max-connections", fmt.Sprint(*crowdSize+scaled(500)+10))
+	}
+	c.start()
 }
 
 func users(c *cluster) {
@@ -185,6 +200,26 @@ func leakedWatches(f *flooder) {
 		for i := 0; i < perStream && !f.hasEnded(); i++ {
 			// A refused watch leaves the stream open.
 			_ = f.count(func() error { return receiveWatch(stream) })
+		}
+	})
+}
+
+// manyConnections keeps a watch open on each connection, and asks again when it is refused or has ended.
+func manyConnections(f *flooder) {
+	f.spread(2000, 2000, func(connection *grpc.ClientConn, worker int) {
+		for ; !f.hasEnded(); f.pause(100 * time.Millisecond) {
+			var stream pb.Watch_WatchClient
+			err := f.count(func() (err error) {
+				if stream, err = pb.NewWatchClient(connection).Watch(f); err != nil {
+					return err
+				}
+				// The receiving side reports a failure.
+				_ = stream.Send(createWatch(fmt.Sprint("flood/", worker)))
+				return receiveWatch(stream)
+			})
+			for err == nil {
+				_, err = stream.Recv()
+			}
 		}
 	})
 }

@@ -96,6 +96,9 @@ func (f flood) endure(store store) *verdict {
 	defer leave()
 	gatherCrowd(everybody, c.leader, f.hasUsers)
 	quiet := newQuiet(everybody, c.leader, f.hasUsers)
+	if c.isShortOfConnections {
+		quiet.connectsTo = c.leader
+	}
 	stopQuiet := quiet.start(&v.quiet)
 
 	flooding, end := context.WithTimeout(ctx, *duration)

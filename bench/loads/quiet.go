@@ -74,6 +74,8 @@ type quiet struct {
 	lease      int64
 	lock       []byte
 	large      []byte
+	// The node to which it opens a new connection each second, if any.
+	connectsTo *node
 }
 
 func newQuiet(ctx context.Context, n *node, hasUsers bool) *quiet {
@@ -94,6 +96,9 @@ func (q *quiet) start(calls *series) (stop func()) {
 	eachSecond := []func(context.Context) error{q.renew, q.writeLarge, q.readLarge, q.list, q.watch}
 	if q.hasUsers {
 		eachSecond = append(eachSecond, q.logIn)
+	}
+	if q.connectsTo != nil {
+		eachSecond = append(eachSecond, q.connect)
 	}
 	var running sync.WaitGroup
 	begin := func(call func(context.Context) error) {
@@ -142,6 +147,11 @@ func (q *quiet) readLarge(ctx context.Context) error {
 
 func (q *quiet) list(ctx context.Context) error {
 	return errorOf(q.kv.Range(ctx, &pb.RangeRequest{Key: []byte("quiet/"), RangeEnd: []byte("quiet0"), KeysOnly: true}))
+}
+
+func (q *quiet) connect(ctx context.Context) error {
+	kv := pb.NewKVClient(q.connectsTo.dialFrom(ctx, quietAddress))
+	return errorOf(kv.Range(ctx, &pb.RangeRequest{Key: []byte("quiet/small")}))
 }
 
 func (q *quiet) logIn(ctx context.Context) error {
