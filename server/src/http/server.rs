@@ -298,7 +298,7 @@ async fn serve(
             entrance.counts.refused();
             continue;
         };
-        let place = slot.place().clone();
+        let (place, replaces) = (slot.place().clone(), slot.replaces);
         let may_be_named = has_tls || access.is_some() || entrance.services.users().is_enabled();
         let (http, services) = entrance.admit(&place, from, may_be_named);
         let connection = Connection {
@@ -324,6 +324,9 @@ async fn serve(
             drop((slot, open));
         });
         place.served_by(task.abort_handle());
+        if replaces {
+            tokio::task::yield_now().await;
+        }
     }
 }
 

@@ -113,7 +113,7 @@ pub(crate) async fn accept(
         let Some(slot) = limit.take(from.map(|from| from.ip()), Arc::new(Greeting(now)), now) else {
             continue;
         };
-        let (place, shared) = (slot.place().clone(), shared.clone());
+        let (place, replaces, shared) = (slot.place().clone(), slot.replaces, shared.clone());
         let task = tokio::task::spawn_local(async move {
             let ended = match arrival {
                 Arrival::Socket(stream, _) => serve(stream, slot.place(), &shared).await,
@@ -124,6 +124,9 @@ pub(crate) async fn accept(
             }
         });
         place.served_by(task.abort_handle());
+        if replaces {
+            tokio::task::yield_now().await;
+        }
     }
 }
 

@@ -103,7 +103,12 @@ pub(crate) enum Claim {
 
 /// A connection in the table of its port, until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Slot(Place);
+pub(crate) struct Slot {
+    place: Place,
+    /// Another connection was closed for it. The listener should yield, so that its file is closed before the next
+    /// accept, and a burst does not replace connections that have not been read yet.
+    pub(crate) replaces: bool,
+}
 
 /// A reference to a [`Slot`], which does not keep it.
 #[derive(Clone, Debug)]
@@ -122,17 +127,19 @@ impl ConnectionLimit {
         }))
     }
 
-    /// Admits a new connection, which counts for its address at first. `None`: it must be closed unread.
+    /// Admits a new connection, which counts for its address at first. `None`: other nodes fill the reserve.
     pub(crate) fn take(&self, from: Option<IpAddr>, usage: Arc<dyn Usage>, now: Instant) -> Option<Slot> {
         let (table, owner) = (&mut *self.table(), Client::new(None, from).key());
         let mut file = self.free_file(table);
+        let replaces = file.is_none() && table.reserve.entries.len() >= RESERVED;
         if file.is_none() {
             self.warn(table, now);
-            if table.reserve.entries.len() >= RESERVED {
-                match table.reserve.victim_in_reserve(&owner, now) {
-                    Some(victim) => drop(table.reserve.close(victim)),
-                    None => file = Some(table.regular.make_room(&owner, now)?),
-                }
+        }
+        if replaces {
+            file = table.regular.make_room(&owner, now);
+            if file.is_none() {
+                let victim = table.reserve.victim_in_reserve(&owner)?;
+                table.reserve.close(victim);
             }
         }
         table.last += 1;
@@ -146,7 +153,10 @@ impl ConnectionLimit {
         };
         let (limit, number) = (self.clone(), table.last);
         table.insert(number, entry);
-        Some(Slot(Place { limit, number }))
+        Some(Slot {
+            place: Place { limit, number },
+            replaces,
+        })
     }
 
     /// Closes the connections whose time-out has passed.
@@ -188,13 +198,13 @@ impl ConnectionLimit {
 
 impl Slot {
     pub(crate) fn place(&self) -> &Place {
-        &self.0
+        &self.place
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.0.limit.table().remove(self.0.number);
+        self.place.limit.table().remove(self.place.number);
     }
 }
 
@@ -344,19 +354,12 @@ impl Pool {
         own.next().map(|(_, number)| *number)
     }
 
-    fn is_spared(&self, number: u64, now: Instant) -> bool {
-        now.saturating_duration_since(self.entries[&number].began) < SPARED
-    }
-
     /// Closes a regular connection for one of `newcomer`, by the rule of this module.
     fn make_room(&mut self, newcomer: &ClientKey, now: Instant) -> Option<FilePermit> {
         // The only connection of an address may be about to log in.
-        let has_had_time = |(owner, held): &(&ClientKey, u64)| {
-            *held > 1
-                || self
-                    .oldest_of(owner)
-                    .is_some_and(|number| !self.is_spared(number, now))
-        };
+        let is_old = |number| now.saturating_duration_since(self.entries[&number].began) >= SPARED;
+        let has_had_time =
+            |(owner, held): &(&ClientKey, u64)| *held > 1 || self.oldest_of(owner).is_some_and(is_old);
         let without_login = is_named(newcomer).then(|| self.anonymous.largest()).flatten();
         let larger = without_login.filter(has_had_time).map(|(owner, _)| owner);
         let larger = larger.or_else(|| self.shares(newcomer).gives_way_to(newcomer, 1));
@@ -376,21 +379,16 @@ impl Pool {
         self.close(victim)
     }
 
-    /// The connection of the reserve that gives way to a new one: the oldest of a larger share, or else the oldest
-    /// that has had time to log in.
-    fn victim_in_reserve(&self, newcomer: &ClientKey, now: Instant) -> Option<u64> {
+    /// The connection of the reserve that gives way to a new one: the oldest of a larger share, or else of an equal
+    /// one. A new connection is never refused instead, because it may be that of an administrator.
+    fn victim_in_reserve(&self, newcomer: &ClientKey) -> Option<u64> {
         let (own, (largest, held)) = (self.share(newcomer), self.largest()?);
         if held > own + 1 {
             return self.oldest_of(largest);
         }
-        let are_all_named = self.anonymous.total() == 0;
-        let may_lose = |owner: &ClientKey| (are_all_named || !is_named(owner)) && self.share(owner) >= own;
-        let mut old = self
-            .entries
-            .iter()
-            .filter(|(number, _)| !self.is_spared(**number, now));
-        let victim = old.find(|(_, entry)| entry.owner.as_ref().is_some_and(may_lose));
-        victim.map(|(number, _)| *number)
+        let equal = self.by_owner.iter().filter(|(owner, _)| self.share(owner) >= own);
+        let first = equal.map(|(owner, number)| (is_named(owner), *number)).min();
+        first.map(|(_, number)| number)
     }
 }
 

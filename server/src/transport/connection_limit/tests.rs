@@ -40,7 +40,7 @@ fn flood(limit: &ConnectionLimit, owner: &ClientKey, now: Instant) -> Vec<Slot> 
 }
 
 fn is_open(slot: &Slot) -> bool {
-    let (table, number) = (slot.0.limit.table(), &slot.0.number);
+    let (table, number) = (slot.place.limit.table(), &slot.place.number);
     table.regular.entries.contains_key(number) || table.reserve.entries.contains_key(number)
 }
 
@@ -91,11 +91,12 @@ fn no_client_keeps_the_reserve_and_a_node_never_loses_its_slot() {
     let (limit, now) = (port(1), Instant::now());
     let nodes = [(); 2].map(|()| silent(&limit, 1, now).unwrap());
     nodes.iter().for_each(|node| node.place().belong_to_node());
-    let of_flood: Vec<_> = std::iter::from_fn(|| silent(&limit, 1, now)).collect();
-    assert_eq!(of_flood.len(), RESERVED - 1);
-    let elsewhere = silent(&limit, 2, now).expect("the largest share gives way at once");
-    let later: Vec<_> = std::iter::from_fn(|| silent(&limit, 1, now + SECOND)).collect();
-    assert_eq!((open(&of_flood), open(&later)), (0, RESERVED - 2));
+    let burst = || Vec::from_iter((0..RESERVED).map(|_| silent(&limit, 1, now).unwrap()));
+    let first = burst();
+    assert!(open(&first) == RESERVED - 1 && !is_open(&first[0]));
+    let elsewhere = silent(&limit, 2, now).unwrap();
+    let second = burst();
+    assert_eq!((open(&first), open(&second)), (0, RESERVED - 2));
     assert!(is_open(&elsewhere) && open(&nodes) == 2);
 }
 
