@@ -65,7 +65,7 @@ impl TopArguments {
         }
         let client = options.client_with_time(LEAST_TIMEOUT)?;
         let top = self.sample(&client, options).await?;
-        let limits = InForce::ask(&client).await;
+        let limits = limits_beside(&top, &client).await;
         if options.output == Format::Json {
             output::write(&output::document(&limits.added_to(document(&top))))?;
         } else if self.once || !io::stdout().is_terminal() {
@@ -108,7 +108,7 @@ impl TopArguments {
                 tokio::time::sleep(RETRY_PAUSE).await;
             };
             // Between two samples, these calls are not part of them.
-            limits = InForce::ask(client).await;
+            limits = limits_beside(&top, client).await;
         }
     }
 
@@ -132,6 +132,14 @@ impl TopArguments {
         };
         top.rows.truncate(self.limit.into());
         Ok(top)
+    }
+}
+
+/// Without a majority the question would only delay the output, and appear as a failed call in the next sample.
+async fn limits_beside(top: &Top, client: &Client) -> InForce {
+    match top.nodes as usize > top.missing.len() {
+        true => InForce::ask(client).await,
+        false => InForce::default(),
     }
 }
 
