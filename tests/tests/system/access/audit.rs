@@ -3,7 +3,7 @@
 use raftkv_harness::{Cluster, agent, eventually, get, ok, post};
 use serde_json::Value;
 
-use super::rate_limits::run;
+use super::rate_limits::{as_root, run};
 use crate::start_nodes_with;
 
 const JSON: &[&str] = &["--log-format=json"];
@@ -200,7 +200,7 @@ fn a_login_has_one_line_however_often_it_is_repeated() {
         ok(kvctl.run_with_input(&["user", "add", name, "--timeout=60s"], b"hunter2\n"));
     }
     cluster.enable_users();
-    ok(run(&cluster.kvctl(), "whoami"));
+    ok(as_root(&cluster, "whoami"));
     for _ in 0..2 {
         ok(run(&kvctl, "--user native:hunter2 whoami"));
         // The name is `basic`, and the password `hunter2`.
@@ -210,7 +210,7 @@ fn a_login_has_one_line_however_often_it_is_repeated() {
         let etcd = r#"{"name":"etcd","password":"hunter2"}"#;
         assert_eq!(post(&cluster.url(0, "/v3/auth/authenticate"), etcd).status, 200);
     }
-    ok(run(&cluster.kvctl(), "role add last"));
+    ok(as_root(&cluster, "role add last"));
     let output = cluster.node_mut(0).log_until("add role");
     assert!(!output.contains("hunter2"), "{output}");
     assert_eq!(

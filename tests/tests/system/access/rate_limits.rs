@@ -14,6 +14,12 @@ pub(super) fn run(kvctl: &Kvctl, line: &str) -> Printed {
     kvctl.run(&Vec::from_iter(line.split(' ').chain(["--timeout=60s"])))
 }
 
+/// Runs a command with the token of [`Cluster::enable_users`].
+pub(super) fn as_root(cluster: &Cluster, line: &str) -> Printed {
+    let token = cluster.token().expect("users are enabled");
+    run(&cluster.kvctl(), &format!("--token {token} {line}"))
+}
+
 /// `kvctl` repeats a refused call until its time has passed.
 pub(super) fn assert_kvctl_is_refused(kvctl: &Kvctl, line: &str, limit: &str) {
     eventually("a refusal that names the limit", || {
@@ -374,32 +380,33 @@ fn the_metrics_count_each_refusal_of_http_and_etcd_once() {
 #[test]
 fn status_and_top_show_the_limits_to_administrators() {
     let mut cluster = start_nodes(1);
-    let anonymous = cluster.kvctl();
     cluster.enable_users();
-    let root = cluster.kvctl();
-    let set = run(&root, "limit set --prefix app/* --rate 5");
+    let set = as_root(&cluster, "limit set --prefix app/* --rate 5");
     assert!(set.stderr.contains("* is no wildcard"), "{set:?}");
-    assert_eq!(run(&root, "limit set --prefix app/* --rate 5 --force").stderr, "");
+    assert_eq!(
+        as_root(&cluster, "limit set --prefix app/* --rate 5 --force").stderr,
+        ""
+    );
     assert_eq!(cluster.node(0).metric("raftkv_rate_limits"), Some(1.0));
 
     // The commands omit the limits if the node is slow.
     for command in ["status", "status --wait 60s", "top"] {
         eventually("a line for the limit", || {
             let line = "limit: prefix \"app/*\": 5 calls per second, no end\n";
-            run(&root, command).stderr.contains(line)
+            as_root(&cluster, command).stderr.contains(line)
         });
     }
     for command in ["status -o json", "top -o json"] {
         eventually("a field for the limit", || {
-            let document: Value = serde_json::from_str(&ok(run(&root, command))).expect("JSON");
+            let document: Value = serde_json::from_str(&ok(as_root(&cluster, command))).expect("JSON");
             document["limits"] == json!([{"prefix": "app/*", "rate": 5}])
         });
     }
-    let status = run(&anonymous, "status");
+    let status = run(&cluster.kvctl(), "status");
     assert!(
         status.code == Some(0) && !status.stderr.contains("limit"),
         "{status:?}"
     );
-    ok(run(&root, "role add last"));
+    ok(as_root(&cluster, "role add last"));
     assert!(!cluster.node_mut(0).log_until("add role").contains("was denied"));
 }

@@ -8,7 +8,7 @@ use raftkv_etcd::messages::{WatchRequest, WatchResponse};
 use raftkv_harness::{Cluster, PATIENCE, agent, block_on, eventually, get, ok, post};
 use serde_json::{Value, json};
 
-use super::rate_limits::{assert_kvctl_is_refused, assert_refused, run};
+use super::rate_limits::{as_root, assert_kvctl_is_refused, assert_refused, run};
 use crate::start_nodes;
 
 const LIMIT: &str = "address 127.0.0.1";
@@ -84,7 +84,7 @@ fn a_user_revokes_only_the_own_leases_and_keeps_the_password() {
     cluster.enable_users();
     let as_user = |name: &str, line: &str| format!("--user {name}:secret {line}");
     let [own, foreign] = ["alice", "bob"].map(|name| ok(run(&anonymous, &as_user(name, "lease grant 1h"))));
-    ok(run(&cluster.kvctl(), "limit set --for-user alice --rate 0"));
+    ok(as_root(&cluster, "limit set --for-user alice --rate 0"));
 
     let call = |path: &str, body: Value| {
         // The name is `alice`, and the password `secret`.
@@ -170,13 +170,13 @@ fn a_prefix_ends_only_its_own_watches_of_a_stream() {
         let mut next = async || -> WatchResponse { stream.next().await.expect("no error").expect("more") };
         assert!(next().await.created && next().await.created);
 
-        ok(run(&cluster.kvctl(), "limit set --prefix a --rate 0"));
+        ok(as_root(&cluster, "limit set --prefix a --rate 0"));
         let ended = next().await;
         assert_eq!(
             (ended.watch_id, ended.canceled, &*ended.cancel_reason),
             (0, true, "etcdserver: too many requests")
         );
-        ok(run(&cluster.kvctl(), "set b v"));
+        ok(as_root(&cluster, "set b v"));
         let event = next().await;
         assert_eq!((event.watch_id, event.events.len()), (1, 1));
     });
