@@ -29,7 +29,16 @@ fn the_order_is_flag_variable_file_default() {
 fn every_flag_is_a_variable_and_a_key() {
     let flags = |arguments: &str, variables: &str, file: &str| {
         let read = read(arguments, variables, file).unwrap();
-        format!("{:?}", (read.flags, read.node_trust, read.limits, read.repair))
+        format!(
+            "{:?}",
+            (
+                read.flags,
+                read.node_trust,
+                read.limits,
+                read.repair,
+                read.proxies
+            )
+        )
     };
     for definition in definitions() {
         let name = name_of(&definition);
@@ -38,11 +47,12 @@ fn every_flag_is_a_variable_and_a_key() {
             "Kubernetes may set the variable of --{name}"
         );
         let choices = definition.get_possible_values();
-        let mut values = choices
-            .iter()
-            .rev()
-            .map(|choice| choice.get_name())
-            .chain(["/x", "777"]);
+        let mut values =
+            choices
+                .iter()
+                .rev()
+                .map(|choice| choice.get_name())
+                .chain(["/x", "777", "192.0.2.1"]);
         let value = values.find(|value| parse([format!("--{name}={value}").into()]).is_ok());
         let value = value.unwrap_or_else(|| panic!("--{name} must take a value"));
         let typed = flags(&format!("--{name} {value}"), "", "");
