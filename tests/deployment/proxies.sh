@@ -87,10 +87,11 @@ for proxy in nginx haproxy caddy default_{nginx,haproxy,varnish}; do
         check "$proxy: the largest value passes" largest_value_passes
     fi
     if [[ $proxy != default_* ]]; then
-        check "$proxy: a limit applies to the real address of a client" limit_follows_client
         stop node3 TERM
         check "$proxy: no request fails after a node has stopped" writes_and_reads
         start_node 3
+        eventually all_nodes_are_ready
+        check "$proxy: a limit applies to the real address of a client" limit_follows_client
     fi
     stop proxy TERM
 done
