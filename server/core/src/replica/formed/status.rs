@@ -3,16 +3,19 @@
 //! A ready node serves, is a member, knows a leader, and has applied what that leader had committed at the first
 //! contact. It neither lags for long nor waits for disk space. A ready node can still report problems.
 
-use raftkv_protocol::{RoleName, Status};
+use raftkv_protocol::{NodeName, RoleName, Status};
 use raftkv_raft::{self as raft, Time};
 
 use super::Formed;
 use crate::replica::shared::core::Core;
 
+/// Number of election time-outs after which a learner stops naming a silent leader. A voter has campaigned by then.
+const SILENT_TIMEOUTS: u32 = 2;
+
 impl Formed {
     pub(in crate::replica) fn status(&self, now: Time) -> Status {
         let (core, role, backlog) = (&self.core, role(&self.core), self.backlog(now));
-        let (shortage, obstacle) = (self.receiving.shortage(core), self.obstacle());
+        let (shortage, obstacle) = (self.receiving.shortage(core), self.obstacle(now));
         let ready = shortage.is_none() && obstacle.is_none() && !backlog.prevents_readiness(role);
         let main = obstacle
             .or_else(|| backlog.delay_explanation())
@@ -28,7 +31,7 @@ impl Formed {
         Status {
             name: core.config.introduction.name.clone(),
             role,
-            leader: core.leader_name(),
+            leader: leader(core, now),
             term: core.raft.term().0,
             commit_index: core.raft.commit().get(),
             applied_index: core.applied().get(),
@@ -45,7 +48,7 @@ impl Formed {
     }
 
     /// The first condition of readiness that does not hold.
-    fn obstacle(&self) -> Option<String> {
+    fn obstacle(&self, now: Time) -> Option<String> {
         let core = &self.core;
         if let Some(outage) = core.mode().outage {
             return Some(core.explain(outage));
@@ -63,7 +66,7 @@ impl Formed {
                 membership.cluster
             ));
         }
-        let Some(leader) = core.leader_name() else {
+        let Some(leader) = leader(core, now) else {
             let voters = core.raft.configuration().voters.len();
             return Some(format!(
                 "no leader is known; {} of {voters} voters must be up and reach each other",
@@ -84,6 +87,16 @@ fn hindrance(core: &Core) -> Option<String> {
          free disk space",
     );
     disk.or_else(|| core.store.hold_explanation()).map(str::to_owned)
+}
+
+/// The known leader. A learner never campaigns, so Raft keeps its leader for any time.
+fn leader(core: &Core, now: Time) -> Option<NodeName> {
+    let longest = core.config.raft.election_timeout * SILENT_TIMEOUTS;
+    let is_silent = core
+        .raft
+        .leader_contact(now)
+        .is_some_and(|silence| silence > longest);
+    core.leader_name().filter(|_| is_voter(core) || !is_silent)
 }
 
 fn role(core: &Core) -> RoleName {

@@ -168,6 +168,26 @@ fn learner_that_is_held_votes_only_when_it_is_promoted() {
 }
 
 #[test]
+fn learner_is_ready_only_while_it_hears_a_leader() {
+    let mut cluster = three_and(vec![joiner(4, 1)], 205);
+    cluster.start(3);
+    assert_eq!(code(&cluster.call(2, add_held(name(4)))), None);
+    cluster.run_until("it is ready", Cluster::all_ready);
+    cluster.isolate(3);
+    cluster.run_for(cluster.settings(3).raft.election_timeout * 3);
+    let status = cluster.node(3).status(cluster.now);
+    assert_eq!((status.ready, status.leader), (false, None));
+    assert!(
+        status
+            .not_ready_because
+            .unwrap()
+            .starts_with("no leader is known")
+    );
+    cluster.rejoin(3);
+    cluster.run_until("it is ready again", Cluster::all_ready);
+}
+
+#[test]
 fn what_can_not_be_done_is_refused_with_the_reason() {
     let mut cluster = three_and(Vec::new(), 206);
     let nobody = cluster.call(0, add(name(4)));
