@@ -322,6 +322,21 @@ fn three_damaged_nodes_stay_up_and_keep_their_files() {
 }
 
 #[test]
+fn the_status_with_a_token_shows_a_node_that_cannot_check_it() {
+    let mut scene = Scene::stopped(true);
+    fs::remove_file(scene.base(0).join("current")).expect("the list of tables exists");
+    scene.cluster.start_node(0);
+    scene.wait_until_damaged(0);
+    let token = scene.cluster.token().expect("a token");
+    let status = scene.cluster.node(0).kvctl().run(&["status", "--token", token]);
+    let line = status.stdout.lines().find(|line| line.starts_with("n1 "));
+    assert!(
+        line.is_some_and(|line| line.contains("not ready") && line.contains("is damaged")),
+        "{status:?}"
+    );
+}
+
+#[test]
 fn the_fourth_damage_of_a_day_is_left_to_the_operator() {
     let mut scene = Scene::stopped(false);
     scene.cluster.start_all();

@@ -6,7 +6,7 @@ use std::num::NonZeroUsize;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use raftkv_client::command_line::endpoint_of;
-use raftkv_client::{Client, Error, Member};
+use raftkv_client::{Client, ClientBuilder, Error, Member};
 
 use crate::connection::Options;
 
@@ -23,10 +23,22 @@ pub(crate) async fn ask_each<T, F>(
 where
     F: Future<Output = Result<T, Error>>,
 {
+    ask_each_with(|| options.secured_builder(), options, addresses, ask).await
+}
+
+/// Like [`ask_each`], with clients from this builder.
+pub(crate) async fn ask_each_with<T, F>(
+    builder: impl Fn() -> ClientBuilder,
+    options: &Options,
+    addresses: impl IntoIterator<Item = String>,
+    ask: impl Fn(Client) -> F,
+) -> Result<Vec<(String, Result<T, Error>)>, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
     let asking = FuturesUnordered::new();
     for address in addresses {
-        let builder = options
-            .secured_builder()
+        let builder = builder()
             .endpoints([address.as_str()])
             .timeout(options.timeout)
             .attempts(NonZeroUsize::MIN);

@@ -8,14 +8,16 @@ use std::time::Duration;
 
 use clap::Args;
 use raftkv_client::command_line::{endpoint_of, parse_duration};
+use raftkv_client::connection::ConnectionError;
 use raftkv_client::{
-    ClusterId, Error, ErrorCode, Member, NodeInfo, Repair, RepairStep, RoleName, Status as NodeStatus,
+    Client, ClusterId, Error, ErrorCode, Member, NodeInfo, Repair, RepairStep, RoleName, Status as NodeStatus,
 };
+use raftkv_protocol::RejectionCode;
 use serde_json::{Value, json};
 
 use crate::commands::cluster::cluster_version;
 use crate::connection::Options;
-use crate::connection::each::ask_each;
+use crate::connection::each::{ask_each, ask_each_with};
 use crate::outcome::{Outcome, Trouble};
 use crate::output::limits::InForce;
 use crate::output::table::{Table, columns};
@@ -202,18 +204,42 @@ fn refusal(found: &[Found]) -> Option<Error> {
 
 /// Asks the nodes at all of these addresses in parallel.
 async fn ask(options: &Options, addresses: &[String], limit: Duration) -> Result<Vec<Found>, Error> {
-    let answers = ask_each(options, addresses.iter().cloned(), |client| async move {
+    let both = |client: Client| async move {
         // The status comes last: it teaches the client other members, which could then answer for this node.
         let both = async { Ok((client.node_info().await?, client.status().await?)) };
         let answer = tokio::time::timeout(limit, both).await;
         answer.unwrap_or(Err(Error::TimedOut { after: limit }))
-    });
+    };
+    let mut answers = ask_each(options, addresses.iter().cloned(), both).await?;
+    // The status needs no login, and tells why a node cannot check one.
+    let undecided = answers
+        .iter()
+        .filter(|(_, answer)| answer.as_ref().is_err_and(is_undecided_login));
+    let undecided: Vec<_> = undecided.map(|(address, _)| address.clone()).collect();
+    let anonymous = || options.tls.apply_certificates(Client::builder());
+    for (address, answer) in ask_each_with(anonymous, options, undecided, both).await? {
+        if let Some(first) = answers.iter_mut().find(|first| first.0 == address)
+            && answer.is_ok()
+        {
+            first.1 = answer;
+        }
+    }
     let found = |(address, answer): (_, Result<(NodeInfo, _), _>)| Found {
         address,
         info: answer.as_ref().ok().map(|(info, _)| info.clone()),
         outcome: answer.map(|(_, status)| status),
     };
-    Ok(answers.await?.into_iter().map(found).collect())
+    Ok(answers.into_iter().map(found).collect())
+}
+
+/// Returns whether a node may have refused a login because it does not know the users.
+fn is_undecided_login(error: &Error) -> bool {
+    match error {
+        Error::Unreachable(cause) => {
+            matches!(&**cause, ConnectionError::Rejected { rejection, .. } if rejection.code == RejectionCode::ShuttingDown)
+        }
+        other => matches!(other, Error::NoLeader(_)),
+    }
 }
 
 /// Returns all members that the nodes report, by name. If nodes disagree about a member, the report with the
