@@ -42,11 +42,11 @@ impl Proxies {
     }
 }
 
-/// Some load balancers add the port.
+/// Some load balancers add the port, or the brackets of an IPv6 address.
 fn address_of(entry: &[u8]) -> Option<IpAddr> {
     let text = str::from_utf8(entry.trim_ascii()).ok()?;
     let with_port = || text.parse().ok().as_ref().map(SocketAddr::ip);
-    text.parse().ok().or_else(with_port)
+    text.trim_matches(['[', ']']).parse().ok().or_else(with_port)
 }
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ mod tests {
     fn only_what_a_trusted_proxy_has_written_counts() {
         let trusted_proxies = vec!["10.0.0.0/24".parse().unwrap()];
         let proxies = Proxies { trusted_proxies };
-        let cases: [(&str, &[&[u8]], &str); 11] = [
+        let cases: [(&str, &[&[u8]], &str); 12] = [
             ("192.0.2.9", &[b"192.0.2.1"], "192.0.2.9"),
             ("10.0.0.1", &[], "10.0.0.1"),
             ("::ffff:10.0.0.1", &[b"192.0.2.1"], "192.0.2.1"),
@@ -73,6 +73,7 @@ mod tests {
             ("10.0.0.1", &[b"192.0.2.6,"], "10.0.0.1"),
             ("10.0.0.1", &[b"192.0.2.1:4711"], "192.0.2.1"),
             ("10.0.0.1", &[b"[2001:db8::1]:4711"], "2001:db8::1"),
+            ("10.0.0.1", &[b"[2001:db8::1]"], "2001:db8::1"),
         ];
         for (peer, lines, expected) in cases {
             let client = proxies.client(peer.parse().unwrap(), lines.iter().copied());
