@@ -226,6 +226,7 @@ impl NodeLoop {
                 Output::SwitchStore(store) => self.snapshots.switch(store),
                 Output::Probe { member, address } => self.probes.start(self.context.clone(), member, address),
                 Output::LogWarning(line) => tracing::warn!("{line}"),
+                Output::Restart(restart) => self.leave(restart),
             }
         }
         self.outputs = outputs;

@@ -64,7 +64,7 @@ pub(crate) struct NodeState {
     pub(crate) removal: Stop,
     /// Begins when the node learns of its removal before it has known a leader: it was started with a former directory.
     pub(crate) outdated: Stop,
-    /// Begins when the node has to start again; see [`crate::internal::Replica::is_superseded`].
+    /// Begins when the node has to start again; see [`crate::internal::Restart`].
     pub(crate) superseded: Stop,
 }
 

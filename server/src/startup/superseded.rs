@@ -1,5 +1,5 @@
 //! Empties the data directory of a restored node that has never served, so that it can join the cluster which a peer
-//! has started from the same backup. The replica decides that; see [`crate::internal::Replica::is_superseded`].
+//! has started from the same backup. The replica decides that; see [`crate::internal::Restart`].
 //!
 //! The progress file (`recovery_mark.rs`) exists while files are removed. After a crash the next start continues.
 

@@ -73,6 +73,7 @@ use super::transfer::backups::Backups;
 use super::transfer::receiving::{NewState, Receiving};
 use super::transfer::sending::Sendings;
 use super::types::config::ReplicaSettings;
+use super::types::restart::Restart;
 use super::writing::backlog::{Backlog, Delays};
 use super::writing::forwarding::{Forwarded, Forwards};
 use super::writing::writes::Writes;
@@ -562,9 +563,16 @@ impl Formed {
         of_members.into_iter().flatten().chain(of_data).chain(of_retries)
     }
 
-    /// See [`Replica::is_superseded`](crate::internal::Replica::is_superseded).
-    pub(super) fn is_superseded(&self) -> bool {
-        self.core.restoring.is_superseded() || self.peers.is_empty_substitute(&self.core)
+    /// The reason why the node cannot continue with its data directory.
+    pub(super) fn restart(&self) -> Option<Restart> {
+        let core = &self.core;
+        if core.restoring.is_superseded() {
+            Some(Restart::Superseded)
+        } else if self.peers.is_empty_substitute(core) {
+            Some(Restart::SecondCluster)
+        } else {
+            (core.presences.is_removed() && core.config.may_repair).then_some(Restart::Removed)
+        }
     }
 
     /// Answer to a request for the status of the scrub.

@@ -73,6 +73,7 @@ pub(crate) mod unstable {
     pub use crate::replica::shared::outbox::ReadOptions;
     pub use crate::replica::types::config::ReplicaSettings;
     pub use crate::replica::types::output::Output;
+    pub use crate::replica::types::restart::Restart;
 }
 
 pub use formed::statistics::{

@@ -12,6 +12,7 @@ use raftkv_raft::{self as raft, Fetch, RestoreError, Time};
 use super::interface::{Found, Handled, Input, Replica, Start};
 use super::shared::outbox::ReadOptions;
 use super::types::output::Output;
+use super::types::restart::Restart;
 use super::{
     Backlog, DamageRecord, DataLoss, Effect, Event, HistoryDefaults, MemoryDefaults, NodeConfig,
     NodeStatistics, Origin, Quarantine, Restored, ScrubStatus, Token, Warning,
@@ -242,6 +243,8 @@ impl Node {
                 Output::Effect(effect) => effects.push(effect),
                 Output::RecordDamage(record) => self.record = Some(*record),
                 Output::SwitchStore(store) => self.switch = Some(store),
+                // Programs ask `is_superseded` and `is_removed`.
+                Output::Restart(_) => {}
                 Output::Send { .. } | Output::Probe { .. } | Output::LogWarning(_) => {
                     #[cfg(test)]
                     self.dropped.push(output);
@@ -282,7 +285,9 @@ impl Node {
     /// - like a damaged node, if it has created an empty cluster in place of a member.
     #[must_use]
     pub fn is_superseded(&self) -> bool {
-        self.replica.is_superseded()
+        self.replica
+            .restart()
+            .is_some_and(|restart| restart != Restart::Removed)
     }
 
     /// Returns whether a member has reported the removal of this node, which is final. The driver then sends the

@@ -8,6 +8,7 @@ use tracing::info;
 
 use super::NodeLoop;
 use crate::internal::Input;
+use crate::internal::Restart;
 use crate::metrics::Statistics;
 use crate::replica::{LogEvent, Warning};
 use crate::store::Store;
@@ -81,17 +82,20 @@ impl NodeLoop {
         }
         if self.node.is_removed() && !self.state.removal.has_begun() {
             self.state.removal.begin();
-            if !self.reports.has_known_leader.get() {
-                self.state.outdated.begin();
-            }
-        }
-        if self.node.is_superseded() && !self.state.superseded.has_begun() {
-            self.state.superseded.begin();
         }
         self.state.publish_member_id(self.node.member_id());
         let leader_wait = self.context.bounds.leader_wait;
         if self.state.publish(leader_term, leader_wait, self.node.store()) {
             self.forwards.recall();
+        }
+    }
+
+    /// Asks the supervisor of the node for another start.
+    pub(super) fn leave(&self, restart: Restart) {
+        match restart {
+            Restart::Removed if self.reports.has_known_leader.get() => {}
+            Restart::Removed => self.state.outdated.begin(),
+            _ => self.state.superseded.begin(),
         }
     }
 

@@ -233,7 +233,7 @@ impl Bootstrapping {
     /// Accepts the bootstrap entry of a member whose bootstrap configuration lists this node.
     pub(crate) fn accept(&self, bootstrap: &Bootstrap) -> Option<Bootstrapped> {
         match Bootstrapped::accept(bootstrap, &self.ours) {
-            Ok(bootstrapped) => (!self.rejoining.is_superseded()).then_some(bootstrapped),
+            Ok(bootstrapped) => self.rejoining.restart().is_none().then_some(bootstrapped),
             Err(_) => {
                 mark("founding refused");
                 None
@@ -244,7 +244,7 @@ impl Bootstrapping {
     /// Accepts the admission to a running cluster.
     pub(crate) fn admit(&mut self, admission: &Admission) -> Option<Bootstrapped> {
         match Bootstrapped::admit(admission, &self.ours) {
-            Ok(bootstrapped) => self.rejoining.admitted().then_some(bootstrapped),
+            Ok(bootstrapped) => self.rejoining.admitted(admission.cluster).then_some(bootstrapped),
             Err(_) => {
                 mark("admission refused");
                 None

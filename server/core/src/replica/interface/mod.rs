@@ -42,6 +42,8 @@ pub struct Replica {
     reported: Reported,
     /// The repair of a node that has lost its log and was admitted again.
     rejoin: Option<Progress>,
+    /// Whether [`Output::Restart`] was given.
+    has_left: bool,
     out: Outbox,
 }
 
@@ -100,6 +102,10 @@ impl Replica {
             }
         }
         self.out.drain_into(outputs);
+        if let Some(restart) = self.restart().filter(|_| !self.has_left) {
+            self.has_left = true;
+            outputs.push(Output::Restart(restart));
+        }
     }
 
     /// Latest time at which [`Replica::poll`] must be called again. It must also be called after each

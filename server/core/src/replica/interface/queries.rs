@@ -11,6 +11,7 @@ use crate::replica::formed::Formed;
 use crate::replica::forming::rejoin::Progress;
 use crate::replica::shared::mode::{Mode, Outage, SHUTTING_DOWN};
 use crate::replica::types::config::ReplicaSettings;
+use crate::replica::types::restart::Restart;
 use crate::replica::{Backlog, NodeStatistics, Quarantine, ScrubStatus, Warning};
 use crate::store::{IdempotencyKeys, Store, StoreNumber};
 
@@ -65,17 +66,12 @@ impl Replica {
         }
     }
 
-    /// Returns whether the node cannot continue with its data directory. The driver then stops it, and starts it again:
-    /// - with an empty directory, if it was restored and has never served, and a peer has started the cluster;
-    /// - with its new identity and without its damaged files, if it was admitted; see [`Found::loss`](super::Found::loss);
-    /// - with another identity, if it has no log and its identity has had one;
-    /// - like a damaged node, if it has created an empty cluster in place of a member.
-    #[must_use]
-    pub fn is_superseded(&self) -> bool {
+    /// The reason why the node cannot continue with its data directory.
+    pub(in crate::replica) fn restart(&self) -> Option<Restart> {
         match &self.phase {
-            Phase::Bootstrapping(bootstrapping) => bootstrapping.rejoining.is_superseded(),
-            Phase::Creating { .. } => false,
-            Phase::Formed(formed) => formed.is_superseded(),
+            Phase::Bootstrapping(bootstrapping) => bootstrapping.rejoining.restart(),
+            Phase::Creating { .. } => None,
+            Phase::Formed(formed) => formed.restart(),
         }
     }
 

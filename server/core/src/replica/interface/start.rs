@@ -83,6 +83,7 @@ impl Replica {
             wall_origin_us: None,
             reported: Reported::default(),
             rejoin: None,
+            has_left: false,
             out,
         };
         replica.note_found(now, found);

@@ -7,6 +7,7 @@
 //! log_event.rs      log events for operators
 //! damage_record.rs  what a data directory remembers about damage
 //! quarantine.rs     the report of a diverged replica
+//! restart.rs        the reasons for which a node starts again
 //! ```
 
 pub(super) mod config;
@@ -15,3 +16,4 @@ pub(super) mod event;
 pub(super) mod log_event;
 pub(super) mod output;
 pub(super) mod quarantine;
+pub(super) mod restart;

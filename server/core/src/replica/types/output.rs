@@ -3,6 +3,7 @@
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{Address, NodeId};
 
+use super::restart::Restart;
 use crate::replica::{DamageRecord, Effect};
 use crate::store::StoreNumber;
 
@@ -24,6 +25,8 @@ pub enum Output {
     Probe { member: NodeId, address: Address },
     /// Log this line as a warning.
     LogWarning(String),
+    /// Stop the node, and open its data directory again. It is given once, as the last output of its batch.
+    Restart(Restart),
 }
 
 impl Output {

@@ -49,10 +49,10 @@ impl World {
                 Output::SwitchStore(store) => self.arrange_repair(id, RepairStep::Switch(store)),
                 // Handshakes are not simulated, and a probe changes only the text of the status.
                 Output::Probe { .. } | Output::LogWarning(_) => {}
+                Output::Restart(restart) => self.restart(id, restart),
             }
         }
         self.outputs_buffer = outputs;
-        self.restart_if_superseded(id);
         self.arrange_timer(id);
     }
 

@@ -3,6 +3,7 @@
 //! A machine whose files are refused gets an empty disk at once. It stands for the directory in which a real node runs
 //! beside those files.
 
+use raftkv_core::internal::Restart;
 use raftkv_core::replica::{DamagedFiles, DataLoss, Event};
 use raftkv_protocol::internal::{Message, NodeMessage};
 use raftkv_protocol::{
@@ -47,12 +48,8 @@ impl World {
     }
 
     /// Restarts a node that gives up its damaged files or its identity.
-    pub(super) fn restart_if_superseded(&mut self, id: ProcessId) {
-        let machine = &mut self.machines[id.slot];
-        if !machine
-            .process_of(id.life)
-            .is_some_and(|process| process.node.is_superseded())
-        {
+    pub(super) fn restart(&mut self, id: ProcessId, restart: Restart) {
+        if restart == Restart::Removed || self.machines[id.slot].process_of(id.life).is_none() {
             return;
         }
         self.kill(id.slot, Remains::PageCache, REFIT_US);

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
-    Address, FormedIn, Introduction, NodeId, RejoinMessage, RejoinVerdict, Repair, RepairKind, RepairStep,
+    Address, ClusterId, FormedIn, Introduction, NodeId, RejoinMessage, RejoinVerdict, Repair, RepairKind,
+    RepairStep,
 };
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, planted};
 
 use crate::replica::forming::rejoin::{DamagedFiles, DataLoss};
+use crate::replica::types::restart::Restart;
 
 /// Time for which a member list or a verdict counts. It covers two announcements of a member.
 const FRESHNESS: Duration = Duration::from_secs(5);
@@ -31,7 +33,7 @@ pub(in crate::replica) struct Rejoining {
     /// Whether that place belongs to another identity.
     had_a_place: bool,
     answer: Option<(u64, RejoinVerdict, Time)>,
-    is_superseded: bool,
+    restart: Option<Restart>,
 }
 
 impl Rejoining {
@@ -68,19 +70,21 @@ impl Rejoining {
             && *to == itself
             && !self.is_off
         {
-            self.is_superseded |= !self.has_damaged_files() && *verdict == RejoinVerdict::IdentityUsed;
-            planted!("damaged_files_given_up_before_admission" => self.is_superseded |= self.has_damaged_files());
+            if !self.has_damaged_files() && *verdict == RejoinVerdict::IdentityUsed {
+                self.restart = Some(Restart::IdentityUsed);
+            }
+            planted!("damaged_files_given_up_before_admission" => self.admitted(ClusterId(0)));
             self.answer = Some((*number, verdict.clone(), now));
         }
     }
 
     /// Handles the admission of this node. Returns whether it can create its log.
-    pub(super) fn admitted(&mut self) -> bool {
+    pub(super) fn admitted(&mut self, cluster: ClusterId) -> bool {
         if self.has_damaged_files() {
             mark("damaged node admitted under a new identity");
-            self.is_superseded = true;
+            self.restart = Some(Restart::Admitted(cluster));
         }
-        !self.is_superseded
+        self.restart.is_none()
     }
 
     fn has_damaged_files(&self) -> bool {
@@ -89,8 +93,8 @@ impl Rejoining {
             .is_some_and(|loss| loss.files == DamagedFiles::InPlace)
     }
 
-    pub(in crate::replica) fn is_superseded(&self) -> bool {
-        self.is_superseded
+    pub(in crate::replica) fn restart(&self) -> Option<Restart> {
+        self.restart
     }
 
     fn verdict(&self, now: Time) -> Option<&RejoinVerdict> {
