@@ -1,3 +1,4 @@
 //! Items that only the crates of raftkv need. **They are unstable:** any release can change or remove them.
 
 pub use crate::replica::unstable::*;
+pub use crate::store::survey::Surveyed;

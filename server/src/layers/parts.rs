@@ -22,7 +22,7 @@ const REPLICA: &[&[&str]] = &[
 
 /// The modules of `store` from top to bottom, likewise.
 const STORE: &[&[&str]] = &[
-    &["salvage"],
+    &["salvage", "survey"],
     &["apply"],
     &["flush", "snapshot"],
     &["reads"],

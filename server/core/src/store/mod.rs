@@ -47,6 +47,7 @@
 //! tests that.
 //! ```text
 //! salvage/        the certain part of a damaged store, for a recovery
+//! survey.rs       the state in a directory, read without any change
 //!
 //! apply/          Store: applies entries to memory and tables
 //!
@@ -86,6 +87,7 @@ mod records;
 mod rules;
 pub(crate) mod salvage;
 pub mod snapshot;
+pub(crate) mod survey;
 mod tables;
 #[cfg(test)]
 mod tests;

@@ -48,6 +48,7 @@ use std::sync::MutexGuard;
 
 use bytes::Bytes;
 
+pub(super) use lsm::Found;
 pub(crate) use lsm::ReadableBase;
 pub use lsm::{
     BaseConfig, Collection, CompactionStep, LsmBase, LsmView, Pace, TombstoneCompaction, damaged_table,

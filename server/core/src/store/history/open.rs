@@ -38,27 +38,7 @@ impl<D: Disk> History<D> {
         through: Option<MemtableNumber>,
         oldest_kept: Revision,
     ) -> Result<History<D>, StoreError> {
-        let names = disk
-            .list()
-            .map_err(io_error("listing", "the directory of history"))?;
-        let files: BTreeSet<FileId> = names
-            .iter()
-            .filter_map(|name| FileId::parse(name))
-            .filter(|id| id.store == store)
-            .collect();
-        let oldest = oldest_complete(&files, store, through)?;
-        let keep = |id: &FileId| {
-            let is_flushed = through.is_some_and(|through| id.memtable <= through);
-            is_flushed && oldest.is_some_and(|oldest| oldest <= id.memtable)
-        };
-        let goes: Vec<FileId> = files.iter().copied().filter(|id| !keep(id)).collect();
-        let mut memtables = Vec::new();
-        if let (Some(oldest), Some(through)) = (oldest, through) {
-            for number in oldest.0..=through.0 {
-                memtables.push(Arc::new(open_flushed(&disk, store, MemtableNumber(number))?));
-            }
-        }
-        check_spans(&memtables)?;
+        let (memtables, goes) = read_files(&disk, store, through)?;
         remove_all(&disk, &goes)?;
         let begins = memtables.first().map(|first| first.span().before);
         // Empty files can stand for damaged ones.
@@ -88,6 +68,39 @@ impl<D: Disk> History<D> {
             shared: Arc::new(Shared::new(disk, store, kept)),
         })
     }
+}
+
+/// The history of flushed memtables, ascending.
+type Flushed<D> = Vec<Arc<MemtableHistory<<D as Disk>::File>>>;
+
+/// Checks and opens the files up to `through`, and lists the other ones. Changes nothing.
+pub(super) fn read_files<D: Disk>(
+    disk: &D,
+    store: StoreNumber,
+    through: Option<MemtableNumber>,
+) -> Result<(Flushed<D>, Vec<FileId>), StoreError> {
+    let names = disk
+        .list()
+        .map_err(io_error("listing", "the directory of history"))?;
+    let files: BTreeSet<FileId> = names
+        .iter()
+        .filter_map(|name| FileId::parse(name))
+        .filter(|id| id.store == store)
+        .collect();
+    let oldest = oldest_complete(&files, store, through)?;
+    let keep = |id: &FileId| {
+        let is_flushed = through.is_some_and(|through| id.memtable <= through);
+        is_flushed && oldest.is_some_and(|oldest| oldest <= id.memtable)
+    };
+    let goes: Vec<FileId> = files.iter().copied().filter(|id| !keep(id)).collect();
+    let mut memtables = Vec::new();
+    if let (Some(oldest), Some(through)) = (oldest, through) {
+        for number in oldest.0..=through.0 {
+            memtables.push(Arc::new(open_flushed(disk, store, MemtableNumber(number))?));
+        }
+    }
+    check_spans(&memtables)?;
+    Ok((memtables, goes))
 }
 
 /// The oldest memtable in the unbroken sequence of complete ones that ends with `through`. Below it no files

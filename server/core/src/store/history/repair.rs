@@ -14,7 +14,7 @@ use raftkv_raft::simulation::mark;
 use super::format::{Footer, HEADER_BYTES, Span, put_header};
 use super::handle::History;
 use super::names::{Content, FileId};
-use super::open::open_flushed;
+use super::open::{open_flushed, read_files};
 use crate::disk::{Disk, DiskFile};
 use crate::store::error::io_error;
 use crate::store::{FlushMetadata, MemtableNumber, StoreError, StoreNumber};
@@ -38,15 +38,7 @@ impl<D: Disk> History<D> {
         let Some(flushed) = flushed else {
             return Ok((History::open(disk, store, None, Revision(1))?, None));
         };
-        let [images, _] = files_of(store, flushed.memtable);
-        let names = disk
-            .list()
-            .map_err(io_error("listing", "the directory of history"))?;
-        // A trim deletes the before-images last, and a repair writes them first.
-        let is_missing = names
-            .iter()
-            .filter_map(|name| FileId::parse(name))
-            .all(|id| id.store != store || id.memtable > flushed.memtable || id == images);
+        let is_missing = is_missing(&disk, store, flushed.memtable)?;
         if is_missing {
             empty(
                 &disk,
@@ -57,6 +49,18 @@ impl<D: Disk> History<D> {
         }
         let history = History::open(disk, store, Some(flushed.memtable), flushed.oldest_kept)?;
         Ok((history, is_missing.then_some(flushed.revision)))
+    }
+
+    /// Checks the files like [`History::open_or_repair`], but changes nothing. Unstable.
+    ///
+    /// # Errors
+    /// Same as [`History::open_or_repair`].
+    #[doc(hidden)]
+    pub fn survey(disk: &D, store: StoreNumber, flushed: Option<&FlushMetadata>) -> Result<(), StoreError> {
+        match flushed.map(|flushed| flushed.memtable) {
+            Some(through) if is_missing(disk, store, through)? => Ok(()),
+            through => read_files(disk, store, through).map(drop),
+        }
     }
 
     /// Durably gives up the history through the newest memtable whose files are missing or cannot be opened. For a
@@ -88,6 +92,17 @@ impl<D: Disk> History<D> {
         }
         Ok(None)
     }
+}
+
+/// Returns whether the history of all memtables up to `through` is missing.
+fn is_missing(disk: &impl Disk, store: StoreNumber, through: MemtableNumber) -> Result<bool, StoreError> {
+    let [images, _] = files_of(store, through);
+    let names = disk
+        .list()
+        .map_err(io_error("listing", "the directory of history"))?;
+    // A trim deletes the before-images last, and a repair writes them first.
+    let mut files = names.iter().filter_map(|name| FileId::parse(name));
+    Ok(files.all(|id| id.store != store || id.memtable > through || id == images))
 }
 
 fn files_of(store: StoreNumber, memtable: MemtableNumber) -> [FileId; 2] {

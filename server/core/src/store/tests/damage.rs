@@ -200,7 +200,9 @@ fn a_start_gives_up_damaged_and_missing_files_also_after_a_crash_in_that() {
             let open = || History::open_or_repair(disk.clone(), StoreNumber::FIRST, Some(&flushed));
             let give_up = || History::give_up_damaged(&disk, StoreNumber::FIRST, &flushed);
             fault(&disk, &name);
+            let surveyed = History::survey(&disk, StoreNumber::FIRST, Some(&flushed)).unwrap_err();
             assert!(matches!(open(), Err(StoreError::Damaged { .. })));
+            assert_eq!(open().err().map(|error| error.damage()), Some(surveyed.damage()));
             disk.crash_after(calls + 8);
             drop(give_up());
             disk.power_lost();

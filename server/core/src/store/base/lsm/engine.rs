@@ -110,9 +110,17 @@ fn is_full(error: &io::Error) -> bool {
     )
 }
 
+/// Passes a store error through code that knows only those of the engine; [`engine_error`] returns it again.
+pub(super) fn carried(error: StoreError) -> lsm_tree::Error {
+    io::Error::other(error).into()
+}
+
 /// Creates a store error from an engine error and the failed action.
 pub(super) fn engine_error(action: &'static str) -> impl FnOnce(lsm_tree::Error) -> StoreError {
     move |error| match error {
+        lsm_tree::Error::Io(source) if source.get_ref().is_some_and(|inner| inner.is::<StoreError>()) => {
+            source.downcast().expect("the type was checked")
+        }
         lsm_tree::Error::Io(source) if is_full(&source) => StoreError::BaseFull { action },
         lsm_tree::Error::Io(source) if !is_unreadable(action, &source) => StoreError::Engine {
             action,
@@ -158,9 +166,8 @@ impl LsmBase {
     /// [`StoreError::Damaged`] and [`StoreError::UnexpectedFile`], in which case nothing was changed. Other
     /// errors if the file system or the engine fails.
     pub fn open(directory: &Path, config: &BaseConfig) -> Result<LsmBase, StoreError> {
-        list::check_list(directory)?;
-        list::check_tables(directory)?;
-        prepare(directory).map_err(io_error("preparing", &directory.display().to_string()))?;
+        let leftovers = list::check_files(directory)?;
+        prepare(directory, &leftovers).map_err(io_error("preparing", &directory.display().to_string()))?;
         let next_number = SequenceNumberCounter::default();
         let commits = Arc::new(Commits::default());
         let compaction_turn = Arc::new(Turn::new(&commits));
@@ -666,8 +673,14 @@ impl Shared {
     }
 }
 
-/// Makes the directory durable, creates it if necessary, and deletes temporary files.
-fn prepare(directory: &Path) -> io::Result<()> {
+/// Makes the directory durable, creates it if necessary, and deletes temporary files and `leftovers`.
+fn prepare(directory: &Path, leftovers: &[PathBuf]) -> io::Result<()> {
+    for leftover in leftovers {
+        match fs::remove_file(leftover) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
+    }
     if !directory.try_exists()? {
         fs::create_dir(directory)?;
         if let Some(parent) = directory.parent() {

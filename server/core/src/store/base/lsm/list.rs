@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -165,15 +165,51 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     Some(*taken)
 }
 
+/// The numbers in the names with this prefix, ascending.
+pub(super) fn numbers_in(directory: &Path, prefix: &str) -> Result<Vec<u64>, StoreError> {
+    let failed = |error| io_error("listing", &directory.display().to_string())(error);
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(failed)?,
+    };
+    let mut numbers = Vec::new();
+    for entry in entries {
+        let name = entry.map_err(failed)?.file_name();
+        numbers.extend(
+            name.to_str()
+                .and_then(|name| name.strip_prefix(prefix)?.parse::<u64>().ok()),
+        );
+    }
+    numbers.sort_unstable();
+    Ok(numbers)
+}
+
+/// Returns whether there is a table or a value file.
+pub(super) fn has_data(directory: &Path) -> Result<bool, StoreError> {
+    let has_tables = !numbers_in(&directory.join(TABLES), "")?.is_empty();
+    Ok(has_tables || !value_folder::numbers_in(directory)?.is_empty())
+}
+
+/// A list which proves that `current` once named a later version than `version`. The next list proves nothing: it
+/// is written before its commit.
+pub(super) fn outdating(directory: &Path, version: u64) -> Result<Option<u64>, StoreError> {
+    let newest = numbers_in(directory, "v")?.pop();
+    Ok(newest.filter(|newest| newest.saturating_sub(version) > 1))
+}
+
 /// Numbers of the tables in the valid list.
 fn listed(directory: &Path) -> Result<BTreeSet<u64>, StoreError> {
     let Some(version) = version_on_disk(directory)? else {
-        // A new store would delete the value files.
-        if !value_folder::numbers_in(directory)?.is_empty() {
+        // A new store would delete the data.
+        if has_data(directory)? {
             return Err(damaged(directory, CURRENT, MISSING));
         }
         return Ok(BTreeSet::new());
     };
+    if let Some(newer) = outdating(directory, version)? {
+        let what = format!("it is an older copy: it names the list v{version}, but v{newer} exists");
+        return Err(damaged(directory, CURRENT, &what));
+    }
     let entries = entries_of(directory, version)?;
     Ok(entries.iter().filter_map(|entry| entry.number).collect())
 }
@@ -192,8 +228,34 @@ pub(super) struct Listed {
     pub(super) ingestion: Option<u64>,
 }
 
+/// The entry of a table in an intact list.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Named {
+    pub(super) number: u64,
+    /// XXH3 of the whole file.
+    pub(super) checksum: u128,
+    pub(super) sequence_number: u64,
+}
+
+/// The runs of each level, from new to old.
+type Levels = Vec<Vec<Vec<Named>>>;
+
 /// The tables in a list whose checksum is verified, from new to old.
 pub(super) fn entries_of(directory: &Path, version: u64) -> Result<Vec<Listed>, StoreError> {
+    let levels = levels_of(directory, version)?.into_iter().enumerate();
+    let runs = levels.flat_map(|(level, runs)| runs.into_iter().map(move |tables| (level, tables)));
+    let entries = runs.enumerate().flat_map(|(run, (level, tables))| {
+        tables.into_iter().map(move |table| Listed {
+            number: Some(table.number),
+            run,
+            ingestion: (level == 0).then_some(table.sequence_number),
+        })
+    });
+    Ok(entries.collect())
+}
+
+/// Like [`entries_of`], but by level and run.
+pub(super) fn levels_of(directory: &Path, version: u64) -> Result<Levels, StoreError> {
     let list = format!("v{version}");
     let read = || {
         let file = File::open(directory.join(&list))?;
@@ -204,10 +266,10 @@ pub(super) fn entries_of(directory: &Path, version: u64) -> Result<Vec<Listed>, 
         };
         let mut tables = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
         file.read_exact_at(&mut tables, position)?;
-        Ok(entries(&tables))
+        Ok(levels(&tables))
     };
-    let entries = read().map_err(io_error("reading", &path_of(directory, &list)))?;
-    entries.ok_or_else(|| damaged(directory, &list, "it has no list of tables"))
+    let levels = read().map_err(io_error("reading", &path_of(directory, &list)))?;
+    levels.ok_or_else(|| damaged(directory, &list, "it has no list of tables"))
 }
 
 /// The tables in a section `tables`:
@@ -215,52 +277,50 @@ pub(super) fn entries_of(directory: &Path, version: u64) -> Result<Vec<Listed>, 
 /// levels: u8   for each: runs: u8   for each: tables: u32
 ///     for each: number: u64   0: u8   checksum: u128   sequence number: u64
 /// ```
-fn entries(mut section: &[u8]) -> Option<Vec<Listed>> {
+fn levels(mut section: &[u8]) -> Option<Levels> {
+    let table = |rest: &mut &[u8]| {
+        let number = u64::from_le_bytes(take(rest)?);
+        take::<1>(rest)?;
+        Some(Named {
+            number,
+            checksum: u128::from_le_bytes(take(rest)?),
+            sequence_number: u64::from_le_bytes(take(rest)?),
+        })
+    };
+    let run = |rest: &mut &[u8]| -> Option<Vec<_>> {
+        (0..u32::from_le_bytes(take(rest)?))
+            .map(|_| table(rest))
+            .collect()
+    };
+    let level =
+        |rest: &mut &[u8]| -> Option<Vec<_>> { (0..take::<1>(rest)?[0]).map(|_| run(rest)).collect() };
     let rest = &mut section;
-    let (mut entries, mut run) = (Vec::new(), 0);
-    for level in 0..take::<1>(rest)?[0] {
-        for _ in 0..take::<1>(rest)?[0] {
-            for _ in 0..u32::from_le_bytes(take(rest)?) {
-                let number = Some(u64::from_le_bytes(take(rest)?));
-                take::<{ 1 + 16 }>(rest)?;
-                let ingestion = Some(u64::from_le_bytes(take(rest)?)).filter(|_| level == 0);
-                entries.push(Listed {
-                    number,
-                    run,
-                    ingestion,
-                });
-            }
-            run += 1;
-        }
-    }
-    Some(entries)
+    (0..take::<1>(rest)?[0]).map(|_| level(rest)).collect()
 }
 
-/// Checks that all listed tables exist and that their last bytes are valid. Deletes files that file systems
+/// Checks the list, and that all its tables exist and end with valid bytes. Returns the files that file systems
 /// keep for deleted open tables. Rejects any other file that is not a table; the engine would reject it
 /// without naming it. Unlisted tables are ignored here, because the engine deletes them.
 ///
 /// # Errors
 /// [`StoreError::Damaged`], [`StoreError::UnexpectedFile`], or an error of the file system.
-pub(super) fn check_tables(directory: &Path) -> Result<(), StoreError> {
-    let mut missing = listed(directory)?;
+pub(super) fn check_files(directory: &Path) -> Result<Vec<PathBuf>, StoreError> {
+    check_list(directory)?;
+    let (mut missing, mut leftovers) = (listed(directory)?, Vec::new());
     let tables = directory.join(TABLES);
     let listing = |error| io_error("listing", &tables.display().to_string())(error);
     let entries = match fs::read_dir(&tables) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound && missing.is_empty() => return Ok(()),
-        entries => entries.map_err(listing)?,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        entries => Some(entries.map_err(listing)?),
     };
-    for entry in entries {
+    for entry in entries.into_iter().flatten() {
         let entry = entry.map_err(listing)?;
         let (name, path) = (entry.file_name(), entry.path().display().to_string());
         let name = name.to_string_lossy();
         let is_file = !entry.file_type().map_err(listing)?.is_dir();
         let begins_with = |beginnings: &[&str]| beginnings.iter().any(|begin| name.starts_with(begin));
         if is_file && begins_with(&KEPT_WHILE_OPEN) {
-            match fs::remove_file(entry.path()) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                removed => removed.map_err(io_error("removing", &path))?,
-            }
+            leftovers.push(entry.path());
         } else if is_file && let Ok(number) = name.parse::<u64>() {
             let contents = || Contents::read(&File::open(entry.path())?);
             if missing.remove(&number) && contents().map_err(io_error("reading", &path))?.is_none() {
@@ -272,6 +332,6 @@ pub(super) fn check_tables(directory: &Path) -> Result<(), StoreError> {
     }
     match missing.first() {
         Some(number) => Err(damaged(&tables, &number.to_string(), MISSING)),
-        None => Ok(()),
+        None => Ok(leftovers),
     }
 }

@@ -37,6 +37,7 @@
 //! engine.rs      LsmBase: opening, ingestion, compaction, removal of unfinished tables
 //! config.rs      BaseConfig, and the engine's configuration
 //! list.rs        checks of the engine's files before it opens them
+//! surveying.rs   reads of a store that is not open, without any change
 //! view.rs        LsmView: a fixed version, with lookups and iterators
 //! tables.rs      tables for readers, with as many indexes and filters in memory as fit
 //! sparse.rs      tables whose index does not fit in memory
@@ -70,6 +71,7 @@ mod readable;
 mod rows;
 pub(super) mod separating;
 mod sparse;
+mod surveying;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -84,5 +86,6 @@ pub use config::BaseConfig;
 pub use engine::{CompactionStep, LsmBase};
 pub(crate) use readable::ReadableBase;
 pub use readable::damaged_table;
+pub(in crate::store) use surveying::Found;
 pub use tombstones::{Pace, TombstoneCompaction};
 pub use view::LsmView;

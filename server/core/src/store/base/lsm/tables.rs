@@ -11,13 +11,17 @@
 //! [`BaseConfig::index_bytes`]: super::BaseConfig::index_bytes
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+use std::path::Path;
 use std::sync::Arc;
 
 use lsm_tree::{BoxedIterator, InternalValue, SeqNo, Table, TreeId};
 
 use super::config::Caches;
+use super::engine::carried;
 use super::rows::Bounds;
 use super::sparse::{SparseRows, SparseTable};
+use crate::store::error::{StoreError, UNREADABLE, io_error};
 
 /// Makes all rows visible: a version contains no rows newer than itself.
 const ALL: SeqNo = SeqNo::MAX;
@@ -103,17 +107,20 @@ impl ReadTable {
 
     /// Row of `key`; `hash` is the hash of the key.
     pub(super) fn get(&self, key: &[u8], hash: u64) -> lsm_tree::Result<Option<InternalValue>> {
-        match &self.access {
+        let row = match &self.access {
             Access::Whole(table) => table.get(key, ALL, hash),
             Access::Sparse(table) => table.get(key, hash),
-        }
+        };
+        row.map_err(|error| carried(table_error(&self.table.path, error)))
     }
 
     /// Rows within `bounds`, including tombstones.
     pub(super) fn rows(&self, bounds: &Bounds) -> BoxedIterator<'static> {
+        let path = Arc::clone(&self.table.path);
+        let named = move |row: lsm_tree::Result<_>| row.map_err(|error| carried(table_error(&path, error)));
         match &self.access {
-            Access::Whole(table) => Box::new(table.range(bounds.clone())),
-            Access::Sparse(table) => Box::new(SparseRows::new(Arc::clone(table), bounds.clone())),
+            Access::Whole(table) => Box::new(table.range(bounds.clone()).map(named)),
+            Access::Sparse(table) => Box::new(SparseRows::new(Arc::clone(table), bounds.clone()).map(named)),
         }
     }
 
@@ -128,6 +135,20 @@ impl ReadTable {
             Access::Whole(table) => index_bytes(table),
             Access::Sparse(_) => 0,
         }
+    }
+}
+
+/// Creates the error for a failed read of the table in `path`. The engine's own errors name no file.
+pub(super) fn table_error(path: &Path, error: lsm_tree::Error) -> StoreError {
+    let file = path.display().to_string();
+    match error {
+        lsm_tree::Error::Io(source) if !matches!(source.kind(), InvalidData | NotFound | UnexpectedEof) => {
+            io_error("reading", &file)(source)
+        }
+        invalid => StoreError::Engine {
+            action: "reading a table",
+            what: format!("{UNREADABLE} ({file}: {invalid})"),
+        },
     }
 }
 
@@ -146,7 +167,7 @@ pub(super) fn readers(
     shared: &Arc<Shared>,
     tables: &[Table],
     known: Option<&BTreeMap<u64, Arc<ReadTable>>>,
-) -> lsm_tree::Result<BTreeMap<u64, Arc<ReadTable>>> {
+) -> Result<BTreeMap<u64, Arc<ReadTable>>, StoreError> {
     let mut readers = BTreeMap::new();
     let mut new = Vec::new();
     for table in tables {
@@ -165,7 +186,8 @@ pub(super) fn readers(
         if is_whole {
             left_bytes -= index_bytes(table);
         }
-        let reader = ReadTable::new(table, shared, is_whole)?;
+        let reader =
+            ReadTable::new(table, shared, is_whole).map_err(|error| table_error(&table.path, error))?;
         readers.insert(table.id(), Arc::new(reader));
     }
     Ok(readers)

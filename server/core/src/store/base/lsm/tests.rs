@@ -2,6 +2,7 @@
 
 mod damage;
 mod faults;
+mod surveys;
 mod values;
 
 use std::collections::BTreeMap;

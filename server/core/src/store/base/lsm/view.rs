@@ -51,38 +51,44 @@ impl Held {
         directory: &Arc<ValueDirectory<RealFolder>>,
         before: Option<&Held>,
     ) -> Result<Held, StoreError> {
-        let mut held = Held::of_tables(tree, shared, before).map_err(engine_error("opening tables"))?;
-        held.value_files = held.list_value_files(directory, before)?;
-        Ok(held)
+        let version = tree.current_version();
+        let levels = version.iter_levels().map(|level| {
+            let runs = level.iter().map(|run| run.iter().cloned().collect());
+            runs.collect()
+        });
+        let levels: Vec<_> = levels.collect();
+        Held::of_levels(version.id(), &levels, shared, directory, before)
     }
 
-    fn of_tables(
-        tree: &AnyTree,
+    /// Creates a view of these tables. Levels, and the runs within a level, are ordered from new to old.
+    pub(super) fn of_levels(
+        version: u64,
+        levels: &[Vec<Vec<Table>>],
         shared: &Arc<tables::Shared>,
+        directory: &Arc<ValueDirectory<RealFolder>>,
         before: Option<&Held>,
-    ) -> lsm_tree::Result<Held> {
-        let version = tree.current_version();
-        let all: Vec<Table> = version.iter_tables().cloned().collect();
+    ) -> Result<Held, StoreError> {
+        let runs = || levels.iter().flatten();
+        let all: Vec<Table> = runs().flatten().cloned().collect();
         let readers = tables::readers(shared, &all, before.map(|held| &held.readers))?;
         let reader = |table: &Table| readers.get(&table.id()).map(Arc::clone);
-        // Levels, and the runs within a level, are ordered from new to old.
-        let runs = version.iter_levels().flat_map(|level| level.iter());
-        let levels = version.iter_levels().map(|level| {
-            let tables = level.iter().flat_map(|run| run.iter());
-            tables.map(Table::id).collect()
-        });
-        Ok(Held {
-            version: version.id(),
+        let numbers = |level: &Vec<Vec<Table>>| level.iter().flatten().map(Table::id).collect();
+        let mut held = Held {
+            version,
             value_files: BTreeMap::new(),
-            runs: runs.map(|run| run.iter().filter_map(reader).collect()).collect(),
-            tables: levels.collect(),
+            runs: runs()
+                .map(|run| run.iter().filter_map(reader).collect())
+                .collect(),
+            tables: levels.iter().map(numbers).collect(),
             statistics: RowStatistics {
                 rows: all.iter().map(|table| table.metadata.item_count).sum(),
                 tombstones: all.iter().map(Table::tombstone_count).sum(),
                 bytes: all.iter().map(tables::file_bytes).sum(),
             },
             readers,
-        })
+        };
+        held.value_files = held.list_value_files(directory, before)?;
+        Ok(held)
     }
 
     fn get(&self, key: &[u8]) -> lsm_tree::Result<Option<InternalValue>> {

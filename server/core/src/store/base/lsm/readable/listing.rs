@@ -6,14 +6,14 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io::Read as _;
 use std::path::Path;
 
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 use crate::store::base::lsm::engine::TABLES;
-use crate::store::base::lsm::list::{self, CURRENT, ENTRY_BYTES, Listed};
-use crate::store::error::{StoreError, io_error};
+use crate::store::base::lsm::list::{self, CURRENT, ENTRY_BYTES, Listed, numbers_in};
+use crate::store::error::StoreError;
 
 /// Size of the parts of a list after its entries: the value files of the engine, which are not used, the
 /// contents and the trailer.
@@ -23,10 +23,14 @@ const MOST_WRONG_BYTES: usize = 4;
 
 /// The tables of the store in `directory`. Adds the paths of a damaged list and `current` to `damaged`.
 pub(super) fn tables_in(directory: &Path, damaged: &mut BTreeSet<String>) -> Result<Vec<Listed>, StoreError> {
-    let failed = |error| io_error("reading the list of tables in", &directory.display().to_string())(error);
-    let current = fs::read(directory.join(CURRENT)).unwrap_or_default();
+    let mut current = fs::read(directory.join(CURRENT)).unwrap_or_default();
+    if let Ok(Some(version)) = list::version_on_disk(directory)
+        && list::outdating(directory, version)?.is_some()
+    {
+        current.clear();
+    }
     let mut lists = Vec::new();
-    for version in numbers_in(directory, "v").map_err(failed)? {
+    for version in numbers_in(directory, "v")? {
         if let Ok(list) = fs::read(directory.join(format!("v{version}"))) {
             lists.push((version, list));
         }
@@ -47,7 +51,7 @@ pub(super) fn tables_in(directory: &Path, damaged: &mut BTreeSet<String>) -> Res
         .or_else(|| lists.iter().rfind(is_complete));
     let name = chosen.map_or(String::new(), |(version, _)| format!(" or v{version}"));
     damaged.insert(format!("{}{name}", directory.join(CURRENT).display()));
-    let numbers = numbers_in(&directory.join(TABLES), "").map_err(failed)?;
+    let numbers = numbers_in(&directory.join(TABLES), "")?;
     let order = match chosen.filter(is_complete) {
         Some((_, list)) => {
             let entry = |number: u64| (number, entry_of(&directory.join(TABLES), number));
@@ -72,24 +76,6 @@ pub(super) fn tables_in(directory: &Path, damaged: &mut BTreeSet<String>) -> Res
 fn has_its_end(list: &[u8]) -> bool {
     let end = list.len().checked_sub(END_BYTES).map(|start| &list[start..]);
     end.is_some_and(|end| end[8..].starts_with(b"TOC!") || end[END_BYTES - 38..].starts_with(b"SFA!"))
-}
-
-/// The numbers in the names with this prefix, ascending.
-fn numbers_in(directory: &Path, prefix: &str) -> io::Result<Vec<u64>> {
-    let entries = match fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
-    let mut numbers = Vec::new();
-    for entry in entries {
-        let name = entry?.file_name();
-        numbers.extend(
-            name.to_str()
-                .and_then(|name| name.strip_prefix(prefix)?.parse::<u64>().ok()),
-        );
-    }
-    numbers.sort_unstable();
-    Ok(numbers)
 }
 
 /// The bytes with which a list names this table. Those of an unreadable table match no entry.

@@ -9,10 +9,10 @@ use super::*;
 
 /// Number of bits to flip in each file; `all` flips every bit.
 const FLIPS: &str = "RAFTKV_TEST_BASE_FLIPS";
-const ROUNDS_THERE: u64 = 7;
+pub(super) const ROUNDS_THERE: u64 = 7;
 
 /// All files below `directory`.
-fn files_below(directory: &Path) -> BTreeSet<PathBuf> {
+pub(super) fn files_below(directory: &Path) -> BTreeSet<PathBuf> {
     let entries = fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path());
@@ -24,7 +24,7 @@ fn files_below(directory: &Path) -> BTreeSet<PathBuf> {
 }
 
 /// Creates a store with several levels and tables, and with overwritten and deleted rows.
-fn base_in(directory: &Path) {
+pub(super) fn base_in(directory: &Path) {
     let base = LsmBase::open(directory, &small_tables()).unwrap();
     for round in 1..=ROUNDS_THERE {
         ingest_round(&base, round).unwrap();
