@@ -47,8 +47,8 @@ pub enum ServerError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(
-        "the data directory contains a state but no log: restore the log from a copy, or replace the node \
-         (kvctl member replace NAME) with an empty one"
+        "the data directory contains a state but no log: replace the node (kvctl member replace NAME) \
+         with an empty one"
     )]
     StateWithoutLog,
     #[error(

@@ -9,11 +9,14 @@
 //! The version is the highest cluster version whose data the directory may contain. It is durable before such
 //! data is used. Every build, also a released one, reads this file before it changes any other, and refuses a
 //! version that it does not know.
+//!
+//! The highest bit of the field `n` says that this identity has had a log (R98). Only release 0.1 reads that
+//! field, so the bit is set from version 2 on.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
 
-use raftkv_protocol::ClusterVersion;
+use raftkv_protocol::{ClusterVersion, NodeId};
 use raftkv_raft::simulation::mutant;
 use serde::{Deserialize, Serialize};
 
@@ -24,9 +27,11 @@ pub(crate) const FILE: SmallFile = SmallFile {
     temporary_name: "identity.new",
     magic: b"RAFTKVID",
     version: None,
-    remedy: "restore it from a copy of this data directory, or replace the node (kvctl member replace NAME) \
-             with an empty one",
+    remedy: "replace the node (kvctl member replace NAME) with an empty one",
 };
+
+/// Bit of [`Fields::name_bytes`].
+const HAS_HAD_LOG: u16 = 1 << 15;
 
 /// Fields of the file; its text is the node's name.
 #[derive(Serialize, Deserialize)]
@@ -58,24 +63,49 @@ pub(crate) fn read(
 /// Durably closes the directory to builds that do not know `version`. A directory without the file is being
 /// restored; its new log raises the version later.
 pub(crate) fn raise_version(disk: &impl Disk, version: ClusterVersion) -> io::Result<()> {
-    /// The log and a received snapshot are written by different threads.
-    static WRITER: Mutex<()> = Mutex::new(());
-
     if version == ClusterVersion::V1 || mutant("directory_keeps_its_version") {
         return Ok(());
     }
+    let version = u16::from(version.0);
+    change(disk, |fields| {
+        (fields.version < version).then_some(Fields { version, ..fields })
+    })
+}
+
+/// Durably notes that `node` has a log, if the file has that identity and a version that allows it.
+pub(crate) fn note_log(disk: &impl Disk, node: NodeId) -> io::Result<()> {
+    change(disk, |fields| {
+        let name_bytes = fields.name_bytes | HAS_HAD_LOG;
+        let is_allowed = fields.identity == node.0 && fields.version > u16::from(ClusterVersion::V1.0);
+        let is_new = is_allowed && name_bytes != fields.name_bytes;
+        is_new.then_some(Fields { name_bytes, ..fields })
+    })
+}
+
+/// Does the file say that `node` has had a log?
+pub(crate) fn has_had_log(disk: &impl Disk, node: NodeId) -> io::Result<bool> {
+    let found = read(disk, ClusterVersion::HIGHEST).map_err(into_io)?;
+    Ok(found.is_some_and(|(fields, _)| fields.identity == node.0 && fields.name_bytes & HAS_HAD_LOG != 0))
+}
+
+/// Durably replaces the fields, if the file exists and `changed` returns new ones.
+fn change(disk: &impl Disk, changed: impl FnOnce(Fields) -> Option<Fields>) -> io::Result<()> {
+    /// The log and a received snapshot are written by different threads.
+    static WRITER: Mutex<()> = Mutex::new(());
+
     #[cfg(any(test, feature = "simulation"))]
     let _one_step = crate::disk::simulated::steps::OneStep::begin();
     let _alone = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
-    let version = u16::from(version.0);
-    let raised = read(disk, ClusterVersion::HIGHEST).and_then(|found| match found {
-        Some((fields, name)) if fields.version < version => {
-            FILE.replace(disk, &Fields { version, ..fields }, &name)
-        }
-        Some(_) | None => Ok(()),
-    });
-    raised.map_err(|error| match error {
+    let found = read(disk, ClusterVersion::HIGHEST).map_err(into_io)?;
+    match found.and_then(|(fields, name)| Some((changed(fields)?, name))) {
+        Some((fields, name)) => FILE.replace(disk, &fields, &name).map_err(into_io),
+        None => Ok(()),
+    }
+}
+
+fn into_io(error: SmallFileError) -> io::Error {
+    match error {
         SmallFileError::Io { source, .. } => source,
         other => io::Error::other(other),
-    })
+    }
 }

@@ -55,8 +55,8 @@ pub fn end_process_on_panic() {
         flush_logging();
         say_where(panic);
         write_error(format_args!(
-            "server: this is a defect of the server, which stops because a part of it has failed. All \
-             acknowledged writes are on disk: start it again, and report the lines above"
+            "server: this is a defect of the server, which stops because a part of it has failed. Keep \
+             its data directory, start it again, and report the lines above"
         ));
         std::process::abort();
     }));

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use raftkv_protocol::ClusterVersion;
 use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Index, Write};
 
@@ -127,17 +128,19 @@ impl<D: Disk> Log<D> {
     fn found(&mut self, write: &Write) -> Result<(), LogError> {
         let header = SegmentHeader {
             synced_through: 1,
+            file_bytes: self.active.size_bytes,
             ..self.segment_header(FIRST_SEGMENT, Origin::ZeroFilled)
         };
         let file = &self.active.file;
         file.write_all_at(&header.encode(), 0)
             .map_err(io_error("writing", &self.active.name))?;
-        self.write_batch(std::slice::from_ref(write))?;
+        self.write_batch(std::slice::from_ref(write), None)?;
         let (from, to) = (self.active.end, self.active.size_bytes);
         spare::fill(&self.active.file, from, to).map_err(io_error("filling", &self.active.name))?;
         self.sync_active()?;
         self.active.name = segment::publish(&self.disk, &self.active.name, FIRST_SEGMENT)?;
         made::note(&self.disk, FIRST_SEGMENT)?;
+        made::note_in_identity(&self.disk, self.owner.node)?;
         self.proven = 1;
         Ok(())
     }
@@ -155,7 +158,13 @@ impl<D: Disk> Log<D> {
         }
         self.unless_stopped(|log| {
             log.make_room(checked_batch_bytes(writes)?)?;
-            log.write_batch(writes)
+            log.write_batch(writes, None)?;
+            // A configuration can raise the version of the directory, which allows the note.
+            let mut entries = writes.iter().flat_map(|write| &write.entries);
+            match entries.any(|entry| entry.kind == EntryKind::Configuration) {
+                true => made::note_in_identity(&log.disk, log.owner.node),
+                false => Ok(()),
+            }
         })
     }
 
@@ -178,13 +187,31 @@ impl<D: Disk> Log<D> {
             if log.last_content <= log.proven {
                 return Ok(Marked::NotNeeded);
             }
-            log.sync_active()?;
-            log.make_room(checked_batch_bytes(&[])?)?;
-            log.write_batch(&[])?;
-            log.sync_active()?;
+            log.write_mark(None)?;
             mark("log: mark written");
             Ok(Marked::Written)
         })
+    }
+
+    /// Durably notes that a snapshot up to `last` is about to replace the state. Without this note, a start takes a
+    /// state beyond the log as proof that the log has lost its end (R98).
+    ///
+    /// # Errors
+    /// When the disk fails; after that the log refuses all calls.
+    #[doc(hidden)]
+    pub fn announce_snapshot(&mut self, last: EntryId) -> Result<(), LogError> {
+        self.unless_stopped(|log| {
+            // The snapshot can have raised the version of the directory, which allows the note.
+            made::note_in_identity(&log.disk, log.owner.node)?;
+            log.write_mark(Some(last.index))
+        })
+    }
+
+    fn write_mark(&mut self, announced: Option<Index>) -> Result<(), LogError> {
+        self.sync_active()?;
+        self.make_room(checked_batch_bytes(&[])?)?;
+        self.write_batch(&[], announced)?;
+        self.sync_active()
     }
 
     /// Number of the segment being written. When it changes, a spare may have been used.
@@ -233,11 +260,10 @@ impl<D: Disk> Log<D> {
         Ok(done)
     }
 
-    fn write_batch(&mut self, writes: &[Write]) -> Result<(), LogError> {
+    fn write_batch(&mut self, writes: &[Write], announced: Option<Index>) -> Result<(), LogError> {
         let entries = writes.iter().flat_map(|write| &write.entries);
         for entry in entries.filter(|entry| entry.kind == EntryKind::Configuration) {
-            identity_file::raise_version(&self.disk, cluster_version_in(&entry.payload))
-                .map_err(io_error("raising the version in", identity_file::FILE.name))?;
+            raise_version(&self.disk, cluster_version_in(&entry.payload))?;
         }
         let content = self.buffer.fill(self.active.end, writes, &mut self.outline);
         let hard_state = writes.last().map_or(self.hard_state, |write| write.hard_state);
@@ -251,6 +277,7 @@ impl<D: Disk> Log<D> {
             records: 0,
             chain: 0,
             hard_state,
+            announced,
         };
         let (bytes, chain) = self.buffer.seal(&header, self.chain);
         self.active
@@ -356,6 +383,7 @@ impl<D: Disk> Log<D> {
             number,
             owner: self.owner,
             origin,
+            file_bytes: 0,
             first_batch: self.next_batch,
             synced_through: self.synced,
             chain: self.chain,
@@ -368,7 +396,7 @@ impl<D: Disk> Log<D> {
 }
 
 /// Number of the first segment of a log.
-const FIRST_SEGMENT: u64 = 1;
+pub(super) const FIRST_SEGMENT: u64 = 1;
 
 /// Maximum size of a batch of `writes` in bytes, without the padding.
 fn checked_batch_bytes(writes: &[Write]) -> Result<u64, LogError> {
@@ -379,7 +407,12 @@ fn checked_batch_bytes(writes: &[Write]) -> Result<u64, LogError> {
     })
 }
 
-fn refuse_existing<D: Disk>(disk: &D) -> Result<(), LogError> {
+pub(super) fn raise_version<D: Disk>(disk: &D, version: ClusterVersion) -> Result<(), LogError> {
+    identity_file::raise_version(disk, version)
+        .map_err(io_error("raising the version in", identity_file::FILE.name))
+}
+
+pub(super) fn refuse_existing<D: Disk>(disk: &D) -> Result<(), LogError> {
     let files = disk.list().map_err(io_error("listing", "the data directory"))?;
     let existing = files
         .into_iter()

@@ -59,7 +59,34 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// Those of [`Log::open`] for the segments that would remain.
     pub fn cut_damaged(disk: &D, node: NodeId, flushed: Index) -> Result<Option<LogDamage>, LogError> {
-        let numbers = segment_numbers(disk)?;
+        let Some((damage, numbers)) = Log::find_cut(disk, node, flushed)? else {
+            return Ok(None);
+        };
+        for number in numbers {
+            let name = names::segment(number);
+            disk.remove(&name).map_err(io_error("removing", &name))?;
+            disk.sync_directory()
+                .map_err(io_error("syncing the directory of", &name))?;
+        }
+        mark("log: damaged segment cut at a start");
+        Ok(Some(damage))
+    }
+
+    /// Returns whether [`Log::cut_damaged`] would cut something, and changes no file.
+    ///
+    /// # Errors
+    /// Those of [`Log::cut_damaged`], except for damage and missing files: no cut cures those of the newest segment.
+    #[doc(hidden)]
+    pub fn can_cut_damaged(disk: &D, node: NodeId, flushed: Index) -> Result<bool, LogError> {
+        match Log::find_cut(disk, node, flushed) {
+            Err(LogError::Damaged { .. } | LogError::Lost { .. } | LogError::NewestLost { .. }) => Ok(false),
+            found => found.map(|cut| cut.is_some()),
+        }
+    }
+
+    /// The damage that a cut would remove, and the numbers of the segments to remove.
+    fn find_cut(disk: &D, node: NodeId, flushed: Index) -> Result<Option<(LogDamage, Vec<u64>)>, LogError> {
+        let mut numbers = segment_numbers(disk)?;
         made::check(disk, numbers.last().copied())?;
         let mut segments = VecDeque::new();
         let mut damage = damage_of(take_headers(disk, node, &mut numbers.clone(), &mut segments))?;
@@ -77,17 +104,9 @@ impl<D: Disk> Log<D> {
         replay_newest(disk, &mut replay, newest)?;
         let through = replay.outline.base().index;
         let is_covered = through <= flushed || mutant("damaged_log_cut_above_the_flush");
-        let Some(cause) = damage.filter(|_| is_covered) else {
-            return Ok(None);
-        };
-        for number in numbers.into_iter().filter(|number| *number < first.header.number) {
-            let name = names::segment(number);
-            disk.remove(&name).map_err(io_error("removing", &name))?;
-            disk.sync_directory()
-                .map_err(io_error("syncing the directory of", &name))?;
-        }
-        mark("log: damaged segment cut at a start");
-        Ok(Some(LogDamage { cause, through }))
+        numbers.retain(|number| *number < first.header.number);
+        let cause = damage.filter(|_| is_covered);
+        Ok(cause.map(|cause| (LogDamage { cause, through }, numbers)))
     }
 }
 

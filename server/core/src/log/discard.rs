@@ -7,7 +7,7 @@ use super::names;
 use crate::disk::Disk;
 
 /// Durably removes every file of the log; a second call does nothing. Only for directories whose durable
-/// state does not need the log.
+/// state does not need the log, and that get a new identity.
 ///
 /// # Errors
 /// When the disk fails.
@@ -18,7 +18,7 @@ pub fn discard<D: Disk>(disk: &D) -> Result<(), LogError> {
     // The note `log.made` is removed last: until then, missing segments are recognized as a damaged log.
     let of_the_log = listed
         .iter()
-        .filter(|name| names::kind(name).is_some_and(is_the_logs));
+        .filter(|name| super::owns(name) && *name != names::MADE);
     for name in of_the_log.map(String::as_str).chain([names::MADE]) {
         match disk.remove(name) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -29,12 +29,4 @@ pub fn discard<D: Disk>(disk: &D) -> Result<(), LogError> {
     }
     disk.sync_directory()
         .map_err(io_error("syncing the directory of", names::MADE))
-}
-
-fn is_the_logs(kind: names::FileKind) -> bool {
-    match kind {
-        names::FileKind::Segment(_) | names::FileKind::Spare(_) => true,
-        // Other modules use the same extension, and they overwrite unfinished files anyway.
-        names::FileKind::Unfinished => false,
-    }
 }

@@ -20,9 +20,8 @@ pub enum LogError {
         source: io::Error,
     },
     #[error(
-        "log file {file} is damaged at byte {offset}: {what}; synced data follows it, so this is not a torn \
-         write. Do not start this node with it: replace the node (kvctl member replace NAME) or restore the \
-         file"
+        "log file {file} is damaged at byte {offset}: {what}. This is not a torn write, so the node may have \
+         lost votes and confirmed writes: replace it (kvctl member replace NAME) with an empty one"
     )]
     Damaged { file: String, offset: u64, what: String },
     #[error(
@@ -36,13 +35,13 @@ pub enum LogError {
     },
     #[error(
         "the log's files are missing, although {file} shows that there was a log. Do not start this node \
-         without them, because it would forget its votes and confirmed writes: restore the directory, or \
-         replace the node (kvctl member replace NAME) with an empty one"
+         without them, because it would forget its votes and confirmed writes: replace the node \
+         (kvctl member replace NAME) with an empty one"
     )]
     Lost { file: &'static str },
     #[error(
         "log file {missing} is missing; the newest existing one is {found}. Do not start this node without \
-         it, because it would forget its votes and confirmed writes: restore the file, or replace the node \
+         it, because it would forget its votes and confirmed writes: replace the node \
          (kvctl member replace NAME) with an empty one"
     )]
     NewestLost { missing: String, found: String },

@@ -42,12 +42,13 @@
 //!  48  synced through batch number    8
 //!  56  chain before the first batch   4
 //!  60  zeros                          4
-//!  64  zeros                          8
+//!  64  size of the file, 0: unknown   8
 //! ```
 //! Flag 1: `vote` was cast. Flag 2: the file was recycled. Flag 4: the log restarts here after a snapshot
 //! whose last entry is "base": older segments are void. "Base" is the entry before the first one that the log
 //! can still read, and "last entry before" the log's last entry at the start of the segment; the two differ
 //! while an older segment exists. Magic, version and checksum keep their position in every later version.
+//! A file keeps its size for as long as it is the newest segment.
 //!
 //! # Batch
 //! ```text
@@ -56,7 +57,7 @@
 //!      bytes 8..80                           48  hard state: term                        8
 //!   8  segment number = generation    8      56  hard state: vote                        8
 //!  16  batch number                   8      64  hard state: commit                      8
-//!  24  synced through batch number    8      72  zeros                                   8
+//!  24  synced through batch number    8      72  announced snapshot: index, 0: none      8
 //!  32  length of the body, bytes      4      80  body: the records in order,
 //!  36  number of records              4          zeros up to the end of the block
 //! ```
@@ -67,7 +68,7 @@
 //!
 //! "Synced through" is the last batch known to be durable when the header was written. It proves that this
 //! batch was not a torn write (R41). A batch without records is a **mark**: it proves the previous batch when
-//! no other one follows.
+//! no other one follows. A mark can also announce a snapshot, before the state is replaced by it (R98).
 //!
 //! # Record: 8 bytes, fields that differ from the previous record of the batch, payload
 //! ```text
@@ -93,6 +94,7 @@
 //! * The log is neither encrypted nor authenticated: checksums detect accidents, not attacks.
 
 use raftkv_protocol::{ClusterId, NodeId};
+use raftkv_raft::simulation::mutant;
 use raftkv_raft::{EntryId, HardState, Index, Term};
 
 use super::LogOwner;
@@ -167,6 +169,8 @@ pub(super) struct SegmentHeader {
     pub(super) number: u64,
     pub(super) owner: LogOwner,
     pub(super) origin: Origin,
+    /// Size of the file when it became a segment; 0: unknown.
+    pub(super) file_bytes: u64,
     pub(super) first_batch: u64,
     pub(super) synced_through: u64,
     pub(super) chain: u32,
@@ -193,6 +197,11 @@ pub(super) enum BadHeader {
 }
 
 impl SegmentHeader {
+    /// Has the newest segment lost its end, if its file has this length?
+    pub(super) fn is_cut_to(&self, length: u64) -> bool {
+        length < self.file_bytes && !mutant("cut_log_file_accepted")
+    }
+
     pub(super) fn encode(&self) -> [u8; SEGMENT_HEADER_BYTES] {
         let mut bytes = [0; SEGMENT_HEADER_BYTES];
         bytes[..8].copy_from_slice(SEGMENT_MAGIC);
@@ -216,6 +225,7 @@ impl SegmentHeader {
         put_u64(&mut bytes, 40, self.first_batch);
         put_u64(&mut bytes, 48, self.synced_through);
         put_u32(&mut bytes, 56, self.chain);
+        put_u64(&mut bytes, 64, self.file_bytes);
         put_u64(&mut bytes, 72, self.base.term.0);
         put_u64(&mut bytes, 80, self.base.index.get());
         if let Some(last) = self.last_before {
@@ -259,6 +269,7 @@ impl SegmentHeader {
             } else {
                 Origin::Recycled
             },
+            file_bytes: get_u64(bytes, 64),
             first_batch: get_u64(bytes, 40),
             synced_through: get_u64(bytes, 48),
             chain: get_u32(bytes, 56),
@@ -284,6 +295,8 @@ pub(super) struct BatchHeader {
     pub(super) records: u32,
     pub(super) chain: u32,
     pub(super) hard_state: HardState,
+    /// Last index of the snapshot that is about to replace the state.
+    pub(super) announced: Option<Index>,
 }
 
 impl BatchHeader {
@@ -300,6 +313,7 @@ impl BatchHeader {
         put_u32(header, 36, self.records);
         put_u32(header, 44, vote_flag(&self.hard_state));
         put_hard_state(&mut header[48..72], &self.hard_state);
+        put_u64(header, 72, self.announced.map_or(0, Index::get));
         let chain = chain(header, &body[..self.body_bytes as usize], chain_before);
         put_u32(header, 40, chain);
         let checksum = crc32c::crc32c(&header[8..]);
@@ -321,6 +335,7 @@ impl BatchHeader {
             records: get_u32(header, 36),
             chain: get_u32(header, 40),
             hard_state: get_hard_state(&header[48..72], get_u32(header, 44))?,
+            announced: Index::new(get_u64(header, 72)),
         })
     }
 

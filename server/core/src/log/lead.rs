@@ -6,6 +6,8 @@
 //! a crash of the process they may exist only in the page cache. They are not rewritten in place, because a
 //! power failure during that write could destroy them.
 
+use raftkv_raft::Index;
+
 use super::format::{BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, SEGMENT_HEADER_BYTES, SegmentHeader};
 
 /// First blocks of a new segment.
@@ -57,7 +59,7 @@ impl Lead {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(batch);
         self.hard_state = header.hard_state;
-        let copied = self.seal(start, header.body_bytes, header.records);
+        let copied = self.seal(start, header.body_bytes, header.records, header.announced);
         (copied, &self.bytes[start..])
     }
 
@@ -67,15 +69,16 @@ impl Lead {
         let end = start.next_multiple_of(BLOCK_BYTES as usize);
         if end > start {
             self.bytes.resize(end, 0);
-            self.seal(start, (end - start - BATCH_HEADER_BYTES) as u32, 0);
+            self.seal(start, (end - start - BATCH_HEADER_BYTES) as u32, 0, None);
         }
     }
 
-    /// Returns the final bytes for a file of this origin. The header marks all batches in them as synced,
+    /// Returns the final bytes for a file of this origin and size. The header marks all batches in them as synced,
     /// because the segment only becomes visible after its sync.
-    pub(super) fn finish(&mut self, origin: super::format::Origin) -> &[u8] {
+    pub(super) fn finish(&mut self, origin: super::format::Origin, file_bytes: u64) -> &[u8] {
         let header = SegmentHeader {
             origin,
+            file_bytes,
             synced_through: self.next_batch - 1,
             ..self.header
         };
@@ -83,7 +86,7 @@ impl Lead {
         &self.bytes
     }
 
-    fn seal(&mut self, start: usize, body_bytes: u32, records: u32) -> BatchHeader {
+    fn seal(&mut self, start: usize, body_bytes: u32, records: u32, announced: Option<Index>) -> BatchHeader {
         let header = BatchHeader {
             memtable: self.header.number,
             number: self.next_batch,
@@ -92,6 +95,7 @@ impl Lead {
             records,
             chain: 0,
             hard_state: self.hard_state,
+            announced,
         };
         self.chain = header.seal(&mut self.bytes[start..], self.chain);
         self.next_batch += 1;

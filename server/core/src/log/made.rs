@@ -12,12 +12,18 @@
 //! ```
 //! All numbers are little-endian. If the file is empty (older versions) or damaged, it only proves that there
 //! was a log.
+//!
+//! The file `identity` also records that there was a log, in case it is the only file that remains.
 
 use std::io;
+
+use raftkv_protocol::NodeId;
+use raftkv_raft::simulation::mutant;
 
 use super::error::{LogError, io_error};
 use super::names::{self, MADE};
 use crate::disk::{Disk, DiskFile};
+use crate::identity_file;
 
 const NOTE_BYTES: usize = 12;
 
@@ -63,6 +69,20 @@ pub(super) fn check<D: Disk>(disk: &D, found: Option<u64>) -> Result<(), LogErro
             found: names::segment(found),
         }),
         Some(_) | None => Ok(()),
+    }
+}
+
+/// Durably stores in `identity` that `node` has a log, before its first message depends on the log (R98).
+pub(super) fn note_in_identity<D: Disk>(disk: &D, node: NodeId) -> Result<(), LogError> {
+    identity_file::note_log(disk, node).map_err(io_error("noting the log in", identity_file::FILE.name))
+}
+
+/// Refuses a directory without a log, if `node` has had one.
+pub(super) fn check_identity<D: Disk>(disk: &D, node: NodeId) -> Result<(), LogError> {
+    let file = identity_file::FILE.name;
+    match identity_file::has_had_log(disk, node).map_err(io_error("reading", file))? {
+        true if !mutant("identity_forgets_its_log") => Err(LogError::Lost { file }),
+        true | false => Ok(()),
     }
 }
 

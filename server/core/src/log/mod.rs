@@ -2,7 +2,8 @@
 //!
 //! * [`Log`] writes: all waiting writes become one batch with one write and one sync. One thread owns it.
 //! * [`LogReader`] reads entries from the files. Only their positions are kept in memory.
-//! * [`Log::open`] recovers the log: it truncates and reports a torn tail, and refuses damage.
+//! * [`Log::open`] recovers the log: it truncates and reports a torn tail, and refuses damage. Its first half,
+//!   the survey, only reads.
 //! * [`SparePool`] prepares segment files in advance.
 //! * [`LogThread`] runs the log on a thread with a queue.
 //!
@@ -45,8 +46,11 @@ pub use damage::LogDamage;
 pub use discard::discard;
 pub use error::LogError;
 pub use names::is_segment;
+pub(crate) use names::owns;
 pub(crate) use readable::ReadableLog;
 pub use reader::LogReader;
+#[doc(hidden)]
+pub use recovery::SurveyedLog;
 pub use recovery::{Recovered, TornTail};
 pub use spare::SparePool;
 pub use writer::{LogReport, LogThread};

@@ -49,3 +49,12 @@ pub(super) fn kind(name: &str) -> Option<FileKind> {
 pub fn is_segment(name: &str) -> bool {
     matches!(kind(name), Some(FileKind::Segment(_)))
 }
+
+/// Is this the name of a file of the log, finished or not? Other modules also have files that end in `.unfinished`.
+pub(crate) fn owns(name: &str) -> bool {
+    match kind(name) {
+        Some(FileKind::Segment(_) | FileKind::Spare(_)) => true,
+        Some(FileKind::Unfinished) => name.starts_with("segment-") || name.starts_with("spare-"),
+        None => name == MADE,
+    }
+}

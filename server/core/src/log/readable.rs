@@ -56,6 +56,7 @@ pub(crate) struct ReadableLog<D> {
 struct Segment {
     number: u64,
     header: Option<SegmentHeader>,
+    file_bytes: u64,
     batches: Vec<(u64, BatchHeader)>,
 }
 
@@ -75,8 +76,23 @@ impl Segment {
         Ok(Segment {
             number,
             header: header.filter(|header| header.number == number),
+            file_bytes: length,
             batches,
         })
+    }
+
+    /// Has its file lost an end that may have had batches? Only for the newest segment.
+    fn may_lack_batches(&self) -> bool {
+        let last = self.batches.last();
+        let end = last.map_or(SEGMENT_HEADER_BYTES as u64, |(offset, batch)| {
+            offset + batch.batch_bytes()
+        });
+        self.is_cut() && self.file_bytes < end + BATCH_HEADER_BYTES as u64
+    }
+
+    fn is_cut(&self) -> bool {
+        self.header
+            .is_some_and(|header| header.is_cut_to(self.file_bytes))
     }
 
     /// Number of its first batch, or of a later one.
@@ -114,6 +130,11 @@ impl<D: Disk> ReadableLog<D> {
         while let Some(segment) = current {
             current = segments.next().transpose()?;
             log.take_segment(&segment, current.as_ref(), &mut next)?;
+            if current.is_none() && segment.may_lack_batches() {
+                log.lose(names::segment(segment.number), u64::MAX, None);
+            } else if current.is_none() && segment.is_cut() {
+                log.damaged.insert(names::segment(segment.number));
+            }
         }
         let missing = match made::check(disk, numbers.last().copied()) {
             Err(LogError::NewestLost { missing, .. }) => missing,

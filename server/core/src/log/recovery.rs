@@ -6,7 +6,8 @@
 //!    header proves that it was synced.
 //! 3. Evaluate the first invalid batch of the last segment. If anything readable after it proves that it was
 //!    synced, the log is damaged. Otherwise it was never acknowledged, and the log ends before it, even if
-//!    valid batches follow (R41).
+//!    valid batches follow (R41). A crash never shortens a file, so a last segment below its original size is
+//!    damaged too (R98).
 //! 4. Begin a new segment, whose header contains the end of the log. So the truncated batches can never
 //!    become valid later.
 //! 5. Copy valid batches without a proof of their sync into the first blocks of the new segment. After a
@@ -14,16 +15,16 @@
 //!    may regard them as clean although they are not on disk.
 //! 6. Free the unused space of the previous segment, because frequent restarts would otherwise fill the disk.
 //!
-//! After a crash in any step the next recovery has the same result: no synced byte is written again, and the
-//! new segment appears completely or not at all.
+//! Steps 1 to 3 are the survey, which only reads. After a crash in any step the next recovery has the same result:
+//! no synced byte is written again, and the new segment appears completely or not at all.
 
 use std::collections::VecDeque;
 
-use raftkv_protocol::NodeId;
+use raftkv_protocol::{ClusterVersion, NodeId};
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{Entry, EntryId, HardState, Index, Term};
 
-use super::append::Log;
+use super::append::{FIRST_SEGMENT, Log, raise_version, refuse_existing};
 use super::batch::BatchBuffer;
 use super::error::{LogError, io_error};
 use super::format::{
@@ -82,43 +83,80 @@ impl<D: Disk> Log<D> {
     /// [`LogError::NewerFormat`]: the node must not start, and no evidence was modified. Or an error of the
     /// disk.
     pub fn open(disk: D, config: LogConfig, node: NodeId) -> Result<Option<Recovered<D>>, LogError> {
-        let (segments, void) = read_headers(&disk, node)?;
+        Log::survey(disk, config, node)?
+            .map(SurveyedLog::open)
+            .transpose()
+    }
+
+    /// Makes every check of [`Log::open`], and changes no file.
+    ///
+    /// # Errors
+    /// Those of [`Log::open`].
+    #[doc(hidden)]
+    pub fn survey(disk: D, config: LogConfig, node: NodeId) -> Result<Option<SurveyedLog<D>>, LogError> {
+        let (mut segments, void) = read_headers(&disk, node)?;
         made::check(&disk, segments.last().map(|newest| newest.header.number))?;
-        let (Some(oldest), Some(newest)) = (segments.first(), segments.last()) else {
-            return Ok(None);
+        let Some(oldest) = segments.first() else {
+            return made::check_identity(&disk, node).map(|()| None);
         };
-        let owner = oldest.header.owner;
         let mut replay = Replay::new(&oldest.header);
-        for (at, segment) in segments.iter().enumerate() {
-            let next = segments.get(at + 1);
-            if let Some(next) = next {
-                replay_sealed(&disk, &mut replay, segment, next)?;
-            }
+        for pair in segments.windows(2) {
+            replay_sealed(&disk, &mut replay, &pair[0], &pair[1])?;
         }
-        let (mut lead, tail) = replay_newest(&disk, &mut replay, newest)?;
+        let numbers = segments.iter().map(|segment| segment.header.number).collect();
+        let newest = segments.pop().expect("the oldest one exists");
+        let (lead, tail) = replay_newest(&disk, &mut replay, &newest)?;
         let Some(last) = replay.outline.last() else {
             return Err(newest.damaged(SEGMENT_HEADER_BYTES as u64, "the bootstrap entry is missing"));
         };
-        let numbers = segments.iter().map(|segment| segment.header.number).collect();
-        let configurations = std::mem::take(&mut replay.configurations);
-        let log_times = std::mem::take(&mut replay.log_times).into();
-        let recovered = replay;
-        let (base, term_runs) = (recovered.outline.base(), recovered.outline.term_runs().to_vec());
-        let hard_state = recovered.hard_state;
-        let log = Log::go_on(disk, config, recovered, &mut lead, numbers)?;
-        give_back(&log.disk, newest, &tail)?;
-        log.give_up(&void)?;
-        Ok(Some(Recovered {
-            log,
-            owner,
-            hard_state,
-            base,
-            term_runs,
+        Ok(Some(SurveyedLog {
+            disk,
+            config,
+            replay,
             last,
-            configurations,
-            log_times,
-            torn_tail: tail.torn,
+            numbers,
+            void,
+            newest,
+            lead,
+            tail,
         }))
+    }
+
+    /// Creates the log of a new identity that keeps the flushed state of a former one: it begins after `applied`, in
+    /// the term of that entry and without a vote. `version` is the cluster version of the state. Durable on return; a
+    /// crash before leaves either no log or the whole of it.
+    ///
+    /// # Errors
+    /// When there is a log already (`AlreadyExists`), or the disk fails.
+    #[doc(hidden)]
+    pub fn create_after(
+        disk: D,
+        config: LogConfig,
+        owner: LogOwner,
+        applied: EntryId,
+        version: ClusterVersion,
+    ) -> Result<Recovered<D>, LogError> {
+        refuse_existing(&disk)?;
+        raise_version(&disk, version)?;
+        let header = SegmentHeader {
+            number: FIRST_SEGMENT,
+            owner,
+            origin: Origin::ZeroFilled,
+            file_bytes: 0,
+            first_batch: 1,
+            synced_through: 0,
+            chain: 0,
+            base: applied,
+            last_before: Some(applied),
+            hard_state: HardState {
+                term: applied.term,
+                vote: None,
+                commit: applied.index,
+            },
+            follows: Follows::Nothing,
+        };
+        let replay = Replay::new(&header);
+        Log::go_on(disk, config, replay, &mut Lead::new(header), Vec::new())
     }
 
     /// Begins the segment of `lead`, the first one after `segments`.
@@ -128,16 +166,18 @@ impl<D: Disk> Log<D> {
         replay: Replay,
         lead: &mut Lead,
         mut segments: Vec<u64>,
-    ) -> Result<Log<D>, LogError> {
+    ) -> Result<Recovered<D>, LogError> {
+        let owner = lead.header().owner;
         let spares = SparePool::open(disk.clone(), config)?;
         let active = segment::begin(&disk, &spares, lead, config.segment_size_bytes, 0)?;
         made::note(&disk, active.number)?;
+        made::note_in_identity(&disk, owner.node)?;
         segments.push(active.number);
         let last_batch = lead.next_batch() - 1;
-        Ok(Log {
+        let log = Log {
             disk,
             config,
-            owner: lead.header().owner,
+            owner,
             spares,
             active,
             segments,
@@ -151,6 +191,92 @@ impl<D: Disk> Log<D> {
             index: SharedIndex::new(replay.index),
             buffer: BatchBuffer::default(),
             is_stopped: false,
+        };
+        Ok(Recovered {
+            owner,
+            hard_state: log.hard_state,
+            base: log.base(),
+            term_runs: log.outline.term_runs().to_vec(),
+            last: log.last(),
+            configurations: replay.configurations,
+            log_times: replay.log_times.into(),
+            torn_tail: None,
+            log,
+        })
+    }
+}
+
+/// A log that has passed all checks, and whose files are unchanged.
+pub struct SurveyedLog<D: Disk> {
+    disk: D,
+    config: LogConfig,
+    replay: Replay,
+    last: EntryId,
+    /// Numbers of the valid segments, and of those before a restart of the log.
+    numbers: Vec<u64>,
+    void: Vec<u64>,
+    newest: FoundSegment,
+    lead: Lead,
+    tail: Tail,
+}
+
+impl<D: Disk> SurveyedLog<D> {
+    /// Owner of the log.
+    #[must_use]
+    pub fn owner(&self) -> LogOwner {
+        self.newest.header.owner
+    }
+
+    /// See [`Recovered::base`].
+    #[must_use]
+    pub fn base(&self) -> EntryId {
+        self.replay.outline.base()
+    }
+
+    /// The last entry.
+    #[must_use]
+    pub fn last(&self) -> EntryId {
+        self.last
+    }
+
+    /// See [`Recovered::configurations`].
+    #[must_use]
+    pub fn configurations(&self) -> &[Entry] {
+        &self.replay.configurations
+    }
+
+    /// Checks that the log has not lost entries of the flushed state, which ends at `applied` (R98). A flush waits
+    /// for the log, so only an announced snapshot can be ahead of it; [`Recovered::after`] completes that
+    /// installation. A state that ends before [`SurveyedLog::base`] passes, because the log is not at fault.
+    ///
+    /// # Errors
+    /// [`LogError::Damaged`] if the log lacks that entry.
+    pub fn check_against(&self, applied: Option<EntryId>) -> Result<(), LogError> {
+        let Some(applied) = applied.filter(|applied| applied.index >= self.base().index) else {
+            return Ok(());
+        };
+        let is_held = self.replay.outline.entry_id(applied.index) == Some(applied);
+        if is_held || self.replay.announced == Some(applied.index) {
+            return Ok(());
+        }
+        let what = format!(
+            "the log ends with entry {} and lacks entry {applied}, which this node has applied",
+            self.last
+        );
+        Err(self.newest.damaged(self.tail.end, what))
+    }
+
+    /// Makes the log ready for appends, without reading it again. The files must be as the survey has found them.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn open(mut self) -> Result<Recovered<D>, LogError> {
+        let recovered = Log::go_on(self.disk, self.config, self.replay, &mut self.lead, self.numbers)?;
+        give_back(&recovered.log.disk, &self.newest, &self.tail)?;
+        recovered.log.give_up(&self.void)?;
+        Ok(Recovered {
+            torn_tail: self.tail.torn,
+            ..recovered
         })
     }
 }
@@ -389,6 +515,13 @@ pub(super) fn replay_newest<D: Disk>(
         .open(&segment.name)
         .map_err(io_error("opening", &segment.name))?;
     let mut window = Window::new(&file).map_err(io_error("measuring", &segment.name))?;
+    if segment.header.is_cut_to(window.file_bytes()) {
+        let what = format!(
+            "the file ends there, but it was made with {} bytes",
+            segment.header.file_bytes
+        );
+        return Err(segment.damaged(window.file_bytes(), what));
+    }
     let proven = last_proven(&mut window, segment, replay).map_err(reading())?;
     let mut end = SEGMENT_HEADER_BYTES as u64;
     while replay.next_batch <= proven {

@@ -23,6 +23,8 @@ pub(super) struct Replay {
     pub(super) chain: u32,
     /// Last batch that a valid header proves to be synced.
     pub(super) proven: u64,
+    /// The snapshot that was announced after the last record.
+    pub(super) announced: Option<Index>,
 }
 
 impl Replay {
@@ -39,6 +41,7 @@ impl Replay {
             next_batch: oldest.first_batch,
             chain: oldest.chain,
             proven: oldest.synced_through,
+            announced: None,
         }
     }
 
@@ -48,6 +51,7 @@ impl Replay {
             number: newest.number + 1,
             owner: newest.owner,
             origin: Origin::ZeroFilled,
+            file_bytes: 0,
             first_batch: self.next_batch,
             synced_through: self.next_batch - 1,
             chain: self.chain,
@@ -84,6 +88,9 @@ impl Replay {
         };
         self.index.add(place, content);
         self.proven = self.proven.max(header.synced_through);
+        self.announced = header
+            .announced
+            .or(self.announced.filter(|_| header.records == 0));
         self.chain = header.chain;
         self.next_batch += 1;
         Ok(())

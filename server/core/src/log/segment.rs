@@ -64,7 +64,7 @@ pub(super) fn begin<D: Disk>(
             (name, Origin::ZeroFilled, file, size_bytes)
         }
     };
-    write_lead(&file, &unfinished, lead.finish(origin))?;
+    write_lead(&file, &unfinished, lead.finish(origin, size_bytes))?;
     let name = publish(disk, &unfinished, number)?;
     Ok(Segment {
         number,

@@ -30,4 +30,12 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "damaged_log_cut_above_the_flush",
         "a start cuts a damaged segment with entries that the LSM store lacks (R48)",
     ),
+    (
+        "cut_log_file_accepted",
+        "a start takes the end of a shortened log file for the end of the log (R98)",
+    ),
+    (
+        "identity_forgets_its_log",
+        "a node that has lost all files but `identity` starts as a new node with that identity (R98)",
+    ),
 ];

@@ -237,6 +237,7 @@ impl<D: Disk> Writer<D> {
 
     fn install(&mut self, job: InstallJob) -> Result<(), LogError> {
         let InstallJob { install, switch } = job;
+        self.log.announce_snapshot(install.last)?;
         switch().map_err(|what| LogError::Io {
             action: "switching to a received snapshot, the store of",
             file: "the data directory".to_owned(),

@@ -338,6 +338,8 @@ fn every_planted_bug_of_the_log_is_seen() {
                     super::damage::a_failed_sync_is_final(seed);
                     if seed == 0 {
                         super::damage::r48_a_damaged_or_missing_segment_is_cut_only_if_the_state_has_all_its_entries();
+                        super::survey::r98_a_newest_segment_that_was_cut_anywhere_is_damaged();
+                        super::survey::r98_an_identity_remembers_that_it_has_had_a_log();
                     }
                 };
                 std::panic::catch_unwind(lives).is_err()

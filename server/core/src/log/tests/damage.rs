@@ -117,7 +117,10 @@ pub(super) fn r48_a_damaged_or_missing_segment_is_cut_only_if_the_state_has_all_
                 disk.durable_image().files == damaged.files,
                 "a refusal changes nothing"
             );
-            Some((flushed, Log::cut_damaged(&disk, NODE, index(flushed)).ok()??))
+            let is_possible = Log::can_cut_damaged(&disk, NODE, index(flushed)).unwrap();
+            let cut = Log::cut_damaged(&disk, NODE, index(flushed)).ok().flatten();
+            assert_eq!(is_possible, cut.is_some());
+            Some((flushed, cut?))
         });
         assert_eq!(cut.is_none(), Some(name) == names.last(), "{name} at {offset:?}");
         let Some((flushed, damage)) = cut else { continue };

@@ -33,7 +33,17 @@ fn the_newest_version_is_written_as_ever() {
     let (disk, _) = golden_log();
     let image = disk.durable_image();
     let written = &image.files["0000000000000001.raftlog"];
-    let used = &written[..BLOCKS.len()];
+    let mut used = written[..BLOCKS.len()].to_vec();
+    // The size of the file stands where the stored log has zeros, which its readers ignore.
+    let header = SegmentHeader::decode(used[..512].try_into().unwrap()).unwrap();
+    assert_eq!(used[64..72], (written.len() as u64).to_le_bytes());
+    used[..512].copy_from_slice(
+        &SegmentHeader {
+            file_bytes: 0,
+            ..header
+        }
+        .encode(),
+    );
     let differs = used.iter().zip(BLOCKS).position(|(now, then)| now != then);
     assert_eq!(differs, None, "first differing byte");
     assert!(written[BLOCKS.len()..].iter().all(|byte| *byte == 0));
@@ -56,6 +66,7 @@ fn replayed(last: EntryId, entry: EntryId, term: u64, commit: u64) -> Result<(),
         number: 1,
         owner: OWNER,
         origin: Origin::ZeroFilled,
+        file_bytes: 0,
         first_batch: 5,
         synced_through: 4,
         chain: 9,
@@ -84,6 +95,7 @@ fn replayed(last: EntryId, entry: EntryId, term: u64, commit: u64) -> Result<(),
         records: 0,
         chain: 0,
         hard_state: hard_state(term, commit),
+        announced: None,
     };
     let (bytes, _) = buffer.seal(&header, segment.chain);
     let header = BatchHeader::decode(bytes).unwrap();

@@ -6,4 +6,5 @@ mod damage;
 mod format;
 mod model;
 mod spares;
+mod survey;
 mod threaded;

@@ -374,6 +374,13 @@ impl World {
         let Some((install, store)) = process.install.clone() else {
             return;
         };
+        let announced = process
+            .log
+            .as_mut()
+            .map(|log| log.announce_snapshot(install.last));
+        if announced.is_some_and(|announced| self.survives(id, announced).is_none()) {
+            return;
+        }
         let begins_early = mutant(LOG_BEGUN_BEFORE_THE_SWITCH);
         if begins_early && !self.begin_log_anew(id, &install) {
             return;
