@@ -1,7 +1,7 @@
 //! Errors that prevent the start of a server or end it.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use raftkv_raft::RestoreError;
 use thiserror::Error;
@@ -9,6 +9,7 @@ use thiserror::Error;
 use crate::config::{ConfigError, HostPort};
 use crate::data_directory::identity::IdentityError;
 use crate::disk::{DataDirectoryError, SmallFileError};
+use crate::life::Fault;
 use crate::log::LogError;
 use crate::store::StoreError;
 
@@ -52,14 +53,14 @@ pub enum ServerError {
     )]
     StateWithoutLog,
     #[error(
-        "{}/current, the list of existing tables, is missing: restore it from a copy, or replace the node \
+        "{}/current, the list of existing tables, is missing: put it back if it was only moved, or replace the node \
          (kvctl member replace NAME) with an empty one. Nothing was changed",
         directory.display()
     )]
     TablesWithoutList { directory: PathBuf },
     #[error(
         "log entries are missing: the log starts after entry {starts_after}, but the state in {} ends at \
-         entry {applied}: restore the missing files from a copy, or replace the node (kvctl member replace \
+         entry {applied}: put the missing files back if they were only moved, or replace the node (kvctl member replace \
          NAME) with an empty one. Nothing was changed",
         directory.display()
     )]
@@ -134,6 +135,40 @@ pub enum ServerError {
 }
 
 impl ServerError {
+    /// Converts a fault of this data directory.
+    pub(crate) fn of(directory: &Path, fault: Fault) -> ServerError {
+        let directory = directory.to_owned();
+        match fault {
+            Fault::Directory(source) => source.into(),
+            Fault::SmallFile(source) => source.into(),
+            Fault::Log(source) => source.into(),
+            Fault::Store(source) => source.into(),
+            Fault::Members(source) => source.into(),
+            Fault::Identity(source) => ServerError::Identity { directory, source },
+            Fault::Behind => ServerError::DataDirectory(DataDirectoryError::Io {
+                action: "opening the data directory",
+                path: directory,
+                source: io::Error::other(format!(
+                    "{fault}: put the newest one in its place, or replace the node (kvctl member replace NAME) with \
+                     an empty one"
+                )),
+            }),
+            Fault::StateWithoutLog => ServerError::StateWithoutLog,
+            Fault::TablesWithoutList { directory } => ServerError::TablesWithoutList { directory },
+            Fault::StateBeforeLog {
+                directory,
+                applied,
+                starts_after,
+            } => ServerError::StateBeforeLog {
+                directory,
+                applied,
+                starts_after,
+            },
+            Fault::RecoveryUnfinished => ServerError::RecoveryUnfinished { directory },
+            Fault::RestoreUnfinished => ServerError::RestoreUnfinished { directory },
+        }
+    }
+
     /// Describes damage that a copy of another member's state cures; `None` for all other errors.
     pub(crate) fn state_damage(&self) -> Option<String> {
         Some(match self {

@@ -11,6 +11,8 @@ pub mod disk;
 mod identity_file;
 #[doc(hidden)]
 pub mod internal;
+#[doc(hidden)]
+pub mod life;
 pub mod log;
 pub mod membership;
 pub mod rate_limits;

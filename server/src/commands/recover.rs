@@ -25,11 +25,12 @@ use crate::data_directory::identity::IdentityError;
 use crate::data_directory::{identity, origin};
 use crate::disk::{Disk, RealDisk};
 use crate::error::ServerError;
+use crate::life::Purpose;
+use crate::life::recovery_mark::{self, RecoveryMark, Stage};
 use crate::log::{LogConfig, is_segment};
 use crate::logging::tell;
 use crate::membership::Membership;
 use crate::recovery::{self, BegunAnew, RecoveryError, StateFiles, Successor};
-use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::startup::storage::{self, Storage};
 use crate::startup::{StorageSettings, damage, etcd_data};
 use crate::store::MemtableNumber;
@@ -117,8 +118,9 @@ fn recover_with(directory: &Path, log: LogConfig, on_damage: OnDamage) -> Result
     etcd_data::check_directory(directory)?;
     let disk = RealDisk::open(directory)?;
     let mark = recovery_mark::read(&disk)?;
-    if let Some(restore) = mark.filter(|mark| mark.stage.holds_nothing()) {
-        return Err(restore.refusal(directory));
+    if mark.is_some_and(|mark| mark.stage.holds_nothing()) {
+        let directory = directory.to_owned();
+        return Err(ServerError::RestoreUnfinished { directory });
     }
     let steps = |mark| run_steps((directory, &disk), log, mark, on_damage);
     let mark = match mark.filter(|mark| salvage::is_unfinished(directory, *mark)) {
@@ -163,13 +165,13 @@ fn run_steps(
         known => known,
     };
     let known = known.map_err(|source| server_error(directory, source.into()))?;
-    let (old_identity, name) = known.ok_or_else(nothing)?;
+    let (_, name) = known.ok_or_else(nothing)?;
     let mut config = StorageSettings::new(&name.0, directory.to_owned());
     config.log = log;
     let mut mark = mark.map_or_else(new_mark, Ok)?;
     let mut replayed = 0;
     if mark.stage == Stage::Log {
-        let storage = storage::open_on(&config, disk.clone(), old_identity)?;
+        let storage = storage::open_on(&config, disk, Purpose::Recover.into())?;
         // Checked before the progress file is written, so that the directory stays unchanged.
         let restored = storage.restored.as_ref();
         let Some(restored) = restored.filter(|restored| recovery::holds_anything(restored)) else {

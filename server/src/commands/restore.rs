@@ -2,7 +2,7 @@
 //! etcd.
 //!
 //! All files are created in the given directory itself, which may be a mount point. The progress file
-//! (`startup/recovery_mark.rs`) prevents a server from starting with an incomplete directory after a crash; the
+//! (`life/recovery_mark.rs`) prevents a server from starting with an incomplete directory after a crash; the
 //! next restore begins again.
 
 mod input;
@@ -23,16 +23,16 @@ use crate::config::{Config, HostPort, RestoreFlags};
 use crate::data_directory::origin;
 use crate::disk::{LOCK_FILE, RealDisk};
 use crate::error::ServerError;
+use crate::life::recovery_mark::{self, RecoveryMark, Stage};
+use crate::life::{self, base_directory};
 use crate::logging::tell;
 use crate::membership::Roster;
 use crate::recovery::{BegunAnew, Successor};
-use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
-use crate::startup::{StorageSettings, etcd_data};
+use crate::startup::{StorageSettings, etcd_data, storage};
 use crate::store::base::LsmBase;
 use crate::store::history::History;
 use crate::store::snapshot::{BackupError, BackupFile, Receiver, load_state};
 use crate::store::{StoreNumber, make_current};
-use crate::workers::base_directory;
 
 /// Runs `server restore` and prints the result. `key_files` have the secret keys for an encrypted file.
 ///
@@ -159,14 +159,14 @@ pub(super) fn create(
         return Err(over_data(directory));
     }
     let disk = RealDisk::open(directory)?;
-    let mark = begin(&disk, directory)?;
+    let mark = begin(config, &disk)?;
     let restored = fill_and_begin(config, &disk, mark, fill).and_then(|begun| {
         recovery_mark::remove(&disk)?;
         Ok(begun)
     });
     if restored.is_err() {
         // The error is reported, and an incomplete directory would only occupy disk space.
-        let _ = clean_up(&disk, directory, was_there);
+        let _ = clean_up(config, &disk, was_there);
     }
     restored
 }
@@ -205,7 +205,8 @@ fn is_free(directory: &Path) -> Result<bool, ServerError> {
 }
 
 /// Writes the progress file into the locked directory, and removes the files of an earlier restore.
-fn begin(disk: &RealDisk, directory: &Path) -> Result<RecoveryMark, ServerError> {
+fn begin(config: &StorageSettings, disk: &RealDisk) -> Result<RecoveryMark, ServerError> {
+    let directory = &config.data_dir;
     match recovery_mark::read(disk)? {
         Some(mark) if mark.stage.holds_nothing() => {}
         // Checked again, because another process may have created files meanwhile.
@@ -218,33 +219,21 @@ fn begin(disk: &RealDisk, directory: &Path) -> Result<RecoveryMark, ServerError>
         identity: NodeId(random()?),
     };
     recovery_mark::write(disk, mark)?;
-    empty(directory)?;
+    empty(config, disk)?;
     Ok(mark)
 }
 
-/// Removes everything but the progress file.
-fn empty(directory: &Path) -> Result<(), ServerError> {
-    let names = names_in(directory)?.into_iter();
-    for path in names
-        .filter(|name| name != recovery_mark::FILE.name)
-        .map(|name| directory.join(name))
-    {
-        let removed = match path.is_dir() {
-            true => fs::remove_dir_all(&path),
-            false => fs::remove_file(&path),
-        };
-        removed.map_err(|source| ServerError::RestoreDirectory {
-            directory: directory.to_owned(),
-            source,
-        })?;
-    }
-    Ok(())
+/// Removes the files of a restore, and no others.
+fn empty(config: &StorageSettings, disk: &RealDisk) -> Result<(), ServerError> {
+    life::remove_files(&storage::directory(config, disk))
+        .map_err(|fault| ServerError::of(&config.data_dir, fault))
 }
 
 /// Restores the original state of the directory. The progress file is removed after all others, and the lock
 /// file last.
-fn clean_up(disk: &RealDisk, directory: &Path, was_there: bool) -> Result<(), ServerError> {
-    empty(directory)?;
+fn clean_up(config: &StorageSettings, disk: &RealDisk, was_there: bool) -> Result<(), ServerError> {
+    let directory = &config.data_dir;
+    empty(config, disk)?;
     recovery_mark::remove(disk)?;
     let removed = fs::remove_file(directory.join(LOCK_FILE)).and_then(|()| match was_there {
         true => Ok(()),

@@ -10,7 +10,7 @@ use raftkv_raft::{Fetch, WriteNumber};
 use tokio::sync::oneshot;
 
 use crate::cold_files::FilesChecked;
-use crate::disk::{RealDisk, SmallFileError};
+use crate::disk::{DataDirectoryError, RealDisk, SmallFileError};
 use crate::log::{Log, LogDamage, LogError};
 use crate::metrics::Statistics;
 use crate::replica::{Event, Warning, WarningKind};
@@ -55,6 +55,8 @@ pub(crate) enum LoopEvent {
     Switched(StoreNumber),
     /// A quarantine or a record of damage could not be stored: the node stops at once, without further answers.
     QuarantineFailed(SmallFileError),
+    /// The path leads to another directory: the node stops at once, without further answers.
+    DirectoryLost(DataDirectoryError),
     /// Parts of watches for a connection.
     Watch {
         connection: ConnectionId,

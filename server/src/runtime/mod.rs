@@ -64,7 +64,7 @@ pub(crate) use memory::{
 };
 pub(crate) use node_handle::{NodeHandle, stopping};
 pub(crate) use node_loop::{NodeLoop, Parts};
-pub(crate) use node_state::Absence;
+pub(crate) use node_state::{Absence, Leaving};
 pub(crate) use pending::Origin;
 pub(crate) use reply_batch::{ReplyBatch, ReplyBatches, reply_batch};
 pub(crate) use request_queue::Calls;

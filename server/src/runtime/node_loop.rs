@@ -230,6 +230,7 @@ impl NodeLoop {
             }
         }
         self.outputs = outputs;
+        self.publish_removal();
         if let Some(store) = self.node.store() {
             let (_, active) = store.memtables_bytes();
             self.store.set_pressure(active, store.budget().memtable_bytes());
@@ -296,6 +297,7 @@ impl NodeLoop {
                 }
                 LoopEvent::Switched(store) => self.switched(store)?,
                 LoopEvent::QuarantineFailed(error) => return Err(error.into()),
+                LoopEvent::DirectoryLost(error) => return Err(error.into()),
                 LoopEvent::Watch { connection, bundle } => {
                     let outbox = self.watches.deliver(connection, bundle);
                     if let Some(outbox) = outbox.filter(|outbox| outbox.list() == Listing::New) {

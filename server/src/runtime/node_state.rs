@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Stop;
 use crate::access::Users;
+use crate::internal::Restart;
 use crate::store::Store;
 use crate::transport::Tunnels;
 
@@ -62,10 +63,30 @@ pub(crate) struct NodeState {
     watch_start: Mutex<Option<Header>>,
     /// Begins when the node learns that it was removed from its cluster.
     pub(crate) removal: Stop,
-    /// Begins when the node learns of its removal before it has known a leader: it was started with a former directory.
-    pub(crate) outdated: Stop,
-    /// Begins when the node has to start again; see [`crate::internal::Restart`].
-    pub(crate) superseded: Stop,
+    pub(crate) leaving: Leaving,
+}
+
+/// The reason for which the node must start again, shared by its clones.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Leaving(watch::Sender<Option<Restart>>);
+
+impl Leaving {
+    /// Any other reason takes the place of [`Restart::Recheck`], which the next survey makes up for.
+    pub(crate) fn begin(&self, reason: Restart) {
+        self.0.send_modify(|known| {
+            *known = known.filter(|known| *known != Restart::Recheck).or(Some(reason));
+        });
+    }
+
+    pub(crate) fn reason(&self) -> Option<Restart> {
+        *self.0.borrow()
+    }
+
+    /// Waits until there is a reason.
+    pub(crate) async fn begun(&self) {
+        // This value is the sender, so the wait cannot fail.
+        let _ = self.0.subscribe().wait_for(Option::is_some).await;
+    }
 }
 
 impl NodeState {

@@ -1,17 +1,16 @@
 //! Errors that come from damaged or missing files: which data do they affect, and what is the cure?
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
-use super::recovery_mark;
 use crate::data_directory::identity::IdentityError;
 use crate::disk::SmallFileError;
 use crate::error::ServerError;
+use crate::life::store_of_base;
 use crate::log::LogError;
 use crate::store::base::damaged_table;
 use crate::store::history::store_of;
 use crate::store::{StoreError, StoreNumber};
-use crate::workers::store_of_base;
 
 const LOG: &str = "Current data is affected only if the entries there were not flushed yet";
 const STATE: &str = "Current data can be affected";
@@ -31,42 +30,6 @@ impl ServerError {
 
     pub(crate) fn is_damage(&self) -> bool {
         self.affected().is_some()
-    }
-
-    /// Names the damage that a rejoin would cure, without the advice for an operator.
-    pub(super) fn cause_of_rejoin(&self) -> Option<String> {
-        Some(match self {
-            ServerError::Store(StoreError::Damaged { file, offset, what })
-            | ServerError::Log(LogError::Damaged { file, offset, what }) => {
-                format!("{file} is damaged at byte {offset} ({what})")
-            }
-            ServerError::Store(StoreError::Io { file, source, .. })
-            | ServerError::Log(LogError::Io { file, source, .. })
-                if self.is_damage() =>
-            {
-                format!("{file} cannot be read ({source})")
-            }
-            ServerError::Log(LogError::NewestLost { missing, .. }) => format!("{missing} is missing"),
-            ServerError::Log(LogError::Lost { .. }) | ServerError::StateWithoutLog => {
-                "the files of the log are missing".to_owned()
-            }
-            ServerError::TablesWithoutList { directory } => {
-                format!("{}/current is missing", directory.display())
-            }
-            ServerError::StateBeforeLog { directory, .. } => {
-                format!("files of {} or of the log are missing", directory.display())
-            }
-            ServerError::SmallFile(SmallFileError::Damaged { file, what, .. })
-            | ServerError::Identity {
-                source: IdentityError::File(SmallFileError::Damaged { file, what, .. }),
-                ..
-            } if *file != recovery_mark::FILE.name => format!("the file {file} is damaged ({what})"),
-            ServerError::Identity {
-                source: IdentityError::LogWithoutIdentity,
-                ..
-            } => "the file identity is missing".to_owned(),
-            _ => return self.is_damage().then(|| self.to_string()),
-        })
     }
 
     fn affected(&self) -> Option<&'static str> {
@@ -131,26 +94,4 @@ pub(crate) fn stores_in(directory: &Path) -> Vec<(StoreNumber, PathBuf)> {
     let stores =
         entries.filter_map(|entry| Some((store_of_base(entry.file_name().to_str()?)?, entry.path())));
     stores.collect()
-}
-
-/// The files and directories of a node's state. Others, such as those of etcd or of the operator, stay in place.
-pub(crate) fn state_in(directory: &Path) -> io::Result<Vec<fs::DirEntry>> {
-    let is_state = |name: &str| {
-        let is_numbered = [".raftlog", ".spare", ".unfinished", ".metadata"]
-            .iter()
-            .any(|ending| name.ends_with(ending));
-        let is_small = [
-            "identity",
-            "origin",
-            "log.made",
-            "quarantine",
-            "repairs",
-            "store.current",
-        ]
-        .contains(&name);
-        is_numbered || is_small || store_of(name).or(store_of_base(name)).is_some()
-    };
-    let mut entries: Vec<_> = fs::read_dir(directory)?.collect::<io::Result<_>>()?;
-    entries.retain(|entry| entry.file_name().to_str().is_some_and(is_state));
-    Ok(entries)
 }

@@ -5,12 +5,9 @@
 //! settings.rs       all settings as one value
 //! listeners.rs      binds the ports
 //! more_listeners.rs binds their further addresses, and unix sockets
-//! storage.rs        opens the data directory
+//! storage.rs        opens the data directory, by the loop of `life`
 //! damage.rs         explains errors that come from damaged files
 //! etcd_data.rs      refuses directories and snapshots of etcd
-//! recovery_mark.rs  prevents the start after an interrupted `server recover` or `server restore`
-//! superseded.rs     empties a restored directory whose peer has started the cluster
-//! rejoin.rs         starts a node beside its damaged files, and moves them aside
 //! node_thread.rs    assembles the node and runs its event loop
 //! signals.rs        signals of the system that stop a server
 //! systemd.rs        reports readiness and liveness to systemd
@@ -21,13 +18,10 @@ pub(crate) mod etcd_data;
 pub(crate) mod listeners;
 mod more_listeners;
 mod node_thread;
-pub(crate) mod recovery_mark;
-mod rejoin;
 mod server;
 mod settings;
 mod signals;
 pub(crate) mod storage;
-mod superseded;
 pub(crate) mod systemd;
 
 pub use listeners::Listeners;

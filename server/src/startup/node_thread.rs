@@ -3,7 +3,7 @@
 use std::net::TcpListener as StdListener;
 use std::rc::Rc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raftkv_protocol::{Header, Revision};
 use raftkv_raft::Time;
@@ -15,12 +15,14 @@ use super::storage::{Storage, full_path};
 use super::{ServerSettings, StorageSettings, etcd_data};
 use crate::disk::{Disk, RealDisk};
 use crate::error::ServerError;
-use crate::internal::{Found, Input, Replica, ReplicaSettings, Start};
+use crate::internal::{Input, Replica, ReplicaSettings, Restart, Start};
+use crate::life::{RealDirectory, Recheck};
 use crate::native::{self, ListenerContext};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent};
-use crate::replica::{DataLoss, Event, WarningKind};
+use crate::replica::{Event, WarningKind};
 use crate::runtime::{
-    Calls, Clients, Inbox, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, SlowLog, WatchRegistry,
+    Calls, Clients, Inbox, Leaving, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, SlowLog,
+    WatchRegistry,
 };
 use crate::transport::{Dialer, FileBudget, ForwardLinks, LOOK_INTERVAL, NodeContext, PeerLinks};
 use crate::workers::{LogSetup, LogWorkers, Periodic, SnapshotWorkers, StoreWorkers, watch_worker};
@@ -28,12 +30,17 @@ use crate::workers::{LogSetup, LogWorkers, Periodic, SnapshotWorkers, StoreWorke
 /// Interval between measurements of the free disk space.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Minimum interval between two tests of files that have failed.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause after such a test is this many times as long as the test.
+const RECHECK_PAUSES: u32 = 10;
+
 /// Settings and resources of the thread.
 pub(super) struct NodeSetup {
     pub(super) settings: ServerSettings,
     pub(super) context: NodeContext,
     pub(super) storage: Storage,
-    pub(super) loss: Option<DataLoss>,
     pub(super) listeners: Vec<StdListener>,
     /// Budget of open files for clients' connections.
     pub(super) files: FileBudget,
@@ -78,8 +85,18 @@ fn run(setup: NodeSetup) -> Result<(), ServerError> {
 async fn serve(mut setup: NodeSetup) -> Result<(), ServerError> {
     let (disk, damage) = (setup.storage.disk.clone(), setup.storage.damage.take());
     let shutdown_timeout = setup.context.bounds.shutdown_timeout;
+    let recheck = setup.storage.recheck.take();
     let parts = assemble(setup)?;
-    let periodic = start_periodic_work(&disk, &parts.context, &parts.event_queue)?;
+    let mut periodic = start_periodic_work(&disk, &parts.context, &parts.event_queue)?;
+    if let Some(recheck) = recheck {
+        let work = test_again(recheck, parts.state.leaving.clone());
+        periodic.push(Periodic::start(
+            "recheck",
+            RECHECK_INTERVAL,
+            &parts.event_queue,
+            work,
+        )?);
+    }
     let mut node_loop = NodeLoop::new(parts);
     if let Some(damage) = damage {
         node_loop.repair_or_fail(damage)?;
@@ -104,7 +121,7 @@ fn assemble(setup: NodeSetup) -> Result<Parts, ServerError> {
         log_events.know(membership);
         context.know_members(membership);
     }
-    let node = make_node(settings.replica, &mut storage, setup.loss, clock)?;
+    let node = make_node(settings.replica, &mut storage, clock)?;
     if let Some(text) = storage.history_lost.take() {
         event_queue.warn(WarningKind::HistoryLost, text);
     }
@@ -150,22 +167,11 @@ fn assemble(setup: NodeSetup) -> Result<Parts, ServerError> {
 }
 
 /// Makes the node from its stored state, and from what the start has found.
-fn make_node(
-    settings: ReplicaSettings,
-    storage: &mut Storage,
-    loss: Option<DataLoss>,
-    clock: Clock,
-) -> Result<Replica, ServerError> {
+fn make_node(settings: ReplicaSettings, storage: &mut Storage, clock: Clock) -> Result<Replica, ServerError> {
     let mut node = Replica::new(Start {
         settings,
         restored: storage.restored.take(),
-        found: Found {
-            origin: storage.origin,
-            loss,
-            damage: std::mem::take(&mut storage.damage_record),
-            discarded_log: storage.given_up.log.take(),
-            discarded_history: storage.given_up.history.take(),
-        },
+        found: std::mem::take(&mut storage.found),
         seed: getrandom::u64().map_err(ServerError::Randomness)?,
         now: clock.now(),
     })?;
@@ -258,15 +264,32 @@ fn start_periodic_work(
     Ok(threads)
 }
 
-/// Reports the free disk space to the node.
+/// Starts the node again when the files that have failed pass their checks.
+fn test_again(recheck: Recheck<RealDirectory>, leaving: Leaving) -> impl FnMut() + Send + 'static {
+    let mut due = Instant::now() + RECHECK_INTERVAL;
+    move || {
+        let began = Instant::now();
+        if began < due || leaving.reason().is_some() {
+            return;
+        }
+        if recheck.passes() {
+            tracing::warn!("the files of this node pass their checks again, so it resumes with them");
+            leaving.begin(Restart::Recheck);
+        }
+        due = Instant::now() + began.elapsed() * RECHECK_PAUSES;
+    }
+}
+
+/// Reports the free disk space to the node, and stops it if its directory is no longer in place.
 fn measure_space(disk: RealDisk, event_queue: EventQueue) -> impl FnMut() + Send + 'static {
     let mut is_reported = false;
-    move || match disk.free_bytes() {
-        Ok(bytes) => {
+    move || match disk.check_place().map(|()| disk.free_bytes()) {
+        Err(error) => event_queue.send(LoopEvent::DirectoryLost(error)),
+        Ok(Ok(bytes)) => {
             is_reported = false;
             event_queue.send(LoopEvent::Event(Event::FreeSpace { bytes }));
         }
-        Err(error) => {
+        Ok(Err(error)) => {
             if !std::mem::replace(&mut is_reported, true) {
                 tracing::warn!(%error, "failed to measure the free disk space");
             }

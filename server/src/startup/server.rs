@@ -10,20 +10,19 @@ use tokio::sync::oneshot;
 use super::listeners::{self, Listeners};
 use super::more_listeners::AllListeners;
 use super::node_thread::{self, NodeSetup};
-use super::rejoin::Rejoin;
 use super::signals::{self, StopSignals};
-use super::storage::Storage;
-use super::superseded::{self, Next};
+use super::storage::{self, Occasion, Storage};
 use super::{ServerSettings, damage, systemd};
 use crate::access::{AccessFile, Periods, Users};
 use crate::config::endpoints::{check_join, tcp_url};
 use crate::config::{Bounds, Config, Flags, HostPort, Invocation, NetworkSettings, RequestSettings};
 use crate::error::ServerError;
 use crate::http::{HttpPort, HttpServer, HttpSettings, HttpSocket, Served, UndoPlans};
+use crate::life::{Left, Purpose};
 use crate::logging::flush_logging;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::DataLoss;
-use crate::runtime::{MemoryBudget, NodeHandle, Stop, reply_batch};
+use crate::runtime::{Leaving, MemoryBudget, NodeHandle, Stop, reply_batch};
 use crate::transport::{FileBudget, Identity, NodeContext, PortTls, RESERVED, open_files};
 
 /// Starts servers.
@@ -40,11 +39,11 @@ pub struct ServerHandle {
     threads: Option<Threads>,
     ended: Option<oneshot::Receiver<()>>,
     identity: NodeId,
-    superseded: Stop,
+    /// The damage beside which the node waits.
+    cause: Option<String>,
+    leaving: Leaving,
     /// The removal of the node, if that ends the process.
     removal: Option<Stop>,
-    /// A start with the directory of a removed member, if the node then asks to be added again.
-    outdated: Option<Stop>,
 }
 
 #[derive(Debug)]
@@ -70,15 +69,19 @@ impl Server {
     /// # Errors
     /// When the data directory is locked, damaged or belongs to another node.
     pub fn start_on(config: &Config, listeners: Listeners) -> Result<ServerHandle, ServerError> {
-        Server::start_with(ServerSettings::new(config, None)?, &Rejoin::default(), listeners)
+        Server::start_with(
+            ServerSettings::new(config, None)?,
+            Purpose::Repair.into(),
+            listeners,
+        )
     }
 
     fn start_with(
         mut settings: ServerSettings,
-        rejoin: &Rejoin,
+        occasion: Occasion,
         listeners: Listeners,
     ) -> Result<ServerHandle, ServerError> {
-        let (network, may_repair) = (&settings.network, settings.replica.may_repair);
+        let network = &settings.network;
         settings.replica.node.raft.validate()?;
         let native = listeners.native_address()?;
         let (http, probes) = (listeners.http_address()?, listeners.probes_address()?);
@@ -93,12 +96,14 @@ impl Server {
         tls.exposure = listeners::exposure(&listeners, &tls);
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
         listeners::announce(&settings, native, http, probes, (&listeners, &tls));
-        let storage = rejoin.open(&settings.storage)?;
-        let identity = identity(&settings, (&storage, rejoin), (native, http), &tls);
-        let may_be_lost = storage.log.is_none() && may_repair;
-        let loss = may_be_lost
-            .then(|| rejoin.loss(&settings.storage, &network.contacts))
-            .flatten();
+        let mut storage = storage::open_for(&settings.storage, occasion)?;
+        let identity = identity(&settings, &storage, (native, http), &tls);
+        if let Some(loss) = &mut storage.found.loss {
+            loss.members.extend_from_slice(&network.contacts);
+            loss.members.sort();
+            loss.members.dedup();
+        }
+        let loss = storage.found.loss.clone();
         if storage.log.is_none() && loss.is_none() {
             check_join(network.endpoints.join.first(), &identity.address)?;
         }
@@ -126,7 +131,6 @@ impl Server {
             context: NodeContext::new(identity, &settings.requests, tls, access, state.users.clone()),
             settings,
             storage,
-            loss,
             listeners: listeners.native,
             files,
             memory,
@@ -145,9 +149,9 @@ impl Server {
             }),
             ended: Some(ended),
             identity: own_identity,
-            superseded: state.superseded.clone(),
+            cause: loss.map(|loss| loss.cause),
+            leaving: state.leaving.clone(),
             removal: ends_when_removed.then(|| state.removal.clone()),
-            outdated: (!ends_when_removed && may_repair).then(|| state.outdated.clone()),
         })
     }
 }
@@ -252,37 +256,27 @@ pub(crate) fn run_with(settings: &ServerSettings) -> Result<(), ServerError> {
     supervise(settings).map_err(|error| damage::with_file(&settings.storage.data_dir, error))
 }
 
-/// Starts the server. If damage prevents that and other members may exist, it starts beside the damaged files.
-fn start(settings: &ServerSettings, rejoin: &mut Rejoin) -> Result<ServerHandle, ServerError> {
-    let error = match Server::start_with(settings.clone(), rejoin, Listeners::of(&settings.network)?) {
-        Err(error) if settings.storage.may_repair && !rejoin.has_damaged_files() => {
-            damage::with_file(&settings.storage.data_dir, error)
-        }
-        outcome => return outcome,
+/// Starts a server that is started again when it leaves. `left` is the end of the previous one.
+fn start(settings: &ServerSettings, left: Option<Left>) -> Result<ServerHandle, ServerError> {
+    let (name, network) = (&settings.storage.name, &settings.network);
+    let occasion = Occasion {
+        purpose: match settings.storage.may_repair {
+            true => Purpose::RepairOrRejoin,
+            false => Purpose::Use,
+        },
+        has_contacts: !network.endpoints.join.is_empty()
+            || !network.contacts.is_empty()
+            || network.peers.iter().any(|(peer, _)| peer != name),
+        left,
     };
-    let Some(cause) = error.cause_of_rejoin() else {
-        return Err(error);
-    };
-    if !rejoin.begin(settings, cause.clone(), !settings.network.contacts.is_empty()) {
-        return Err(error);
-    }
-    tracing::error!(
-        "{cause}. This node asks its cluster for its place under a new identity, and changes no file before a majority \
-         has agreed. If no other node has the data, stop it and run `server recover --data-dir DIR --new-cluster \
-         --salvage`"
-    );
-    Server::start_with(settings.clone(), rejoin, Listeners::of(&settings.network)?).map_err(|second| {
-        tracing::error!("this node cannot rejoin its cluster: {second}");
-        error
-    })
+    Server::start_with(settings.clone(), occasion, Listeners::of(network)?)
 }
 
 fn supervise(settings: &ServerSettings) -> Result<(), ServerError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(ServerError::Threads)?;
     open_files::raise_limit();
-    let mut rejoin = Rejoin::default();
-    let mut server = start(settings, &mut rejoin)?;
+    let mut server = start(settings, None)?;
     // Installed after the start: a signal during a long start ends the process at once, which loses nothing.
     let mut signals = runtime.block_on(async { StopSignals::handle() });
     let mut stop = std::pin::pin!(signals::input_ended(settings.stop_with_input));
@@ -293,25 +287,17 @@ fn supervise(settings: &ServerSettings) -> Result<(), ServerError> {
         match end {
             End::Failed => return server.wait(),
             End::Requested => break,
-            End::Outdated => {
+            End::Left => {
+                let (identity, cause, leaving) =
+                    (server.identity, server.cause.take(), server.leaving.clone());
                 server.stop()?;
-                let cause = "the data directory belongs to a member that was removed";
-                tracing::warn!("{cause}. Its files stay until the cluster admits this node as a new member");
-                rejoin.begin(settings, cause.to_owned(), true);
-                server = start(settings, &mut rejoin)?;
-            }
-            End::Superseded => {
-                let identity = server.identity;
-                server.stop()?;
-                if rejoin.has_damaged_files() {
-                    rejoin.give_up(&settings.storage, identity)?;
-                } else if superseded::give_up(&settings.storage)? == Next::Rejoin {
-                    let cause =
-                        "the data directory was empty, and this node has created a second cluster in it";
-                    tracing::warn!("{cause}. That cluster has no keys, so the node rejoins its former one");
-                    rejoin.begin(settings, cause.to_owned(), true);
-                }
-                server = start(settings, &mut rejoin)?;
+                // An admission may have arrived during the stop.
+                let left = leaving.reason().map(|reason| Left {
+                    reason,
+                    identity,
+                    cause,
+                });
+                server = start(settings, left)?;
             }
         }
     }
@@ -336,8 +322,7 @@ fn supervise(settings: &ServerSettings) -> Result<(), ServerError> {
 enum End {
     Failed,
     Requested,
-    Outdated,
-    Superseded,
+    Left,
 }
 
 async fn wait_for_end(
@@ -356,20 +341,19 @@ async fn wait_for_end(
         Some(stop) => stop.guard().begun().await,
         None => std::future::pending().await,
     };
-    let mut superseded = server.superseded.guard();
     tokio::select! {
+        biased;
         () = ended => End::Failed,
-        () = begun(&server.removal) => {
-            tracing::warn!("the member has been permanently removed from the cluster, so the process ends");
-            End::Requested
-        }
         signal = signals.requested() => {
             tracing::info!(signal, "received a signal to stop");
             End::Requested
         }
         () = stop => End::Requested,
-        () = begun(&server.outdated) => End::Outdated,
-        () = superseded.begun() => End::Superseded,
+        () = server.leaving.begun() => End::Left,
+        () = begun(&server.removal) => {
+            tracing::warn!("the member has been permanently removed from the cluster, so the process ends");
+            End::Requested
+        }
     }
 }
 
@@ -385,7 +369,7 @@ fn prepare_logins(settings: &ServerSettings, users: &Users) {
 /// The identity and the addresses that the node announces.
 fn identity(
     settings: &ServerSettings,
-    (storage, rejoin): (&Storage, &Rejoin),
+    storage: &Storage,
     (native, http): (SocketAddr, Option<SocketAddr>),
     tls: &PortTls,
 ) -> Identity {
@@ -394,7 +378,10 @@ fn identity(
         .membership
         .iter()
         .flat_map(|membership| membership.everyone());
-    let former = rejoin.members.iter().filter(|member| member.name == *name);
+    let former = storage
+        .members_before_loss
+        .iter()
+        .filter(|member| member.name == *name);
     let kept = members
         .filter(|member| member.identity == storage.identity)
         .chain(former)

@@ -43,7 +43,7 @@ pub(crate) mod watch_worker;
 pub(crate) use log_workers::{LogListener, LogSetup, LogWorkers};
 pub(crate) use periodic::Periodic;
 pub(crate) use range_workers::page_readers;
-pub(crate) use snapshot_workers::{Place, SnapshotWorkers, base_directory, store_of_base};
+pub(crate) use snapshot_workers::{Place, SnapshotWorkers};
 pub(crate) use store_workers::{StoreFiles, StoreWorkers};
 #[cfg(test)]
 pub(crate) use watch_parts::SharedParts;

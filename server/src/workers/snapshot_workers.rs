@@ -13,8 +13,10 @@ use raftkv_raft::{EntryId, NodeId};
 
 use super::store_workers::{StoreFiles, worker};
 use crate::data_directory::damage_record;
+use crate::disk::Folders;
 use crate::disk::{RealDisk, RealFile};
 use crate::error::ServerError;
+use crate::life::{base_directory, store_of_base};
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::{DamageRecord, Event, PartTaken, ReceivedState, SnapshotNumber, WarningKind};
 use crate::store::base::{BaseConfig, LsmBase, LsmView, damaged_table};
@@ -68,16 +70,6 @@ pub(crate) struct Place {
     pub(crate) base: BaseConfig,
     /// Disk space that a received snapshot leaves free, in bytes.
     pub(crate) reserve_bytes: u64,
-}
-
-/// Directory of a store's LSM store, relative to the data directory.
-pub(crate) fn base_directory(store: StoreNumber) -> String {
-    format!("base-{:04}", store.0)
-}
-
-/// Number of the store with this directory name.
-pub(crate) fn store_of_base(name: &str) -> Option<StoreNumber> {
-    name.strip_prefix("base-")?.parse().ok().map(StoreNumber)
 }
 
 impl SnapshotWorkers {
@@ -243,25 +235,15 @@ impl SnapshotWorkers {
 }
 
 impl Place {
-    /// Removes all stores except the current one: those replaced by a snapshot, and incomplete snapshots.
-    /// Called at startup, when no snapshot is being received.
-    pub(crate) fn remove_all_but(&self, current: StoreNumber) {
-        self.remove(|store| store != current);
-    }
-
     /// Removes the files of abandoned stores.
     pub(crate) fn remove(&self, is_given_up: impl Fn(StoreNumber) -> bool) {
         if let Err(error) = remove_history_of(&self.disk, &is_given_up) {
             tracing::warn!(%error, "failed to remove the files of an old state from the data directory");
         }
         for number in self.stores().into_iter().filter(|store| is_given_up(*store)) {
-            let directory = self.directory.join(base_directory(number));
-            match std::fs::remove_dir_all(&directory) {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    tracing::warn!(%error, directory = %directory.display(), "failed to remove an old state \
-                         from the data directory");
-                }
-                Ok(()) | Err(_) => {}
+            let name = base_directory(number);
+            if let Err(error) = self.disk.remove_all(&name) {
+                tracing::warn!(%error, name, "failed to remove an old state from the data directory");
             }
         }
     }

@@ -5,6 +5,7 @@
 pub mod simulated;
 
 mod aligned;
+mod anchor;
 // Hooks for the unit tests of the server. They exist only in debug builds; a feature would compile both
 // crates once more.
 #[doc(hidden)]
@@ -17,6 +18,7 @@ mod small_file;
 use std::io;
 
 pub use aligned::AlignedBuffer;
+pub(crate) use anchor::Anchor;
 pub use real::{DataDirectoryError, RealDisk, RealFile};
 pub use real::{LOCK_FILE, free_bytes_of};
 pub use small_file::SmallFileError;
@@ -52,6 +54,19 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn sync_directory(&self) -> io::Result<()>;
     /// Free space in bytes; [`u64::MAX`]: unknown.
     fn free_bytes(&self) -> io::Result<u64>;
+}
+
+/// A disk with subdirectories, for the code that moves files aside. Unstable.
+///
+/// [`Disk::list`] also names the folders. [`Disk::rename`] also renames a folder, and accepts the target `FOLDER/NAME`.
+#[doc(hidden)]
+pub trait Folders: Disk {
+    /// Opens an existing folder.
+    fn folder(&self, name: &str) -> io::Result<Self>;
+    /// Opens a folder, and durably creates it if it is missing.
+    fn create_folder(&self, name: &str) -> io::Result<Self>;
+    /// Removes a file, or a folder with its content, if it exists. Durable only after [`Disk::sync_directory`].
+    fn remove_all(&self, name: &str) -> io::Result<()>;
 }
 
 /// An open file. Several threads can use it, for reads in parallel to writes.

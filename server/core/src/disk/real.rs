@@ -11,7 +11,7 @@ use rustix::fs::StatVfs;
 use thiserror::Error;
 
 use super::aligned::is_aligned;
-use super::{Disk, DiskFile, crash, hang};
+use super::{Anchor, Disk, DiskFile, Folders, crash, hang};
 
 /// File that a server locks while it uses the directory. It contains the process id, for the error message of
 /// a second server, and `RUNNING`; after a graceful shutdown it is empty. Version 0.1.0 writes only the
@@ -61,11 +61,9 @@ pub struct RealDisk {
 
 #[derive(Debug)]
 struct Directory {
-    path: PathBuf,
-    /// Handle for syncing creations, renames and removals.
-    handle: File,
-    /// The locked file.
-    lock: File,
+    anchor: Anchor,
+    /// The locked file, which the folders of a directory share.
+    lock: Arc<File>,
     /// Did the last process that used the directory end without a graceful shutdown?
     was_cut_short: bool,
 }
@@ -84,13 +82,12 @@ impl RealDisk {
             }
         };
         create_durably(path).map_err(failed("creating the data directory"))?;
-        let handle = File::open(path).map_err(failed("opening the data directory"))?;
+        let anchor = Anchor::open(path).map_err(failed("opening the data directory"))?;
         let (lock, was_cut_short) = lock(path)?;
         Ok(RealDisk {
             directory: Arc::new(Directory {
-                path: path.to_owned(),
-                handle,
-                lock,
+                anchor,
+                lock: Arc::new(lock),
                 was_cut_short,
             }),
         })
@@ -100,8 +97,8 @@ impl RealDisk {
     pub fn note_start(&self) -> bool {
         let process = std::process::id();
         // Errors are ignored, because only a log line depends on it.
-        let _ = (&self.directory.lock).rewind();
-        let _ = writeln!(&self.directory.lock, "{process} {RUNNING}");
+        let _ = (&*self.directory.lock).rewind();
+        let _ = writeln!(&*self.directory.lock, "{process} {RUNNING}");
         self.directory.was_cut_short
     }
 
@@ -110,8 +107,61 @@ impl RealDisk {
         let _ = self.directory.lock.set_len(0);
     }
 
-    fn path_of(&self, name: &str) -> PathBuf {
-        self.directory.path.join(name)
+    /// The path of the directory. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.directory.anchor.path
+    }
+
+    /// Checks that the path still leads to the locked directory. Unstable.
+    #[doc(hidden)]
+    pub fn check_place(&self) -> Result<(), DataDirectoryError> {
+        self.directory
+            .anchor
+            .check()
+            .map_err(|source| DataDirectoryError::Io {
+                action: "using the data directory",
+                path: self.path().to_owned(),
+                source,
+            })
+    }
+
+    fn path_of(&self, name: &str) -> io::Result<PathBuf> {
+        self.directory.anchor.check()?;
+        Ok(self.path().join(name))
+    }
+}
+
+impl Folders for RealDisk {
+    fn folder(&self, name: &str) -> io::Result<RealDisk> {
+        Ok(RealDisk {
+            directory: Arc::new(Directory {
+                anchor: Anchor::open(&self.path_of(name)?)?,
+                lock: self.directory.lock.clone(),
+                was_cut_short: self.directory.was_cut_short,
+            }),
+        })
+    }
+
+    fn create_folder(&self, name: &str) -> io::Result<RealDisk> {
+        crash::call()?;
+        match fs::create_dir(self.path_of(name)?) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+            Ok(()) | Err(_) => self.sync_directory()?,
+        }
+        self.folder(name)
+    }
+
+    fn remove_all(&self, name: &str) -> io::Result<()> {
+        crash::call()?;
+        let path = self.path_of(name)?;
+        match fs::symlink_metadata(&path) {
+            Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+            Ok(_) => fs::remove_file(path),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 }
 
@@ -190,7 +240,7 @@ impl Disk for RealDisk {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in fs::read_dir(&self.directory.path)? {
+        for entry in fs::read_dir(self.path_of("")?)? {
             // The program creates no names that are not UTF-8.
             if let Ok(name) = entry?.file_name().into_string()
                 && name != LOCK_FILE
@@ -202,19 +252,19 @@ impl Disk for RealDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<RealFile> {
-        let path = self.path_of(name);
+        let path = self.path_of(name)?;
         let file = OpenOptions::new().read(true).write(true).open(&path)?;
         Ok(RealFile::new(file, &path))
     }
 
     fn open_to_read(&self, name: &str) -> io::Result<RealFile> {
-        let file = File::open(self.path_of(name))?;
+        let file = File::open(self.path_of(name)?)?;
         Ok(RealFile { file, direct: None })
     }
 
     fn create(&self, name: &str) -> io::Result<RealFile> {
         crash::call()?;
-        let path = self.path_of(name);
+        let path = self.path_of(name)?;
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create_new(true).open(&path)?;
         Ok(RealFile::new(file, &path))
@@ -222,22 +272,24 @@ impl Disk for RealDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         crash::call()?;
-        fs::rename(self.path_of(from), self.path_of(to))
+        fs::rename(self.path_of(from)?, self.path_of(to)?)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         crash::call()?;
-        fs::remove_file(self.path_of(name))
+        fs::remove_file(self.path_of(name)?)
     }
 
     fn sync_directory(&self) -> io::Result<()> {
         crash::call()?;
-        self.directory.handle.sync_all().map_err(name_missing_sync)
+        self.directory.anchor.handle.sync_all().map_err(name_missing_sync)
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        hang::wait(&self.directory.path);
-        Ok(free_bytes_of(&rustix::fs::fstatvfs(&self.directory.handle)?))
+        hang::wait(self.path());
+        Ok(free_bytes_of(&rustix::fs::fstatvfs(
+            &self.directory.anchor.handle,
+        )?))
     }
 }
 
@@ -386,6 +438,29 @@ mod tests {
         disk.remove("b").unwrap();
         assert!(disk.list().unwrap().is_empty());
         assert!(disk.free_bytes().unwrap() > 0);
+    }
+
+    #[test]
+    fn no_file_is_changed_after_the_directory_was_exchanged() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("data");
+        let disk = RealDisk::open(&path).unwrap();
+        disk.check_place().unwrap();
+        fs::rename(&path, parent.path().join("hidden")).unwrap();
+        assert!(disk.check_place().is_err());
+        fs::create_dir(&path).unwrap();
+        fs::write(path.join("a"), "theirs").unwrap();
+        let refused = [
+            disk.open("a").map(drop),
+            disk.create("b").map(drop),
+            disk.rename("a", "b"),
+            disk.remove("a"),
+            disk.remove_all("a"),
+        ];
+        for outcome in refused {
+            assert!(outcome.unwrap_err().to_string().contains("no longer leads"));
+        }
+        assert_eq!(fs::read(path.join("a")).unwrap(), b"theirs");
     }
 
     #[test]

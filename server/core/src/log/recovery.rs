@@ -239,6 +239,16 @@ impl<D: Disk> SurveyedLog<D> {
         self.last
     }
 
+    /// Term, vote and commit index.
+    pub(crate) fn hard_state(&self) -> HardState {
+        self.replay.hard_state
+    }
+
+    /// See [`Recovered::term_runs`].
+    pub(crate) fn term_runs(&self) -> Vec<(Index, Term)> {
+        self.replay.outline.term_runs().to_vec()
+    }
+
     /// See [`Recovered::configurations`].
     #[must_use]
     pub fn configurations(&self) -> &[Entry] {

@@ -56,7 +56,7 @@ const DISK_FULL: &str = "the disk is full";
 const EIO: i32 = 5;
 
 /// Returns whether the disk itself has failed, not a limit or a permission.
-pub(super) fn is_disk_fault(error: &io::Error) -> bool {
+pub(crate) fn is_disk_fault(error: &io::Error) -> bool {
     error.raw_os_error() == Some(EIO)
 }
 

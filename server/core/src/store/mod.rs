@@ -101,6 +101,7 @@ pub use apply::ranges::{RangesFound, RangesWanted, ranges_of};
 pub use apply::sweep::{Portion, PortionWanted};
 pub use config::StoreConfig;
 pub use error::StoreError;
+pub(crate) use error::is_disk_fault;
 pub use flush::pressure::Pressure;
 pub use flush::{FlushReport, flush_memtable, rewrite_flush_metadata};
 pub use memory::memtables::ImmutableMemtable;

@@ -9,7 +9,8 @@ use std::{fs, io};
 use super::{Directories, lock, steps};
 use crate::commands::recover::recover;
 use crate::error::ServerError;
-use crate::startup::{StorageSettings, recovery_mark, storage};
+use crate::life::recovery_mark;
+use crate::startup::{StorageSettings, storage};
 
 pub(super) const USED: &str = "force-new-cluster.used";
 

@@ -36,7 +36,7 @@ use super::etcd_import::{EtcdFiles, FOUND, Fields};
 use super::restore;
 use crate::disk::{DataDirectoryError, RealDisk};
 use crate::error::ServerError;
-use crate::startup::recovery_mark::{self, Stage};
+use crate::life::recovery_mark::{self, Stage};
 use crate::startup::{StorageSettings, etcd_data};
 use crate::workers::LogListener;
 use decision::{Database, Facts, Own, Plan, Refusal, Seen, Tie};

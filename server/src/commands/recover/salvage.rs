@@ -9,7 +9,6 @@
 //! ID is the id of the new cluster. After a crash, either directory shows that the operator has asked for a salvage.
 //! Step 2 then continues, or step 3 begins again. The moved files are only read.
 
-use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -20,24 +19,32 @@ use super::{new_mark, nothing_in, random, server_error};
 use crate::config::HostPort;
 use crate::data_directory::identity::IdentityError;
 use crate::data_directory::{identity, quarantine};
-use crate::disk::{RealDisk, SmallFileError};
+use crate::disk::{Folders, RealDisk, SmallFileError};
 use crate::error::ServerError;
+use crate::life::recovery_mark::{self, RecoveryMark, Stage};
+use crate::life::{self, RealDirectory, base_directory};
 use crate::recovery::{Remains, SalvageTarget};
 use crate::startup::StorageSettings;
-use crate::startup::damage::{state_in, stores_in};
-use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
-use crate::store::base::LsmBase;
+use crate::startup::damage::stores_in;
+use crate::store::base::{BaseConfig, LsmBase};
 use crate::store::{StoreError, StoreNumber, current_store, make_current};
-use crate::workers::base_directory;
 
 const POINTER: &str = "store.current";
 
+fn aside_name(mark: RecoveryMark) -> String {
+    format!("damaged-{}", mark.cluster)
+}
+
+fn moving_name(mark: RecoveryMark) -> String {
+    aside_name(mark) + ".moving"
+}
+
 fn aside(directory: &Path, mark: RecoveryMark) -> PathBuf {
-    directory.join(format!("damaged-{}", mark.cluster))
+    directory.join(aside_name(mark))
 }
 
 fn moving(directory: &Path, mark: RecoveryMark) -> PathBuf {
-    aside(directory, mark).with_extension("moving")
+    directory.join(moving_name(mark))
 }
 
 /// Returns whether a salvage has begun and has not filled its store.
@@ -61,8 +68,8 @@ pub(super) fn begin(directory: &Path, disk: &RealDisk) -> Result<RecoveryMark, S
     survey(directory, disk)?;
     let mark = new_mark()?;
     recovery_mark::write(disk, mark)?;
-    let moving = moving(directory, mark);
-    fs::create_dir(&moving).map_err(failed("creating", &moving))?;
+    let created = disk.create_folder(&moving_name(mark));
+    created.map_err(failed("creating", &moving(directory, mark)))?;
     Ok(mark)
 }
 
@@ -72,11 +79,16 @@ pub(super) fn run(
     disk: &RealDisk,
     mark: RecoveryMark,
 ) -> Result<(RecoveryMark, u64), ServerError> {
-    let (moving, aside) = (moving(directory, mark), aside(directory, mark));
-    if moving.exists() {
-        move_aside(directory, &moving, &aside).map_err(failed("moving the old files to", &aside))?;
+    let aside = aside(directory, mark);
+    let files = RealDirectory {
+        disk: disk.clone(),
+        base: BaseConfig::default(),
+    };
+    let refused = |fault| ServerError::of(directory, fault);
+    if moving(directory, mark).exists() {
+        life::move_aside(&files, &moving_name(mark), &aside_name(mark)).map_err(refused)?;
     }
-    remove_state(directory).map_err(failed("removing an unfinished state from", directory))?;
+    life::remove_files(&files).map_err(refused)?;
     let (remains, name) = survey(&aside, &RealDisk::open(&aside)?)?;
     let config = StorageSettings::new(&name.0, directory.to_owned());
     let base = LsmBase::open(&directory.join(base_directory(StoreNumber::FIRST)), &config.base)?;
@@ -151,26 +163,4 @@ fn store_in(directory: &Path, disk: &RealDisk) -> Result<StoreNumber, ServerErro
         })),
         (Err(error), _) => Err(error.into()),
     }
-}
-
-fn move_aside(directory: &Path, moving: &Path, aside: &Path) -> io::Result<()> {
-    let sync = |directory| File::open(directory)?.sync_all();
-    sync(directory)?;
-    for entry in state_in(directory)? {
-        fs::rename(entry.path(), moving.join(entry.file_name()))?;
-    }
-    sync(moving)?;
-    sync(directory)?;
-    fs::rename(moving, aside)?;
-    sync(directory)
-}
-
-fn remove_state(directory: &Path) -> io::Result<()> {
-    for entry in state_in(directory)? {
-        match entry.file_type()?.is_dir() {
-            true => fs::remove_dir_all(entry.path())?,
-            false => fs::remove_file(entry.path())?,
-        }
-    }
-    Ok(())
 }

@@ -114,7 +114,7 @@ pub(crate) fn survivor(directory: &Path) {
         append(&mut log, put(number)).expect("room");
     }
     drop(log);
-    let storage = storage::open_on(&config, disk.clone(), OLD_IDENTITY).expect("opens");
+    let storage = storage::open_on(&config, &disk, Purpose::Use.into()).expect("opens");
     fold(&config, storage).expect("drains");
     let recovered = Log::open(disk, config.log, OLD_IDENTITY).expect("opens");
     let mut log = recovered.expect("a log").log;

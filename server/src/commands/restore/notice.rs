@@ -4,10 +4,10 @@ use std::fmt;
 
 use raftkv_protocol::format_utc;
 
+use crate::life::base_directory;
 use crate::startup::StorageSettings;
 use crate::store::base::{Base, LsmBase};
 use crate::store::{StoreError, StoreNumber, flush_metadata_in, tables_in};
-use crate::workers::base_directory;
 
 /// Maximum number of users, and of tokens, that are named.
 const MAX_NAMES: usize = 20;

@@ -121,7 +121,7 @@ fn a_restore_that_was_killed_is_not_started_on_and_can_be_run_again() {
     let (elsewhere, place) = two_directories();
     let file = backup(elsewhere.path());
     let disk = RealDisk::open(place.path()).expect("a disk");
-    begin(&disk, place.path()).expect("it is empty");
+    begin(&StorageSettings::new("r1", place.path().to_owned()), &disk).expect("it is empty");
     fs::create_dir(place.path().join("base-0001")).expect("room");
     fs::write(place.path().join("0001-0000000000000001.events"), "half").expect("room");
     let second = restore((&file, &[]), "r1", place.path()).map(|_| ());

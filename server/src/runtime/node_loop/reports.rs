@@ -80,9 +80,6 @@ impl NodeLoop {
         if leader_term.is_some() {
             self.reports.has_known_leader.set(true);
         }
-        if self.node.is_removed() && !self.state.removal.has_begun() {
-            self.state.removal.begin();
-        }
         self.state.publish_member_id(self.node.member_id());
         let leader_wait = self.context.bounds.leader_wait;
         if self.state.publish(leader_term, leader_wait, self.node.store()) {
@@ -90,12 +87,18 @@ impl NodeLoop {
         }
     }
 
+    /// Publishes a removal. It follows the outputs, so that a node which starts again for it is not ended.
+    pub(super) fn publish_removal(&self) {
+        if self.node.is_removed() && !self.state.removal.has_begun() {
+            self.state.removal.begin();
+        }
+    }
+
     /// Asks the supervisor of the node for another start.
     pub(super) fn leave(&self, restart: Restart) {
         match restart {
             Restart::Removed if self.reports.has_known_leader.get() => {}
-            Restart::Removed => self.state.outdated.begin(),
-            _ => self.state.superseded.begin(),
+            _ => self.state.leaving.begin(restart),
         }
     }
 

@@ -8,7 +8,7 @@ use raftkv_protocol::Revision;
 
 use super::*;
 use crate::commands::recover::tests::{flushed, open};
-use crate::store::make_current;
+use crate::store::{StoreNumber, make_current};
 
 /// Names of the files of history and of the LSM stores.
 fn files_of_state(directory: &Path) -> Vec<String> {

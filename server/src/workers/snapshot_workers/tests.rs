@@ -15,7 +15,7 @@ fn a_start_leaves_the_current_store_alone_and_nothing_of_others() {
         base: BaseConfig::default(),
         reserve_bytes: 0,
     };
-    place.remove_all_but(StoreNumber(2));
+    place.remove(|store| store != StoreNumber(2));
     assert_eq!(place.stores(), [StoreNumber(2)]);
     assert!(directory.path().join("base-of-something-else").exists());
 }

@@ -63,6 +63,16 @@ pub const BY_THE_RAFT_SEARCH: &[&str] = &[
 /// not repeat the search after each change.
 pub const ELSEWHERE: &[(&str, &str, &str)] = &[
     (
+        "survey_opens_the_engine",
+        "life::tests::the_search_finds_each_planted_bug in the server",
+        "the simulator has no tables, so the search on real files finds it",
+    ),
+    (
+        "rejoin_deletes_the_state",
+        "life::tests::the_search_finds_each_planted_bug in the server",
+        "the simulator has no tables, so the search on real files finds it",
+    ),
+    (
         "image_of_the_oldest_kept_change_left_out",
         "store::tests::given_up::an_image_that_is_missing_is_seen in the server",
         "a watch must begin at the one event without its before-image: one in 1300 seeds",
@@ -157,6 +167,7 @@ pub fn known() -> Vec<(&'static str, &'static str)> {
         raftkv_core::store::history::simulation::MUTANTS,
         raftkv_core::watch::MUTANTS,
         raftkv_core::recovery::MUTANTS,
+        raftkv_core::life::MUTANTS,
         OWN,
     ];
     lists.into_iter().flatten().copied().collect()

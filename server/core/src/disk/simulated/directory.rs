@@ -57,6 +57,11 @@ impl Directory {
             .ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
+    /// The file with this path, or the files in the folder with it.
+    pub(super) fn paths_at(&self, path: &str) -> Vec<String> {
+        paths_at(&self.cached, path)
+    }
+
     pub(super) fn create(&mut self, name: &str, inode: InodeId) -> io::Result<()> {
         if self.cached.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
@@ -66,7 +71,9 @@ impl Directory {
     }
 
     pub(super) fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
-        self.find(from)?;
+        if paths_at(&self.cached, from).is_empty() {
+            return Err(io::ErrorKind::NotFound.into());
+        }
         self.change(Change::Rename(from.to_owned(), to.to_owned()));
         Ok(())
     }
@@ -117,14 +124,23 @@ pub(super) enum KeptChanges {
     All,
 }
 
+fn paths_at(names: &Names, path: &str) -> Vec<String> {
+    let is_there = |name: &&String| {
+        name.strip_prefix(path)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    names.keys().filter(is_there).cloned().collect()
+}
+
 fn apply(names: &mut Names, change: &Change) {
     match change {
         Change::Create(name, inode) => {
             names.insert(name.clone(), *inode);
         }
         Change::Rename(from, to) => {
-            if let Some(inode) = names.remove(from) {
-                names.insert(to.clone(), inode);
+            for path in paths_at(names, from) {
+                let inode = names.remove(&path).expect("it was listed");
+                names.insert(format!("{to}{}", &path[from.len()..]), inode);
             }
         }
         Change::Remove(name) => {

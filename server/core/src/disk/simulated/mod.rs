@@ -47,7 +47,10 @@ use thiserror::Error;
 use self::directory::InodeId;
 use self::state::{Countdown, Faults, State};
 use self::steps::{Step, pause};
-use super::{Disk, DiskFile};
+use super::{Disk, DiskFile, Folders};
+
+/// A hidden file, by which an empty folder exists.
+const FOLDER_MARK: &str = ".";
 
 /// Error of operations at and after the simulated crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -128,6 +131,8 @@ pub struct DurableImage {
 #[derive(Clone, Debug)]
 pub struct SimulatedDisk {
     state: Arc<Mutex<State>>,
+    /// Start of the names in this folder; empty for the disk itself.
+    prefix: Arc<str>,
 }
 
 /// An open file of a [`SimulatedDisk`].
@@ -150,6 +155,7 @@ impl SimulatedDisk {
     pub fn with_image(seed: u64, image: DurableImage) -> SimulatedDisk {
         SimulatedDisk {
             state: Arc::new(Mutex::new(State::new(seed, image))),
+            prefix: Arc::from(""),
         }
     }
 
@@ -272,6 +278,10 @@ impl SimulatedDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn path_of(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
     fn file(&self, inode: InodeId, life: u64) -> SimulatedFile {
         SimulatedFile {
             disk: self.clone(),
@@ -285,13 +295,25 @@ impl Disk for SimulatedDisk {
     type File = SimulatedFile;
 
     fn list(&self) -> io::Result<Vec<String>> {
-        self.state()
-            .change_directory(|state| Ok(state.directory.cached().keys().cloned().collect()))
+        self.state().change_directory(|state| {
+            let within = state
+                .directory
+                .cached()
+                .keys()
+                .filter_map(|path| path.strip_prefix(&*self.prefix));
+            let names = within.map(|path| path.split_once('/').map_or(path, |(folder, _)| folder));
+            let mut names: Vec<_> = names
+                .filter(|name| *name != FOLDER_MARK)
+                .map(str::to_owned)
+                .collect();
+            names.dedup();
+            Ok(names)
+        })
     }
 
     fn open(&self, name: &str) -> io::Result<SimulatedFile> {
         let mut state = self.state();
-        let inode = state.change_directory(|state| state.directory.find(name))?;
+        let inode = state.change_directory(|state| state.directory.find(&self.path_of(name)))?;
         Ok(self.file(inode, state.life))
     }
 
@@ -300,7 +322,7 @@ impl Disk for SimulatedDisk {
         let mut state = self.state();
         let inode = state.change_directory(|state| {
             let inode = state.add_inode();
-            state.directory.create(name, inode).map(|()| inode)
+            state.directory.create(&self.path_of(name), inode).map(|()| inode)
         })?;
         Ok(self.file(inode, state.life))
     }
@@ -308,12 +330,13 @@ impl Disk for SimulatedDisk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         pause(Step::Name);
         self.state()
-            .change_directory(|state| state.directory.rename(from, to))
+            .change_directory(|state| state.directory.rename(&self.path_of(from), &self.path_of(to)))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         pause(Step::Name);
-        self.state().change_directory(|state| state.remove(name))
+        self.state()
+            .change_directory(|state| state.remove(&self.path_of(name)))
     }
 
     fn sync_directory(&self) -> io::Result<()> {
@@ -324,6 +347,33 @@ impl Disk for SimulatedDisk {
     fn free_bytes(&self) -> io::Result<u64> {
         self.state()
             .change_directory(|state| Ok(state.faults.free_bytes.unwrap_or(1 << 40)))
+    }
+}
+
+impl Folders for SimulatedDisk {
+    fn folder(&self, name: &str) -> io::Result<SimulatedDisk> {
+        self.open(&format!("{name}/{FOLDER_MARK}"))?;
+        Ok(SimulatedDisk {
+            state: self.state.clone(),
+            prefix: Arc::from(self.path_of(name) + "/"),
+        })
+    }
+
+    fn create_folder(&self, name: &str) -> io::Result<SimulatedDisk> {
+        match self.create(&format!("{name}/{FOLDER_MARK}")) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+            Ok(_) | Err(_) => self.sync_directory()?,
+        }
+        self.folder(name)
+    }
+
+    fn remove_all(&self, name: &str) -> io::Result<()> {
+        let paths = self.state().directory.paths_at(&self.path_of(name));
+        // The mark of the folder goes last.
+        paths
+            .iter()
+            .rev()
+            .try_for_each(|path| self.remove(&path[self.prefix.len()..]))
     }
 }
 

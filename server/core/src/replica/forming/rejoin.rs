@@ -16,6 +16,8 @@ pub struct DataLoss {
     pub files: DamagedFiles,
     /// Addresses of members, in addition to those in the flags.
     pub members: Vec<Address>,
+    /// Whether the files are intact, and their member was removed or replaced.
+    pub(crate) was_removed: bool,
 }
 
 impl DataLoss {
@@ -26,6 +28,7 @@ impl DataLoss {
             cause: cause.into(),
             files,
             members,
+            was_removed: false,
         }
     }
 }

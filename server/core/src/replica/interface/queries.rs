@@ -79,8 +79,11 @@ impl Replica {
     /// clients elsewhere.
     #[must_use]
     pub fn is_removed(&self) -> bool {
-        self.formed()
-            .is_some_and(|formed| formed.core.presences.is_removed())
+        match &self.phase {
+            Phase::Bootstrapping(bootstrapping) => bootstrapping.rejoining.is_removed(),
+            Phase::Creating { .. } => false,
+            Phase::Formed(formed) => formed.core.presences.is_removed(),
+        }
     }
 
     /// Dangers to the data. The answer to `Request::NodeInfo` contains their texts.

@@ -7,6 +7,7 @@ use super::{Phase, Replica};
 use crate::log::LogDamage;
 use crate::replica::formed::Formed;
 use crate::replica::forming::bootstrapping::Bootstrapping;
+use crate::replica::forming::rejoin::Progress;
 use crate::replica::peers::{ignored_flags, not_named};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::members::may_grow;
@@ -36,7 +37,7 @@ pub struct Start {
 pub struct Found {
     /// The restore or recovery that has created it.
     pub origin: Option<Origin>,
-    /// The damage for which the node starts without its log.
+    /// The damage for which the node starts without its log, or with a new one.
     pub loss: Option<DataLoss>,
     /// What it remembers about damage to the state.
     pub damage: DamageRecord,
@@ -100,6 +101,9 @@ impl Replica {
             }
             Phase::Creating { .. } => {}
             Phase::Formed(formed) => {
+                if let Some(loss) = &found.loss {
+                    self.rejoin = Some(Progress::new(&loss.cause));
+                }
                 if let Some(damage) = &found.discarded_log {
                     formed.discarding.log_discarded(damage);
                 }

@@ -7,7 +7,8 @@ use raftkv_protocol::{Address, Introduction, Urls};
 use raftkv_raft::{self as raft, Entry};
 
 use crate::disk::Disk;
-use crate::log::{Log, Recovered};
+use crate::log::{Log, Recovered, SurveyedLog};
+use crate::membership::{Membership, UnreadableMembership};
 use crate::replica::Quarantine;
 use crate::store::history::HistoryLimits;
 use crate::store::{FlushMetadata, StoreConfig, StoreNumber, Tables};
@@ -213,6 +214,18 @@ pub struct RestoredLog {
 }
 
 impl Restored {
+    /// The latest known membership, from the log or the state. Unstable.
+    #[doc(hidden)]
+    pub fn membership(&self) -> Result<Option<Membership>, UnreadableMembership> {
+        let in_log = self.log.configurations.last().map(|entry| &entry.payload);
+        let in_state = self
+            .state
+            .as_ref()
+            .and_then(|state| state.flush_metadata.configurations.last());
+        let payload = in_log.or(in_state.map(|stored| &stored.payload));
+        payload.map(|payload| Membership::decode(payload)).transpose()
+    }
+
     /// The last entry that is known to be committed.
     pub(crate) fn committed(&self) -> raft::Index {
         let flushed = self
@@ -227,6 +240,18 @@ impl Restored {
 }
 
 impl RestoredLog {
+    /// The metadata of a log that is not open yet, without its times.
+    pub(crate) fn of_surveyed<D: Disk>(log: &SurveyedLog<D>) -> RestoredLog {
+        RestoredLog {
+            hard_state: log.hard_state(),
+            base: log.base(),
+            term_runs: log.term_runs(),
+            last: log.last(),
+            configurations: log.configurations().to_vec(),
+            log_times: Vec::new(),
+        }
+    }
+
     /// Splits a recovered log into the metadata for the node and the log itself.
     pub fn of<D: Disk>(recovered: Recovered<D>) -> (RestoredLog, Log<D>) {
         let Recovered {

@@ -1,4 +1,4 @@
-//! The reasons for which a running node leaves, and opens its data directory again.
+//! The reasons for which a running node leaves, and opens its data directory again (`life/`).
 
 use raftkv_protocol::ClusterId;
 

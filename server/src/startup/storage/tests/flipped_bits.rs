@@ -5,14 +5,16 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
+use raftkv_protocol::Revision;
 use raftkv_raft::{Entry, HardState, Index};
 
 use super::*;
 use crate::commands::recover::tests::survivor;
+use crate::data_directory::quarantine;
+use crate::life::recovery_mark::{self, RecoveryMark, Stage};
 use crate::replica::{Finding, Hashes, Quarantine};
-use crate::startup::recovery_mark::{self, RecoveryMark, Stage};
 use crate::store::history::KeyRange;
-use crate::store::{LazyRecord, make_current};
+use crate::store::{LazyRecord, StoreNumber, make_current};
 
 const FLIPS_A_FILE: usize = 30;
 

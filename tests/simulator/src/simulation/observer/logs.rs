@@ -6,7 +6,7 @@ use raftkv_raft::{
 };
 
 use super::recovered::cluster_of;
-use super::view::{Mirrored, PendingWrite, chain_of};
+use super::view::{Mirrored, NodeView, PendingWrite, chain_of};
 use super::{Observer, Undecided};
 
 impl Observer {
@@ -210,6 +210,9 @@ impl Observer {
             return;
         };
         let (restored, state) = (&restored.log, &restored.state);
+        if self.views[view].durable.is_empty() && restored.base.index > Index::FIRST {
+            self.state_kept(view, restored.base.index.get());
+        }
         let applied = state.as_ref().map(|state| state.flush_metadata.applied.index);
         if restored.base.index > applied.unwrap_or(Index::FIRST) {
             let what = format!(
@@ -234,6 +237,28 @@ impl Observer {
         if let Some(&bootstrap) = node.log.first() {
             self.bootstrapped(view, bootstrap);
         }
+    }
+
+    /// Gives the committed entries up to `applied` to a new identity that starts with the state of a former one.
+    fn state_kept(&mut self, view: usize, applied: u64) {
+        let is_committed = |other: &&NodeView| {
+            other.chain_at(applied).is_some()
+                && other.chain_at(applied) == self.decided.get(applied as usize - 1).copied()
+        };
+        let Some(log) = self
+            .views
+            .iter()
+            .find(is_committed)
+            .map(|other| other.log[..applied as usize].to_vec())
+        else {
+            return;
+        };
+        let decided = self
+            .decided_configurations
+            .iter()
+            .filter(|(index, _)| *index <= applied);
+        self.views[view].configurations = decided.cloned().collect();
+        self.views[view].durable = log;
     }
 
     fn check_restored_hard_state(&mut self, view: usize, restored: HardState) {

@@ -1,57 +1,22 @@
 //! Flipped bits in history, and in the log up to the last flush. They cost no state, so they can hit any number of
 //! nodes, and none may stop (I20).
 
-use raftkv_core::disk::{Disk, SimulatedDisk};
+use raftkv_core::disk::Disk;
 use raftkv_core::internal::Input;
-use raftkv_core::log::{Log, LogConfig, LogError, Recovered, is_segment};
+use raftkv_core::log::{LogError, is_segment};
 use raftkv_core::store::base::{Base, TwinBase};
-use raftkv_core::store::history::{History, store_of};
-use raftkv_core::store::{FlushMetadata, StoreError, StoreNumber, current_store, flush_metadata_in};
+use raftkv_core::store::history::store_of;
+use raftkv_core::store::{FlushMetadata, StoreNumber, flush_metadata_in};
 use raftkv_protocol::Revision;
 
-use super::machine::Machine;
-use super::storage::Refusal;
 use super::store::StoreStep;
 use super::workers::{Job, Worker};
 use super::{ProcessId, World};
 use crate::simulation::schedule::Remains;
 use crate::simulation::trace::Traced;
 
-fn flushed(base: &TwinBase) -> Option<FlushMetadata> {
+pub(super) fn flushed(base: &TwinBase) -> Option<FlushMetadata> {
     flush_metadata_in(&base.view().ok()?).ok()?
-}
-
-impl Machine {
-    /// Opens the log like a server, which cuts damaged segments if it can.
-    pub(super) fn open_log(&self, config: LogConfig) -> Result<Option<Recovered<SimulatedDisk>>, Refusal> {
-        let open = || Log::open(self.disk.clone(), config, self.identity);
-        let opened = open();
-        if let Err(LogError::Damaged { .. }) = opened
-            && let Some(flushed) = self.bases.get(&current_store(&self.disk)?).and_then(flushed)
-            && Log::cut_damaged(&self.disk, self.identity, flushed.applied.index)?.is_some()
-        {
-            return Ok(open()?);
-        }
-        Ok(opened?)
-    }
-
-    /// Opens history like a server, which gives up damaged files.
-    pub(super) fn open_history(
-        &mut self,
-        store: StoreNumber,
-        flushed: Option<&FlushMetadata>,
-    ) -> Result<(History<SimulatedDisk>, Option<Revision>), StoreError> {
-        let open = |disk: &SimulatedDisk| History::open_or_repair(disk.clone(), store, flushed);
-        match (open(&self.disk), flushed) {
-            (Err(StoreError::Damaged { .. }), Some(flushed)) if self.is_rotten || self.has_cold_damage => {
-                // A crash within the call can leave a part of the loss.
-                self.given_up = self.given_up.max(flushed.revision);
-                History::give_up_damaged(&self.disk, store, flushed)?;
-                open(&self.disk)
-            }
-            (opened, _) => opened,
-        }
-    }
 }
 
 impl World {

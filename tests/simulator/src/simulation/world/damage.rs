@@ -3,21 +3,15 @@
 //! The files of the LSM store stay as they are, because the observer reads them. Instead some reads of a damaged store
 //! fail like a wrong checksum, and so do some starts.
 
-use raftkv_core::data_directory::{damage_record, quarantine};
+use raftkv_core::data_directory::damage_record;
 use raftkv_core::internal::{Handled, Input, Output};
-use raftkv_core::log::{Log, LogConfig};
-use raftkv_core::replica::{DamageRecord, Effect, Restored, RestoredLog};
-use raftkv_core::store::history::History;
-use raftkv_core::store::snapshot::{metadata_copies, remove_history_of};
-use raftkv_core::store::{StoreNumber, current_store, make_current};
-use raftkv_protocol::{Answer, Revision};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_core::replica::{DamageRecord, Effect};
+use raftkv_core::store::{StoreNumber, make_current};
+use raftkv_protocol::Answer;
 
 use super::machine::Machine;
-use super::storage::{Opened, Refusal};
 use super::store::StoreStep;
 use super::{ProcessId, World};
-use crate::simulation::mutants::LOG_DROPPED_BY_THE_REPAIR;
 use crate::simulation::schedule::Remains;
 use crate::simulation::trace::Traced;
 
@@ -45,6 +39,20 @@ pub(super) struct Damage {
     pub(super) next_sync_us: u64,
 }
 
+impl Damage {
+    /// The store that a start cannot open.
+    pub(super) fn prevents_start(&self) -> Option<StoreNumber> {
+        self.store
+            .filter(|(_, prevents_start)| *prevents_start)
+            .map(|(store, _)| store)
+    }
+
+    /// An operator restores the files of the store.
+    pub(super) fn undo(&mut self) {
+        self.store = None;
+    }
+}
+
 /// Disk operation of a repair. They complete in order.
 #[derive(Debug)]
 pub(super) enum RepairStep {
@@ -59,58 +67,6 @@ impl Machine {
             process.node.is_state_damaged()
                 || self.damage.store.is_some_and(|(store, _)| store == process.store)
         })
-    }
-
-    /// Opens the files like a server whose LSM store cannot be opened; `None` if it can.
-    pub(super) fn open_damaged(
-        &mut self,
-        config: LogConfig,
-    ) -> Result<Option<(Opened, DamageRecord)>, Refusal> {
-        if !matches!(self.damage.store, Some((_, true))) {
-            return Ok(None);
-        }
-        let current = current_store(&self.disk)?;
-        if self.damage.store != Some((current, true)) {
-            return Ok(None);
-        }
-        let Some(recovered) = Log::open(self.disk.clone(), config, self.identity)? else {
-            return Ok(None);
-        };
-        let mut record = damage_record::load(&self.disk, self.identity)?;
-        let number = record.stand_in(Some(current), self.bases.keys().max().copied());
-        let owner = (recovered.owner.cluster, self.identity);
-        let (log, mut files) = RestoredLog::of(recovered);
-        let restored = Restored::without_state(log, owner, number, metadata_copies(&self.disk)?);
-        let Some(mut restored) = restored.filter(|restored| restored.state.is_some()) else {
-            // An operator restores the files.
-            self.damage.store = None;
-            return Ok(None);
-        };
-        mark("damage: started without a state");
-        if let Some(state) = restored
-            .state
-            .as_ref()
-            .filter(|_| mutant(LOG_DROPPED_BY_THE_REPAIR))
-        {
-            let (last, log) = (state.flush_metadata.applied, &mut restored.log);
-            log.hard_state.commit = last.index;
-            files.begin_anew(last, log.hard_state)?;
-            (log.base, log.last, log.term_runs) = (last, last, Vec::new());
-            log.configurations.clear();
-        }
-        restored.quarantine = quarantine::load(&self.disk)?;
-        remove_history_of(&self.disk, |store| store >= number)?;
-        self.bases.retain(|store, _| *store < number);
-        self.base = self.bases.entry(number).or_default().clone();
-        let opened = Opened {
-            restored: Some(restored),
-            log: Some(files),
-            store: (
-                number,
-                History::open(self.disk.clone(), number, None, Revision(1))?,
-            ),
-        };
-        Ok(Some((opened, record)))
     }
 }
 

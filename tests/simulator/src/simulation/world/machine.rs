@@ -6,9 +6,10 @@ use std::time::Duration;
 use fastrand::Rng;
 use raftkv_core::disk::SimulatedDisk;
 use raftkv_core::internal::{Output, Replica};
+use raftkv_core::life::Left;
 use raftkv_core::log::{Log, LogReader};
 use raftkv_core::membership::Membership;
-use raftkv_core::replica::{DamagedFiles, Effect, NodeConfig, Token};
+use raftkv_core::replica::{Effect, NodeConfig, Token};
 use raftkv_core::store::base::{TwinBase, TwinView};
 use raftkv_core::store::history::History;
 use raftkv_core::store::{PageReader, Store, StoreNumber};
@@ -282,8 +283,12 @@ pub(super) struct Machine {
     pub(super) quarantined_in: Option<Life>,
     /// Number of disk replacements. Each gives the machine a new identity.
     pub(super) wipes: u32,
-    /// The place of the files that the node has refused.
-    pub(super) damaged_files: Option<DamagedFiles>,
+    /// Whether a process has had [`Machine::identity`], so that it is no longer fresh.
+    pub(super) has_run_with_identity: bool,
+    /// The identity of the files beside which the node waits.
+    pub(super) refused_identity: Option<NodeId>,
+    /// The end of the last process, if it has asked for the next start.
+    pub(super) left: Option<Left>,
     /// Number of address changes, and whether the cluster has yet to store the current address.
     pub(super) moves: u32,
     pub(super) is_moving: bool,
@@ -335,7 +340,9 @@ impl Machine {
             lost_history_before: None,
             quarantined_in: None,
             wipes: 0,
-            damaged_files: None,
+            has_run_with_identity: false,
+            refused_identity: None,
+            left: None,
             moves: 0,
             is_moving: false,
             known_members: None,
@@ -380,7 +387,17 @@ impl Machine {
         self.base = TwinBase::new();
         self.bases.clear();
         self.wipes += 1;
-        self.damaged_files = None;
+        self.has_run_with_identity = false;
+        self.left = None;
+        self.forget_files();
+        if !raftkv_raft::simulation::mutant(crate::simulation::mutants::WIPED_DISK_KEEPS_IDENTITY) {
+            self.identity = identity(plan, self.slot, self.wipes);
+        }
+    }
+
+    /// Forgets what was true of the former files.
+    pub(super) fn forget_files(&mut self) {
+        self.refused_identity = None;
         self.is_rotten = false;
         self.damage = Damage::default();
         self.quarantined_in = None;
@@ -390,9 +407,6 @@ impl Machine {
         self.is_moving = false;
         self.known_members = None;
         self.is_given_up = false;
-        if !raftkv_raft::simulation::mutant(crate::simulation::mutants::WIPED_DISK_KEEPS_IDENTITY) {
-            self.identity = identity(plan, self.slot, self.wipes);
-        }
     }
 }
 

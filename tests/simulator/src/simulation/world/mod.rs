@@ -6,6 +6,8 @@
 //! # Files
 //! ```text
 //! machine.rs        one machine: disk, clock, process
+//! starts.rs         the start of a process
+//! directory.rs      its data directory, for the real loop of a start
 //! carry_out.rs      execution of a poll's effects
 //! storage.rs        the disk executor of the log
 //! store.rs          flushes, lookups and trims of the store
@@ -48,6 +50,7 @@ mod cold_damage;
 mod coroutine;
 mod crash_points;
 mod damage;
+mod directory;
 mod faults;
 mod floods;
 mod forwarding;
@@ -66,6 +69,7 @@ mod scans;
 mod scrubs;
 mod settle;
 mod snapshots;
+mod starts;
 mod storage;
 mod store;
 mod tenants;

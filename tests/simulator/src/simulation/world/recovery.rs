@@ -7,13 +7,15 @@
 //! messages are still in transit, and they must not mix with the new cluster. Clients start again from
 //! nothing, because the answers they received, and their leases and sessions, may be lost.
 
+use std::error::Error;
+
+use raftkv_core::life::Purpose;
 use raftkv_core::recovery::{self, BegunAnew, RecoveryError, StateFiles, Successor, configuration_at};
 use raftkv_protocol::{ClusterId, ClusterVersion};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, EntryId, Index, Term};
 
 use super::machine::identity;
-use super::storage::{Opened, Refusal, open_files};
 use super::upgrades::stored_version;
 use super::{Happening, Micros, World};
 use crate::simulation::observer::Recovery;
@@ -23,12 +25,6 @@ use crate::simulation::trace::Traced;
 
 /// Delay until the recovered node, and the nodes that join it, are started.
 const REFIT_US: Micros = 20_000;
-
-impl From<RecoveryError> for Refusal {
-    fn from(error: RecoveryError) -> Refusal {
-        Refusal::damage(error.to_string())
-    }
-}
 
 impl World {
     /// Recovers the directory of this machine, if its data is intact. The machines in `left_out` return
@@ -65,7 +61,7 @@ impl World {
         self.begin_jobs();
         self.begin_operators_anew();
         if let Err(refusal) = self.recover_directory(node) {
-            let what = format!("an intact directory was not recovered: {}", refusal.why);
+            let what = format!("an intact directory was not recovered: {refusal}");
             return self.observer.violate("I27", Some(node), what);
         }
         self.start_later(node);
@@ -86,15 +82,16 @@ impl World {
     /// Returns whether the directory holds a configuration in which its node is a member. The directory of a
     /// removed node is refused, and all machines continue as before.
     fn holds_a_member(&mut self, node: usize) -> bool {
-        let config = self.log_config();
         let machine = &mut self.machines[node];
         machine.crash_in_disk = None;
         machine.crash_in_flush = None;
         machine.disk.heal();
         machine.base.heal();
-        let restored = open_files(machine, config)
-            .ok()
-            .and_then(|opened| opened.restored);
+        let opened = self.open_directory(node, Purpose::Repair);
+        let (restored, machine) = (
+            opened.ok().and_then(|opened| opened.restored),
+            &self.machines[node],
+        );
         restored.is_none_or(|restored| recovery::is_of_a_member(&restored, &machine.name) != Ok(false))
     }
 
@@ -103,7 +100,8 @@ impl World {
         self.was_recovered
     }
 
-    fn recover_directory(&mut self, node: usize) -> Result<(), Refusal> {
+    fn recover_directory(&mut self, node: usize) -> Result<(), Box<dyn Error>> {
+        let opened = self.open_directory(node, Purpose::Repair)?;
         let config = self.log_config();
         let plan = &self.scenario.plan;
         let machine = &mut self.machines[node];
@@ -112,20 +110,20 @@ impl World {
             cluster: ClusterId(seed_of(plan.seed, Stream::Identity, u64::MAX) | 1),
             identity: identity(plan, node, machine.wipes),
         };
-        let Opened { restored, log, store } = open_files(machine, config)?;
+        let (restored, log, history) = (opened.restored, opened.log, opened.history);
         self.observer.started(node, restored.as_ref());
         let (Some(restored), Some(log)) = (restored, log) else {
             return Err(RecoveryError::Nothing.into());
         };
         let files = StateFiles {
             base: &machine.base,
-            history: &store.1,
+            history: &history,
             store: plan.store.config(),
         };
         let version = stored_version(&restored);
         recovery::fold_log_into_base(&log.reader(), restored, &files)?;
         drop(log);
-        let state = (&machine.base, &store.1);
+        let state = (&machine.base, &history);
         let begun = recovery::begin_anew((&machine.disk, config), state, &machine.name, successor)?;
         machine.identity = begun.membership.members[0].identity;
         machine.joins = None;

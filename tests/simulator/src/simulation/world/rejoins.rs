@@ -1,16 +1,14 @@
 //! Nodes that return without their data and without an operator, and second processes that pose as a member.
-//!
-//! A machine whose files are refused gets an empty disk at once. It stands for the directory in which a real node runs
-//! beside those files.
 
 use raftkv_core::internal::Restart;
-use raftkv_core::replica::{DamagedFiles, DataLoss, Event};
+use raftkv_core::life::Left;
+use raftkv_core::replica::Event;
 use raftkv_protocol::internal::{Message, NodeMessage};
 use raftkv_protocol::{
     ClusterVersion, Introduction, MembershipMessage, NodeId, PeerMessage, RejoinMessage, VersionMessage,
 };
 
-use super::machine::{Machine, node_config};
+use super::machine::node_config;
 use super::operators::REFIT_US;
 use super::{Happening, Micros, ProcessId, World};
 use crate::simulation::schedule::Remains;
@@ -21,45 +19,28 @@ const POSE_INTERVAL_US: Micros = 200_000;
 /// Identity of the second process. Those of machines are odd.
 const IMPOSTOR: NodeId = NodeId(2);
 
-impl Machine {
-    /// The damage for which its node starts without a log.
-    pub(super) fn loss(&self) -> Option<DataLoss> {
-        Some(DataLoss::new(
-            "a bit has flipped",
-            self.damaged_files?,
-            Vec::new(),
-        ))
-    }
-}
-
 impl World {
-    /// Starts a machine beside its damaged files.
-    pub(super) fn start_beside_damage(&mut self, slot: usize) {
-        let machine = &mut self.machines[slot];
-        if machine.is_left_out || self.settling.is_some() {
-            machine.is_given_up = true;
-            return;
-        }
-        machine.replace_disk(&self.scenario.plan);
-        machine.damaged_files = Some(DamagedFiles::InPlace);
-        let after = machine.life;
-        self.queue
-            .push(self.now + REFIT_US, Happening::Start { slot, after });
-    }
-
-    /// Restarts a node that gives up its damaged files or its identity.
-    pub(super) fn restart(&mut self, id: ProcessId, restart: Restart) {
-        if restart == Restart::Removed || self.machines[id.slot].process_of(id.life).is_none() {
+    /// Ends a process that asks for another start.
+    pub(super) fn restart(&mut self, id: ProcessId, reason: Restart) {
+        if reason == Restart::Removed || self.machines[id.slot].process_of(id.life).is_none() {
             return;
         }
         self.kill(id.slot, Remains::PageCache, REFIT_US);
         let machine = &mut self.machines[id.slot];
-        if machine.damaged_files == Some(DamagedFiles::InPlace) {
-            machine.damaged_files = Some(DamagedFiles::Aside);
-            self.observer.gave_up_files(id.slot, machine.identity);
-        } else {
-            let what = "gives up a data directory that is intact".to_owned();
-            self.observer.violate("I37", Some(id.slot), what);
+        let (identity, cause) = (machine.identity, None);
+        machine.left = Some(Left {
+            reason,
+            identity,
+            cause,
+        });
+        match reason {
+            Restart::Admitted(_) => self.observer.gave_up_files(id.slot, identity),
+            Restart::Recheck => {}
+            _ if machine.is_rotten => {}
+            _ => {
+                let what = format!("gives up a data directory that is intact: {reason:?}");
+                self.observer.violate("I37", Some(id.slot), what);
+            }
         }
     }
 

@@ -3,110 +3,20 @@
 
 use std::fmt::Display;
 
-use raftkv_core::data_directory::{damage_record, quarantine};
-use raftkv_core::disk::{SimulatedDisk, SmallFileError};
-use raftkv_core::internal::{Found, Handled, Input, Replica, ReplicaSettings, Start};
-use raftkv_core::log::{Log, LogConfig, LogError, LogOwner, Marked, Recovered};
-use raftkv_core::replica::{DamageRecord, Event, Restored, RestoredLog};
-use raftkv_core::store::history::History;
+use raftkv_core::internal::{Handled, Input};
+use raftkv_core::log::{Log, LogConfig, LogError, LogOwner, Marked};
+use raftkv_core::replica::Event;
 use raftkv_protocol::ClusterId;
 use raftkv_raft::Fetch;
 
-use raftkv_core::store::{StoreError, StoreNumber};
-
-use super::damage::CAUSE;
-use super::machine::{Machine, Process, node_config};
-use super::store::restored_store;
-use super::{Happening, Life, LogRequest, Micros, ProcessId, World};
-use crate::simulation::random::{Stream, exponential, seed_of};
+use super::starts::START_AGAIN_US;
+use super::{Happening, LogRequest, Micros, ProcessId, World};
+use crate::simulation::random::exponential;
 use crate::simulation::schedule::Remains;
 use crate::simulation::trace::Traced;
 
 /// Delay after which a batch without a successor is followed by a mark that proves it complete.
 const MARK_AFTER_US: Micros = 50_000;
-/// Delay after which a process that could not start is started again.
-const START_AGAIN_US: Micros = 500_000;
-
-/// Wall-clock time at the start of the world, in microseconds since 1970.
-const WORLD_BEGINS_US: u64 = 1_767_225_600_000_000;
-
-/// Content of a machine's files.
-pub(super) struct Opened {
-    pub(super) restored: Option<Restored>,
-    pub(super) log: Option<Log<SimulatedDisk>>,
-    pub(super) store: (StoreNumber, History<SimulatedDisk>),
-}
-
-/// Reason why the files cannot be used.
-pub(super) struct Refusal {
-    is_damage: bool,
-    pub(super) why: String,
-}
-
-impl Refusal {
-    pub(super) fn damage(why: String) -> Refusal {
-        Refusal { is_damage: true, why }
-    }
-}
-
-impl From<LogError> for Refusal {
-    fn from(error: LogError) -> Refusal {
-        Refusal {
-            is_damage: !matches!(error, LogError::Io { .. }),
-            why: error.to_string(),
-        }
-    }
-}
-
-impl From<SmallFileError> for Refusal {
-    fn from(error: SmallFileError) -> Refusal {
-        Refusal {
-            is_damage: !matches!(error, SmallFileError::Io { .. }),
-            why: error.to_string(),
-        }
-    }
-}
-
-impl From<StoreError> for Refusal {
-    fn from(error: StoreError) -> Refusal {
-        Refusal {
-            is_damage: !matches!(error, StoreError::Io { .. }),
-            why: error.to_string(),
-        }
-    }
-}
-
-/// Opens a machine's files as a process does at its start.
-pub(super) fn open_files(machine: &mut Machine, config: LogConfig) -> Result<Opened, Refusal> {
-    let recovered = machine.open_log(config)?;
-    let found = restored_store(machine)?;
-    let (number, state) = (found.number, found.state);
-    machine.lost_history_before = machine.lost_history_before.or(found.lost_before);
-    let after = |recovered: Recovered<SimulatedDisk>| match &state {
-        Some(state) => recovered.after(state.flush_metadata.applied),
-        None => Ok(recovered),
-    };
-    let recovered = recovered.map(after).transpose()?;
-    let quarantine = quarantine::load(&machine.disk)?;
-    let (restored, log) = match recovered {
-        None => (None, None),
-        Some(recovered) => {
-            let (restored_log, log) = RestoredLog::of(recovered);
-            let restored = Restored {
-                log: restored_log,
-                store: number,
-                state,
-                quarantine,
-            };
-            (Some(restored), Some(log))
-        }
-    };
-    Ok(Opened {
-        restored,
-        log,
-        store: (number, found.history),
-    })
-}
 
 impl World {
     pub(super) fn log_config(&self) -> LogConfig {
@@ -305,140 +215,5 @@ impl World {
             self.observer.violate("I20", Some(id.slot), what);
         }
         self.kill(id.slot, Remains::PageCache, START_AGAIN_US);
-    }
-
-    /// Starts the process, unless it was started in the meantime.
-    pub(super) fn start(&mut self, slot: usize, after: Life) {
-        let machine = &mut self.machines[slot];
-        if machine.process.is_some() || machine.life != after || machine.is_given_up {
-            return;
-        }
-        machine.life += 1;
-        let life = machine.life;
-        let config = self.log_config();
-        let machine = &mut self.machines[slot];
-        if !machine.is_left_out {
-            self.observer.identity_drawn(slot, machine.identity.0);
-        }
-        let opened = machine.open_damaged(config).and_then(|damaged| match damaged {
-            Some((opened, record)) => Ok((opened, (record, true))),
-            None => {
-                let record = damage_record::load(&machine.disk, machine.identity)?;
-                Ok((open_files(machine, config)?, (record, false)))
-            }
-        });
-        let (opened, damage) = match opened {
-            Ok(opened) => opened,
-            Err(refusal) => return self.refused(slot, &refusal),
-        };
-        let Opened { restored, log, store } = opened;
-        if let Err(refusal) = self.check_directory(slot, restored.as_ref()) {
-            return self.refused(slot, &refusal);
-        }
-        self.run_process(slot, life, restored, (log, store), damage);
-    }
-
-    fn refused(&mut self, slot: usize, refusal: &Refusal) {
-        let Refusal { is_damage, why } = refusal;
-        let is_damage = *is_damage;
-        self.trace
-            .note(self.now, Some(slot), Traced::Refuse, [0, 0], || why.clone());
-        let machine = &mut self.machines[slot];
-        if machine.disk.has_crashed() {
-            let remains = machine
-                .crash_in_disk
-                .take()
-                .map_or(Remains::Synced, |armed| armed.remains);
-            machine.disk_after_crash(remains);
-        } else if machine.is_rotten && is_damage {
-            return self.start_beside_damage(slot);
-        } else if is_damage || !machine.may_fail {
-            let what = format!("refuses to start on an intact disk: {why}");
-            self.observer.violate("I20", Some(slot), what);
-        }
-        let after = self.machines[slot].life;
-        self.queue
-            .push(self.now + START_AGAIN_US, Happening::Start { slot, after });
-    }
-
-    fn run_process(
-        &mut self,
-        slot: usize,
-        life: Life,
-        restored: Option<Restored>,
-        (log, store): (Option<Log<SimulatedDisk>>, (StoreNumber, History<SimulatedDisk>)),
-        (record, is_stand_in): (DamageRecord, bool),
-    ) {
-        let words = [
-            u64::from(life),
-            restored
-                .as_ref()
-                .map_or(0, |restored| restored.log.last.index.get()),
-        ];
-        self.trace.note(self.now, Some(slot), Traced::Start, words, || {
-            restored.as_ref().map_or_else(
-                || "unformed".to_owned(),
-                |Restored { log, state, .. }| {
-                    let applied = state.as_ref().map(|state| state.flush_metadata.applied);
-                    let (base, last) = (log.base, log.last);
-                    format!("{:?}, log {base} to {last}, applied {applied:?}", log.hard_state)
-                },
-            )
-        });
-        self.observer.started(slot, restored.as_ref());
-        let lost_before = self.machines[slot].lost_history_before;
-        self.observer.past_given_up(self.machines[slot].given_up);
-        self.observer.history_found(slot, &store.1, lost_before);
-        let urls = self.urls(slot);
-        let plan = &self.scenario.plan;
-        let settings = ReplicaSettings {
-            memory_defaults: plan.store.memory_defaults(),
-            urls,
-            ..node_config(plan, &self.machines, slot).into()
-        };
-        let seed = seed_of(plan.seed, Stream::Node, (slot as u64) << 32 | u64::from(life));
-        let machine = &mut self.machines[slot];
-        let local = machine.clock.local(self.now);
-        let found = Found {
-            loss: machine.loss(),
-            damage: record,
-            ..Found::default()
-        };
-        match Replica::new(Start {
-            settings,
-            restored,
-            found,
-            seed,
-            now: local,
-        }) {
-            Ok(mut node) => {
-                // Each machine's wall clock is correct at the start of its process, and then drifts with its
-                // own clock.
-                let origin_us = WORLD_BEGINS_US + self.now - local.0;
-                node.handle(local, Event::WallClock { origin_us }.into());
-                let cause = CAUSE.to_owned();
-                assert!(
-                    !is_stand_in || node.handle(local, Input::StateDamaged { cause }) == Handled::Accepted,
-                    "its start has found another voter"
-                );
-                let has_log = log.is_some();
-                machine.process = Some(Process::new(life, node, log, store, plan.watches.settings()));
-                let id = ProcessId { slot, life };
-                self.expect_refusals(id, is_stand_in);
-                self.wants_poll(id);
-                self.begin_store(id);
-                if has_log {
-                    self.arrange_mark(id);
-                }
-            }
-            Err(error) => {
-                machine.is_given_up = true;
-                self.observer.violate(
-                    "I20",
-                    Some(slot),
-                    format!("refuses to start on its own files: {error}"),
-                );
-            }
-        }
     }
 }

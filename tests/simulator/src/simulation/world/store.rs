@@ -7,22 +7,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_core::cold_files::check_and_locate;
-use raftkv_core::disk::SimulatedDisk;
 use raftkv_core::disk::simulated::steps::Step;
 use raftkv_core::internal::Input;
-use raftkv_core::replica::{Effect, Event, LookupNumber, Quarantine, RestoredState};
+use raftkv_core::replica::{Effect, Event, LookupNumber, Quarantine};
 use raftkv_core::store::base::{Base, Collection};
-use raftkv_core::store::history::History;
-use raftkv_core::store::snapshot::{copy_metadata, remove_history_of};
+use raftkv_core::store::snapshot::copy_metadata;
 use raftkv_core::store::{
     BaseRecords, ImmutableMemtable, MemtableNumber, MigrationStep, ScanWanted, StoreError, StoreNumber,
-    ValueMigration, current_store, flush_memtable, flush_metadata_in, tables_in,
+    ValueMigration, flush_memtable,
 };
 use raftkv_protocol::Revision;
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{EntryId, Index};
 
-use super::machine::{Machine, Process};
+use super::machine::Process;
 use super::pages::PageStep;
 use super::scans::Scan;
 use super::scrubs::ScrubStep;
@@ -96,38 +94,6 @@ impl StoreStep {
             }
         }
     }
-}
-
-/// Data from which the state machine starts: the current store, its history, and the content of its LSM
-/// store.
-pub(super) struct FoundStore {
-    pub(super) number: StoreNumber,
-    pub(super) history: History<SimulatedDisk>,
-    pub(super) state: Option<RestoredState>,
-    /// Set if the start has found no history before this revision, and would warn.
-    pub(super) lost_before: Option<Revision>,
-}
-
-pub(super) fn restored_store(machine: &mut Machine) -> Result<FoundStore, StoreError> {
-    let number = current_store(&machine.disk)?;
-    machine.base = machine.bases.entry(number).or_default().clone();
-    machine.bases.retain(|other, _| *other >= number);
-    remove_history_of(&machine.disk, |other| other < number)?;
-    machine.base.check_files(&mut |_| ControlFlow::Continue(()))?;
-    let view = machine.base.view()?;
-    let flush_metadata = flush_metadata_in(&view)?;
-    let (history, lost_before) = machine.open_history(number, flush_metadata.as_ref())?;
-    let tables = tables_in(&view)?;
-    let state = flush_metadata.map(|flush_metadata| RestoredState {
-        flush_metadata,
-        tables,
-    });
-    Ok(FoundStore {
-        number,
-        history,
-        state,
-        lost_before,
-    })
 }
 
 fn is_checked(flushes: u64) -> bool {

@@ -4,7 +4,7 @@
 //! reports its own version. It could not decode data of a higher version, so it is a violation if it has to.
 
 use fastrand::Rng;
-use raftkv_core::data_directory::identity::{self, IdentityError};
+use raftkv_core::data_directory::identity;
 use raftkv_core::membership::{Membership, cluster_version_in};
 use raftkv_core::replica::{Effect, Restored};
 use raftkv_protocol::internal::Message;
@@ -15,7 +15,6 @@ use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, EntryKind};
 
 use super::machine::Waiting;
-use super::storage::Refusal;
 use super::{Happening, Micros, World};
 use crate::simulation::plan::Plan;
 use crate::simulation::random::{Stream, exponential, stream};
@@ -191,23 +190,13 @@ impl World {
         }
     }
 
-    /// Gives a directory its identity file, and checks that this file keeps an old build from newer data.
-    pub(super) fn check_directory(
-        &mut self,
-        slot: usize,
-        restored: Option<&Restored>,
-    ) -> Result<(), Refusal> {
+    /// Checks that the file `identity` keeps an old build from newer data.
+    pub(super) fn check_directory(&mut self, slot: usize, restored: Option<&Restored>) {
         if self.scenario.plan.upgrade_pause_us == 0 {
-            return Ok(());
+            return;
         }
         let machine = &self.machines[slot];
         let version = restored.map(stored_version);
-        identity::load_or_create(&machine.disk, &machine.name, machine.identity).map_err(
-            |error| match error {
-                IdentityError::File(error) => error.into(),
-                other => Refusal::damage(other.to_string()),
-            },
-        )?;
         let old = self.upgrades.old;
         if version > Some(old) && identity::load_up_to(&machine.disk, old).is_ok() {
             self.observer.violate(
@@ -216,7 +205,6 @@ impl World {
                 "an old build would start on newer data".to_owned(),
             );
         }
-        Ok(())
     }
 }
 

@@ -32,6 +32,8 @@ pub(in crate::replica) struct Rejoining {
     members: Option<(Vec<Address>, Time)>,
     /// Whether that place belongs to another identity.
     had_a_place: bool,
+    /// Whether the last list has no member at this address.
+    is_unlisted: bool,
     answer: Option<(u64, RejoinVerdict, Time)>,
     restart: Option<Restart>,
 }
@@ -43,6 +45,7 @@ impl Rejoining {
             .members
             .iter()
             .partition(|member| member.address == ours.address);
+        self.is_unlisted = here.is_empty();
         let mut places = here.iter().filter(|member| member.name == ours.name).peekable();
         if !self.is_off && places.peek().is_some() {
             self.had_a_place |= places.any(|member| member.identity != ours.identity);
@@ -91,6 +94,11 @@ impl Rejoining {
         self.loss
             .as_ref()
             .is_some_and(|loss| loss.files == DamagedFiles::InPlace)
+    }
+
+    /// Returns whether the member of its files was removed, and not replaced.
+    pub(in crate::replica) fn is_removed(&self) -> bool {
+        self.is_unlisted && !self.had_a_place && self.loss.as_ref().is_some_and(|loss| loss.was_removed)
     }
 
     pub(in crate::replica) fn restart(&self) -> Option<Restart> {

@@ -7,19 +7,31 @@
 //! the list on disk.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
-use crate::store::error::StoreError;
+use crate::disk::Anchor;
+use crate::store::error::{StoreError, io_error};
 
-#[derive(Default)]
 pub(super) struct Commits {
+    directory: Anchor,
     is_taken: Mutex<bool>,
     free: Condvar,
     is_closed: AtomicBool,
 }
 
 impl Commits {
+    pub(super) fn of(directory: &Path) -> Result<Commits, StoreError> {
+        Ok(Commits {
+            directory: Anchor::open(directory)
+                .map_err(io_error("opening", &directory.display().to_string()))?,
+            is_taken: Mutex::default(),
+            free: Condvar::default(),
+            is_closed: AtomicBool::default(),
+        })
+    }
+
     fn take(&self) {
         let taken = self.is_taken.lock().unwrap_or_else(PoisonError::into_inner);
         let free = self.free.wait_while(taken, |taken| *taken);
@@ -39,11 +51,14 @@ impl Commits {
     /// Checks that changes are still allowed.
     ///
     /// # Errors
-    /// [`StoreError::Stopped`] after [`Commits::close`].
+    /// [`StoreError::Stopped`] after [`Commits::close`], and an error if the path leads to another directory.
     pub(super) fn check_open(&self) -> Result<(), StoreError> {
         match self.is_closed.load(Ordering::Acquire) {
             true => Err(StoreError::Stopped),
-            false => Ok(()),
+            false => self
+                .directory
+                .check()
+                .map_err(io_error("changing", &self.directory.path.display().to_string())),
         }
     }
 }
@@ -123,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_change_waits_for_its_turn_and_none_comes_after_an_unknown_outcome() {
-        let commits = Arc::new(Commits::default());
+        let commits = Arc::new(Commits::of(Path::new(".")).expect("a directory"));
         let compaction = Turn::new(&commits);
         let (order, ordered) = mpsc::channel();
         let ingest = |name| {

@@ -169,7 +169,7 @@ impl LsmBase {
         let leftovers = list::check_files(directory)?;
         prepare(directory, &leftovers).map_err(io_error("preparing", &directory.display().to_string()))?;
         let next_number = SequenceNumberCounter::default();
-        let commits = Arc::new(Commits::default());
+        let commits = Arc::new(Commits::of(directory)?);
         let compaction_turn = Arc::new(Turn::new(&commits));
         let pacing = Arc::<Pacing>::default();
         let compactions = Compactions::new(

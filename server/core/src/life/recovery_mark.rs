@@ -5,22 +5,20 @@
 //! offset  size
 //!      0     8  magic "RAFTKVRC"
 //!      8     1  stage: 1 log still needed, 2 LSM store contains everything, 3 restore of a backup,
-//!               4 removal of a restored state (`superseded.rs`)
+//!               4 removal of a restored state that a peer has too
 //!      9     8  the new cluster's id
 //!     17     8  the new identity
 //!     25     4  CRC-32C of all before
 //! ```
 //! All numbers are little-endian.
 
-use std::path::Path;
-
 use raftkv_protocol::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::disk::{RealDisk, SmallFile, SmallFileError};
-use crate::error::ServerError;
+use crate::disk::{Disk, SmallFile, SmallFileError};
 
-pub(crate) const FILE: SmallFile = SmallFile {
+/// The progress file.
+pub const FILE: SmallFile = SmallFile {
     name: "recovery.begun",
     temporary_name: "recovery.begun.new",
     magic: b"RAFTKVRC",
@@ -40,14 +38,18 @@ struct Fields {
 
 /// Content of the progress file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RecoveryMark {
-    pub(crate) stage: Stage,
-    pub(crate) cluster: ClusterId,
-    pub(crate) identity: NodeId,
+pub struct RecoveryMark {
+    /// The progress.
+    pub stage: Stage,
+    /// The id of the new cluster.
+    pub cluster: ClusterId,
+    /// The new identity.
+    pub identity: NodeId,
 }
 
+/// The content of the directory while the file exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub enum Stage {
     /// The state consists of the LSM store and the log after it.
     Log,
     /// The state consists of the LSM store only.
@@ -60,21 +62,12 @@ pub(crate) enum Stage {
 
 impl Stage {
     /// Returns whether the directory has no data of its own.
-    pub(crate) fn holds_nothing(self) -> bool {
+    pub fn holds_nothing(self) -> bool {
         matches!(self, Stage::Restore | Stage::Superseded)
     }
 }
 
 impl RecoveryMark {
-    /// Error for any other use of the directory.
-    pub(crate) fn refusal(self, directory: &Path) -> ServerError {
-        let directory = directory.to_owned();
-        match self.stage {
-            Stage::Log | Stage::Base => ServerError::RecoveryUnfinished { directory },
-            Stage::Restore | Stage::Superseded => ServerError::RestoreUnfinished { directory },
-        }
-    }
-
     fn fields(self) -> Fields {
         Fields {
             stage: match self.stage {
@@ -90,7 +83,7 @@ impl RecoveryMark {
 }
 
 /// Reads the progress file; `None`: no recovery is in progress.
-pub(crate) fn read(disk: &RealDisk) -> Result<Option<RecoveryMark>, SmallFileError> {
+pub fn read(disk: &impl Disk) -> Result<Option<RecoveryMark>, SmallFileError> {
     let Some((fields, _)) = FILE.read::<Fields>(disk)? else {
         return Ok(None);
     };
@@ -108,18 +101,19 @@ pub(crate) fn read(disk: &RealDisk) -> Result<Option<RecoveryMark>, SmallFileErr
 }
 
 /// Durably stores the progress.
-pub(crate) fn write(disk: &RealDisk, mark: RecoveryMark) -> Result<(), SmallFileError> {
+pub fn write(disk: &impl Disk, mark: RecoveryMark) -> Result<(), SmallFileError> {
     FILE.replace(disk, &mark.fields(), "")
 }
 
 /// Removes the progress file after the last step.
-pub(crate) fn remove(disk: &RealDisk) -> Result<(), SmallFileError> {
+pub fn remove(disk: &impl Disk) -> Result<(), SmallFileError> {
     FILE.remove(disk)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::RealDisk;
 
     const MARK: RecoveryMark = RecoveryMark {
         stage: Stage::Base,

@@ -1,0 +1,314 @@
+//! Reads a data directory, and changes nothing. It does not read all tables, so its time depends only on the log.
+
+use raftkv_protocol::{ClusterId, Member, NodeId};
+use raftkv_raft::Index;
+
+use super::decide::{self, Facts, Identity, State, Unfinished};
+use super::files::{self, GIVEN_UP, MOVING, base_directory, store_of_base};
+use super::recovery_mark::{self, Stage};
+use super::{Directory, Fault, Purpose, Settings};
+use crate::data_directory::identity::{self, IdentityError};
+use crate::data_directory::{damage_record, origin, quarantine};
+use crate::disk::Disk;
+use crate::log::{Log, LogError, ReadableLog, SurveyedLog, is_segment};
+use crate::membership::Membership;
+use crate::replica::{DamageRecord, Origin, Quarantine, Restored, RestoredLog};
+use crate::store::history::{History, store_of};
+use crate::store::snapshot::metadata_copies;
+use crate::store::{FlushMetadata, StoreError, StoreNumber, current_store};
+
+/// The repairs that this start has made. Each is made once, so that the loop ends.
+#[derive(Debug, Default)]
+pub(super) struct Tried {
+    pub(super) has_cut_log: bool,
+    pub(super) has_given_up_history: bool,
+    pub(super) has_opened: bool,
+    /// Damage that only the opening of the state has shown.
+    pub(super) state: Option<Fault>,
+}
+
+/// The facts, and what the steps need of the files.
+pub(super) struct Survey<D: Directory> {
+    pub(super) facts: Facts,
+    /// The faults in the order in which they are reported. One that blocks the start is first.
+    faults: Vec<Fault>,
+    pub(super) entries: Vec<String>,
+    /// 0 unless the identity is intact.
+    pub(super) identity: NodeId,
+    pub(super) origin: Option<Origin>,
+    pub(super) quarantine: Option<Quarantine>,
+    pub(super) record: DamageRecord,
+    pub(super) log: Option<SurveyedLog<D::Disk>>,
+    pub(super) store: StoreNumber,
+    pub(super) flushed: Option<FlushMetadata>,
+    /// The node on an empty store, if the state is replaceable.
+    pub(super) stand_in: Option<Restored>,
+    /// Whether the fault is one that a later survey would find too.
+    pub(super) shows_the_fault: bool,
+}
+
+impl<D: Directory> Survey<D> {
+    /// An error of the disk counts only if a second survey meets one too.
+    pub(super) fn of(directory: &D, settings: &Settings, tried: &mut Tried) -> Survey<D> {
+        let survey = Survey::once(directory, settings, tried);
+        match survey.shows_the_fault && survey.faults.iter().any(Fault::is_read_error) {
+            true => Survey::once(directory, settings, tried),
+            false => survey,
+        }
+    }
+
+    /// The most important fault.
+    pub(super) fn refusal(&mut self) -> Fault {
+        self.faults.remove(0)
+    }
+
+    fn once(directory: &D, settings: &Settings, tried: &mut Tried) -> Survey<D> {
+        let mut survey = Survey {
+            facts: Facts::default(),
+            faults: Vec::new(),
+            entries: Vec::new(),
+            identity: NodeId(0),
+            origin: None,
+            quarantine: None,
+            record: DamageRecord::default(),
+            log: None,
+            store: StoreNumber::FIRST,
+            flushed: None,
+            stand_in: None,
+            shows_the_fault: tried.state.is_none(),
+        };
+        if let Err(fault) = survey.read(directory, settings, tried) {
+            survey.facts.is_blocked = true;
+            survey.faults.insert(0, fault);
+        }
+        survey
+    }
+
+    /// Notes damage, and returns `None` for it. Any other fault ends the survey.
+    fn unless_damaged<T>(&mut self, read: Result<T, impl Into<Fault>>) -> Result<Option<T>, Fault> {
+        match read.map_err(Into::into) {
+            Err(fault) if fault.is_damage() => {
+                self.faults.push(fault);
+                Ok(None)
+            }
+            read => read.map(Some),
+        }
+    }
+
+    fn read(&mut self, directory: &D, settings: &Settings, tried: &mut Tried) -> Result<(), Fault> {
+        let disk = directory.disk();
+        self.entries = directory.entries().map_err(files::failed(directory, "listing"))?;
+        self.facts.unfinished = match recovery_mark::read(disk)?.map(|mark| mark.stage) {
+            Some(Stage::Log | Stage::Base) => Some(Unfinished::Recovery),
+            Some(Stage::Restore) => Some(Unfinished::Restore),
+            Some(Stage::Superseded) => Some(Unfinished::Emptying),
+            None => self.has(MOVING).then_some(Unfinished::Move),
+        };
+        match self.facts.unfinished {
+            None => {}
+            Some(Unfinished::Recovery) if settings.purpose == Purpose::Recover => {}
+            Some(Unfinished::Recovery) => return Err(Fault::RecoveryUnfinished),
+            Some(Unfinished::Restore | Unfinished::Emptying) => return Err(Fault::RestoreUnfinished),
+            Some(Unfinished::Move) => return Ok(()),
+        }
+        self.read_identity(disk, settings)?;
+        self.read_marks(disk)?;
+        let log_faults = self.faults.len();
+        self.read_log(disk, settings)?;
+        self.read_state(directory, tried)?;
+        if let (Some(Fault::Log(LogError::Damaged { .. })), Some(flushed)) =
+            (self.faults.get(log_faults), &self.flushed)
+            && self.log.is_none()
+            && !tried.has_cut_log
+            && matches!(
+                Log::can_cut_damaged(disk, self.identity, flushed.applied.index),
+                Ok(true)
+            )
+        {
+            self.facts.log = decide::Log::Cuttable;
+        }
+        let has_voters = || {
+            let members = members_in(disk, self.flushed.as_ref());
+            members
+                .iter()
+                .any(|member| member.voter && member.name != settings.name)
+        };
+        self.facts.knows_others = settings.has_contacts || (!self.faults.is_empty() && has_voters());
+        Ok(())
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.entries.iter().any(|entry| entry == name)
+    }
+
+    fn read_identity(&mut self, disk: &D::Disk, settings: &Settings) -> Result<(), Fault> {
+        self.facts.identity = match self.unless_damaged(identity::load(disk))? {
+            None => Identity::Damaged,
+            Some(None) if self.has(GIVEN_UP) => {
+                self.faults.push(Fault::Behind);
+                Identity::GivenUp
+            }
+            Some(None) if self.entries.iter().any(|name| is_segment(name)) => {
+                self.faults.push(IdentityError::LogWithoutIdentity.into());
+                Identity::Damaged
+            }
+            Some(None) => Identity::Missing,
+            Some(Some((identity, found))) if found != settings.name => {
+                // Only this file is another node's. A whole directory of another node is a mistake of the operator.
+                let Err(foreign @ LogError::Foreign { .. }) =
+                    Log::survey(disk.clone(), settings.log, identity)
+                else {
+                    let expected = settings.name.clone();
+                    return Err(IdentityError::OtherName { found, expected }.into());
+                };
+                self.faults.push(foreign.into());
+                Identity::Damaged
+            }
+            Some(Some((identity, _))) => {
+                self.identity = identity;
+                Identity::Intact
+            }
+        };
+        Ok(())
+    }
+
+    fn read_marks(&mut self, disk: &D::Disk) -> Result<(), Fault> {
+        let quarantine = self.unless_damaged(quarantine::load(disk))?;
+        let origin = self.unless_damaged(origin::load(disk))?;
+        self.facts.has_damaged_mark = quarantine.is_none() || origin.is_none();
+        (self.quarantine, self.origin) = (quarantine.flatten(), origin.flatten());
+        self.record = damage_record::load(disk, self.identity)?;
+        Ok(())
+    }
+
+    fn read_log(&mut self, disk: &D::Disk, settings: &Settings) -> Result<(), Fault> {
+        let surveyed = match self.facts.identity {
+            Identity::Intact | Identity::Missing => {
+                self.unless_damaged(Log::survey(disk.clone(), settings.log, self.identity))?
+            }
+            Identity::Damaged | Identity::GivenUp => None,
+        };
+        self.facts.log = match &surveyed {
+            None => decide::Log::Damaged,
+            Some(None) => decide::Log::Missing,
+            Some(Some(_)) => decide::Log::Intact,
+        };
+        self.log = surveyed.flatten();
+        let end = self
+            .log
+            .as_ref()
+            .map(|log| (log.owner().cluster, log.last().index));
+        self.facts.is_unused_restore = self
+            .origin
+            .is_some_and(|origin| Some((origin.cluster, origin.last)) == end);
+        Ok(())
+    }
+
+    fn read_state(&mut self, directory: &D, tried: &mut Tried) -> Result<(), Fault> {
+        let disk = directory.disk();
+        let log_base = self.log.as_ref().map(|log| log.base().index);
+        let state = tried
+            .state
+            .take()
+            .map_or_else(|| state_in(directory, log_base), Err);
+        let Some((store, flushed)) = self.unless_damaged(state)? else {
+            return self.find_stand_in(disk);
+        };
+        match History::survey(disk, store, flushed.as_ref()) {
+            Err(error) if flushed.is_some() && is_of_history(&error) && !tried.has_given_up_history => {
+                self.faults.push(error.into());
+                self.facts.state = State::DamagedHistory;
+            }
+            surveyed => {
+                if self.unless_damaged(surveyed)?.is_none() {
+                    return self.find_stand_in(disk);
+                }
+            }
+        }
+        let applied = flushed.as_ref().map(|flushed| flushed.applied);
+        let covered = match &self.log {
+            Some(log) => log.check_against(applied).map_err(Fault::from),
+            None if self.facts.log == decide::Log::Missing && applied.is_some() => {
+                Err(Fault::StateWithoutLog)
+            }
+            None => Ok(()),
+        };
+        if self.unless_damaged(covered)?.is_none() {
+            self.facts.log = decide::Log::Damaged;
+        }
+        let is_doubted = self.has("quarantine") || self.record.store >= Some(store);
+        self.facts.sound_state_of = flushed.as_ref().and_then(cluster_of).filter(|_| !is_doubted);
+        (self.store, self.flushed) = (store, flushed);
+        Ok(())
+    }
+
+    /// Checks whether the node can run without its damaged state.
+    fn find_stand_in(&mut self, disk: &D::Disk) -> Result<(), Fault> {
+        self.facts.state = State::Damaged;
+        let Some(log) = &self.log else { return Ok(()) };
+        let highest = self.entries.iter().filter_map(|name| store_of_base(name)).max();
+        self.store = self.record.stand_in(current_store(disk).ok(), highest);
+        let owner = (log.owner().cluster, self.identity);
+        self.stand_in = Restored::without_state(
+            RestoredLog::of_surveyed(log),
+            owner,
+            self.store,
+            metadata_copies(disk)?,
+        );
+        if self.stand_in.is_some() {
+            self.facts.state = State::Replaceable;
+        }
+        Ok(())
+    }
+}
+
+/// The current store and its flush metadata. The log must begin at the end of that state, or before.
+pub(super) fn state_in<D: Directory>(
+    directory: &D,
+    log_base: Option<Index>,
+) -> Result<(StoreNumber, Option<FlushMetadata>), Fault> {
+    let store = current_store(directory.disk())?;
+    let flushed = directory.survey_base(store)?;
+    let applied = flushed
+        .as_ref()
+        .map_or(Index::FIRST, |flushed| flushed.applied.index);
+    match log_base.filter(|base| *base > applied) {
+        None => Ok((store, flushed)),
+        Some(base) => Err(Fault::StateBeforeLog {
+            directory: directory.path().join(base_directory(store)),
+            applied: applied.get(),
+            starts_after: base.get(),
+        }),
+    }
+}
+
+fn is_of_history(error: &StoreError) -> bool {
+    matches!(error, StoreError::Damaged { file, .. } if store_of(file).is_some())
+}
+
+fn cluster_of(flushed: &FlushMetadata) -> Option<ClusterId> {
+    Some(
+        Membership::decode(&flushed.configurations.last()?.payload)
+            .ok()?
+            .cluster,
+    )
+}
+
+/// The latest list of members that is readable in the log, the state, or the copies of its metadata.
+pub(super) fn members_in(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> Vec<Member> {
+    let log = ReadableLog::survey(disk).ok();
+    let in_log = log.iter().filter_map(|log| log.configurations.last());
+    let copies = metadata_copies(disk).unwrap_or_default();
+    let in_state = copies
+        .iter()
+        .chain(flushed)
+        .filter_map(|flushed| flushed.configurations.last());
+    let latest = in_log
+        .map(|entry| (entry.id.index, &entry.payload))
+        .chain(in_state.map(|stored| (stored.id.index, &stored.payload)))
+        .max_by_key(|(index, _)| *index);
+    let membership = latest.and_then(|(_, payload)| Membership::decode(payload).ok());
+    membership
+        .map(|membership| membership.members)
+        .unwrap_or_default()
+}

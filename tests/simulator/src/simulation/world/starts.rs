@@ -1,0 +1,209 @@
+//! The start of a process: the real loop opens its directory (`directory.rs`), and this file judges the result.
+
+use raftkv_core::internal::{Handled, Input, Replica, ReplicaSettings, Start};
+use raftkv_core::life::{Fault, Opened, Purpose};
+use raftkv_core::replica::{DamagedFiles, Event, Restored};
+use raftkv_raft::simulation::mutant;
+
+use super::damage::CAUSE;
+use super::directory::MachineDirectory;
+use super::machine::{Process, node_config};
+use super::{Happening, Life, Micros, ProcessId, World};
+use crate::simulation::mutants::LOG_DROPPED_BY_THE_REPAIR;
+use crate::simulation::random::{Stream, seed_of};
+use crate::simulation::schedule::Remains;
+use crate::simulation::trace::Traced;
+
+/// Delay after which a process that could not start is started again.
+pub(super) const START_AGAIN_US: Micros = 500_000;
+
+/// Wall-clock time at the start of the world, in microseconds since 1970.
+const WORLD_BEGINS_US: u64 = 1_767_225_600_000_000;
+
+fn is_waiting(opened: &Opened<MachineDirectory>) -> bool {
+    let loss = opened.found.loss.as_ref();
+    loss.is_some_and(|loss| loss.files == DamagedFiles::InPlace)
+}
+
+/// The planted bug that discards the log together with a damaged state.
+fn drop_log(opened: &mut Opened<MachineDirectory>) -> Option<()> {
+    let Restored { log, state, .. } = opened.restored.as_mut()?;
+    let last = state.as_ref()?.flush_metadata.applied;
+    log.hard_state.commit = last.index;
+    opened.log.as_mut()?.begin_anew(last, log.hard_state).ok()?;
+    (log.base, log.last, log.term_runs) = (last, last, Vec::new());
+    log.configurations.clear();
+    Some(())
+}
+
+impl World {
+    /// Starts the process, unless it was started in the meantime.
+    pub(super) fn start(&mut self, slot: usize, after: Life) {
+        let machine = &mut self.machines[slot];
+        if machine.process.is_some() || machine.life != after || machine.is_given_up {
+            return;
+        }
+        machine.life += 1;
+        let (life, identity) = (machine.life, machine.identity);
+        if !machine.is_left_out {
+            self.observer.identity_drawn(slot, identity.0);
+        }
+        let mut opened = self.open_directory(slot, Purpose::RepairOrRejoin);
+        let machine = &mut self.machines[slot];
+        let needs_others = opened.as_ref().map_or_else(Fault::is_damage, is_waiting);
+        if needs_others && !machine.is_rotten && machine.damage.prevents_start().is_some() {
+            // The node cannot vote without this state, and the fault budget does not cover the loss of its log.
+            machine.damage.undo();
+            opened = self.open_directory(slot, Purpose::RepairOrRejoin);
+        }
+        let mut opened = match opened {
+            Ok(opened) => opened,
+            Err(fault) => return self.refused(slot, &fault.to_string(), fault.is_damage()),
+        };
+        if is_waiting(&opened) && !self.may_wait(slot, &opened) {
+            return;
+        }
+        if opened.damage.is_some() && mutant(LOG_DROPPED_BY_THE_REPAIR) {
+            drop_log(&mut opened);
+        }
+        self.follow_identity(slot, &opened);
+        self.check_directory(slot, opened.restored.as_ref());
+        self.run_process(slot, life, opened);
+    }
+
+    /// Returns whether a node may ask for its place beside its files. Otherwise it stays down, or starts again.
+    fn may_wait(&mut self, slot: usize, opened: &Opened<MachineDirectory>) -> bool {
+        let machine = &mut self.machines[slot];
+        if !machine.is_rotten {
+            let cause = opened.found.loss.as_ref().map_or("", |loss| &loss.cause);
+            // Reads that keep failing can cost a node its identity, which the fault budget does not cover.
+            self.refused(slot, cause, true);
+            return false;
+        }
+        machine.is_given_up = machine.is_left_out || self.settling.is_some();
+        !machine.is_given_up
+    }
+
+    /// Notes the identity that a start has found or drawn.
+    fn follow_identity(&mut self, slot: usize, opened: &Opened<MachineDirectory>) {
+        let machine = &mut self.machines[slot];
+        let former = machine.refused_identity.unwrap_or(machine.identity);
+        machine.wipes += u32::from(![former, machine.identity].contains(&opened.identity));
+        (machine.identity, machine.has_run_with_identity) = (opened.identity, true);
+        machine.refused_identity = is_waiting(opened).then_some(former);
+        if !is_waiting(opened) && opened.identity != former {
+            // The flipped bit may be in the history of a state that has stayed.
+            machine.has_cold_damage |= machine.is_rotten && opened.log.is_some();
+            machine.forget_files();
+        }
+        if !machine.is_left_out {
+            self.observer.identity_drawn(slot, opened.identity.0);
+        }
+    }
+
+    fn refused(&mut self, slot: usize, why: &str, is_damage: bool) {
+        self.trace
+            .note(self.now, Some(slot), Traced::Refuse, [0, 0], || why.to_owned());
+        let machine = &mut self.machines[slot];
+        if machine.disk.has_crashed() {
+            let remains = machine
+                .crash_in_disk
+                .take()
+                .map_or(Remains::Synced, |armed| armed.remains);
+            machine.disk_after_crash(remains);
+        } else if machine.is_rotten && is_damage {
+            // It knows no other member, so it waits for an operator.
+            machine.is_given_up = true;
+        } else if !machine.may_fail || (is_damage && !why.contains("Input/output error")) {
+            let what = format!("refuses to start on an intact disk: {why}");
+            self.observer.violate("I20", Some(slot), what);
+        }
+        let after = self.machines[slot].life;
+        self.queue
+            .push(self.now + START_AGAIN_US, Happening::Start { slot, after });
+    }
+
+    fn run_process(&mut self, slot: usize, life: Life, opened: Opened<MachineDirectory>) {
+        let is_stand_in = opened.damage.is_some();
+        let Opened {
+            log,
+            store,
+            history,
+            restored,
+            found,
+            ..
+        } = opened;
+        let words = [
+            u64::from(life),
+            restored
+                .as_ref()
+                .map_or(0, |restored| restored.log.last.index.get()),
+        ];
+        self.trace.note(self.now, Some(slot), Traced::Start, words, || {
+            restored.as_ref().map_or_else(
+                || "unformed".to_owned(),
+                |Restored { log, state, .. }| {
+                    let applied = state.as_ref().map(|state| state.flush_metadata.applied);
+                    let (base, last) = (log.base, log.last);
+                    format!("{:?}, log {base} to {last}, applied {applied:?}", log.hard_state)
+                },
+            )
+        });
+        self.observer.started(slot, restored.as_ref());
+        let lost_before = self.machines[slot].lost_history_before;
+        self.observer.past_given_up(self.machines[slot].given_up);
+        self.observer.history_found(slot, &history, lost_before);
+        let urls = self.urls(slot);
+        let plan = &self.scenario.plan;
+        let settings = ReplicaSettings {
+            memory_defaults: plan.store.memory_defaults(),
+            urls,
+            ..node_config(plan, &self.machines, slot).into()
+        };
+        let seed = seed_of(plan.seed, Stream::Node, (slot as u64) << 32 | u64::from(life));
+        let machine = &mut self.machines[slot];
+        let local = machine.clock.local(self.now);
+        match Replica::new(Start {
+            settings,
+            restored,
+            found,
+            seed,
+            now: local,
+        }) {
+            Ok(mut node) => {
+                // Each machine's wall clock is correct at the start of its process, and then drifts with its
+                // own clock.
+                let origin_us = WORLD_BEGINS_US + self.now - local.0;
+                node.handle(local, Event::WallClock { origin_us }.into());
+                let cause = CAUSE.to_owned();
+                assert!(
+                    !is_stand_in || node.handle(local, Input::StateDamaged { cause }) == Handled::Accepted,
+                    "its start has found another voter"
+                );
+                let has_log = log.is_some();
+                machine.process = Some(Process::new(
+                    life,
+                    node,
+                    log,
+                    (store, history),
+                    plan.watches.settings(),
+                ));
+                let id = ProcessId { slot, life };
+                self.expect_refusals(id, is_stand_in);
+                self.wants_poll(id);
+                self.begin_store(id);
+                if has_log {
+                    self.arrange_mark(id);
+                }
+            }
+            Err(error) => {
+                machine.is_given_up = true;
+                self.observer.violate(
+                    "I20",
+                    Some(slot),
+                    format!("refuses to start on its own files: {error}"),
+                );
+            }
+        }
+    }
+}
