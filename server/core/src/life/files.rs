@@ -28,6 +28,8 @@ const ASIDE: &str = "damaged.";
 const CAUSE: &str = "cause.txt";
 /// A file in [`MOVING`] that excludes the state from the move.
 const STATE_STAYS: &str = "state-stays";
+/// Number of folders with former files that are kept.
+const KEPT: usize = 2;
 const MAX_CAUSE_BYTES: u64 = 4096;
 
 /// The kinds of a node's entries, in the order in which they leave. The identity is first, so that no build can use
@@ -199,8 +201,15 @@ pub fn release_aside(disk: &impl Folders) -> io::Result<Option<String>> {
     release_beyond(disk, 0)
 }
 
-/// Like [`release_aside`], if there are more than `kept` folders.
-pub(super) fn release_beyond(disk: &impl Folders, kept: usize) -> io::Result<Option<String>> {
+/// Removes the folders before the last [`KEPT`] ones. The last one must be that of a voter, which had caught up with
+/// all that the older ones have.
+pub(super) fn release_older(disk: &impl Folders) {
+    while let Ok(Some(name)) = release_beyond(disk, KEPT) {
+        tracing::warn!("removed {name}, the files of an earlier damage");
+    }
+}
+
+fn release_beyond(disk: &impl Folders, kept: usize) -> io::Result<Option<String>> {
     let folders = folders_aside(disk)?;
     let Some((number, folder)) = folders.first().filter(|_| folders.len() > kept) else {
         return Ok(None);

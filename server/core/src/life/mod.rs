@@ -142,9 +142,13 @@ pub fn start<D: Directory>(
             }
             Step::MoveAside { keeps_state } => {
                 let Left { identity, cause, .. } = left.expect("only an admission leads here");
+                let was_voter = survey::was_voter(disk, survey.flushed.as_ref());
                 files::begin_move(directory, cause.as_deref().unwrap_or_default(), keeps_state)?;
                 files::finish_move(directory)?;
                 identity::replace(disk, &settings.name, identity)?;
+                if was_voter {
+                    files::release_older(disk);
+                }
                 if let (true, Some(cluster), Some(flushed)) =
                     (keeps_state, survey.facts.sound_state_of, &survey.flushed)
                 {

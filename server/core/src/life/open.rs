@@ -17,9 +17,6 @@ use crate::store::history::History;
 use crate::store::snapshot::{copy_metadata, metadata_copies, remove_history_of};
 use crate::store::{FlushMetadata, StoreNumber, flush_metadata_in, tables_in};
 
-/// Number of folders with former files that a start keeps.
-const KEPT_ASIDE: usize = 2;
-
 /// The files on which a node runs.
 pub struct Opened<D: Directory> {
     /// Their directory. It is a folder of the data directory if the node waits beside its files.
@@ -149,21 +146,11 @@ pub(super) fn whole<D: Directory>(
         quarantine: survey.quarantine,
     });
     let mut former_members = Vec::new();
-    match &restored {
-        None if may_repair => {
-            if let Some((loss, members)) = files::last_loss(directory, &settings.name)? {
-                (found.loss, former_members) = (Some(loss), members);
-            }
-        }
-        // A voter has caught up once, so its state is better than those in the folders.
-        Some(restored)
-            if may_repair && survey.facts.sound_state_of.is_some() && is_voter(restored, survey.identity) =>
-        {
-            while let Ok(Some(name)) = files::release_beyond(disk, KEPT_ASIDE) {
-                tracing::warn!("removed {name}, the files of an earlier damage");
-            }
-        }
-        None | Some(_) => {}
+    if restored.is_none()
+        && may_repair
+        && let Some((loss, members)) = files::last_loss(directory, &settings.name)?
+    {
+        (found.loss, former_members) = (Some(loss), members);
     }
     found.origin = survey.origin.filter(|_| restored.is_some());
     found.damage = survey.record;
@@ -313,10 +300,4 @@ fn renew_copy<D: Directory>(directory: &D, store: StoreNumber, flushed: &FlushMe
         copy_metadata(directory.disk(), store, flushed)?;
     }
     Ok(())
-}
-
-fn is_voter(restored: &Restored, identity: NodeId) -> bool {
-    let membership = restored.membership().ok().flatten();
-    let is_own = |member: &Member| member.identity == identity && member.voter;
-    membership.is_some_and(|membership| membership.members.iter().any(is_own))
 }

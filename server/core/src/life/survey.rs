@@ -312,3 +312,12 @@ pub(super) fn members_in(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> V
         .map(|membership| membership.members)
         .unwrap_or_default()
 }
+
+/// Returns whether the owner of the log has become a voter, as far as the files show.
+pub(super) fn was_voter(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> bool {
+    let owner = ReadableLog::survey(disk).ok().and_then(|log| log.owner);
+    let is_owner = |member: &Member| Some(member.identity) == owner.map(|owner| owner.node);
+    members_in(disk, flushed)
+        .iter()
+        .any(|member| member.voter && is_owner(member))
+}

@@ -346,7 +346,7 @@ fn only_a_restore_that_has_never_served_is_emptied() {
 }
 
 #[test]
-fn a_voter_keeps_two_folders_of_former_files_and_those_of_the_operator() {
+fn a_rejoin_keeps_two_folders_of_former_files_and_those_of_the_operator() {
     let place = copy(&Images::new().whole);
     let disk = RealDisk::open(place.path()).unwrap();
     disk.create_folder("damaged.1").unwrap();
@@ -355,11 +355,11 @@ fn a_voter_keeps_two_folders_of_former_files_and_those_of_the_operator() {
         fs::write(place.path().join(format!("damaged.{number}/cause.txt")), "").unwrap();
     }
     drop(disk);
-    let disk = open(place.path(), Purpose::RepairOrRejoin)
+    let disk = open_after(place.path(), left(Restart::Admitted(CLUSTER)))
         .unwrap()
         .directory
         .disk;
     let released = std::iter::from_fn(|| release_aside(&disk).unwrap());
-    assert_eq!(released.collect::<Vec<_>>(), ["damaged.9", "damaged.10"]);
+    assert_eq!(released.collect::<Vec<_>>(), ["damaged.10", "damaged.11"]);
     assert!(place.path().join("damaged.1").exists());
 }
