@@ -174,6 +174,37 @@ fn a_member_without_its_data_rejoins_and_the_runbook_still_works() {
 }
 
 #[test]
+fn a_member_returns_after_one_start_without_its_volume_unless_it_was_removed() {
+    let site = Site::new();
+    let mut nodes: Vec<_> = (0..3).map(|k| site.spawn(k, 3, "")).collect();
+    site.put();
+    let (data, volume) = (
+        site.directory.path().join("m2"),
+        site.directory.path().join("volume"),
+    );
+    let three_voters = || {
+        let members = site.members();
+        members.len() == 3 && members.iter().all(|member| member["isLearner"] != true)
+    };
+    assert!(site.has_key(2));
+    assert_eq!(nodes[2].stop(), Exit::Code(0));
+    std::fs::rename(&data, &volume).expect("it exists");
+    nodes[2] = site.start(2, 3, "");
+    eventually("three voters", three_voters);
+    assert_eq!(nodes[2].stop(), Exit::Code(0));
+    std::fs::remove_dir_all(&data).expect("it exists");
+    std::fs::rename(&volume, &data).expect("it exists");
+    nodes[2] = site.start(2, 3, "");
+    assert!(site.has_key(2));
+    eventually("three voters", three_voters);
+
+    let id = site.call(2, "maintenance/status", &json!({}))["header"]["member_id"].clone();
+    assert_eq!(nodes[2].stop(), Exit::Code(0));
+    site.call(0, "cluster/member/remove", &json!({"ID": id}));
+    assert_eq!(site.spawn(2, 3, "").wait_for_exit(), Exit::Code(0));
+}
+
+#[test]
 fn a_forgotten_force_new_cluster_splits_no_cluster() {
     const FORCE: &str = "--force-new-cluster";
     let site = Site::new();

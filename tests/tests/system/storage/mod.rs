@@ -11,6 +11,7 @@ mod memory;
 mod refetch;
 mod salvage;
 mod scrub;
+mod starts;
 
 use std::time::Duration;
 
