@@ -290,6 +290,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a member is replaced automatically during another replacement",
     ),
     (
+        "ready_before_the_promotion",
+        "a node that has caught up is ready although no quorum counts it yet (R103)",
+    ),
+    (
         "rejoin_without_limit",
         "a member is replaced automatically however often it loses its data",
     ),

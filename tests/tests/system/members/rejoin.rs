@@ -108,6 +108,26 @@ fn each_node_is_wiped_in_turn_under_writes_and_needs_no_command() {
 }
 
 #[test]
+fn a_rolling_wipe_that_waits_only_for_readiness_keeps_the_majority() {
+    let ports = PortBlock::take().expect("ports");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut nodes = three_nodes(&ports, directory.path());
+    write_marker(&nodes);
+    for node in &mut nodes {
+        node.kill9();
+        wipe(&data_of(node, directory.path()));
+        node.start();
+        let deadline = Deadline::seconds(GENEROUS);
+        // A pause would give the promotion the time that the probe must not need.
+        while let Err(reason) = node.ready() {
+            assert!(!deadline.has_passed(), "{reason}\n{}", node.output_tail());
+        }
+    }
+    wait_for_voters(&nodes[0], &ALL);
+    assert_eq!(nodes[0].http().get("k").expect("an answer").body["value"], "v");
+}
+
+#[test]
 fn damaged_files_are_moved_aside_until_the_limit_stops_the_repair() {
     let ports = PortBlock::take().expect("ports");
     let directory = tempfile::tempdir().expect("a temporary directory");

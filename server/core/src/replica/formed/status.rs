@@ -1,9 +1,11 @@
 //! The status of a node that belongs to a cluster. `/readyz`, gRPC health, `kvctl status` and the console show it.
 //!
-//! A ready node serves, is a member, knows a leader, and has applied what that leader had committed at the first
-//! contact. It neither lags for long nor waits for disk space. A ready node can still report problems.
+//! A ready node serves, knows a leader, and has applied what that leader had committed at the first contact. A
+//! committed configuration counts its vote, unless it is meant to be a learner (R103). It neither lags for long nor waits
+//! for disk space. A ready node can still report problems.
 
 use raftkv_protocol::{NodeName, RoleName, Status};
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{self as raft, Time};
 
 use super::Formed;
@@ -73,11 +75,42 @@ impl Formed {
                 voters / 2 + 1
             ));
         };
-        (!self.reads.is_caught_up()).then(|| {
+        if !self.reads.is_caught_up() {
             let (applied, commit) = (core.applied(), core.raft.commit());
-            format!("catching up with the leader {leader}: applied index {applied}, commit index {commit}")
+            return Some(format!(
+                "catching up with the leader {leader}: applied index {applied}, commit index {commit}"
+            ));
+        }
+        if !is_counted(core) {
+            return Some(format!(
+                "joining: this node has caught up, and waits until the leader {leader} has made it a voter; do not stop \
+                 another node before that"
+            ));
+        }
+        self.peers.awaited_peer(core).map(|peer| {
+            format!(
+                "the restored cluster is being formed: {peer} of --peers has not joined yet; if it is lost, start this \
+                 node again without it in --peers"
+            )
         })
     }
+}
+
+/// Returns whether the committed configuration gives this node its final role. In a joint configuration a new voter is
+/// not enough: each quorum still needs a majority of the old voters, among which a lost member may be.
+fn is_counted(core: &Core) -> bool {
+    planted!("ready_before_the_promotion" => return true);
+    let (committed, itself) = (
+        core.members.as_of(core.raft.commit()),
+        core.config.introduction.identity,
+    );
+    let votes = match &committed.outgoing {
+        Some(old_voters) => old_voters.contains(&itself),
+        None => committed
+            .member(core.raft.id())
+            .is_some_and(|member| member.voter),
+    };
+    votes || committed.held.contains(&itself)
 }
 
 /// Problem that an operator should fix although the node is ready.

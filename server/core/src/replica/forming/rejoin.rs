@@ -80,11 +80,7 @@ impl Progress {
         if core.store_number != StoreNumber::FIRST {
             self.0.step = RepairStep::CatchingUp;
         }
-        let members = core.members.as_of(core.raft.commit());
-        let itself = members.member(core.raft.id());
-        let has_its_role =
-            itself.is_some_and(|member| member.voter || members.held.contains(&member.identity));
-        if has_its_role && members.outgoing.is_none() && is_ready() {
+        if is_ready() {
             self.0.step = RepairStep::Done;
         }
     }

@@ -23,6 +23,7 @@ use crate::replica::peers::new_nodes::send_version;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::members::may_grow;
 use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::restoring::others;
 
 /// Time for which a join request proves that the node is running.
 const FRESHNESS: Duration = Duration::from_secs(5);
@@ -38,6 +39,8 @@ const CALL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct Joining {
     candidates: BTreeMap<NodeName, Candidate>,
     next_call: Time,
+    /// Whether this process has begun a restored cluster that has fewer members than `--peers` lists.
+    awaits_peers: bool,
 }
 
 #[derive(Debug)]
@@ -51,6 +54,7 @@ impl Joining {
         Joining {
             candidates: BTreeMap::new(),
             next_call: Time(0),
+            awaits_peers: false,
         }
     }
 
@@ -198,6 +202,20 @@ impl Peers {
         if core.raft.role() == RoleName::Leader {
             self.changes.grow_by(theirs);
         }
+    }
+
+    /// Follows the growth of a cluster that this process has begun after a restore.
+    pub(super) fn follow_restored_peers(&mut self, core: &Core) {
+        let is_incomplete =
+            || core.members.current().members.len() <= others(&core.config.introduction).count();
+        self.joining.awaits_peers =
+            (self.joining.awaits_peers || core.restoring.is_forming()) && is_incomplete();
+    }
+
+    /// A listed peer that the restored cluster still has to admit. Its members cannot show that one is missing.
+    pub(in crate::replica) fn awaited_peer<'a>(&self, core: &'a Core) -> Option<&'a NodeName> {
+        let mut names = others(&core.config.introduction).map(|(name, _)| name);
+        names.find(|name| self.joining.awaits_peers && core.members.current().named(name).is_none())
     }
 
     /// Contacts the addresses that operators named, and repeats the admission of learners that have not

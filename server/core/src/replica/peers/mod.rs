@@ -127,6 +127,7 @@ impl Peers {
 
     /// Sends and changes what is due. Returns the requests to forward to the leader.
     pub(super) fn poll(&mut self, core: &mut Core, now: Time, out: &mut Outbox) -> Vec<(Address, ForLeader)> {
+        self.follow_restored_peers(core);
         core.poll_restoring(now, out);
         self.request_to_join(core, now, out);
         let mut forwarded = self.drive_changes(core, now, out);

@@ -56,6 +56,7 @@ fn catcher(mutant: &str) -> fn() {
         "damaged_node_bootstraps" => {
             rejoins::two_empty_nodes_form_no_cluster_beside_an_intact_or_a_damaged_one
         }
+        "ready_before_the_promotion" => rejoins::the_next_disk_can_be_lost_as_soon_as_a_node_is_ready,
         "two_rejoins_at_once" => rejoins::one_replacement_runs_at_a_time,
         "rejoin_without_limit" => rejoins::the_fourth_loss_in_a_day_needs_an_operator,
         "removal_spares_the_successor" => rejoins::a_removed_member_stays_removed,

@@ -93,6 +93,19 @@ pub(super) fn each_node_rejoins_in_turn_and_keeps_its_member_id() {
 }
 
 #[test]
+pub(super) fn the_next_disk_can_be_lost_as_soon_as_a_node_is_ready() {
+    for seed in 0..4 {
+        let mut cluster = Cluster::ready(1220 + seed);
+        write(&mut cluster, 0, "before");
+        for lost in 0..3 {
+            lose_disk(&mut cluster, lost);
+            cluster.run_until("it is ready", |cluster| is_ready(cluster, lost));
+        }
+        assert!(found(&cluster.call(2, get("before", Consistency::Linearizable))).is_some());
+    }
+}
+
+#[test]
 fn a_held_learner_stays_one_also_if_its_address_to_join_is_dead() {
     let mut cluster = three_and(vec![joiner(4, 1)], 1201);
     cluster.start(3);

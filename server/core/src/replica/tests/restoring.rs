@@ -167,6 +167,21 @@ fn the_first_start_waits_for_every_peer_and_for_a_second_voter() {
 }
 
 #[test]
+fn r103_the_first_node_is_not_ready_before_all_peers_are_members() {
+    let mut cluster = restored([BACKUP; 3], 7);
+    cluster.run_until("it has begun", |cluster| {
+        is_superseded(cluster, 1) && is_superseded(cluster, 2)
+    });
+    cluster.wipe(1);
+    cluster.start(1);
+    cluster.run_until("the second node votes", |cluster| is_ready(cluster, 1));
+    write(&mut cluster, 0, "k");
+    assert!(!is_ready(&cluster, 0));
+    assert!(why_not_ready(&cluster, 0).contains("node3 of --peers has not joined yet"));
+    form(&mut cluster, 3);
+}
+
+#[test]
 fn nobody_gives_up_its_data_before_the_first_node_has_durably_begun() {
     let mut cluster = restored([BACKUP; 3], 2);
     cluster.stall_disk(0);

@@ -1,6 +1,6 @@
-//! Checks of replacements without an operator (I37).
+//! Checks of replacements without an operator (I37), and of the readiness of new members (I50).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_core::membership::Membership;
 use raftkv_protocol::{Member, NodeId, NodeName};
@@ -16,6 +16,8 @@ const MAX_REPLACEMENTS: u32 = 3;
 pub(super) struct Rejoins {
     members: Option<Membership>,
     counts: BTreeMap<NodeName, u32>,
+    /// Nodes that a committed configuration has meant to be learners.
+    held: BTreeSet<NodeId>,
 }
 
 impl Observer {
@@ -23,6 +25,7 @@ impl Observer {
     pub(super) fn rejoins_decided(&mut self, entry: &Entry) {
         let after = Membership::decode(&entry.payload).expect("a node has decoded it");
         let before = self.rejoins.members.replace(after.clone());
+        self.rejoins.held.extend(&after.held);
         self.rejoins.counts.retain(|name, _| after.named(name).is_some());
         let Some(before) = before.filter(|before| before.cluster == after.cluster) else {
             return;
@@ -69,6 +72,18 @@ impl Observer {
             .into_iter()
             .find(|(is_broken, _)| *is_broken)
             .map(|(_, what)| what)
+    }
+
+    /// Checks that a node is ready only after a committed configuration, which is not joint, has made it a voter.
+    pub(crate) fn check_readiness(&mut self, slot: usize, identity: NodeId, is_ready: impl FnOnce() -> bool) {
+        let mut decided = self.decided_configurations.iter().rev();
+        let is_counted = decided.any(|(_, configuration)| {
+            configuration.outgoing.is_none() && configuration.is_voter(raftkv_raft::NodeId(identity.0))
+        });
+        if self.is_watched(slot) && !is_counted && !self.rejoins.held.contains(&identity) && is_ready() {
+            let what = "is ready, but no committed configuration counts its vote".to_owned();
+            self.violate("I50", Some(slot), what);
+        }
     }
 
     /// Checks that a majority has admitted a node that gives up its damaged files.

@@ -31,6 +31,9 @@ impl World {
         process.note_batch(&outputs);
         // All decisions are checked before any of them is visible, so a crash in between changes nothing.
         self.observer.polled(id.slot, &process.node, &outputs);
+        let is_ready = || process.node.status(local).ready;
+        self.observer
+            .check_readiness(id.slot, process.node.identity(), is_ready);
         let longest = Duration::from_micros(2 * self.scenario.plan.raft.heartbeat_interval_us);
         if process.timer_wrongly_restarted(&outputs, local, longest) {
             let what = "a vote request that it refused restarted its election timer".to_owned();

@@ -55,9 +55,17 @@ fn readiness(survey: &Survey) -> Result<(), String> {
         ));
     };
     let is_ready = |member: &Member| {
-        answers
+        // During a replacement two members have one name, and the answer can be that of the old one.
+        let is_replaced = leader
+            .members
             .iter()
-            .any(|status| status.name == member.name && is_serving(status))
+            .filter(|other| other.name == member.name)
+            .count()
+            > 1;
+        !is_replaced
+            && answers
+                .iter()
+                .any(|status| status.name == member.name && is_serving(status))
     };
     match leader.members.iter().find(|member| !is_ready(member)) {
         Some(member) => {
