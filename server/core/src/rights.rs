@@ -241,7 +241,7 @@ impl Edition {
         let is_follower = raft.role() != RoleName::Leader;
         let freshness = Freshness {
             has_caught_up,
-            must_catch_up: can_have_users && (raft.leader().is_some() || !node.knows_users(now)),
+            must_catch_up: can_have_users && (node.leader_term(now).is_some() || !node.knows_users(now)),
             may_lag: users.is_enabled() || (is_follower && (can_have_users || !has_caught_up)),
         };
         let identity = |users: &AuthState| (users.revision(), users.is_enabled());

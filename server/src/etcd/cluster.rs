@@ -39,6 +39,7 @@ pub(super) async fn status(session: &Session, _: Empty) -> Result<StatusResponse
     let (header, status) = session.service.status().await?;
     let statistics = session.service.statistics().await?;
     let leader = members::known(&session.service).await?.1.leader;
+    let leader = leader.filter(|_| session.service.node.state().leader_term().is_some());
     let no_leader = leader.is_none().then(|| errors::NO_LEADER.to_string());
     let alarms = alarms(&statistics).map(|(_, name)| format!("memberID:{} alarm:{name}", header.node.0));
     let size = statistics.data_bytes().cast_signed();

@@ -212,7 +212,7 @@ impl NodeLoop {
         }
         let mut outputs = std::mem::take(&mut self.outputs);
         self.node.poll(now, &mut outputs);
-        self.publish_state();
+        self.publish_state(now);
         self.publish_users(now);
         self.publish_watch_start();
         self.answered_at = self.clock.now();

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use raftkv_protocol::{ClusterVersion, PeerMessage, RaftBody};
-use raftkv_raft::{Index, Raft, Time};
+use raftkv_raft::{Index, Time};
 use tracing::info;
 
 use super::NodeLoop;
@@ -71,12 +71,8 @@ impl NodeLoop {
         }
     }
 
-    pub(super) fn publish_state(&self) {
-        let leader_term = self
-            .node
-            .raft()
-            .filter(|raft| raft.leader().is_some())
-            .map(Raft::term);
+    pub(super) fn publish_state(&self, now: Time) {
+        let leader_term = self.node.leader_term(now);
         if leader_term.is_some() {
             self.reports.has_known_leader.set(true);
         }

@@ -12,7 +12,6 @@ use crate::replica::reading::consistency::ReadConsistency;
 use crate::replica::reading::lookups::several;
 use crate::replica::reading::ranges::AskedPage;
 use crate::replica::reading::reads::{PendingRead, Wanted};
-use crate::replica::reading::watches::Watches;
 use crate::replica::shared::core::Ending;
 use crate::replica::shared::outbox::{Asked, Outbox, Ticket};
 use crate::replica::writing::forwarding::Forwarded;
@@ -135,7 +134,7 @@ impl Formed {
     /// See [`Replica::local_watch_start`](crate::internal::Replica::local_watch_start).
     pub(in crate::replica) fn local_watch_start(&self, out: &Outbox) -> Option<Header> {
         let is_caught_up = self.starting.has_caught_up() && self.reads.is_caught_up();
-        Watches::local_start(&self.core, out).filter(|_| is_caught_up)
+        self.watches.local_start(&self.core, out).filter(|_| is_caught_up)
     }
 
     /// Ends the pending requests, if this node has just found that it must not serve them.

@@ -11,9 +11,6 @@ use raftkv_raft::{self as raft, Time};
 use super::Formed;
 use crate::replica::shared::core::Core;
 
-/// Number of election time-outs after which a learner stops naming a silent leader. A voter has campaigned by then.
-const SILENT_TIMEOUTS: u32 = 2;
-
 impl Formed {
     pub(in crate::replica) fn status(&self, now: Time) -> Status {
         let (core, role, backlog) = (&self.core, role(&self.core), self.backlog(now));
@@ -122,14 +119,8 @@ fn hindrance(core: &Core) -> Option<String> {
     disk.or_else(|| core.store.hold_explanation()).map(str::to_owned)
 }
 
-/// The known leader. A learner never campaigns, so Raft keeps its leader for any time.
 fn leader(core: &Core, now: Time) -> Option<NodeName> {
-    let longest = core.config.raft.election_timeout * SILENT_TIMEOUTS;
-    let is_silent = core
-        .raft
-        .leader_contact(now)
-        .is_some_and(|silence| silence > longest);
-    core.leader_name().filter(|_| is_voter(core) || !is_silent)
+    core.leader_name().filter(|_| core.has_leader(now))
 }
 
 fn role(core: &Core) -> RoleName {
@@ -137,17 +128,7 @@ fn role(core: &Core) -> RoleName {
         _ if core.presences.is_out() => RoleName::Learner,
         raft::RoleName::Leader => RoleName::Leader,
         raft::RoleName::PreCandidate | raft::RoleName::Candidate => RoleName::Candidate,
-        raft::RoleName::Follower if is_voter(core) => RoleName::Follower,
+        raft::RoleName::Follower if core.is_voter() => RoleName::Follower,
         raft::RoleName::Follower => RoleName::Learner,
     }
-}
-
-fn is_voter(core: &Core) -> bool {
-    let id = core.raft.id();
-    let configuration = core.raft.configuration();
-    let in_outgoing = configuration
-        .outgoing
-        .as_ref()
-        .is_some_and(|voters| voters.contains(&id));
-    configuration.voters.contains(&id) || in_outgoing
 }

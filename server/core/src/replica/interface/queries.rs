@@ -128,6 +128,13 @@ impl Replica {
         self.formed().map(|formed| &formed.core.raft)
     }
 
+    /// The term of the leader; `None`: no leader is known, or this learner has not heard it for a while.
+    #[must_use]
+    pub fn leader_term(&self, now: Time) -> Option<raft::Term> {
+        let core = &self.formed()?.core;
+        core.has_leader(now).then(|| core.raft.term())
+    }
+
     /// The store, if the node belongs to a cluster.
     #[must_use]
     pub fn store(&self) -> Option<&Store> {

@@ -70,17 +70,18 @@ impl Watches {
     }
 
     /// The state after which a watch can begin without a confirmation, on a node that has caught up.
-    pub(crate) fn local_start(core: &Core, out: &Outbox) -> Option<Header> {
+    pub(crate) fn local_start(&self, core: &Core, out: &Outbox) -> Option<Header> {
         let serves = core.mode().outage.is_none();
         // A follower can answer a write before it has applied it.
         let is_shown_applied = out.shown_revision() <= core.store.revision() && !core.store.is_within_entry();
-        (serves && is_shown_applied && core.raft.leader().is_some()).then(|| core.header())
+        let has_leader = core.raft.leader().is_some() && self.sight == Sight::Clear;
+        (serves && is_shown_applied && has_leader).then(|| core.header())
     }
 
     /// Ends all watches when no leader has been known for [`BLIND_AFTER`].
     pub(crate) fn poll(&mut self, core: &Core, now: Time, out: &mut Outbox) {
         self.sight = match self.sight {
-            _ if core.raft.leader().is_some() => Sight::Clear,
+            _ if core.has_leader(now) => Sight::Clear,
             Sight::Clear => Sight::Fading(now.after(BLIND_AFTER)),
             Sight::Fading(at) if now >= at => {
                 mark("watches ended, no leader is known");

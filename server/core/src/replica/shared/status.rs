@@ -15,6 +15,9 @@ pub const NO_LEADER_FOR_CHANGE: &str = "no leader is known, so members can not b
     if the majority is permanently lost, run `raftkv recover` (in a Cargo build: `server recover`) on a \
     copy of a surviving data directory";
 
+/// Number of election time-outs after which a learner gives up a silent leader. A voter has campaigned by then.
+const SILENT_TIMEOUTS: u32 = 2;
+
 impl Core {
     pub(crate) fn header(&self) -> Header {
         Header {
@@ -146,6 +149,20 @@ impl Core {
     pub(crate) fn has_joined(&self) -> bool {
         let identity = self.config.introduction.identity;
         !self.members.current().was_removed(identity) && !self.members.ever_named(self.raft.id())
+    }
+
+    pub(crate) fn is_voter(&self) -> bool {
+        self.raft.configuration().is_voter(self.raft.id())
+    }
+
+    /// Returns whether a leader is known. A learner never campaigns, so Raft keeps its leader for any time.
+    pub(crate) fn has_leader(&self, now: Time) -> bool {
+        let longest = self.config.raft.election_timeout * SILENT_TIMEOUTS;
+        let is_silent = self
+            .raft
+            .leader_contact(now)
+            .is_some_and(|silence| silence > longest);
+        self.raft.leader().is_some() && (!is_silent || self.is_voter())
     }
 
     pub(crate) fn leader_name(&self) -> Option<NodeName> {

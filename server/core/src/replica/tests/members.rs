@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Address, Answer, Consistency, ErrorCode, Force, Member, MemberCommand, MembershipMessage,
-    MembershipStatus, MembershipStatusReply, NodeName, PeerMessage, Promotion, Request, Response,
+    Address, Answer, Consistency, ErrorCode, Force, KeySpan, Member, MemberCommand, MembershipMessage,
+    MembershipStatus, MembershipStatusReply, NodeName, PeerMessage, Promotion, Request, Response, Revision,
+    WatchRequest, WatchStart,
 };
 use raftkv_raft::Transition;
 
@@ -182,6 +183,20 @@ fn learner_is_ready_only_while_it_hears_a_leader() {
             .not_ready_because
             .unwrap()
             .starts_with("no leader is known")
+    );
+    let node = &cluster.node(3).replica;
+    assert_eq!(
+        (node.leader_term(cluster.now), node.local_watch_start()),
+        (None, None)
+    );
+    cluster.run_for(Duration::from_secs(6));
+    let watch = WatchRequest {
+        start: WatchStart::Revision(Revision(1)),
+        ..WatchRequest::new(KeySpan::all())
+    };
+    assert_eq!(
+        code(&cluster.call(3, Request::Watch(watch))),
+        Some(ErrorCode::NoLeader)
     );
     cluster.rejoin(3);
     cluster.run_until("it is ready again", Cluster::all_ready);
