@@ -8,8 +8,8 @@ const NOBODY = {
   name: null, method: 'none', expires: null, admin: false, roles: [], read: [], write: [], read_ranges: [], write_ranges: [],
 };
 
-/** The answer of `/v1/whoami`. */
-export const account = { ...NOBODY, access_control: false, tokens: false, users: false };
+/** The answer of `/v1/whoami`. `access_control` is null until the node has given one. */
+export const account = { ...NOBODY, access_control: /** @type {?boolean} */ (null), tokens: false, users: false };
 
 /** The ranges for which the user has the right `read` or `write`. `to` is null if a range has no end. */
 export const ranges = right =>

@@ -22,7 +22,7 @@ const TABS = new Map(Object.entries({ users: usersTab, roles: rolesTab, tokens: 
 
 /** Explains the rules while the users of the cluster do not decide. */
 function rulesNotice() {
-  if (account.users) return null;
+  if (account.users || account.access_control === null) return null;
   if (!account.access_control) {
     return h('div.notice.warn', h('strong', 'Authentication is disabled: every client may do everything'),
       h('p', 'Users, roles and tokens have no effect yet. Create the user root and enable them with ',

@@ -205,11 +205,24 @@ impl From<Need> for Needs {
 }
 
 /// Facts about the age of a node's users.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Freshness {
     has_caught_up: bool,
+    knows_users: bool,
     must_catch_up: bool,
     may_lag: bool,
+}
+
+impl Default for Freshness {
+    /// A node without a log knows nothing, not even that its cluster has no users.
+    fn default() -> Freshness {
+        Freshness {
+            has_caught_up: false,
+            knows_users: false,
+            must_catch_up: true,
+            may_lag: true,
+        }
+    }
 }
 
 /// The users that a node has applied, with all that depends on them. It is one value, so no thread sees a part of a
@@ -239,9 +252,12 @@ impl Edition {
             false => node.info().cluster_version > Some(ClusterVersion::V1),
         };
         let is_follower = raft.role() != RoleName::Leader;
+        let knows_users = node.knows_users(now);
         let freshness = Freshness {
             has_caught_up,
-            must_catch_up: can_have_users && (node.leader_term(now).is_some() || !node.knows_users(now)),
+            knows_users,
+            must_catch_up: !node.knows_cluster()
+                || (can_have_users && (node.leader_term(now).is_some() || !knows_users)),
             may_lag: users.is_enabled() || (is_follower && (can_have_users || !has_caught_up)),
         };
         let identity = |users: &AuthState| (users.revision(), users.is_enabled());
@@ -279,6 +295,13 @@ impl Edition {
     #[must_use]
     pub fn must_catch_up(&self) -> bool {
         self.freshness.must_catch_up
+    }
+
+    /// Returns whether authentication may seem disabled only because the node is starting. The method is unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_miss_users(&self) -> bool {
+        !self.users.is_enabled() && !self.freshness.knows_users
     }
 
     /// Returns whether another node can have acknowledged a change of users that this one has not applied.

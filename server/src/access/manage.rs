@@ -26,7 +26,10 @@ impl Login {
     pub(crate) async fn manage(&self, node: &impl NodeAccess, request: AuthRequest) -> Served {
         let users = &self.caller().users;
         let answer = match request {
-            AuthRequest::WhoAmI => AuthAnswer::Identity(self.identity()),
+            AuthRequest::WhoAmI => {
+                self.confirm_rules(node).await?;
+                AuthAnswer::Identity(self.identity())
+            }
             AuthRequest::Login { name, password } => {
                 users.catch_up(node).await?;
                 let failed = |reason: &str| audit::failed_login(self.caller(), Some(&name), reason);
@@ -70,6 +73,21 @@ impl Login {
             }
         };
         Ok((node.call(Request::Status.into()).await?.header, answer))
+    }
+
+    /// Checks that the rules of this login are those of the cluster, and not the absence of rules on a starting node.
+    ///
+    /// # Errors
+    /// If the node cannot tell, or has learned of other rules since the login.
+    pub(crate) async fn confirm_rules(&self, node: &impl NodeAccess) -> Result<(), Failure> {
+        self.caller().users.learn(node).await?;
+        match self.rules() == self.caller().rules() {
+            true => Ok(()),
+            false => Err(Failure::new(
+                ErrorCode::NotServing,
+                "this node has learned of other users during the request; retry",
+            )),
+        }
     }
 
     /// The client and its rights.

@@ -146,6 +146,11 @@ impl Users {
         self.applied.borrow().edition.confirm(guard, need)
     }
 
+    /// See [`Edition::may_miss_users`].
+    pub(crate) fn may_miss_users(&self) -> bool {
+        self.applied.borrow().edition.may_miss_users()
+    }
+
     pub(super) fn may_lag(&self) -> bool {
         self.applied.borrow().edition.may_lag()
     }
@@ -153,11 +158,23 @@ impl Users {
     /// Waits for the changes that were acknowledged elsewhere, so that a refusal is not caused by lag. A node
     /// without a leader does not wait, unless it is starting.
     pub(crate) async fn catch_up(&self, node: &impl NodeAccess) -> Result<(), Failure> {
-        let must_catch_up = self.applied.borrow().edition.must_catch_up();
-        if must_catch_up {
-            pass_barrier(node).await?;
+        self.catch_up_if(node, Edition::must_catch_up).await
+    }
+
+    /// Waits until a starting node knows whether authentication is enabled.
+    pub(super) async fn learn(&self, node: &impl NodeAccess) -> Result<(), Failure> {
+        self.catch_up_if(node, Edition::may_miss_users).await
+    }
+
+    /// A node that finds no leader can come to trust its own users during the wait.
+    async fn catch_up_if(&self, node: &impl NodeAccess, is_due: fn(&Edition) -> bool) -> Result<(), Failure> {
+        if !is_due(&self.applied().edition) {
+            return Ok(());
         }
-        Ok(())
+        match pass_barrier(node).await {
+            Err(failure) if is_due(&self.applied().edition) => Err(failure),
+            _ => Ok(()),
+        }
     }
 }
 

@@ -22,8 +22,6 @@ pub(super) async fn list(session: &Session, request: MemberListRequest) -> Resul
         session.service.catch_up().await?;
     }
     let (header, list) = known(&session.service).await?;
-    // Clients would replace their endpoints by an empty list.
-    header.cluster.ok_or(errors::NO_LEADER)?;
     Ok(response(&session.service, &header, &list))
 }
 

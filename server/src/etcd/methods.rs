@@ -214,7 +214,31 @@ impl Route {
 }
 
 impl Method {
+    /// Until the node knows its cluster, it knows neither its state nor who may see it. Only its health is served.
     fn call(
+        &'static self,
+        service: &Arc<Service>,
+        (credentials, client): (&Caller, &Transfer),
+        encoding: Encoding,
+        mut request: Request<RequestBody>,
+    ) -> BoxFuture<'static, Response> {
+        if service.node.state().membership.has_begun() || self.name.service == "grpc.health.v1.Health" {
+            return self.call_at_member(service, (credentials, client), encoding, request);
+        }
+        let (service, credentials, client) = (service.clone(), credentials.clone(), client.clone());
+        Box::pin(async move {
+            let called = match service.learn_cluster().await {
+                Ok(()) => self.call_at_member(&service, (&credentials, &client), encoding, request),
+                Err(status) => {
+                    discard_refused(&mut request, &service.settings).await;
+                    self.call_as(&service, (Err(status), client), encoding, request)
+                }
+            };
+            called.await
+        })
+    }
+
+    fn call_at_member(
         &'static self,
         service: &Arc<Service>,
         (credentials, client): (&Caller, &Transfer),

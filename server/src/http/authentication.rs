@@ -17,6 +17,7 @@ use raftkv_protocol::{AuthError, Failure, KeySpan, LoginMethod, RuleSource};
 use raftkv_tls::token::TOKEN_PREFIX;
 
 use super::answer::{JSON, json_bytes};
+use super::api::Shared;
 use super::documents::{Identity, KeyRange, Nullable, Octets};
 use super::error::{HttpError, Refused};
 use crate::access::{Caller, Grants, Login, NodeAccess, audit};
@@ -222,7 +223,11 @@ impl HttpBody for WhileLoggedIn {
 pub(super) const WHOAMI: &str = "/v1/whoami";
 
 /// `GET /v1/whoami`
-pub(super) async fn whoami(Extension(login): Extension<Login>) -> Response {
+pub(super) async fn whoami(Extension(api): Shared, Extension(login): Extension<Login>) -> Response {
+    let node = api.node_handle.with_timeout(api.request_timeout);
+    if let Err(failure) = login.confirm_rules(&node).await {
+        return HttpError::from(failure).into_response();
+    }
     let known = login.identity();
     let limited = login.grants().filter(|grants| !grants.is_administrator());
     let prefixes = |granted: fn(&Grants) -> Vec<Bytes>| match limited {

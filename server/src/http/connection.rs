@@ -28,6 +28,7 @@ use super::counts::Counts;
 use super::error::HttpError;
 use super::executor::{Executor, with_requests};
 use super::foreign_page;
+use super::newcomer;
 use super::pacing::Pacing;
 use super::plain;
 use super::services::Services;
@@ -62,6 +63,10 @@ pub(super) struct Connection {
 impl Connection {
     /// Answers the requests of one connection until it or the server ends.
     pub(super) async fn run(self, stream: Box<dyn Transport>, credentials: Caller) -> io::Result<()> {
+        let stream = match self.services.membership() {
+            Some(membership) => newcomer::admit(stream, membership, &self.stop).await?,
+            None => stream,
+        };
         let transfer = Transfer::default();
         let too_slow = pin!(transfer.too_slow(self.client.0));
         let after_upgrade = AfterUpgrade::default();

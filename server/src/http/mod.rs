@@ -66,6 +66,7 @@ mod list;
 mod listing;
 mod members;
 mod metered;
+mod newcomer;
 mod number;
 mod pacing;
 mod parameter;

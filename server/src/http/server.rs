@@ -22,7 +22,7 @@ use super::executor::Executor;
 use super::services::Services;
 use super::sockets::{Accepted, HttpSocket, Sockets};
 use super::threads;
-use super::tls::Transport;
+use super::tls::{HTTP1_FIRST, PROTOCOLS, Transport};
 use crate::access::AccessFile;
 use crate::client::Client;
 use crate::config::{EtcdPorts, Proxies, RequestSettings};
@@ -352,13 +352,12 @@ async fn run(
     };
     connection.plain = None;
     let trust = Trust::begin(Some(tls));
-    let stream = super::tls::accept(
-        stream,
-        connection.client.0,
-        tls,
-        connection.http.is_http2_available(),
-    )
-    .await?;
+    let protocols = match connection.services.membership() {
+        _ if !connection.http.is_http2_available() => &[],
+        Some(membership) if !membership.has_begun() => HTTP1_FIRST,
+        _ => PROTOCOLS,
+    };
+    let stream = super::tls::accept(stream, connection.client.0, tls, protocols).await?;
     let presented = stream.get_ref().1.peer_certificates().map(Vec::from);
     let credentials = credentials(
         (access, connection.services.users()),

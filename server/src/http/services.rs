@@ -164,6 +164,11 @@ impl Services {
         &self.api.node_handle.state().users
     }
 
+    /// The event before which gRPC clients are kept away; `None`: the port serves only probes.
+    pub(super) fn membership(&self) -> Option<&Stop> {
+        (self.served == Served::All).then(|| &self.api.node_handle.state().membership)
+    }
+
     fn call_as(
         &self,
         login: Login,

@@ -20,7 +20,10 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const HANDSHAKE_RECORD: u8 = 0x16;
 
 /// Protocols for ALPN, the preferred one first. A client that offers only others is refused.
-const PROTOCOLS: [&str; 3] = ["h2", "http/1.1", "http/1.0"];
+pub(super) const PROTOCOLS: &[&str] = &["h2", "http/1.1", "http/1.0"];
+
+/// The protocols while HTTP/2 has to wait (`newcomer.rs`). Probes and browsers offer both, and gRPC only HTTP/2.
+pub(super) const HTTP1_FIRST: &[&str] = &["http/1.1", "http/1.0", "h2"];
 
 /// The answer to plain HTTP. Without it curl and browsers would report a broken connection.
 const PLAIN_REFUSED: &str = "this port requires TLS: use https://";
@@ -51,15 +54,15 @@ pub(super) async fn accept(
     stream: Box<dyn Transport>,
     from: Option<SocketAddr>,
     tls: &Tls,
-    offers_http2: bool,
+    protocols: &[&str],
 ) -> io::Result<TlsStream<Box<dyn Transport>>> {
     let accept = async {
         if let Some(tcp) = stream.tcp() {
             refuse_plain(tcp).await?;
         }
         let mut config = tls.node().acceptor();
-        if offers_http2 {
-            Arc::make_mut(&mut config).alpn_protocols = PROTOCOLS.map(Vec::from).to_vec();
+        if !protocols.is_empty() {
+            Arc::make_mut(&mut config).alpn_protocols = protocols.iter().copied().map(Vec::from).collect();
         }
         let accepted = TlsAcceptor::from(config).accept(stream).await;
         // The error includes the alert of TLS itself.

@@ -61,6 +61,8 @@ pub(crate) struct NodeState {
     cluster_version: AtomicU8,
     member_id: AtomicU64,
     watch_start: Mutex<Option<Header>>,
+    /// Begins when the node knows its cluster; see [`crate::internal::Replica::knows_cluster`].
+    pub(crate) membership: Stop,
     /// Begins when the node learns that it was removed from its cluster.
     pub(crate) removal: Stop,
     pub(crate) leaving: Leaving,

@@ -111,7 +111,7 @@ impl NodeContext {
         }
         if has_users && self.tls.is_none() {
             info.warnings.push(PORT_UNPROTECTED.to_owned());
-        } else {
+        } else if !self.users.may_miss_users() {
             info.warnings.extend(self.open_ports());
         }
     }

@@ -101,6 +101,10 @@ impl NodeLoop {
     /// Publishes the applied users, and how far they can be trusted.
     pub(super) fn publish_users(&mut self, now: Time) {
         self.reports.have_users_changed |= self.state.users.publish(&self.node, now);
+        // The calls that this releases need those users.
+        if !self.state.membership.has_begun() && self.node.knows_cluster() {
+            self.state.membership.begin();
+        }
         if let Some(file) = &self.context.access
             && self.node.store().map(Store::cluster_version) > Some(ClusterVersion::V1)
         {

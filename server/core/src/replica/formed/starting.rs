@@ -76,6 +76,13 @@ impl Starting {
         self.knowledge == Knowledge::CaughtUp
     }
 
+    /// Returns whether the state, after the replay, includes the entry that has admitted this node. Any earlier state
+    /// says nothing about the cluster (R79).
+    pub(crate) fn knows_cluster(&self, core: &Core) -> bool {
+        let members = core.members.as_of(core.applied().max(self.stored_commit));
+        members.member(core.raft.id()).is_some() || members.was_removed(core.config.introduction.identity)
+    }
+
     /// Returns whether the applied users may decide about local reads.
     pub(crate) fn knows_users(&self, core: &Core, now: Time) -> bool {
         planted!("restart_ignores_changes_of_users_in_the_log" => return self.trusts_applied_users(core, now));

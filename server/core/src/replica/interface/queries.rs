@@ -166,6 +166,20 @@ impl Replica {
             .is_some_and(|formed| formed.starting.has_caught_up())
     }
 
+    /// Returns whether the node has a log, and has applied its own admission.
+    #[must_use]
+    pub fn knows_cluster(&self) -> bool {
+        self.formed()
+            .is_some_and(|formed| formed.starting.knows_cluster(&formed.core))
+    }
+
+    /// The revision that the node reports about itself; 0: it does not know its cluster yet.
+    pub(super) fn revision(&self) -> Revision {
+        self.store()
+            .filter(|_| self.knows_cluster())
+            .map_or(Revision(0), Store::revision)
+    }
+
     /// Returns whether the applied users may decide about local reads.
     #[must_use]
     pub fn knows_users(&self, now: Time) -> bool {
@@ -196,7 +210,10 @@ impl Replica {
     #[must_use]
     pub fn status(&self, now: Time) -> Status {
         match &self.phase {
-            Phase::Formed(formed) => formed.status(now),
+            Phase::Formed(formed) => Status {
+                revision: self.revision(),
+                ..formed.status(now)
+            },
             Phase::Bootstrapping(_) | Phase::Creating { .. } => Status {
                 name: self.settings.introduction.name.clone(),
                 role: RoleName::Learner,
@@ -204,7 +221,7 @@ impl Replica {
                 term: 0,
                 commit_index: 0,
                 applied_index: 0,
-                revision: Revision(1),
+                revision: self.revision(),
                 cluster: None,
                 version: self.settings.version.clone(),
                 members: Vec::new(),

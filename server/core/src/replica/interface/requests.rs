@@ -1,6 +1,6 @@
 //! Acceptance of requests: a replica answers them itself, holds them back, refuses them, or passes them to a part.
 
-use raftkv_protocol::{Answer, ErrorCode, Failure, Header, Request, Response, Revision, ScrubCommand};
+use raftkv_protocol::{Answer, ErrorCode, Failure, Header, Request, Response, ScrubCommand};
 use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{RoleName, Time};
 
@@ -92,12 +92,15 @@ impl Replica {
 
     fn header(&self) -> Header {
         match self.formed() {
-            Some(formed) => formed.core.header(),
+            Some(formed) => Header {
+                revision: self.revision(),
+                ..formed.core.header()
+            },
             None => Header {
                 cluster: None,
                 node: self.identity(),
                 term: 0,
-                revision: Revision(1),
+                revision: self.revision(),
                 epoch: FIRST_EPOCH,
             },
         }

@@ -63,6 +63,12 @@ impl Observer {
         let view = self.current[slot];
         let stored = self.views[view].stored_commit;
         let least = self.model.revision_at_index(stored);
+        let identity = raftkv_raft::NodeId(self.views[view].identity);
+        let mut decided = self.decided_configurations.iter();
+        if revision == 0 && !decided.any(|(index, members)| *index <= stored && members.is_member(identity)) {
+            // The node has started before its admission, and claims nothing.
+            return;
+        }
         // A node in quarantine serves no data, and its status says so.
         if stored > 0 && Some(revision) < least && !self.accused.contains(&view) {
             let what =

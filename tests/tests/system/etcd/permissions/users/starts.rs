@@ -1,12 +1,12 @@
 //! The data that a node shows right after its start or its join.
 
-use std::io::Read;
+use std::io::{Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raftkv_etcd::Status;
 use raftkv_etcd::messages::*;
-use raftkv_harness::{Cluster, Deadline, Kvctl, PATIENCE, agent, block_on, eventually};
+use raftkv_harness::{Cluster, Deadline, Kvctl, PATIENCE, agent, block_on, eventually, get, ok, post};
 use raftkv_protocol::{Consistency, Request, Speaker};
 
 use super::enable;
@@ -202,6 +202,65 @@ fn a_joining_node_admits_no_watch_of_the_history_before_authentication() {
         let added = added.join().unwrap();
         assert_eq!(cluster.node(node).ready(), Ok(()), "{added:?}");
     });
+}
+
+#[test]
+fn a_node_that_waits_for_its_admission_claims_nothing_and_takes_no_grpc_client() {
+    let mut cluster = start_nodes(1);
+    cluster.enable_users();
+    let token = cluster.token().expect("a token").to_owned();
+    let node = cluster.start_joining(0);
+    eventually("the node has asked to join", || {
+        cluster
+            .node(node)
+            .ready()
+            .is_err_and(|why| why.contains("waiting for admission"))
+    });
+    for (call, body) in [
+        ("auth/authenticate", r#"{"name":"root","password":"root"}"#),
+        ("auth/status", "{}"),
+        ("maintenance/status", "{}"),
+        ("maintenance/alarm", "{}"),
+        ("maintenance/defragment", "{}"),
+        ("cluster/member/list", "{}"),
+    ] {
+        let answer = post(&cluster.url(node, &format!("/v3/{call}")), body);
+        assert_eq!(
+            (answer.status, answer.body["code"].as_u64()),
+            (503, Some(14)),
+            "{call}: {answer:?}"
+        );
+    }
+    assert_eq!(get(&cluster.url(node, "/v1/whoami")).status, 503);
+    assert_eq!(get(&cluster.url(node, "/status")).body["revision"], 0);
+
+    let ports = cluster.native_ports();
+    let (alone, both) = (Kvctl::new(&ports[node..]), Kvctl::new(&[ports[node], ports[0]]));
+    for line in [
+        &["whoami", "--timeout=500ms"][..],
+        &["auth", "status", "--timeout=500ms"],
+    ] {
+        let printed = alone.run(line);
+        assert!(
+            printed.code != Some(0) && printed.stdout.is_empty(),
+            "{printed:?}"
+        );
+    }
+    assert!(ok(alone.run(&["status", "--token", &token])).contains("waiting for admission"));
+    ok(both.run(&["set", "k", "secret", "--token", &token]));
+    let watch = both.start(&["watch", "k", "--from-revision", "1", "--token", &token]);
+    assert!(watch.line(Deadline::after(PATIENCE)).contains("secret"));
+
+    // A gRPC client uses an endpoint as soon as that answers its preface.
+    let first_byte = || {
+        let mut stream = std::net::TcpStream::connect(("127.0.0.1", cluster.node(node).http_port())).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+        stream.read_exact(&mut [0]).is_ok()
+    };
+    assert!(!first_byte());
+    ok(both.run(&["member", "add", "n2", "--token", &token, "--timeout=60s"]));
+    eventually("the node takes gRPC clients", first_byte);
 }
 
 /// The revision, the value of `k` and the number of members, from the node's own state.
