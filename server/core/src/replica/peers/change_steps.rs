@@ -137,7 +137,7 @@ impl Peers {
         }))
     }
 
-    /// The step for a member that is being replaced by `learner`, which may have lost its disk too.
+    /// The step for a member that is being replaced by `learner`, which may have lost its disk too, or have died.
     fn step_during_replacement(
         &self,
         core: &Core,
@@ -146,12 +146,16 @@ impl Peers {
         learner: NodeId,
     ) -> Result<Option<Step>, Unfit> {
         let current = core.members.current();
-        let theirs = self.candidate(core, now, name).filter(|_| core.config.may_repair);
-        let lost = theirs.and_then(|theirs| occupant(current, theirs));
-        match (theirs, lost.filter(|lost| lost.identity == learner)) {
-            (Some(_), Some(_)) if core.is_alive(now, learner) => Ok(None),
-            (Some(theirs), Some(lost)) => {
+        let theirs = self.candidate(core, now, name);
+        let place = theirs.and_then(|theirs| occupant(current, theirs));
+        let is_alive = core.is_alive(now, learner);
+        match (theirs, current.member(raft::NodeId(learner.0))) {
+            (Some(_), lost) if is_alive && place == lost => Ok(None),
+            (Some(theirs), Some(lost)) if !is_alive => {
                 self.check_version(core, now, theirs)?;
+                if place.is_none() {
+                    self.check_address(core, theirs, None)?;
+                }
                 Ok(Some(Step {
                     membership: with_successor(current, lost, theirs),
                     subject: theirs.identity,

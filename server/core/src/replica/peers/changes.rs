@@ -240,6 +240,7 @@ impl Peers {
             self.promote_who_caught_up(core, now);
             self.store_urls(core, now);
             self.drop_needless_successor(core, now);
+            self.rejoins.follow_learners(core, now);
         }
         forwarded
     }

@@ -14,7 +14,7 @@
 //!
 //! **A removed member stays removed.** Its name has no place any more.
 //!
-//! **Limits.** One replacement runs at a time. The roster records them, so every leader knows their number.
+//! **Limits.** One replacement runs at a time; one whose learner has long been silent does not run. The roster records them, so every leader knows their number.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,6 +43,9 @@ const FRESHNESS: Duration = Duration::from_secs(10);
 /// Time for which the old member must run again before its silent successor is removed.
 const RETURN_PATIENCE: Duration = Duration::from_secs(10);
 
+/// Time of silence after which a learner no longer holds up other replacements. It stays a member, and can return.
+const SILENCE_PATIENCE: Duration = Duration::from_secs(10);
+
 /// Maximum number of remembered nodes.
 const MAX_APPLICANTS: usize = 64;
 
@@ -52,6 +55,8 @@ pub(super) struct Rejoins {
     applicants: BTreeMap<NodeId, Applicant>,
     /// A silent learner, and the time since which the member that it replaces is running again.
     needless: Option<(NodeId, Term, Time)>,
+    /// The silent learners of replacements, and the time since which the leader of this term has missed each.
+    silent: BTreeMap<(NodeId, Term), Time>,
 }
 
 #[derive(Debug)]
@@ -82,6 +87,21 @@ impl Rejoins {
         self.applicants.insert(theirs.identity, applicant);
         Some(now.since(since))
     }
+
+    /// Follows the learners of replacements, on a leader.
+    pub(super) fn follow_learners(&mut self, core: &Core, now: Time) {
+        let learners = core.members.current().replacing.iter().map(|pair| pair.new);
+        let silent = learners.filter(|learner| !core.is_alive(now, *learner));
+        let keys = silent.map(|learner| (learner, core.raft.term()));
+        self.silent = keys
+            .map(|key| (key, self.silent.get(&key).copied().unwrap_or(now)))
+            .collect();
+    }
+
+    fn has_died(&self, core: &Core, now: Time, learner: NodeId) -> bool {
+        let since = self.silent.get(&(learner, core.raft.term()));
+        since.is_some_and(|since| now.since(*since) >= SILENCE_PATIENCE)
+    }
 }
 
 /// The member with the name and the address of a new node. During a replacement this is the learner.
@@ -91,9 +111,17 @@ pub(super) fn occupant<'a>(members: &'a Membership, theirs: &Introduction) -> Op
 }
 
 /// The members after a new node has come for the place of `old`. A voter stays until its successor has caught up. A
-/// learner leaves at once, and its successor inherits its task.
+/// learner leaves at once, and its successor inherits its task. An earlier successor of `old` leaves too.
 pub(super) fn with_successor(current: &Membership, old: &Member, theirs: &Introduction) -> Membership {
-    let stays = |member: &&Member| member.voter || member.identity != old.identity;
+    let has_succeeded = |new| {
+        current.replacing.contains(&Replacement {
+            new,
+            old: old.identity,
+        })
+    };
+    let stays = |member: &&Member| {
+        member.voter || !(member.identity == old.identity || has_succeeded(member.identity))
+    };
     let members = current.members.iter().filter(stays).cloned();
     let mut next = current.towards(members.chain([learner(theirs)]).collect());
     let inherited = current.replacing.iter().find(|pair| pair.new == old.identity);
@@ -144,14 +172,21 @@ fn is_occupied(core: &Core, now: Time, theirs: &Introduction) -> bool {
 }
 
 /// The reason for which a replacement has to wait.
-fn obstacle(core: &Core, now: Time, theirs: &Introduction, old: &Member) -> Option<String> {
+fn obstacle(
+    rejoins: &Rejoins,
+    core: &Core,
+    now: Time,
+    theirs: &Introduction,
+    old: &Member,
+) -> Option<String> {
     let (current, name) = (core.members.current(), &theirs.name);
     if is_occupied(core, now, theirs) {
         return Some(format!(
             "another process still answers as {name}; if this one is a second, give it another name and address"
         ));
     }
-    let other = current.replacing.iter().find(|pair| pair.new != old.identity);
+    let runs = |pair: &&Replacement| pair.new != old.identity && !rejoins.has_died(core, now, pair.new);
+    let other = current.replacing.iter().find(runs);
     let other = current.member(raft::NodeId(other?.new.0))?;
     planted!("two_rejoins_at_once" => return None);
     Some(format!("the replacement of {} has to end first", other.name))
@@ -204,7 +239,7 @@ impl Peers {
         (theirs, old): (&Introduction, &Member),
         is_due: bool,
     ) -> RejoinVerdict {
-        if let Some(obstacle) = obstacle(core, now, theirs, old) {
+        if let Some(obstacle) = obstacle(&self.rejoins, core, now, theirs, old) {
             return RejoinVerdict::Waits(obstacle);
         }
         if let Some(reason) = limit_reached(core, now, &theirs.name) {
@@ -233,7 +268,7 @@ impl Peers {
     }
 
     /// Removes a silent learner if the member that it replaces runs again at its address, as after a late mount of
-    /// a volume. The learner would block all other replacements.
+    /// a volume.
     pub(super) fn drop_needless_successor(&mut self, core: &mut Core, now: Time) {
         let (current, term) = (core.members.current(), core.raft.term());
         let address = |identity: NodeId| current.member(raft::NodeId(identity.0)).map(|one| &one.address);

@@ -215,6 +215,49 @@ pub(super) fn one_replacement_runs_at_a_time() {
 }
 
 #[test]
+fn a_learner_that_dies_does_not_block_the_next_rejoin() {
+    let all = [1, 2, 3, 4, 5];
+    let mut cluster = Cluster::new(all.map(|number| config(number, &all)).into(), 1213);
+    (0..5).for_each(|machine| cluster.start(machine));
+    cluster.run_until("all are ready", Cluster::all_ready);
+    begin_rejoin(&mut cluster, 3);
+    cluster.kill(3);
+    lose_disk(&mut cluster, 4);
+    cluster.run_for(LONG * 2);
+    assert!(is_ready(&cluster, 4), "{}", why_not_ready(&cluster, 4));
+
+    let learner = identity(&cluster, 3);
+    cluster.resume_disk(3);
+    cluster.start(3);
+    cluster.run_until("the learner has returned", Cluster::all_ready);
+    assert!(identities(&cluster).contains(&learner) && identities(&cluster).len() == 5);
+}
+
+#[test]
+fn a_dead_learner_at_another_address_gives_way_to_the_next_node() {
+    for is_automatic in [false, true] {
+        let named = |number| {
+            let mut settings = joiner(number, 1);
+            settings.introduction.name = name(3);
+            settings
+        };
+        let mut cluster = three_and(vec![named(4), named(5)], 1214);
+        cluster.wipe(2);
+        cluster.start(3);
+        cluster.stall_disk(3);
+        cluster.run_for(Duration::from_secs(2));
+        assert_eq!(code(&cluster.call(0, replace(name(3)))), None);
+        cluster.kill(3);
+        let next = if is_automatic { 2 } else { 4 };
+        cluster.start(next);
+        cluster.run_for(LONG * 2);
+        assert_eq!(code(&cluster.call(0, replace(name(3)))), None);
+        cluster.run_until("it votes", |cluster| is_ready(cluster, next));
+        assert_eq!(identities(&cluster).len(), 3);
+    }
+}
+
+#[test]
 pub(super) fn the_fourth_loss_in_a_day_needs_an_operator() {
     let mut cluster = Cluster::ready(1206);
     // The second loss is that of a learner.

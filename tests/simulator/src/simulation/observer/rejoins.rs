@@ -7,9 +7,13 @@ use raftkv_protocol::{Member, NodeId, NodeName};
 use raftkv_raft::Entry;
 
 use super::Observer;
+use crate::simulation::queue::Micros;
 
 /// Maximum number of automatic replacements of one member. No run lasts a day.
 const MAX_REPLACEMENTS: u32 = 3;
+
+/// Least age of a replacement beside which another one may begin. The leader waits twice as long, by its own clock.
+const DEAD_AFTER_US: Micros = 5_000_000;
 
 /// The last committed members, and the number of their automatic replacements.
 #[derive(Debug, Default)]
@@ -18,6 +22,8 @@ pub(super) struct Rejoins {
     counts: BTreeMap<NodeName, u32>,
     /// Nodes that a committed configuration has meant to be learners.
     held: BTreeSet<NodeId>,
+    /// Time of the admission of each member that has joined.
+    admitted: BTreeMap<NodeId, Micros>,
 }
 
 impl Observer {
@@ -32,6 +38,7 @@ impl Observer {
         };
         let is_new = |member: &&Member| before.everyone().all(|old| old.identity != member.identity);
         for new in after.members.iter().filter(is_new) {
+            self.rejoins.admitted.insert(new.identity, self.now);
             let old: Vec<_> = before.members.iter().filter(|old| old.name == new.name).collect();
             if old.is_empty() || self.rosters.was_replace_commanded(&new.name) {
                 continue;
@@ -54,6 +61,13 @@ impl Observer {
             let view = self.by_identity.get(&member.identity.0);
             view.is_some_and(|view| self.current.contains(view))
         };
+        let is_recent = |learner| {
+            self.rejoins
+                .admitted
+                .get(learner)
+                .is_some_and(|at| self.now < at + DEAD_AFTER_US)
+        };
+        let mut others = after.replacing.iter().filter(|pair| pair.new != new.identity);
         let rules = [
             (old.iter().any(has_its_disk), "which has its data"),
             (
@@ -65,7 +79,10 @@ impl Observer {
                 "by a node at another address",
             ),
             (new.voter, "by a voter"),
-            (after.replacing.len() > 1, "during another replacement"),
+            (
+                others.any(|pair| is_recent(&pair.new)),
+                "during another replacement",
+            ),
             (is_too_often, "beyond the limit"),
         ];
         rules
