@@ -243,6 +243,12 @@ impl Membership {
         self.replacing.iter().any(|pair| pair.old == identity)
     }
 
+    /// The command that admits a new node with this name.
+    pub(crate) fn command_to_admit(&self, name: &NodeName) -> String {
+        let verb = self.named(name).map_or("add", |_| "replace");
+        format!("kvctl member {verb} {name}")
+    }
+
     /// Was this identity a member and removed?
     #[must_use]
     pub fn was_removed(&self, identity: NodeId) -> bool {

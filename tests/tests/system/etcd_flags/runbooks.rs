@@ -122,7 +122,7 @@ fn a_removed_member_ends_and_joins_again_without_its_directory_member() {
     eventually("the refusal", || {
         wiped
             .ready()
-            .is_err_and(|reason| reason.contains("member replace m0"))
+            .is_err_and(|reason| reason.contains("no majority can admit this node"))
     });
     assert!(site.directory.path().join("m0/raftkv.old.1").is_dir());
 }

@@ -188,9 +188,10 @@ fn a_lost_majority_forms_no_cluster_and_moves_no_file() {
         wipe(&data_of(node, directory.path()));
         node.start();
     }
-    // This line comes after two seconds without an answer of a leader.
-    nodes[0].log_until("to fix this, run: kvctl member replace n1");
-    wait_for_reason(&nodes[1], "kvctl member replace n2");
+    for node in &nodes[..2] {
+        wait_for_reason(node, "no majority can admit this node");
+        assert!(!node.output().contains("kvctl member"), "{}", node.output());
+    }
 
     let data = data_of(&nodes[2], directory.path());
     assert_eq!(nodes[2].stop(), Exit::Code(0));

@@ -54,14 +54,16 @@ impl Formed {
         }
         let membership = core.members.current();
         if membership.member(core.raft.id()).is_none() && core.has_joined() {
-            return Some(
-                "joining: this node has not received the log entries that list it as a member yet".to_owned(),
-            );
+            let obstacle = match core.has_leader(now) {
+                true => "this node has not received the log entries that list it as a member yet",
+                false => "no leader is known; a majority of the voters must be up and reach this node",
+            };
+            return Some(format!("joining: {obstacle}"));
         }
         if membership.member(core.raft.id()).is_none() {
-            let name = &core.config.introduction.name;
+            let command = membership.command_to_admit(&core.config.introduction.name);
             return Some(format!(
-                "cluster {} no longer lists this node as a member; to add it again, run: kvctl member replace {name}",
+                "cluster {} no longer lists this node as a member; to add it again, run: {command}",
                 membership.cluster
             ));
         }

@@ -222,7 +222,7 @@ impl Bootstrapping {
         }
         match &theirs.formed {
             Some(cluster) => {
-                self.rejoining.learn(now, cluster, &self.ours);
+                self.rejoining.learn(now, theirs.identity, cluster, &self.ours);
                 self.meet_formed(now, theirs, cluster, restore, out);
             }
             None if self.rejoining.loss.is_some() && self.peers.is_empty() => {}
@@ -446,7 +446,7 @@ impl Bootstrapping {
 
     /// Returns whether it is too early to ask for a command, because a leader may admit this node.
     fn expects_repair(&self, now: Time) -> bool {
-        self.rejoining.is_heard(now) || (self.rejoining.cause().is_some() && now < self.patient_until)
+        self.rejoining.needs_no_command(now) || (self.rejoining.cause().is_some() && now < self.patient_until)
     }
 
     fn meet_formed(
@@ -584,7 +584,7 @@ impl Bootstrapping {
 
     fn say_who_is_missing(&mut self, now: Time, out: &mut Outbox) {
         let peers = self.missing(now);
-        if now >= self.patient_until && !peers.is_empty() {
+        if now >= self.patient_until && !peers.is_empty() && self.rejoining.cause().is_none() {
             say(now, &mut self.waiting_said, LogEvent::WaitingFor { peers }, out);
         }
     }

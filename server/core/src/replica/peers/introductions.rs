@@ -104,12 +104,12 @@ pub(in crate::replica) fn ignored_flags(ours: &Introduction, stored: &Membership
     (!ours.peers.is_empty() && flags != stored).then_some(LogEvent::FlagsIgnored { stored, flags })
 }
 
-/// Log event for a node whose log does not list its identity as a member.
+/// Log event for a node whose log shows its removal. A log that has not reached the admission needs no command.
 pub(in crate::replica) fn not_named(ours: &Introduction, stored: &Membership) -> Option<LogEvent> {
     let is_named = stored.member(raft::NodeId(ours.identity.0)).is_some();
-    (!is_named).then(|| LogEvent::NotAMember {
+    (!is_named && stored.was_removed(ours.identity)).then(|| LogEvent::NotAMember {
         cluster: stored.cluster,
-        command: format!("kvctl member replace {}", ours.name),
+        command: stored.command_to_admit(&ours.name),
     })
 }
 

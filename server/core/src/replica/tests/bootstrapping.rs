@@ -246,10 +246,10 @@ fn bootstrapping_nodes_with_new_disks_found_no_second_cluster_beside_the_one_tha
     let status = cluster.node(0).status(cluster.now);
     let because = status.not_ready_because.unwrap();
     assert!(
-        because.contains("run: kvctl --endpoints 127.0.0.1:7003 member replace node1"),
+        because.contains("no majority can admit this node") && because.contains("start node2, node3;"),
         "{because}"
     );
-    let is_reported = |log_event: &(usize, LogEvent)| matches!(log_event, (0, LogEvent::NotAMember { command, .. }) if because.contains(command));
+    let is_reported = |log_event: &(usize, LogEvent)| matches!(log_event, (0, LogEvent::NotAMember { command, .. }) if command.contains("--endpoints 127.0.0.1:7003"));
     assert!(cluster.log_events.iter().any(is_reported));
     // The operator confirms by the restart that the other cluster is gone.
     let mut cluster = cluster;

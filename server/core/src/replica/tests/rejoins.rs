@@ -369,6 +369,43 @@ pub(super) fn two_empty_nodes_form_no_cluster_beside_an_intact_or_a_damaged_one(
 }
 
 #[test]
+fn a_rejoin_names_a_missing_majority_and_never_a_command() {
+    for (seed, flags) in [(1215, config(3, &[1, 2, 3])), (1216, joiner(3, 1))] {
+        let mut cluster = Cluster::ready(seed);
+        cluster.kill(1);
+        cluster.kill(2);
+        cluster.run_for(Duration::from_secs(3));
+        cluster.reconfigure(2, flags);
+        lose_disk(&mut cluster, 2);
+        let follow = |cluster: &mut Cluster| {
+            for _ in 0..400 {
+                cluster.run_for(LONG / 400);
+                let said = format!("{} {:?}", why_not_ready(cluster, 2), repair(cluster, 2));
+                assert!(!said.contains("kvctl"), "{said}");
+            }
+        };
+        follow(&mut cluster);
+        let why = why_not_ready(&cluster, 2);
+        assert!(
+            why.contains("2 of 3 voters must run with their data: start node2;"),
+            "{why}"
+        );
+        cluster.start(1);
+        follow(&mut cluster);
+        assert!(is_ready(&cluster, 2));
+        let is_false = |(_, event): &(usize, LogEvent)| {
+            matches!(
+                event,
+                LogEvent::NotAMember { .. }
+                    | LogEvent::WaitingForAdmission { .. }
+                    | LogEvent::WaitingFor { .. }
+            )
+        };
+        assert_eq!(cluster.log_events.iter().find(|event| is_false(event)), None);
+    }
+}
+
+#[test]
 fn nothing_happens_if_the_node_or_the_leader_does_not_repair() {
     for is_leader_off in [false, true] {
         let mut cluster = Cluster::ready(1211);

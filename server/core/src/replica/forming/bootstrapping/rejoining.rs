@@ -14,7 +14,7 @@ use raftkv_protocol::{
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, planted};
 
-use crate::replica::forming::rejoin::{DamagedFiles, DataLoss};
+use crate::replica::forming::rejoin::{DamagedFiles, DataLoss, Voters};
 use crate::replica::types::restart::Restart;
 
 /// Time for which a member list or a verdict counts. It covers two announcements of a member.
@@ -34,13 +34,17 @@ pub(in crate::replica) struct Rejoining {
     had_a_place: bool,
     /// Whether the last list has no member at this address.
     is_unlisted: bool,
+    voters: Voters,
     answer: Option<(u64, RejoinVerdict, Time)>,
     restart: Option<Restart>,
 }
 
 impl Rejoining {
     /// Notes the members of a cluster.
-    pub(super) fn learn(&mut self, now: Time, cluster: &FormedIn, ours: &Introduction) {
+    pub(super) fn learn(&mut self, now: Time, from: NodeId, cluster: &FormedIn, ours: &Introduction) {
+        if !self.is_off {
+            self.voters.answered(now, from, cluster, ours);
+        }
         let (here, others): (Vec<_>, Vec<_>) = cluster
             .members
             .iter()
@@ -110,10 +114,12 @@ impl Rejoining {
         (now.since(*at) < FRESHNESS).then_some(verdict)
     }
 
-    /// Returns whether a leader deals with this node, so that no command is needed.
-    pub(super) fn is_heard(&self, now: Time) -> bool {
-        self.verdict(now)
-            .is_some_and(|verdict| !matches!(verdict, RejoinVerdict::Stopped(_)))
+    /// Returns whether a leader deals with this node, or will do so when there is one.
+    pub(super) fn needs_no_command(&self, now: Time) -> bool {
+        match self.verdict(now) {
+            Some(verdict) => !matches!(verdict, RejoinVerdict::Stopped(_)),
+            None => self.voters.obstacle(now).is_some(),
+        }
     }
 
     /// The reason for the repair; `None`: there is none.
@@ -126,7 +132,7 @@ impl Rejoining {
     pub(super) fn repair(&self, now: Time, advice: impl FnOnce() -> String) -> Option<Repair> {
         let mut repair = Repair::new(RepairKind::Rejoin, self.cause()?, RepairStep::Waiting);
         repair.obstacle = match self.verdict(now) {
-            None => Some(advice()),
+            None => Some(self.voters.obstacle(now).unwrap_or_else(advice)),
             Some(RejoinVerdict::Waits(reason)) => Some(reason.clone()),
             Some(RejoinVerdict::Stopped(reason)) => {
                 repair.step = RepairStep::Stopped;
@@ -140,12 +146,13 @@ impl Rejoining {
     /// Explains why the node does not serve. `advice` is the explanation without a repair.
     pub(super) fn explanation(&self, now: Time, advice: String) -> String {
         let repair = self.repair(now, || advice.clone());
-        match repair.filter(|_| self.loss.is_some() || self.verdict(now).is_some()) {
+        let obstacle = self.voters.obstacle(now);
+        match repair.filter(|_| self.loss.is_some() || self.verdict(now).is_some() || obstacle.is_some()) {
             Some(Repair { cause, obstacle, .. }) => {
                 let step = obstacle.as_deref().unwrap_or("the leader is admitting it");
                 format!("{cause}, so this node rejoins its cluster: {step}")
             }
-            None => advice,
+            None => obstacle.unwrap_or(advice),
         }
     }
 }
