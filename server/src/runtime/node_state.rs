@@ -1,7 +1,7 @@
 //! Facts about the node that other threads read or wait for without a request.
 
 use std::future::pending;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -65,6 +65,8 @@ pub(crate) struct NodeState {
     pub(crate) membership: Stop,
     /// Begins when the node learns that it was removed from its cluster.
     pub(crate) removal: Stop,
+    /// Whether a removal ends the process. It is set before the event loop starts.
+    pub(crate) ends_when_removed: AtomicBool,
     pub(crate) leaving: Leaving,
 }
 

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 
 use raftkv_protocol::{Address, NodeId, Urls};
@@ -89,6 +90,9 @@ impl Server {
         let event_queue = EventQueue::default();
         let (node_handle, calls) = NodeHandle::new(event_queue.clone());
         let state = calls.state.clone();
+        state
+            .ends_when_removed
+            .store(settings.ends_when_removed, Ordering::Release);
         prepare_logins(&settings, &state.users);
         let mut tls = PortTls::new(network, access.as_ref(), &state.users)?;
         let mut listeners = AllListeners::bind(listeners, &network.endpoints, tls.clients.is_some())?;

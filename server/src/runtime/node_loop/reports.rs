@@ -1,5 +1,6 @@
 //! Reports of the loop: statistics for metrics, the state for other threads, and log lines.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use raftkv_protocol::{ClusterVersion, PeerMessage, RaftBody};
@@ -93,7 +94,10 @@ impl NodeLoop {
     /// Asks the supervisor of the node for another start.
     pub(super) fn leave(&self, restart: Restart) {
         match restart {
-            Restart::Removed if self.reports.has_known_leader.get() => {}
+            // Like etcd, a member that is removed while it runs ends.
+            Restart::Removed
+                if self.state.ends_when_removed.load(Ordering::Acquire)
+                    && self.reports.has_known_leader.get() => {}
             _ => self.state.leaving.begin(restart),
         }
     }

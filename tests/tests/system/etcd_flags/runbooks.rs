@@ -245,13 +245,11 @@ fn a_removed_node_takes_no_grpc_connection_and_still_answers_probes() {
     };
     assert!(connects());
     assert_eq!(delete(&cluster.url(0, "/v1/members/n2")).status, 200);
-    eventually("gRPC clients stay away", || !connects());
-    assert!(
-        cluster
-            .node(1)
-            .ready()
-            .is_err_and(|reason| reason.contains("removed"))
-    );
+    eventually("it offers itself again", || {
+        let ready = cluster.node(1).ready();
+        ready.is_err_and(|reason| reason.contains("removed") && reason.contains("kvctl member add n2"))
+    });
+    assert!(!connects());
     assert_eq!(get(&cluster.url(1, "/healthz")).status, 200);
 }
 

@@ -52,10 +52,8 @@ fn a_node_joins_leads_and_leaves_over_http() {
     let removed = delete(&cluster.url(0, "/v1/members/n4"));
     assert_eq!(members(&removed).len(), 3, "the leader handed over and left");
     eventually("it says that it was removed", || {
-        let answer = get(&cluster.url(k, "/readyz"));
-        answer.body["error"]
-            .as_str()
-            .is_some_and(|reason| reason.contains("removed"))
+        let ready = cluster.node(k).ready();
+        ready.is_err_and(|reason| reason.contains("removed") && reason.contains("kvctl member add n4"))
     });
     assert_eq!(get(&cluster.url(k, "/healthz")).status, 200);
     assert_eq!(cluster.set(1, "k", "w").status, 200);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use raftkv_harness::{Deadline, Exit, Node, NodeFlags, PortBlock, ok, wait_for};
+use raftkv_harness::{Deadline, Exit, Kvctl, Node, NodeFlags, PortBlock, ok, wait_for};
 
 /// Timeout in seconds for operations that take less than a second on an idle machine.
 const GENEROUS: u64 = 60;
@@ -111,10 +111,10 @@ fn nodes_that_are_out_or_cut_off_do_not_say_who_the_members_are() {
     let first = ready(node(1, &ports, &[], directory.path()));
     let mut second = joined(&first, &ports, directory.path());
     ok(first.kvctl().run(&["member", "remove", "n2"]));
-    wait_for_reason(&second, "removed");
+    assert!(wait_for_reason(&second, "kvctl member add n2").contains("removed"));
     let members = second.http().get_path("/v1/members").expect("an answer");
     assert_eq!(members.status, 503, "{}", members.body);
-    let listed = ok(second.kvctl().run(&["member", "list"]));
+    let listed = ok(Kvctl::of([&second, &first]).run(&["member", "list"]));
     assert!(
         listed.contains("n1") && !listed.contains("n2"),
         "answered by n1: {listed}"

@@ -90,27 +90,27 @@ fn a_file_with_only_root_keeps_clients_out_and_can_stay() {
 }
 
 #[test]
-fn a_removed_node_that_starts_again_keeps_its_files_until_it_is_added() {
+fn a_removed_node_stays_out_and_keeps_its_files_until_it_is_added() {
     let mut cluster = Cluster::start(3);
     let kvctl = Kvctl::of(&cluster.nodes()[..2]);
     ok(run(&kvctl, "--timeout=60s set key value"));
-    set_voters(&kvctl, &["n1", "n2"]);
-    // A node that runs during its removal stays out, so a script that adds it cannot undo the removal.
-    cluster.node_mut(2).log_until("was removed from the cluster");
-    assert_eq!(run(&kvctl, "--timeout=1s member add n3").code, Some(4));
+    for (round, is_restarted) in [(1, false), (2, true)] {
+        set_voters(&kvctl, &["n1", "n2"]);
+        if is_restarted {
+            cluster.stop(2);
+            cluster.node_mut(2).start();
+        }
+        eventually("the advice", || {
+            let ready = cluster.node(2).ready();
+            ready.is_err_and(|reason| reason.contains("removed") && reason.contains("kvctl member add n3"))
+        });
+        let aside = cluster.data_directory(2).join(format!("damaged.{round}"));
+        assert!(!aside.exists());
+        wait_for_voters(cluster.node(0), &["n1", "n2"]);
 
-    cluster.stop(2);
-    cluster.node_mut(2).start();
-    eventually("the advice", || {
-        let ready = cluster.node(2).ready();
-        ready.is_err_and(|reason| reason.contains("removed") && reason.contains("kvctl member add n3"))
-    });
-    let aside = cluster.data_directory(2).join("damaged.1");
-    assert!(!aside.exists());
-    wait_for_voters(cluster.node(0), &["n1", "n2"]);
-
-    set_voters(&kvctl, &["n1", "n2", "n3"]);
-    cluster.wait_until_ready();
-    assert_eq!(cluster.get(2, "key").body["value"], "value");
-    assert!(aside.join("identity").exists());
+        set_voters(&kvctl, &["n1", "n2", "n3"]);
+        cluster.wait_until_ready();
+        assert_eq!(cluster.get(2, "key").body["value"], "value");
+        assert!(aside.join("identity").exists());
+    }
 }

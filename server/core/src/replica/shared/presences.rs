@@ -267,8 +267,8 @@ impl Presences {
                  a copy of the other: stop one of the two, and start new nodes with an empty --data-dir"
             )),
             Part::Removed => Some(
-                "this node was removed from the cluster; to add it again, empty its data directory and start \
-                 it with --join. With the flags of etcd, delete the directory `member`, run `etcdctl member add`, and \
+                "this node was removed from the cluster; `kvctl member add` adds it again. With --repair off, first \
+                 empty its data directory and start it with --join. With the flags of etcd, delete the directory `member`, run `etcdctl member add`, and \
                  start it with the printed settings"
                     .to_owned(),
             ),

@@ -198,6 +198,31 @@ pub(super) fn a_removed_member_stays_removed() {
 }
 
 #[test]
+fn a_removed_peer_of_a_cluster_that_grows_by_its_flags_offers_itself_and_stays_out() {
+    let mut cluster = Cluster::new(
+        vec![config(1, &[]), config(2, &[1, 2, 3]), config(3, &[1, 2, 3])],
+        1217,
+    );
+    cluster.start(0);
+    cluster.run_until("it is ready", |cluster| is_ready(cluster, 0));
+    cluster.kill(0);
+    let mut flags = config(1, &[1, 2, 3]);
+    flags.introduction.identity = identity(&cluster, 0);
+    cluster.reconfigure(0, flags);
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("it has grown", Cluster::all_ready);
+
+    assert_eq!(code(&cluster.call(0, remove(name(3)))), None);
+    cluster.run_until("it is told so", |cluster| cluster.node(2).is_removed());
+    cluster.wipe(2);
+    damage(&mut cluster, 2, DamagedFiles::InPlace);
+    cluster.run_for(LONG * 2);
+    assert_eq!(identities(&cluster).len(), 2);
+    assert!(why_not_ready(&cluster, 2).ends_with("kvctl member add node3"));
+    assert_eq!(code(&cluster.call(0, add(name(3)))), None);
+}
+
+#[test]
 pub(super) fn one_replacement_runs_at_a_time() {
     let all = [1, 2, 3, 4, 5];
     let mut cluster = Cluster::new(all.map(|number| config(number, &all)).into(), 1205);
