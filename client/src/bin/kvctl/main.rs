@@ -45,6 +45,8 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
+    #[cfg(unix)]
+    running::signals::end_like_any_process().map_err(Trouble::Runtime)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

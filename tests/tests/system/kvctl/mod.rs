@@ -9,6 +9,7 @@ mod help;
 mod input;
 mod passwords;
 mod preview;
+mod signals;
 mod usage;
 
 use raftkv_harness::{Cluster, Kvctl, ok};

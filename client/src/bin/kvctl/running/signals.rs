@@ -1,6 +1,7 @@
 //! Signals. On systems other than Unix only an interrupt is received, and a command can only be killed.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::process::Child;
 
@@ -13,15 +14,63 @@ pub(crate) enum Asked {
     Kill,
 }
 
+impl Asked {
+    /// Returns the exit code by which a shell reports that this signal ended a program.
+    pub(crate) fn exit_code(self) -> u8 {
+        match self {
+            Asked::HangUp => 129,
+            Asked::Interrupt => 130,
+            Asked::Kill => 137,
+            Asked::Terminate => 143,
+        }
+    }
+}
+
+/// Whether the command handles interrupts. Like the handler itself, this holds until the process ends.
+static HANDLES_INTERRUPT: AtomicBool = AtomicBool::new(false);
+
+/// Waits for an interrupt, which no longer ends the program.
+pub(crate) async fn interrupt() -> io::Result<()> {
+    HANDLES_INTERRUPT.store(true, Ordering::SeqCst);
+    tokio::signal::ctrl_c().await
+}
+
 #[cfg(unix)]
-pub(crate) use unix::{Signals, send};
+pub(crate) use unix::{Signals, end_like_any_process, send};
 
 #[cfg(unix)]
 mod unix {
     use rustix::process::{Pid, Signal, kill_process, kill_process_group};
     use tokio::signal::unix::{self, SignalKind};
 
-    use super::{Asked, Child, io};
+    use super::{Asked, AtomicBool, Child, HANDLES_INTERRUPT, Ordering, io};
+
+    /// Whether the command has [`Signals`].
+    static HANDLES_ALL: AtomicBool = AtomicBool::new(false);
+
+    /// Lets the signals that the command does not handle end process 1, as in a container. The kernel drops them.
+    pub(crate) fn end_like_any_process() -> io::Result<()> {
+        if std::process::id() != 1 {
+            return Ok(());
+        }
+        // The command can block its own thread, for example while it reads its input.
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .build()?;
+        let mut signals = runtime.block_on(async { Signals::register() })?;
+        let follow = move || loop {
+            let asked = runtime.block_on(signals.next());
+            let is_handled = HANDLES_ALL.load(Ordering::SeqCst)
+                || (asked == Asked::Interrupt && HANDLES_INTERRUPT.load(Ordering::SeqCst));
+            if !is_handled {
+                std::process::exit(asked.exit_code().into());
+            }
+        };
+        std::thread::Builder::new()
+            .name("signals".into())
+            .spawn::<_, ()>(follow)
+            .map(drop)
+    }
 
     /// Signals that would otherwise end this program before it could release its lock or leadership.
     pub(crate) struct Signals {
@@ -32,6 +81,12 @@ mod unix {
 
     impl Signals {
         pub(crate) fn listen() -> io::Result<Signals> {
+            let signals = Signals::register()?;
+            HANDLES_ALL.store(true, Ordering::SeqCst);
+            Ok(signals)
+        }
+
+        fn register() -> io::Result<Signals> {
             Ok(Signals {
                 interrupt: unix::signal(SignalKind::interrupt())?,
                 hang_up: unix::signal(SignalKind::hangup())?,

@@ -15,6 +15,7 @@ use crate::output::escape::escaped;
 use crate::output::limits::InForce;
 use crate::output::table::Table;
 use crate::output::{self, CLEAR_SCREEN, Format};
+use crate::running::signals;
 
 /// Minimum time-out. A node waits 3 s for a member that hangs, and an attempt gets only a part of the time.
 const LEAST_TIMEOUT: Duration = Duration::from_secs(8);
@@ -75,7 +76,7 @@ impl TopArguments {
         } else {
             tokio::select! {
                 biased;
-                heard = tokio::signal::ctrl_c() => heard.map_err(Trouble::Runtime)?,
+                heard = signals::interrupt() => heard.map_err(Trouble::Runtime)?,
                 ended = self.refresh(top, limits, &client, options) => ended?,
             }
         }

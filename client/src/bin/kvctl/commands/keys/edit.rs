@@ -13,6 +13,7 @@ use tokio::process::Command;
 use crate::connection::Options;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::{self, Format};
+use crate::running::signals;
 
 /// Edit the value of a key in a text editor
 ///
@@ -134,7 +135,7 @@ async fn run_editor(editor: OsString, file: &Path) -> Result<(), Trouble> {
         tokio::select! {
             ended = &mut running => break ended,
             // The terminal sends Ctrl-C to the editor too, which decides whether it ends.
-            Ok(()) = tokio::signal::ctrl_c() => {}
+            Ok(()) = signals::interrupt() => {}
         }
     };
     match ended {

@@ -10,6 +10,7 @@ use raftkv_client::{KeySpan, Revision, WatchItem};
 use crate::connection::Options;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::{self, Printed, Reader};
+use crate::running::signals;
 
 /// Print changes of a key or a prefix as they happen
 ///
@@ -58,7 +59,7 @@ impl Watch {
         if !command.is_empty() {
             return handler::run(watch, command, options).await;
         }
-        let interrupted = tokio::signal::ctrl_c();
+        let interrupted = signals::interrupt();
         tokio::pin!(interrupted);
         let mut printed = Printed::default();
         loop {

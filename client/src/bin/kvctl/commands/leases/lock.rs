@@ -56,7 +56,7 @@ impl Lock {
         let mut signals = Signals::listen().map_err(Trouble::Runtime)?;
         let guard = match self.acquire(options, &mut signals).await? {
             Ok(guard) => guard,
-            Err(asked) => return Ok(Outcome::CommandEnded(code_of_signal(asked))),
+            Err(asked) => return Ok(Outcome::CommandEnded(asked.exit_code())),
         };
         let notice = self.ttl / NOTICE_PART;
         match run_while_held(
@@ -138,16 +138,6 @@ async fn patience(wait: Option<Duration>) {
     match wait {
         Some(wait) => tokio::time::sleep(wait).await,
         None => std::future::pending().await,
-    }
-}
-
-/// Returns the exit code by which a shell reports that a signal ended a program.
-fn code_of_signal(asked: Asked) -> u8 {
-    match asked {
-        Asked::HangUp => 129,
-        Asked::Interrupt => 130,
-        Asked::Kill => 137,
-        Asked::Terminate => 143,
     }
 }
 

@@ -11,6 +11,7 @@ use super::{NodeStatus, Survey, is_of_another};
 use crate::connection::Options;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::{self, CLEAR_SCREEN, Format, Printed, Reader, progress};
+use crate::running::signals;
 
 const WAIT_INTERVAL: Duration = Duration::from_millis(100);
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -96,7 +97,7 @@ fn with_reason(problem: String, status: Option<&NodeStatus>) -> String {
 pub(super) async fn watch(options: &Options) -> Result<Outcome, Trouble> {
     tokio::select! {
         biased;
-        heard = tokio::signal::ctrl_c() => heard.map(|()| Outcome::Done).map_err(Trouble::Runtime),
+        heard = signals::interrupt() => heard.map(|()| Outcome::Done).map_err(Trouble::Runtime),
         ended = print_changes(options) => ended,
     }
 }
