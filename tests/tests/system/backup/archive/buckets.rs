@@ -213,3 +213,20 @@ fn an_emptied_bucket_is_filled_again() -> Outcome {
     start(&cluster, &mock, "verify s3://b", &[]).ends(0, "");
     Ok(())
 }
+
+#[test]
+fn listings_need_no_order() -> Outcome {
+    let (cluster, mock) = (start_nodes(1), Mock::start(None)?);
+    mock.state().lists_backwards = true;
+    let archiver = start(
+        &cluster,
+        &mock,
+        &format!("{RUN} --full-every 1ms --keep 1ms"),
+        &[],
+    );
+    archiver.says("files that no kept time needs", 2);
+    assert!(!archiver.log().contains("has lost"), "{}", archiver.log());
+    drop(archiver);
+    start(&cluster, &mock, "verify s3://b", &[]).ends(0, "");
+    Ok(())
+}

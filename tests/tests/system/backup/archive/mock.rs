@@ -29,6 +29,8 @@ pub(super) struct State {
     pub(super) locked: BTreeSet<String>,
     /// Number of the next writes that get the status 409 and have no effect.
     pub(super) conflicts: usize,
+    /// Whether listings begin with the last name.
+    pub(super) lists_backwards: bool,
     uploads: BTreeMap<String, BTreeMap<u32, Vec<u8>>>,
 }
 
@@ -197,7 +199,11 @@ impl State {
                 file.len()
             )
         });
-        xml(200, "ListBucketResult", &String::from_iter(entries))
+        let entries = match self.lists_backwards {
+            true => String::from_iter(entries.rev()),
+            false => String::from_iter(entries),
+        };
+        xml(200, "ListBucketResult", &entries)
     }
 
     fn read(&self, request: &Request) -> Answer {

@@ -1,6 +1,7 @@
 //! Finds the restorable points of an archive from its listings, the trailers of its backups and a few headers.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::ops::Range;
 
 use raftkv_tls::encryption::Locked;
@@ -263,6 +264,11 @@ pub(super) async fn expire(storage: &impl Storage, keep_from_us: u64) -> Result<
         // A bucket can lock its younger files. The older ones still go.
         let left = list(storage, Folder::Full, ALL.start).await?;
         needed = left.first().map_or(ALL.start, |file| file.number.min(kept));
+    }
+    // A bucket lists all segments for this range. The newest one in it goes last, so without it nothing is left.
+    let newest = storage.read(Folder::Changes.file(needed - 1), 0..1).await;
+    if matches!(backups, Ok(0)) && newest.is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+        return Ok(0);
     }
     let segments = delete_before(storage, Folder::Changes, needed).await;
     Ok(backups? + segments?)

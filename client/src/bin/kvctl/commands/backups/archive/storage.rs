@@ -21,7 +21,7 @@ pub(super) use place::Place;
 /// Size of each part of an upload except the last, in bytes. S3 allows 10,000 parts.
 pub(super) const PART_BYTES: usize = if cfg!(test) { 300 } else { 16 << 20 };
 
-/// Number of files that one request lists. S3 returns 1,000, and the last one shows the end of the range.
+/// Number of files that one request lists. S3 returns up to 1,000.
 pub(super) const PAGE_FILES: u64 = if cfg!(test) { 30 } else { 999 };
 
 /// The numbers of all files.

@@ -207,17 +207,15 @@ impl Storage for Bucket {
         let before = self.path(&folder.file(numbers.start.saturating_sub(1)));
         let path = self.path(&folder.name());
         let (mut listing, mut files) = (self.store().list_with_offset(Some(&path), &before), Vec::new());
-        while let Some(file) = listing.try_next().await.map_err(converted)? {
+        // Not every server lists in order, so only a complete range ends the listing early.
+        while (files.len() as u64) < numbers.end.saturating_sub(numbers.start)
+            && let Some(file) = listing.try_next().await.map_err(converted)?
+        {
             let number = file.location.filename().and_then(number_in);
             // Another archive can have a prefix below this folder.
-            match number.filter(|number| file.location == self.path(&folder.file(*number))) {
-                Some(number) if number >= numbers.end => break,
-                Some(number) if number >= numbers.start => files.push(Listed {
-                    number,
-                    size_bytes: file.size,
-                }),
-                _ => {}
-            }
+            let number = number.filter(|number| file.location == self.path(&folder.file(*number)));
+            let (number, size_bytes) = (number.filter(|number| numbers.contains(number)), file.size);
+            files.extend(number.map(|number| Listed { number, size_bytes }));
         }
         files.sort_unstable();
         Ok(files)
