@@ -230,3 +230,27 @@ fn listings_need_no_order() -> Outcome {
     start(&cluster, &mock, "verify s3://b", &[]).ends(0, "");
     Ok(())
 }
+
+#[test]
+fn unreadable_old_files_block_neither_the_archiver_nor_newer_points() -> Outcome {
+    let (cluster, mock) = (start_nodes(1), Mock::start(None)?);
+    let often = format!("{RUN} --full-every 1ms");
+    start(&cluster, &mock, &often, &[]).says(COMPLETE, 3);
+    let oldest = mock.names("full/").remove(0);
+    let cold = [oldest.replace("full", "changes"), oldest.clone()];
+    mock.state().unreadable = cold.map(|name| (name, 403)).into();
+    ok(cluster.kvctl().run(&["set", "new", "1"]));
+    let archiver = start(&cluster, &mock, &often, &[]);
+    archiver.says(&format!("{oldest} is unusable: the storage refuses"), 1);
+    archiver.says("the full backup of revision 2 is complete", 1);
+    drop(archiver);
+    start(&cluster, &mock, "status s3://b", &[]).ends(0, "warning: the storage refuses");
+    start(&cluster, &mock, "verify s3://b", &[]).ends(4, "damaged files");
+    for status in [403, 500] {
+        mock.state().unreadable.insert(oldest.clone(), status);
+        start(&cluster, &mock, "extract s3://b state", &[]).ends(0, "extracted 1 key ");
+    }
+    mock.state().unreadable = mock.names("full/").into_iter().map(|name| (name, 403)).collect();
+    start(&cluster, &mock, "extract s3://b state", &[]).ends(4, "cold storage");
+    Ok(())
+}

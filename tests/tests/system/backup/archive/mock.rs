@@ -27,6 +27,8 @@ pub(super) struct State {
     pub(super) bulk_refusal: Option<u16>,
     /// The files that cannot be deleted.
     pub(super) locked: BTreeSet<String>,
+    /// The files that cannot be read, with the status of the answer.
+    pub(super) unreadable: BTreeMap<String, u16>,
     /// Number of the next writes that get the status 409 and have no effect.
     pub(super) conflicts: usize,
     /// Whether listings begin with the last name.
@@ -210,6 +212,9 @@ impl State {
         let Some(file) = self.files.get(&request.key) else {
             return error(404, "no such key");
         };
+        if let Some(status) = self.unreadable.get(&request.key) {
+            return error(*status, "InvalidObjectState");
+        }
         let range = request.fields["range"].split(['=', '-']);
         let range = Vec::from_iter(range.filter_map(|number| number.parse::<usize>().ok()));
         let (first, last) = (range[0], range[1].min(file.len() - 1));

@@ -240,11 +240,17 @@ impl ArchiveArguments {
                 run::Archiver::run((storage, &nodes), settings, stop_requested()).await
             }
             Command::Extract(extract) => extract.run(storage).await,
-            Command::Status { .. } => inspect::print(&inspect::status(storage).await?, options.output),
-            Command::Verify { key_files, .. } => inspect::print(
-                &inspect::verify(storage, &key_files.keys()?).await?,
-                options.output,
-            ),
+            Command::Status { .. } => {
+                let mut catalog = inspect::status(storage).await?;
+                inspect::print(&catalog, options.output)?;
+                inspect::excuse_withheld(&mut catalog);
+                Ok(inspect::verdict(&catalog)?)
+            }
+            Command::Verify { key_files, .. } => {
+                let catalog = inspect::verify(storage, &key_files.keys()?).await?;
+                inspect::print(&catalog, options.output)?;
+                Ok(inspect::verdict(&catalog)?)
+            }
             Command::Log(log) => {
                 let log = log::Log {
                     prefix: &output::argument_bytes(&log.prefix),

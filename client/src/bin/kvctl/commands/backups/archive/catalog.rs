@@ -203,6 +203,7 @@ impl Catalog {
 }
 
 pub(super) const MISSING: &str = "it is missing";
+pub(super) const WITHHELD: &str = "the storage refuses to read it (cold storage, or a missing permission)";
 
 /// Lists the files from a number on.
 pub(super) async fn list(storage: &impl Storage, folder: Folder, from: u64) -> Result<Vec<Listed>, Trouble> {

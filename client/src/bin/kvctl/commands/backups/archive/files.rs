@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use raftkv_protocol::archive::StateRecord;
 use raftkv_tls::encryption::SecretKeys;
 
-use super::catalog::MISSING;
+use super::catalog::{MISSING, WITHHELD};
 use super::error::{ArchiveError, damaged, failed, refused};
 use super::format::{
     self, Claim, Folder, Header, Identity, Name, SEAL_BYTES, Segment, TRAILER_BYTES, TRUNCATED, Trailer,
@@ -30,6 +30,8 @@ async fn read(storage: &impl Storage, name: Name, range: Range<u64>) -> Result<B
         .await
         .map_err(|error| match error.kind() {
             ErrorKind::NotFound => damaged(name)(MISSING),
+            ErrorKind::PermissionDenied => damaged(name)(WITHHELD),
+            ErrorKind::InvalidData => damaged(name)("the storage fails to read it"),
             _ => failed("read", name)(error),
         })
 }

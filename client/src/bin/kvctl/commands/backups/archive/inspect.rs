@@ -12,11 +12,11 @@ use raftkv_protocol::{Revision, format_utc};
 use raftkv_tls::encryption::{Locked, SecretKeys};
 use serde_json::{Value, json};
 
-use super::catalog::{Catalog, Problems};
+use super::catalog::{Catalog, Problems, WITHHELD};
 use super::error::{ArchiveError, lock_in};
 use super::files::{Records, Segments};
 use super::format::Name;
-use super::plan::{Point, intervals};
+use super::plan::{Point, Target, intervals};
 use super::storage::Storage;
 use crate::outcome::Trouble;
 use crate::output::{self, Format, progress};
@@ -88,15 +88,33 @@ fn size_bytes(catalog: &Catalog) -> u64 {
         .sum()
 }
 
-/// Prints the restorable times. Fails if there are none, or if a file is unusable.
+/// Prints the restorable times, and the unusable files.
 pub(super) fn print(catalog: &Catalog, format: Format) -> Result<(), Trouble> {
     output::write(&match format {
         Format::Json => output::document(&document(catalog)),
         Format::Text | Format::Table => text(catalog).into_bytes(),
-    })?;
-    Ok(verdict(catalog)?)
+    })
 }
 
+/// Turns the withheld files that the newest state does not need into a warning. Cold storage has them on purpose.
+pub(super) fn excuse_withheld(catalog: &mut Catalog) {
+    let Ok(newest) = catalog.choose(Target::Newest) else {
+        return;
+    };
+    let is_old = |name: &Name| matches!(name, Name::Numbered(_, number) if *number < newest.backup.number);
+    let before = catalog.problems.0.len();
+    catalog
+        .problems
+        .0
+        .retain(|name, reason| !is_old(name) || *reason != WITHHELD);
+    if catalog.problems.0.len() < before {
+        eprintln!(
+            "kvctl: warning: the storage refuses to read old files; the newest state does not need them"
+        );
+    }
+}
+
+/// Fails if nothing is restorable, or if a file is unusable.
 pub(super) fn verdict(catalog: &Catalog) -> Result<(), ArchiveError> {
     match (catalog.problems.0.is_empty(), catalog.chains.is_empty()) {
         (false, false) => Err(ArchiveError::HasProblems),

@@ -58,6 +58,7 @@ pub(super) trait Storage {
     async fn upload(&self, name: Name) -> io::Result<Self::Upload>;
 
     /// Reads a range that is not empty, or its part up to the end of the file; `NotFound` if there is no such file.
+    /// `PermissionDenied` and `InvalidData` mean that the storage answers, but refuses or fails to give this file.
     async fn read(&self, name: Name, range: Range<u64>) -> io::Result<Bytes>;
 
     /// Lists the files with these numbers, ascending.

@@ -266,6 +266,9 @@ fn converted(error: Error) -> io::Error {
     let kind = match error {
         Error::NotFound { .. } => ErrorKind::NotFound,
         Error::AlreadyExists { .. } => ErrorKind::AlreadyExists,
+        Error::PermissionDenied { .. } => ErrorKind::PermissionDenied,
+        // The library has repeated the request.
+        _ if error.to_string().contains("500 Internal Server Error") => ErrorKind::InvalidData,
         _ => ErrorKind::Other,
     };
     let mut text = error.to_string();

@@ -120,6 +120,7 @@ impl Storage for Directory {
             Ok(bytes.into())
         })
         .await
+        .map_err(mark_corruption)
     }
 
     async fn list(&self, folder: Folder, numbers: Range<u64>) -> io::Result<Vec<Listed>> {
@@ -230,6 +231,15 @@ fn unless(harmless: ErrorKind, error: io::Error) -> io::Result<()> {
 
 fn remove(path: &Path) -> io::Result<()> {
     fs::remove_file(path).or_else(|error| unless(ErrorKind::NotFound, error))
+}
+
+/// Gives one kind to the errors by which a disk or a file system reports damage.
+fn mark_corruption(error: io::Error) -> io::Error {
+    // EIO, and EBADMSG and EUCLEAN of Linux.
+    match cfg!(unix) && matches!(error.raw_os_error(), Some(5 | 74 | 117)) {
+        true => io::Error::new(ErrorKind::InvalidData, error),
+        false => error,
+    }
 }
 
 /// Explains the errors by which a file system says that it lacks an ability.
