@@ -124,6 +124,35 @@ fn no_file_is_readable_and_each_reader_names_the_missing_key() -> Outcome {
 }
 
 #[test]
+fn the_status_and_each_refusal_name_the_public_keys() -> Outcome {
+    let cluster = start_nodes(1);
+    let (keys, archive) = ([Key::named("old")?, Key::named("new")?], Archive::of(&cluster));
+    let public = keys
+        .each_ref()
+        .map(|key| key.public.trim_start_matches("--encrypt-to="));
+    let status = || archive.read("status", &[]).stdout;
+    for (key, public) in keys.iter().zip(public) {
+        let _archiver = archive.start(&[&key.public]);
+        eventually("the status names the key", || status().contains(public));
+    }
+    let document: Value = serde_json::from_str(&archive.read("status", &["-o", "json"]).stdout)?;
+    assert_eq!(
+        document["encryption"][1]["public_keys"],
+        Value::from(vec![public[1]])
+    );
+    assert_refused(&archive.read("extract", &["-", &keys[0].secret]), 2, public[1]);
+    for command in ["verify", "log"] {
+        assert_refused(&archive.read(command, &[&keys[1].secret]), 2, public[0]);
+    }
+
+    // A list that does not fit its id is ignored.
+    let set = document["encryption"][0]["key_set"].as_str().ok_or("no id")?;
+    fs::write(format!("{}/keys-{set}.txt", archive.url), public[1])?;
+    assert!(status().contains(&format!("key set {set}\n")), "{}", status());
+    Ok(())
+}
+
+#[test]
 fn a_secret_key_in_the_wrong_place_is_not_printed() -> Outcome {
     let (key, directory, ports) = (Key::named("old")?, tempfile::tempdir()?, PortBlock::take()?);
     let (kvctl, url) = (

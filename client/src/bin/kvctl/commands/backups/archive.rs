@@ -3,6 +3,7 @@
 //! ```text
 //! format.rs     names and contents of the files             pure
 //! sealing.rs    encryption of their blocks
+//! key_sets.rs   the public keys of encrypted files
 //! recorder.rs   segments for the pages of the cluster       pure
 //! plan.rs       restorable points, choice of files, expiry  pure
 //! cut.rs        changes, leases and users up to a point     pure
@@ -30,6 +31,7 @@ mod extract;
 mod files;
 mod format;
 mod inspect;
+mod key_sets;
 mod later_users;
 mod log;
 mod plan;
@@ -223,11 +225,19 @@ impl ArchiveArguments {
     }
 
     async fn run_on(&self, storage: &Place, place: &str, options: &Options) -> Result<(), Trouble> {
+        match self.run_command(storage, place, options).await {
+            Err(trouble) => Err(key_sets::explain(storage, trouble).await),
+            done => done,
+        }
+    }
+
+    async fn run_command(&self, storage: &Place, place: &str, options: &Options) -> Result<(), Trouble> {
         match &self.command {
             Command::Run(run) => {
                 let keys = run.encrypt_to.keys()?;
                 let settings = run::Settings {
                     keys: keys.as_ref(),
+                    key_texts: run.encrypt_to.texts(),
                     interval: run.interval,
                     full_every: run.full_every,
                     keep: match run.keep {
@@ -242,13 +252,13 @@ impl ArchiveArguments {
             Command::Extract(extract) => extract.run(storage).await,
             Command::Status { .. } => {
                 let mut catalog = inspect::status(storage).await?;
-                inspect::print(&catalog, options.output)?;
+                inspect::print(storage, &catalog, options.output).await?;
                 inspect::excuse_withheld(&mut catalog);
                 Ok(inspect::verdict(&catalog)?)
             }
             Command::Verify { key_files, .. } => {
                 let catalog = inspect::verify(storage, &key_files.keys()?).await?;
-                inspect::print(&catalog, options.output)?;
+                inspect::print(storage, &catalog, options.output).await?;
                 Ok(inspect::verdict(&catalog)?)
             }
             Command::Log(log) => {

@@ -19,6 +19,11 @@ impl EncryptTo {
     pub(super) fn keys(&self) -> Result<Option<PublicKeys>, Trouble> {
         PublicKeys::parse(&self.encrypt_to).map_err(usage)
     }
+
+    /// The keys as they were typed. They can be secret unless [`EncryptTo::keys`] has accepted them.
+    pub(super) fn texts(&self) -> &[String] {
+        &self.encrypt_to
+    }
 }
 
 /// `--key-file`

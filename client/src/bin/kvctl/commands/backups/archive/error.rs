@@ -37,6 +37,8 @@ pub(crate) enum ArchiveError {
     Locked { name: Name, reason: Locked },
     #[error("{} cannot be read: {reason}", path.display())]
     LockedFile { path: PathBuf, reason: Locked },
+    #[error("{problem}. Its public key, which `age-keygen -y KEY_FILE` prints, is {keys}")]
+    NeedsKey { problem: String, keys: String },
     #[error("{count} files were checked only by their checksums, such as {name}: {reason}")]
     Unchecked {
         count: usize,
@@ -111,6 +113,7 @@ impl From<ArchiveError> for Trouble {
             | ArchiveError::Encrypted
             | ArchiveError::Locked { .. }
             | ArchiveError::LockedFile { .. }
+            | ArchiveError::NeedsKey { .. }
             | ArchiveError::Unchecked { .. } => Exit::Usage,
             ArchiveError::Storage { .. } | ArchiveError::Temporary { .. } => Exit::Unavailable,
             _ => Exit::ConditionFailed,

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! archive.json     the format, the cluster and its history epoch
+//! keys-ID.txt      the public keys of a seal, one in each line; only messages need it
 //! changes/NUMBER   a segment: "raftkvAC", version u8, block of the Header, block of the compressed Body
 //! full/NUMBER      a full backup: "raftkvAF", version u8, blocks of compressed records, block of the Trailer
 //! block            length u32, CRC-32C u32, data
@@ -79,6 +80,8 @@ impl Folder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
     Identity,
+    /// The public keys with this id.
+    Keys(u64),
     Numbered(Folder, u64),
 }
 
@@ -86,6 +89,7 @@ impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Name::Identity => f.write_str("archive.json"),
+            Name::Keys(id) => write!(f, "keys-{id:016x}.txt"),
             Name::Numbered(folder, number) => write!(f, "{}/{number:012}", folder.name()),
         }
     }

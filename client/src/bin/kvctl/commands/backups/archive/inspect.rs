@@ -16,6 +16,7 @@ use super::catalog::{Catalog, Problems, WITHHELD};
 use super::error::{ArchiveError, lock_in};
 use super::files::{Records, Segments};
 use super::format::Name;
+use super::key_sets;
 use super::plan::{Point, Target, intervals};
 use super::storage::Storage;
 use crate::outcome::Trouble;
@@ -64,21 +65,35 @@ fn unless_locked<T>(
     lock.map_or(read, |_| Ok(empty))
 }
 
-/// The first full backup of each set of keys, with the id of the set. Empty if no full backup is encrypted.
-fn key_periods(catalog: &Catalog) -> Vec<(Option<String>, Point)> {
-    let periods = catalog.backups.iter();
-    let periods = periods.map(|backup| {
-        (
-            backup.seal.map(|seal| format!("{:016x}", seal.keys)),
-            backup.point(),
-        )
-    });
-    let mut periods = Vec::from_iter(periods);
-    periods.dedup_by(|next, first| next.0 == first.0);
-    match periods.as_slice() {
-        [(None, _)] => Vec::new(),
-        _ => periods,
+/// The time in which one set of keys is used.
+struct KeyPeriod {
+    /// Its first full backup.
+    from: Point,
+    /// The id of the set; `None`: the files are clear.
+    set: Option<String>,
+    /// `None` if the archive does not list them.
+    keys: Option<Vec<String>>,
+}
+
+/// Empty if no full backup is encrypted.
+async fn key_periods(storage: &impl Storage, catalog: &Catalog) -> Vec<KeyPeriod> {
+    let backups = catalog.backups.iter();
+    let mut firsts =
+        Vec::from_iter(backups.map(|backup| (backup.seal.map(|seal| seal.keys), backup.point())));
+    firsts.dedup_by_key(|(id, _)| *id);
+    let mut periods = Vec::new();
+    if matches!(firsts[..], [(None, _)]) {
+        return periods;
     }
+    for (id, from) in firsts {
+        let keys = match id {
+            Some(id) => key_sets::read(storage, id).await,
+            None => None,
+        };
+        let set = id.map(|id| format!("{id:016x}"));
+        periods.push(KeyPeriod { from, set, keys });
+    }
+    periods
 }
 
 fn size_bytes(catalog: &Catalog) -> u64 {
@@ -89,10 +104,11 @@ fn size_bytes(catalog: &Catalog) -> u64 {
 }
 
 /// Prints the restorable times, and the unusable files.
-pub(super) fn print(catalog: &Catalog, format: Format) -> Result<(), Trouble> {
+pub(super) async fn print(storage: &impl Storage, catalog: &Catalog, format: Format) -> Result<(), Trouble> {
+    let periods = key_periods(storage, catalog).await;
     output::write(&match format {
-        Format::Json => output::document(&document(catalog)),
-        Format::Text | Format::Table => text(catalog).into_bytes(),
+        Format::Json => output::document(&document(catalog, &periods)),
+        Format::Text | Format::Table => text(catalog, &periods).into_bytes(),
     })
 }
 
@@ -138,7 +154,7 @@ fn ends_in_gap(catalog: &Catalog) -> bool {
         .is_some_and(|chain| chain.last.number < catalog.newest)
 }
 
-fn text(catalog: &Catalog) -> String {
+fn text(catalog: &Catalog, periods: &[KeyPeriod]) -> String {
     let mut lines = Vec::new();
     if let Some(source) = catalog.backups.last().map(|backup| backup.source) {
         lines.push(format!(
@@ -151,10 +167,17 @@ fn text(catalog: &Catalog) -> String {
         lines.push(format!("restorable  {from} to {to}"));
     }
     lines.extend(ends_in_gap(catalog).then(|| "gap         until the next full backup".to_owned()));
-    lines.extend(key_periods(catalog).into_iter().map(|(keys, from)| match keys {
-        Some(keys) => format!("encrypted   from {from}, key set {keys}"),
-        None => format!("clear       from {from}"),
-    }));
+    lines.extend(
+        periods
+            .iter()
+            .map(|KeyPeriod { from, set, keys }| match (set, keys) {
+                (Some(set), Some(keys)) => {
+                    format!("encrypted   from {from}, key set {set}: {}", key_sets::text(keys))
+                }
+                (Some(set), None) => format!("encrypted   from {from}, key set {set}"),
+                (None, _) => format!("clear       from {from}"),
+            }),
+    );
     if let Some(last) = catalog.backups.last() {
         lines.push(format!(
             "last full   {}, {}",
@@ -172,10 +195,11 @@ fn text(catalog: &Catalog) -> String {
     lines.join("\n") + "\n"
 }
 
-fn document(catalog: &Catalog) -> Value {
+fn document(catalog: &Catalog, periods: &[KeyPeriod]) -> Value {
     let point = |point: Point| json!({ "time": format_utc(point.time_us), "revision": point.revision.0 });
     let restorable = intervals(&catalog.chains).into_iter();
-    let (problems, periods) = (catalog.problems.0.iter(), key_periods(catalog).into_iter());
+    let problems = catalog.problems.0.iter();
+    let period = |period: &KeyPeriod| json!({ "from": point(period.from), "key_set": period.set, "public_keys": period.keys });
     let source = catalog.backups.last().map(|backup| backup.source);
     json!({
         "cluster_id": source.map(|source| source.cluster.to_string()),
@@ -183,7 +207,7 @@ fn document(catalog: &Catalog) -> Value {
         "restorable": Vec::from_iter(restorable.map(|(from, to)| json!({ "from": point(from), "to": point(to) }))),
         "ends_in_gap": ends_in_gap(catalog),
         "full_backups": Vec::from_iter(catalog.backups.iter().map(|backup| point(backup.point()))),
-        "encryption": Vec::from_iter(periods.map(|(keys, from)| json!({ "from": point(from), "key_set": keys }))),
+        "encryption": Vec::from_iter(periods.iter().map(period)),
         "change_files": catalog.segments.len(),
         "bytes": size_bytes(catalog),
         "unusable": Vec::from_iter(problems.map(|(name, reason)| json!({ "file": name.to_string(), "reason": reason }))),

@@ -51,6 +51,8 @@ pub(super) struct Settings<'a> {
     pub(super) full_every: Duration,
     pub(super) keep: Option<Duration>,
     pub(super) keys: Option<&'a PublicKeys>,
+    /// The arguments from which `keys` were parsed.
+    pub(super) key_texts: &'a [String],
 }
 
 /// A request for a segment that reaches the present.

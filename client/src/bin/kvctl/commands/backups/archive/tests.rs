@@ -34,6 +34,7 @@ const SETTINGS: Settings<'static> = Settings {
     full_every: Duration::from_millis(40),
     keep: None,
     keys: None,
+    key_texts: &[],
 };
 
 /// The content of a state file.

@@ -8,6 +8,7 @@ use futures_util::future::try_join;
 use indicatif::HumanBytes;
 use raftkv_protocol::Revision;
 use raftkv_protocol::backup_file::{RecordReader, Title};
+use raftkv_tls::encryption::PublicKeys;
 use tokio::time::{Instant, sleep};
 
 use super::{Archiver, microseconds, say};
@@ -15,6 +16,7 @@ use crate::commands::backups::archive::catalog::expire;
 use crate::commands::backups::archive::cluster::Cluster;
 use crate::commands::backups::archive::error::{ArchiveError, failed};
 use crate::commands::backups::archive::format::{self, Folder, Header, Name, Trailer};
+use crate::commands::backups::archive::key_sets;
 use crate::commands::backups::archive::sealing::Place;
 use crate::commands::backups::archive::storage::{PART_BYTES, Storage, Upload};
 use crate::outcome::Trouble;
@@ -42,6 +44,9 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
                 (backup.span, backup.seal) == (last.span, last.seal)
                     && backup.time_us.abs_diff(last.time_us) < every_us
             };
+            if expired_at.is_none() || !self.backup.get().is_some_and(is_recent) {
+                self.list_keys().await;
+            }
             if !self.backup.get().is_some_and(is_recent) {
                 match self.take_backup().await {
                     Ok(()) => (pause, expired_at) = (self.settings.interval, None),
@@ -60,6 +65,16 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
                 let last = written.borrow().unwrap_or(last);
                 self.delete_old_files(&last).await;
             }
+        }
+    }
+
+    /// No restore needs the list, so a failure waits for the next full backup.
+    async fn list_keys(&self) {
+        let Some(id) = self.settings.keys.map(PublicKeys::id) else {
+            return;
+        };
+        if let Err(error) = key_sets::write(self.storage, id, self.settings.key_texts).await {
+            say(&failed("write", Name::Keys(id))(error).to_string());
         }
     }
 

@@ -128,7 +128,7 @@ impl Storage for Memory {
                 number,
                 size_bytes: file.len() as u64,
             },
-            Name::Identity => unreachable!("the range has numbers"),
+            Name::Identity | Name::Keys(_) => unreachable!("the range has numbers"),
         };
         let files = Vec::from_iter(
             files
