@@ -6,6 +6,8 @@
 //! key_sets.rs   the public keys of encrypted files
 //! recorder.rs   segments for the pages of the cluster       pure
 //! plan.rs       restorable points, choice of files, expiry  pure
+//! clock.rs      jumps of the leaders' clocks                pure
+//! passes.rs     the state that belongs to a time            pure
 //! cut.rs        changes, leases and users up to a point     pure
 //! doubts.rs     probable typing errors
 //! later_users.rs   changes of users that a restore takes back
@@ -14,6 +16,7 @@
 //! cluster.rs    requests to the cluster
 //! files.rs      reads and checks files
 //! catalog.rs    lists an archive, and deletes old files
+//! search.rs     finds the segments around a time
 //! run.rs, extract.rs, inspect.rs, log.rs   the commands
 //! ```
 //!
@@ -23,6 +26,7 @@
 //! changes on disk, up to a revision or time, and `server restore` reads the result (`protocol/src/archive/state.rs`).
 
 mod catalog;
+mod clock;
 mod cluster;
 mod cut;
 mod doubts;
@@ -34,10 +38,12 @@ mod inspect;
 mod key_sets;
 mod later_users;
 mod log;
+mod passes;
 mod plan;
 mod recorder;
 mod run;
 mod sealing;
+mod search;
 mod sorter;
 mod storage;
 #[cfg(test)]

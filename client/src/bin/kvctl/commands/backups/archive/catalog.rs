@@ -6,8 +6,9 @@ use std::ops::Range;
 
 use raftkv_tls::encryption::Locked;
 
+use super::clock::Setback;
 use super::error::{ArchiveError, damage_in, failed};
-use super::files::{read_header, read_identity, read_trailer};
+use super::files::{read_header, read_identity, read_setbacks, read_trailer};
 use super::format::{Folder, Header, Name, Trailer};
 use super::plan::{self, Chain, Target, Unusable};
 use super::storage::{ALL, Listed, Storage};
@@ -41,6 +42,8 @@ pub(super) struct Catalog {
     pub(super) backups: Vec<Trailer>,
     pub(super) segments: Vec<Listed>,
     pub(super) chains: Vec<Chain>,
+    /// The setbacks of the clock, in the order of their segments.
+    pub(super) setbacks: Vec<Setback>,
     /// The highest number of a file; 0 if there is none.
     pub(super) newest: u64,
     pub(super) problems: Problems,
@@ -59,7 +62,8 @@ impl Catalog {
         // In this order, the segments of each listed backup exist.
         let files = list(storage, Folder::Full, ALL.start).await?;
         let backups = read_backups(storage, &files, &mut problems).await?;
-        let start = near.and_then(|near| backups.iter().rfind(|backup| near.is_from(backup.point())));
+        let setbacks = recorded_setbacks(storage, &mut problems).await?;
+        let start = near.and_then(|near| plan::last_before(near, &backups, &setbacks));
         let start = start.map_or(ALL.start, |backup| backup.number);
         let segments = list(storage, Folder::Changes, start).await?;
         let last = |files: &[Listed]| files.last().map_or(0, |file| file.number);
@@ -68,6 +72,7 @@ impl Catalog {
             backups,
             segments,
             chains: Vec::new(),
+            setbacks,
             problems,
             locked: BTreeMap::new(),
         };
@@ -86,7 +91,7 @@ impl Catalog {
                 let name = Folder::Full.file(backup.number);
                 catalog.problems.0.insert(name, "it belongs to another archive");
             } else {
-                catalog.chains.extend(Chain::new(backup, last));
+                catalog.chains.extend(Chain::new(backup, last, &catalog.setbacks));
             }
         }
         if let Some(first) = files.first() {
@@ -234,6 +239,18 @@ async fn read_backups(
     Ok(backups)
 }
 
+async fn recorded_setbacks(storage: &impl Storage, problems: &mut Problems) -> Result<Vec<Setback>, Trouble> {
+    let mut setbacks = Vec::new();
+    for file in list(storage, Folder::Clock, ALL.start).await? {
+        setbacks.extend(
+            problems
+                .note(read_setbacks(storage, file).await)?
+                .unwrap_or_default(),
+        );
+    }
+    Ok(setbacks)
+}
+
 /// Binary search for the last of `files` in the span of a backup. It tries the last file first.
 async fn last_of_span(
     storage: &impl Storage,
@@ -254,10 +271,15 @@ async fn last_of_span(
 
 /// Deletes the files that no time from `keep_from_us` on needs, and returns their number. Backups go first, so that
 /// an interruption leaves none without its segments.
-pub(super) async fn expire(storage: &impl Storage, keep_from_us: u64) -> Result<usize, Trouble> {
+pub(super) async fn expire(
+    storage: &impl Storage,
+    keep_from_us: u64,
+    present_us: u64,
+) -> Result<usize, Trouble> {
     let files = list(storage, Folder::Full, ALL.start).await?;
     let backups = read_backups(storage, &files, &mut Problems::default()).await?;
-    let Some(kept) = plan::first_kept(&backups, keep_from_us) else {
+    let setbacks = recorded_setbacks(storage, &mut Problems::default()).await?;
+    let Some(kept) = plan::first_kept((&backups, &setbacks), keep_from_us, present_us) else {
         return Ok(0);
     };
     let (backups, mut needed) = (delete_before(storage, Folder::Full, kept).await, kept);
@@ -272,7 +294,7 @@ pub(super) async fn expire(storage: &impl Storage, keep_from_us: u64) -> Result<
         return Ok(0);
     }
     let segments = delete_before(storage, Folder::Changes, needed).await;
-    Ok(backups? + segments?)
+    Ok(backups? + segments? + delete_before(storage, Folder::Clock, needed).await?)
 }
 
 async fn delete_before(storage: &impl Storage, folder: Folder, end: u64) -> Result<usize, Trouble> {

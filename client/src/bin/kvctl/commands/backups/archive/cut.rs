@@ -10,7 +10,7 @@ use raftkv_protocol::archive::{ArchivedChange, Moment, Source, StateSummary};
 use raftkv_protocol::{ClusterVersion, LeaseId, Revision};
 
 use super::format::{Sample, Segment};
-use super::plan::{Chain, Point, Target};
+use super::plan::{Chain, Pass, Point, Target};
 use super::sealing::Seal;
 
 /// Time to live of a lease that began and ended between two samples, in milliseconds.
@@ -19,7 +19,10 @@ pub(super) const UNSEEN_LEASE_MS: u64 = 60_000;
 /// The state so far, without its keys.
 #[derive(Debug)]
 pub(super) struct Cut {
-    target: Target,
+    /// The place of the target, if it is a time.
+    pass: Option<Pass>,
+    /// False for the newest state, whose end only the last segment shows.
+    is_past: bool,
     source: Source,
     /// Span, seal and revision of the full backup.
     span: u64,
@@ -31,6 +34,8 @@ pub(super) struct Cut {
     begun: Revision,
     /// The last complete one.
     revision: Revision,
+    /// The number of the last segment that lies completely within the state.
+    pub(super) included: u64,
     /// The last moment within the state, and the first after it.
     moment: Option<Moment>,
     beyond: Option<Moment>,
@@ -45,16 +50,21 @@ pub(super) struct Cut {
 
 impl Cut {
     pub(super) fn new(chain: &Chain, target: Target) -> Cut {
+        let (limit, pass) = match target {
+            Target::Newest => (chain.end().revision, None),
+            Target::Revision(revision) => (revision, None),
+            Target::Pass(pass) => (pass.revision.max(chain.backup.revision), Some(pass)),
+            Target::Time(_) => unreachable!("an extract first finds the place of a time"),
+        };
         Cut {
-            target,
+            pass,
+            is_past: target != Target::Newest,
             source: chain.backup.source,
             span: chain.backup.span,
             seal: chain.backup.seal,
             base: chain.backup.revision,
-            limit: match target {
-                Target::Revision(revision) => revision,
-                Target::Newest | Target::Time(_) => chain.end().revision,
-            },
+            limit,
+            included: 0,
             begun: Revision(0),
             revision: Revision(0),
             moment: None,
@@ -82,7 +92,7 @@ impl Cut {
         let through = header.through.revision;
         if !self.is_reached {
             self.revision = through.min(self.limit);
-            let is_late = !is_first && through >= self.base && self.is_after_target(header.time_us);
+            let is_late = !is_first && through >= self.base && self.is_after_target(header.number);
             self.is_reached = through > self.limit || is_late && self.begun <= through;
         }
         match sample {
@@ -93,20 +103,19 @@ impl Cut {
             Some(sample) => self.apply(sample),
             None => {}
         }
-        let is_at_target = self.target == Target::Time(header.time_us);
-        self.is_reached |= is_at_target && through >= self.base && self.begun <= through;
+        if !self.is_reached {
+            self.included = header.number;
+        }
         Ok(changes)
     }
 
-    fn is_after_target(&self, time_us: u64) -> bool {
-        matches!(self.target, Target::Time(target_us) if time_us > target_us)
+    fn is_after_target(&self, segment: u64) -> bool {
+        self.pass.is_some_and(|pass| segment >= pass.later)
     }
 
-    /// The first change of a revision decides for all: nodes can report different times for one revision.
     fn includes(&mut self, change: &ArchivedChange) -> bool {
         if !self.is_reached && change.revision != self.begun {
-            let is_late = change.revision > self.base && self.is_after_target(change.moment.time_us);
-            if is_late || change.revision > self.limit {
+            if change.revision > self.limit {
                 (self.is_reached, self.beyond) = (true, Some(change.moment));
                 self.revision = Revision(change.revision.0 - 1).min(self.limit);
             } else {
@@ -133,7 +142,8 @@ impl Cut {
 
     /// Returns whether the segments so far contain the state. Later ones can still improve its leases and users.
     pub(super) fn has_state(&self) -> bool {
-        self.is_reached || self.target == Target::Revision(self.revision) && self.moment.is_some()
+        let has_tables = self.pass.is_none() || self.is_after_target(self.included + 1);
+        self.is_reached || self.is_past && self.revision == self.limit && self.moment.is_some() && has_tables
     }
 
     /// Returns whether later segments have no effect.
@@ -144,9 +154,9 @@ impl Cut {
     pub(super) fn point(&self) -> Point {
         Point {
             revision: self.revision,
-            time_us: match self.target {
-                Target::Time(time_us) => time_us,
-                Target::Newest | Target::Revision(_) => self.moment.map_or(0, |moment| moment.time_us),
+            time_us: match self.pass {
+                Some(pass) => pass.time_us,
+                None => self.moment.map_or(0, |moment| moment.time_us),
             },
         }
     }

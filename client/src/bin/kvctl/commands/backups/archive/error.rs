@@ -8,6 +8,7 @@ use raftkv_tls::encryption::Locked;
 use thiserror::Error;
 
 use super::format::Name;
+use super::passes::Unclear;
 use super::plan::Unusable;
 use super::sealing::Refusal;
 use crate::outcome::{Exit, Trouble};
@@ -60,6 +61,8 @@ pub(crate) enum ArchiveError {
     NothingRestorable,
     #[error("{0}")]
     Unusable(Box<Unusable>),
+    #[error("{0}")]
+    Unclear(Unclear),
     #[error("a newer version of raftkv has created this archive: use its kvctl")]
     NewerFormat,
     #[error(

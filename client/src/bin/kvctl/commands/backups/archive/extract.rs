@@ -16,6 +16,7 @@ use super::files::{Records, Segments};
 use super::format::{Folder, Trailer};
 use super::later_users::{self, Users};
 use super::plan::{Chain, Point, Target};
+use super::search;
 use super::sorter::{Effect, Sorter};
 use super::storage::{Listed, Storage};
 use crate::commands::backups::export;
@@ -49,13 +50,38 @@ pub(super) struct Extracted {
 }
 
 impl Extract<'_> {
-    /// Writes the state. After each damaged file it looks for other files that have the state.
+    /// Writes the state.
     pub(super) async fn run(&self, storage: &impl Storage) -> Result<Extracted, Trouble> {
+        let Target::Time(time_us) = self.target else {
+            return self.run_from(storage, None).await;
+        };
+        let shown = progress::activity("looking for the time");
+        let found = search::find(storage, self.keys, time_us).await?;
+        shown.finish_and_clear();
+        let target = Target::Pass(found.pass);
+        let extracted = Extract { target, ..*self }
+            .run_from(storage, Some(found.catalog))
+            .await?;
+        if let Some(warning) = found.warning {
+            eprintln!("kvctl: warning: {warning}");
+        }
+        Ok(extracted)
+    }
+
+    /// Begins with the `listed` files. After each damaged file it looks for other files that have the state.
+    async fn run_from(
+        &self,
+        storage: &impl Storage,
+        mut listed: Option<Catalog>,
+    ) -> Result<Extracted, Trouble> {
         let (mut problems, mut near) = (Problems::default(), Some(self.target));
         let mut locked = None;
         loop {
             let shown = progress::activity("listing the archive");
-            let catalog = Catalog::open(storage, near, problems.clone()).await?;
+            let catalog = match listed.take() {
+                Some(catalog) => catalog,
+                None => Catalog::open(storage, near, problems.clone()).await?,
+            };
             shown.finish_and_clear();
             let chain = match catalog.choose(self.target) {
                 Ok(chain) => chain,
@@ -86,11 +112,11 @@ impl Extract<'_> {
                 }
                 None => {
                     let cut = cut?;
-                    let users = Users::of(cut.users());
+                    let (users, included) = (Users::of(cut.users()), cut.included);
                     let extracted = self.write(cut, sorter)?;
                     if self.prefix.is_none() && self.target != Target::Newest {
-                        later_users::report(storage, (&catalog.segments, self.keys), extracted.point, &users)
-                            .await;
+                        let state = (extracted.point, included);
+                        later_users::report(storage, (&catalog.segments, self.keys), state, &users).await;
                     }
                     return Ok(extracted);
                 }

@@ -10,6 +10,7 @@ use raftkv_protocol::archive::StateRecord;
 use raftkv_tls::encryption::SecretKeys;
 
 use super::catalog::{MISSING, WITHHELD};
+use super::clock::Setback;
 use super::error::{ArchiveError, damaged, failed, refused};
 use super::format::{
     self, Claim, Folder, Header, Identity, Name, SEAL_BYTES, Segment, TRAILER_BYTES, TRUNCATED, Trailer,
@@ -66,6 +67,11 @@ pub(super) async fn read_trailer(storage: &impl Storage, file: Listed) -> Result
     )
     .await?;
     Trailer::decode(end, (file.number, file.size_bytes)).map_err(damaged(name))
+}
+
+pub(super) async fn read_setbacks(storage: &impl Storage, file: Listed) -> Result<Vec<Setback>, Trouble> {
+    let name = Folder::Clock.file(file.number);
+    format::decode_setbacks(read(storage, name, 0..file.size_bytes).await?).map_err(damaged(name))
 }
 
 /// Reader of segments in order. It continues after a damaged one.

@@ -5,6 +5,7 @@
 //! keys-ID.txt      the public keys of a seal, one in each line; only messages need it
 //! changes/NUMBER   a segment: "raftkvAC", version u8, block of the Header, block of the compressed Body
 //! full/NUMBER      a full backup: "raftkvAF", version u8, blocks of compressed records, block of the Trailer
+//! clock/NUMBER     the setbacks of the clock in that segment, if any: "raftkvAT", version u8, block of the list
 //! block            length u32, CRC-32C u32, data
 //! ```
 //! Numbers in files are little-endian, structures are in postcard, and the compression is LZ4. The records of a full
@@ -29,12 +30,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::clock::Setback;
 use super::sealing::{Place, Refusal, Seal};
 
 const VERSION: u8 = 1;
 const ENCRYPTED_VERSION: u8 = 2;
 const SEGMENT_MAGIC: &[u8; 8] = b"raftkvAC";
 const BACKUP_MAGIC: &[u8; 8] = b"raftkvAF";
+const SETBACKS_MAGIC: &[u8; 8] = b"raftkvAT";
 
 /// Size of the magic and the version, in bytes.
 pub(super) const START_BYTES: usize = 9;
@@ -61,6 +64,7 @@ const INVALID: &str = "its content is invalid";
 pub(crate) enum Folder {
     Changes,
     Full,
+    Clock,
 }
 
 impl Folder {
@@ -68,6 +72,7 @@ impl Folder {
         match self {
             Folder::Changes => "changes",
             Folder::Full => "full",
+            Folder::Clock => "clock",
         }
     }
 
@@ -330,6 +335,18 @@ impl Trailer {
             false => Err("it was written with another name or size"),
         }
     }
+}
+
+/// The file with the setbacks of a segment. It has only times and revisions, so it is never encrypted.
+pub(super) fn encode_setbacks(setbacks: &[Setback]) -> Bytes {
+    let mut file = [&SETBACKS_MAGIC[..], &[VERSION]].concat();
+    put_block(&mut file, &encode(&setbacks));
+    file.into()
+}
+
+pub(super) fn decode_setbacks(mut file: Bytes) -> Result<Vec<Setback>, &'static str> {
+    take_start(&mut file, SETBACKS_MAGIC)?;
+    decode(&take_block(&mut file)?)
 }
 
 /// The first bytes of a full backup.

@@ -13,6 +13,7 @@ use raftkv_tls::encryption::{Locked, SecretKeys};
 use serde_json::{Value, json};
 
 use super::catalog::{Catalog, Problems, WITHHELD};
+use super::clock::{Clock, Interval, Setback};
 use super::error::{ArchiveError, lock_in};
 use super::files::{Records, Segments};
 use super::format::Name;
@@ -28,13 +29,20 @@ pub(super) async fn status(storage: &impl Storage) -> Result<Catalog, Trouble> {
     Catalog::open(storage, None, Problems::default()).await
 }
 
-/// Reads and checks every file. Returns the catalog without the unusable ones.
+/// Reads and checks every file. Returns the catalog without the unusable ones, and with the setbacks of the clock
+/// that have no record.
 pub(super) async fn verify(storage: &impl Storage, keys: &SecretKeys) -> Result<Catalog, Trouble> {
     let catalog = status(storage).await?;
     let bar = progress::task("checking", size_bytes(&catalog));
     let mut problems = catalog.problems.clone();
     let (mut segments, mut locked) = (Segments::new(storage, &catalog.segments, keys), BTreeMap::new());
+    let (mut clock, mut setbacks) = (Clock::default(), catalog.setbacks.clone());
     while let Some(segment) = segments.next().await {
+        if let Ok(segment) = &segment {
+            let found = clock.take(segment).into_iter().filter_map(Interval::setback);
+            let is_recorded = |setback: &Setback| setback.0.segment == segment.header.number;
+            setbacks.extend(found.filter(|_| !catalog.setbacks.iter().any(is_recorded)));
+        }
         problems.note(unless_locked(segment.map(drop), (), &mut locked))?;
         bar.set_position(segments.read_bytes);
     }
@@ -51,7 +59,12 @@ pub(super) async fn verify(storage: &impl Storage, keys: &SecretKeys) -> Result<
         true => catalog,
         false => Catalog::open(storage, None, problems).await?,
     };
-    Ok(Catalog { locked, ..catalog })
+    setbacks.sort_by_key(|setback| setback.0.segment);
+    Ok(Catalog {
+        setbacks,
+        locked,
+        ..catalog
+    })
 }
 
 /// Notes a block whose checksum is right and whose key is missing, and returns `empty` for it.
@@ -168,6 +181,12 @@ fn text(catalog: &Catalog, periods: &[KeyPeriod]) -> String {
     }
     lines.extend(ends_in_gap(catalog).then(|| "gap         until the next full backup".to_owned()));
     lines.extend(
+        catalog
+            .setbacks
+            .iter()
+            .map(|setback| format!("clock       {setback}")),
+    );
+    lines.extend(
         periods
             .iter()
             .map(|KeyPeriod { from, set, keys }| match (set, keys) {
@@ -200,12 +219,17 @@ fn document(catalog: &Catalog, periods: &[KeyPeriod]) -> Value {
     let restorable = intervals(&catalog.chains).into_iter();
     let problems = catalog.problems.0.iter();
     let period = |period: &KeyPeriod| json!({ "from": point(period.from), "key_set": period.set, "public_keys": period.keys });
+    let setback = |setback: &Setback| {
+        let (from, to) = (format_utc(setback.latest_us()), format_utc(setback.0.to.time_us));
+        json!({ "from": from, "to": to, "revision": setback.0.revision.0 })
+    };
     let source = catalog.backups.last().map(|backup| backup.source);
     json!({
         "cluster_id": source.map(|source| source.cluster.to_string()),
         "epoch": source.map(|source| source.epoch.0),
         "restorable": Vec::from_iter(restorable.map(|(from, to)| json!({ "from": point(from), "to": point(to) }))),
         "ends_in_gap": ends_in_gap(catalog),
+        "clock_setbacks": Vec::from_iter(catalog.setbacks.iter().map(setback)),
         "full_backups": Vec::from_iter(catalog.backups.iter().map(|backup| point(backup.point()))),
         "encryption": Vec::from_iter(periods.iter().map(period)),
         "change_files": catalog.segments.len(),

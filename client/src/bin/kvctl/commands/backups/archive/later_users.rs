@@ -128,8 +128,8 @@ struct Newest {
     is_partial: bool,
 }
 
-/// Reads the segments from the newest back to the last that has users, or to `point`.
-async fn newest(storage: &impl Storage, (files, keys): (&[Listed], &SecretKeys), point: Point) -> Newest {
+/// Reads the segments from the newest back to the last that has users, or to the segment `included`.
+async fn newest(storage: &impl Storage, (files, keys): (&[Listed], &SecretKeys), included: u64) -> Newest {
     let (mut newest, mut follower) = (Newest::default(), None);
     for step in files.rchunks(STEP_FILES) {
         let (mut segments, mut read) = (Segments::new(storage, step, keys), Vec::new());
@@ -155,7 +155,7 @@ async fn newest(storage: &impl Storage, (files, keys): (&[Listed], &SecretKeys),
             }
             let Some((header, users)) = segment else { continue };
             newest.until_us.get_or_insert(header.time_us);
-            if header.time_us < point.time_us && header.through.revision <= point.revision {
+            if header.number <= included {
                 return newest;
             }
             if let Some(rows) = users {
@@ -170,15 +170,16 @@ async fn newest(storage: &impl Storage, (files, keys): (&[Listed], &SecretKeys),
     }
 }
 
-/// Prints the changes after the state with these `users`. The extract is complete, so a failure is only a warning.
+/// Prints the changes after the state with these `users`, which has the segments through `included`. The extract is
+/// complete, so a failure is only a warning.
 pub(super) async fn report(
     storage: &impl Storage,
     files: (&[Listed], &SecretKeys),
-    point: Point,
+    (point, included): (Point, u64),
     users: &Users,
 ) {
     let shown = progress::activity("looking for later changes of users");
-    let newest = newest(storage, files, point).await;
+    let newest = newest(storage, files, included).await;
     shown.finish_and_clear();
     let until = format_utc(newest.until_us.unwrap_or(0).max(point.time_us));
     let repairs = newest

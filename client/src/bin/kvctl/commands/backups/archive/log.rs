@@ -8,6 +8,7 @@ use raftkv_tls::encryption::SecretKeys;
 use serde_json::{Map, json};
 
 use super::catalog::{Catalog, MISSING, Problems};
+use super::clock::{Clock, Interval};
 use super::error::{ArchiveError, lock_in};
 use super::files::Segments;
 use super::format::{Folder, Header};
@@ -39,9 +40,13 @@ impl Log<'_> {
         let mut segments = Segments::new(storage, &catalog.segments, self.keys);
         let (mut printed, mut table) = (Printed::default(), Table::new(&COLUMNS));
         let (mut problems, mut last) = (Problems::default(), None::<Header>);
-        while last.is_none_or(|last| last.time_us <= *self.times_us.end())
-            && let Some(segment) = segments.next().await
-        {
+        let (mut clock, until_us) = (Clock::default(), *self.times_us.end());
+        while let Some(segment) = segments.next().await {
+            if clock.has_passed(until_us, &catalog.setbacks)
+                && (clock.has_run_past(until_us) || segment.is_err())
+            {
+                break;
+            }
             if lock_in(&segment).is_some() {
                 printed.push(&table.take_rows());
                 printed.write()?;
@@ -49,10 +54,17 @@ impl Log<'_> {
             let Some(segment) = problems.note(segment)? else {
                 continue;
             };
+            for setback in clock.take(&segment).into_iter().filter_map(Interval::setback) {
+                if setback.follows(*self.times_us.start()) && setback.0.to.time_us <= until_us {
+                    printed.write()?;
+                    eprintln!("kvctl: the leader's clock {setback}");
+                }
+            }
             let header = segment.header;
             if let Some(last) = last
                 .replace(header)
-                .filter(|_| header.time_us >= *self.times_us.start())
+                .filter(|last| header.time_us.max(last.time_us) >= *self.times_us.start())
+                .filter(|last| header.time_us.min(last.time_us) <= until_us)
             {
                 if last.through != header.after {
                     printed.write()?;

@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use raftkv_protocol::{Revision, format_utc};
 
+use super::clock::Setback;
 use super::format::{Header, Name, Trailer};
 use super::storage::PAGE_FILES;
 
@@ -23,6 +24,16 @@ impl fmt::Display for Point {
     }
 }
 
+/// A place at which the clock has passed a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Pass {
+    /// Time in microseconds since 1970.
+    pub(super) time_us: u64,
+    pub(super) revision: Revision,
+    /// The number of the first segment that ends after the place.
+    pub(super) later: u64,
+}
+
 /// A requested state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
@@ -30,15 +41,22 @@ pub(super) enum Target {
     Revision(Revision),
     /// The state at this time, in microseconds since 1970.
     Time(u64),
+    /// The state at a time whose place is known. Times need not ascend, so only a place can select files.
+    Pass(Pass),
 }
 
 impl Target {
-    /// Returns whether the target is this point or a later one.
-    pub(super) fn is_from(self, point: Point) -> bool {
+    /// Returns whether the target is the state of this backup or a later one.
+    pub(super) fn is_from(self, backup: &Trailer) -> bool {
         match self {
             Target::Newest => true,
-            Target::Revision(revision) => revision >= point.revision,
-            Target::Time(time_us) => time_us >= point.time_us,
+            Target::Revision(revision) => revision >= backup.revision,
+            Target::Time(time_us) => time_us >= backup.time_us,
+            // The time of a backup is rounded down, so it can precede the last change in it.
+            Target::Pass(pass) => {
+                pass.later > backup.number && pass.revision >= backup.revision
+                    || pass.time_us == backup.time_us
+            }
         }
     }
 }
@@ -48,7 +66,9 @@ impl fmt::Display for Target {
         match self {
             Target::Newest => f.write_str("the newest state"),
             Target::Revision(revision) => write!(f, "revision {revision}"),
-            Target::Time(time_us) => write!(f, "the state of {}", format_utc(*time_us)),
+            Target::Time(time_us) | Target::Pass(Pass { time_us, .. }) => {
+                write!(f, "the state of {}", format_utc(*time_us))
+            }
         }
     }
 }
@@ -71,9 +91,15 @@ pub(super) struct Chain {
 
 impl Chain {
     /// `None` if the segments end before the revision of the backup.
-    pub(super) fn new(mut backup: Trailer, last: Header) -> Option<Chain> {
-        // The segment that gave the backup its time can be lost.
-        backup.time_us = backup.time_us.min(last.time_us);
+    pub(super) fn new(mut backup: Trailer, last: Header, setbacks: &[Setback]) -> Option<Chain> {
+        let numbers = backup.number + 1..=last.number;
+        if !setbacks
+            .iter()
+            .any(|setback| numbers.contains(&setback.0.segment))
+        {
+            // The segment that gave the backup its time can be lost.
+            backup.time_us = backup.time_us.min(last.time_us);
+        }
         (last.through.revision >= backup.revision).then_some(Chain { backup, last })
     }
 
@@ -90,6 +116,7 @@ impl Chain {
             Target::Newest => self.last.number == newest,
             Target::Revision(revision) => revision <= self.end().revision,
             Target::Time(time_us) => time_us <= self.end().time_us,
+            Target::Pass(pass) => pass.revision <= self.end().revision && pass.later <= self.last.number + 1,
         }
     }
 }
@@ -102,9 +129,26 @@ pub(super) fn intervals(chains: &[Chain]) -> Vec<(Point, Point)> {
         .collect()
 }
 
+/// The last backup before the clock has first passed the target.
+pub(super) fn last_before<'a>(
+    target: Target,
+    backups: &'a [Trailer],
+    setbacks: &[Setback],
+) -> Option<&'a Trailer> {
+    let covers = |setback: &&Setback| matches!(target, Target::Time(time_us) if setback.covers(time_us));
+    let end = setbacks
+        .iter()
+        .find(covers)
+        .map_or(u64::MAX, |setback| setback.0.segment);
+    backups
+        .iter()
+        .take_while(|backup| backup.number < end && target.is_from(backup))
+        .last()
+}
+
 /// Selects the chain with the fewest changes before the target. `chains` ascend.
 pub(super) fn choose(chains: &[Chain], target: Target, newest: u64) -> Result<Chain, Box<Unusable>> {
-    let is_begun = |chain: &&Chain| target.is_from(chain.backup.point());
+    let is_begun = |chain: &&Chain| target.is_from(&chain.backup);
     let mut begun = chains.iter().rev().filter(is_begun);
     if let Some(chain) = begun.clone().find(|chain| chain.reaches(target, newest)) {
         return Ok(*chain);
@@ -176,8 +220,25 @@ pub(super) fn first_missing(mut expected: Range<u64>, mut listed: impl Iterator<
 /// The lowest number of the files that the times from `keep_from_us` on need; `None`: all of them. `backups` are the
 /// usable ones, ascending.
 ///
-/// The search ends at the first younger backup, so that one with a wrong early time cannot end those before it.
-pub(super) fn first_kept(backups: &[Trailer], keep_from_us: u64) -> Option<u64> {
-    let old = backups.iter().take_while(|backup| backup.time_us <= keep_from_us);
-    old.last().map(|backup| backup.number)
+/// The search ends where the clock first passed `keep_from_us`, so that a wrong early time cannot end the backups before
+/// it. Times after `present_us` are wrong, and would keep all later files until they come.
+pub(super) fn first_kept(
+    (backups, setbacks): (&[Trailer], &[Setback]),
+    keep_from_us: u64,
+    present_us: u64,
+) -> Option<u64> {
+    let is_kept = |time_us: u64| keep_from_us < time_us && time_us <= present_us;
+    let passed = setbacks.iter().find(|setback| is_kept(setback.latest_us()));
+    let end = passed.map_or(u64::MAX, |setback| setback.0.segment);
+    // If even the first backup is in the future, the present itself can be wrong.
+    let mut first = backups.first().filter(|first| first.time_us <= keep_from_us)?;
+    for backup in backups
+        .iter()
+        .take_while(|backup| backup.number < end && !is_kept(backup.time_us))
+    {
+        if (first.time_us..=keep_from_us).contains(&backup.time_us) {
+            first = backup;
+        }
+    }
+    Some(first.number)
 }

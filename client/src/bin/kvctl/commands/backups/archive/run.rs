@@ -22,10 +22,11 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::catalog::list;
+use super::clock::{Clock, Interval};
 use super::cluster::Cluster;
 use super::error::{ArchiveError, failed};
 use super::files::{read_header, read_identity};
-use super::format::{Claim, Folder, Header, Identity, Name, Segment, Trailer};
+use super::format::{Claim, Folder, Header, Identity, Name, Segment, Trailer, encode_setbacks};
 use super::recorder::Recorder;
 use super::storage::Storage;
 use crate::outcome::Trouble;
@@ -69,6 +70,7 @@ pub(super) struct Archiver<'a, S, C> {
     source: Source,
     /// The last segment that this archiver has stored since it took over.
     written: watch::Sender<Option<Header>>,
+    clock: RefCell<Clock>,
     /// The last full backup that has all its segments.
     backup: Cell<Option<Trailer>>,
     /// The newest time that can be restored, or the start of a new archive, in microseconds since 1970. It is 0 if
@@ -95,6 +97,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
             settings,
             source: page.source,
             written: watch::Sender::new(None),
+            clock: RefCell::default(),
             backup: Cell::new(None),
             restorable_us: Cell::new(page.present.map_or(0, |present| present.moment.time_us)),
             is_checked: Cell::new(true),
@@ -209,6 +212,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         } else {
             self.backup.set(None);
         }
+        self.clock.replace(Clock::after(last));
         let heartbeat_us = microseconds(self.settings.interval * HEARTBEAT_INTERVALS);
         let (writer, next) = ((self.source, fastrand::u64(..)), (catalog.newest + 1, last));
         Ok(Recorder::new(
@@ -309,11 +313,10 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
     }
 
     async fn store(&self, segment: Option<Segment>) -> Result<(), Trouble> {
-        let Some((header, bytes)) =
-            segment.map(|segment| (segment.header, segment.encode(self.settings.keys)))
-        else {
-            return Ok(());
-        };
+        let Some(segment) = segment else { return Ok(()) };
+        self.record_setbacks(&segment).await?;
+        let (header, bytes) = (segment.header, segment.encode(self.settings.keys));
+        drop(segment);
         let name = Folder::Changes.file(header.number);
         self.persist(async || self.create(name, &bytes).await).await?;
         if self.written.borrow().is_none() {
@@ -333,6 +336,31 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         }
         self.written.send_replace(Some(header));
         Ok(())
+    }
+
+    /// The record precedes its segment, so readers never see a setback without it.
+    async fn record_setbacks(&self, segment: &Segment) -> Result<(), Trouble> {
+        let intervals = self.clock.borrow_mut().take(segment);
+        let setbacks = Vec::from_iter(intervals.into_iter().filter_map(Interval::setback));
+        if setbacks.is_empty() {
+            return Ok(());
+        }
+        for setback in &setbacks {
+            say(&format!(
+                "warning: the leader's clock {setback}: check the clocks of the nodes"
+            ));
+        }
+        let (name, bytes) = (
+            Folder::Clock.file(segment.header.number),
+            encode_setbacks(&setbacks),
+        );
+        let write = async || {
+            self.storage
+                .replace(name, bytes.clone())
+                .await
+                .map_err(failed("write", name))
+        };
+        self.persist(write).await
     }
 
     async fn create(&self, name: Name, bytes: &Bytes) -> Result<(), Trouble> {

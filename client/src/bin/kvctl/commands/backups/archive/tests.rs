@@ -1,5 +1,6 @@
 //! The archiver and the extract against a model, under faults. `ARCHIVE_SEEDS=1000` searches longer.
 
+mod clocks;
 mod damage;
 mod encrypted;
 mod fixture;
@@ -121,6 +122,7 @@ fn assert_exact(state: &State, world: &World, target: Target) {
     let revision = match target {
         Target::Newest => model.revision(),
         Target::Revision(revision) => revision,
+        Target::Pass(pass) => pass.revision,
         Target::Time(time_us) => {
             assert_eq!(state.summary.log_time_us, time_us - START_US, "{target}");
             model.revision_at(time_us)
@@ -259,11 +261,16 @@ async fn extracts_equal_the_model_after_kills_lost_answers_gaps_and_second_write
             let is_listed = intervals.iter().any(|(from, to)| match target {
                 Target::Revision(revision) => (from.revision..=to.revision).contains(&revision),
                 Target::Time(time_us) => (from.time_us..=to.time_us).contains(&time_us),
-                Target::Newest => true,
+                Target::Newest | Target::Pass(_) => true,
             });
-            assert_eq!(
-                check(&storage, &world, target).await.is_none(),
-                is_listed,
+            // The revision of a full backup can exist before the time in its trailer.
+            let is_begun = |(from, _): &(Point, Point)| match target {
+                Target::Time(time_us) => world.model.borrow().revision_at(time_us) == from.revision,
+                _ => false,
+            };
+            let is_exact = check(&storage, &world, target).await.is_none();
+            assert!(
+                is_exact == is_listed || is_exact && intervals.iter().any(is_begun),
                 "{target}"
             );
             *(if is_listed { &mut exact } else { &mut refused }) += 1;
@@ -299,25 +306,31 @@ async fn expiry_keeps_every_kept_time_and_nothing_before_its_backup() {
     during(&storage, &world, work).await;
     let backups = catalog(&storage).await.backups;
     assert_eq!(
-        expire(&storage, backups[0].time_us - 1).await.expect("no faults"),
+        expire(&storage, backups[0].time_us - 1, u64::MAX)
+            .await
+            .expect("no faults"),
         0
     );
     for pair in backups.windows(2) {
         for (keep_from_us, first) in [(pair[1].time_us - 1, pair[0]), (pair[1].time_us, pair[1])] {
-            expire(&storage, keep_from_us).await.expect("no faults");
+            expire(&storage, keep_from_us, u64::MAX).await.expect("no faults");
             assert_eq!(check(&storage, &world, Target::Time(keep_from_us)).await, None);
             let left = catalog(&storage).await;
             assert_eq!((left.backups[0], left.segments[0].number), (first, first.number));
         }
     }
-    expire(&storage, u64::MAX).await.expect("no faults");
+    expire(&storage, u64::MAX, u64::MAX).await.expect("no faults");
     assert_eq!(check(&storage, &world, Target::Newest).await, None);
 
     let wrong_clock = Trailer {
         time_us: 0,
         ..backups[2]
     };
-    let kept = first_kept(&[backups[0], backups[1], wrong_clock], backups[0].time_us);
+    let kept = first_kept(
+        (&[backups[0], backups[1], wrong_clock], &[]),
+        backups[0].time_us,
+        u64::MAX,
+    );
     assert_eq!(kept, Some(backups[0].number));
 }
 

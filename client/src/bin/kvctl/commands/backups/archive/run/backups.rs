@@ -117,6 +117,10 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
         {
             return Err(ArchiveError::Backup("the archived changes do not reach it").into());
         }
+        // Readers take the time of a backup as a bound for that of its first segment.
+        if reached.time_us < first.time_us {
+            return Err(ArchiveError::Backup("the leader's clock went back at its start").into());
+        }
         let mut trailer = Trailer {
             source: self.source,
             number: first.number,
@@ -181,9 +185,9 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
     async fn delete_old_files(&self, last: &Header) {
         let Some(keep) = self.settings.keep else { return };
         // Both clocks must have passed the time, because one can be far ahead.
-        let local = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let now_us = last.time_us.min(microseconds(local));
-        match expire(self.storage, now_us.saturating_sub(microseconds(keep))).await {
+        let local_us = microseconds(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
+        let keep_from_us = last.time_us.min(local_us).saturating_sub(microseconds(keep));
+        match expire(self.storage, keep_from_us, last.time_us.max(local_us)).await {
             Ok(0) => {}
             Ok(count) => say(&format!("deleted {count} files that no kept time needs")),
             Err(trouble) => say(&format!("old files remain for now: {trouble}")),

@@ -36,7 +36,13 @@ impl Directory {
 /// Creates the missing folders, and returns their file system. Lost ones are only created on the `known` file system,
 /// so nothing is written below the mount point of a missing disk.
 fn create_folders(root: &Path, known: Option<u64>) -> io::Result<u64> {
-    let folders = [Folder::Changes.name(), Folder::Full.name(), UNFINISHED].map(|name| root.join(name));
+    let folders = [
+        Folder::Changes.name(),
+        Folder::Full.name(),
+        Folder::Clock.name(),
+        UNFINISHED,
+    ];
+    let folders = folders.map(|name| root.join(name));
     if known.is_some() && folders.iter().all(|folder| folder.is_dir()) {
         return device(root);
     }

@@ -59,6 +59,7 @@ with_keys! {
     super::another_cluster_or_an_older_copy_changes_no_file,
     super::a_storage_that_overwrites_files_is_refused,
     super::a_stop_archives_the_last_changes,
+    clocks::a_time_has_its_true_state_after_a_short_jump_in_either_direction,
     damage::verify_names_each_damaged_file_and_no_extract_is_wrong,
     damage::an_older_full_backup_replaces_a_damaged_one,
     damage::an_archive_without_a_usable_full_backup_is_reported_as_lost,

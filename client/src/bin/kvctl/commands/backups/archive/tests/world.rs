@@ -171,7 +171,14 @@ pub(super) struct Model {
     pub(super) source: Source,
     /// Time and keys of each revision, from 1.
     pub(super) states: Vec<(u64, Keys)>,
+    /// The true time, its step, and its part without a leader.
     pub(super) now_us: u64,
+    pub(super) tick_us: u64,
+    pub(super) paused_us: u64,
+    /// The amount by which the leader's clock is ahead.
+    pub(super) error_us: i64,
+    /// The true time and that of the leader's clock at each step.
+    pub(super) ticks: Vec<(u64, u64)>,
     pub(super) leases: Vec<(LeaseId, u64)>,
     pub(super) users: u64,
     /// History has the changes after this revision.
@@ -199,10 +206,12 @@ impl Model {
     }
 
     fn tick(&mut self) -> Moment {
-        self.now_us += 1000;
+        self.now_us += self.tick_us;
+        let time_us = self.now_us.saturating_add_signed(self.error_us);
+        self.ticks.push((self.now_us, time_us));
         Moment {
-            time_us: self.now_us,
-            log_time_us: self.now_us - START_US,
+            time_us,
+            log_time_us: self.now_us - START_US - self.paused_us,
         }
     }
 
@@ -236,7 +245,7 @@ impl Model {
         }
         let is_used = |id: LeaseId| keys.values().any(|state| state.record.lease == Some(id));
         self.leases.retain(|(id, _)| is_used(*id) || self.rng.u8(..8) > 0);
-        self.states.push((moment.time_us, keys));
+        self.states.push((self.now_us, keys));
     }
 
     fn put(&mut self, key: &Bytes, old: Option<StateRecord>, moment: Moment) -> StateRecord {
@@ -372,6 +381,10 @@ impl World {
             },
             states: vec![(START_US, Keys::new())],
             now_us: START_US,
+            tick_us: 1000,
+            paused_us: 0,
+            error_us: 0,
+            ticks: Vec::new(),
             leases: Vec::new(),
             users: 0,
             trimmed: Revision(1),
