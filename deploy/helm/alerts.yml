@@ -2,6 +2,7 @@
 #
 # Give each cluster a scrape job of its own whose name begins with "raftkv": alerts about a cluster are judged for each job, and a dead node
 # is known only by its job. Severity "page": clients are refused, or data is in danger. "ticket": soon, if nobody acts.
+# Give its targets the label `backup: archive` or `backup: file` to be told if that backup never begins.
 groups:
   - name: raftkv
     rules:
@@ -11,6 +12,14 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "No node of {{ $labels.job }} answers."
+
+      # Service discovery drops targets that are gone, so they are not down. Silence it after a planned removal.
+      - alert: RaftkvClusterVanished
+        expr: group by (job) (last_over_time(up{job=~"raftkv.*"}[1d])) unless group by (job) (up{job=~"raftkv.*"})
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "Prometheus finds no node of {{ $labels.job }} any more."
 
       - alert: RaftkvNodeDown
         expr: up{job=~"raftkv.*"} == 0
@@ -164,6 +173,21 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The last complete backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
+
+      - alert: RaftkvBackupMissing
+        expr: group by (job) (up{job=~"raftkv.*", backup="file"}) unless group by (job) (last_over_time(raftkv_last_backup_timestamp_seconds[30d]))
+        for: 2d
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.job }} has no complete backup: check the job that runs kvctl backup."
+
+      # A node forgets the last report when it restarts. Without the label, an archiver is expected for a week after its last report.
+      - alert: RaftkvArchiveMissing
+        expr: group by (job) (up{job=~"raftkv.*", backup="archive"} == 1 or up == 1 and on (job) last_over_time(raftkv_archive_lag_seconds[7d])) unless group by (job) (raftkv_archive_lag_seconds)
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "No archiver reports to {{ $labels.job }}: check that kvctl archive run runs, and its log."
 
       # Silent where no archiver has reported. A node that misses the reports shows too much, so the lowest value counts.
       - alert: RaftkvArchiveLags

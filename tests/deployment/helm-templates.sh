@@ -24,6 +24,8 @@ the_alerts_are_those_of_the_manual() {
     part monitoring serviceMonitor.enabled=true | sed '1,/^kind: PrometheusRule/d' | sed '1,/^spec:/d; /^---/,$d; s/^  //' |
         diff --ignore-blank-lines --ignore-trailing-space - docs/prometheus/rules.yml
     prints '*targetLabel: job, replacement: raftkv/shop/raftkv}*' part monitoring serviceMonitor.enabled=true
+    prints '*targetLabel: backup, replacement: archive}*' part monitoring serviceMonitor.enabled=true,archive.existingClaim=a
+    [[ $(part monitoring serviceMonitor.enabled=true) != *'targetLabel: backup'* ]] || fail "an archive is expected"
 }
 
 each_option_changes_the_resources() {

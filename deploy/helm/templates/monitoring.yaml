@@ -16,6 +16,11 @@ spec:
         # The alerts need one job for each cluster, with a name that begins with raftkv.
         - {action: replace, targetLabel: job, replacement: raftkv/{{ .Release.Namespace }}/{{ $name }}}
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+        {{- if or .Values.archive.url .Values.archive.existingClaim }}
+        - {action: replace, targetLabel: backup, replacement: archive}
+      # Only the series `up` keeps that label.
+      metricRelabelings: [{action: labeldrop, regex: backup}]
+        {{- end }}
 {{- if .Values.serviceMonitor.alerts }}
 ---
 apiVersion: monitoring.coreos.com/v1
