@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Tests `kvctl archive` with a real S3 server on loopback: SeaweedFS. The settings of tests/etcd/README.md apply.
 #   WEED   the program of SeaweedFS. By default micromamba installs it from conda-forge.
+#   RCLONE the program rclone, with the same default.
 source "$(dirname "$0")/../etcd/lib/common.sh"
 
 from_conda_forge() { micromamba create --quiet --yes --prefix "$PWD/env" --override-channels --channel conda-forge "$@"; }
@@ -8,6 +9,8 @@ from_conda_forge() { micromamba create --quiet --yes --prefix "$PWD/env" --overr
 weed=${WEED:-$cache/seaweedfs/env/bin/weed}
 [ -n "${WEED:-}" ] || cached seaweedfs from_conda_forge seaweedfs=4 ||
     skip "SeaweedFS is missing: install micromamba, or set WEED"
+rclone_program=${RCLONE:-$cache/rclone/env/bin/rclone}
+[ -n "${RCLONE:-}" ] || cached rclone from_conda_forge rclone=1 || skip "rclone is missing: install micromamba, or set RCLONE"
 
 weed_flags=(-ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -s3.port.iceberg=0 -s3.iam=false)
 for service in master volume filer s3; do
@@ -15,7 +18,7 @@ for service in master volume filer s3; do
     free_port port && weed_flags+=("-$service.port=$port")
 done
 # Without an endpoint and keys, the library would call Amazon or the metadata service of a cloud.
-unset "${!AWS_@}" "${!WEED_@}"
+unset "${!AWS_@}" "${!WEED_@}" "${!RCLONE_@}"
 export AWS_ENDPOINT_URL=http://127.0.0.1:$port AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=secret AWS_REGION=us-east-1
 url=s3://backups/of/raftkv
 
@@ -136,6 +139,37 @@ a_clear_archive_goes_on_encrypted() {
     refuses 'never continued in clear' kvctl archive run "$url"
 }
 
+rclone() { HOME=$work AWS_EC2_METADATA_DISABLED=true "$rclone_program" "$@"; }
+# put PATH CONTENT
+put() { echo "$2" >"$work/body" && s3 "$1" --request PUT --upload-file "$work/body" --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD'; }
+is_later_than() { [ "$(date +%s)" -gt "$1" ]; }
+
+the_manual_recovers_deleted_and_overwritten_files_with_object_lock() {
+    local url=s3://locked/raftkv before commands name now
+    local rule='<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>'
+    s3 locked --request PUT --header 'x-amz-bucket-object-lock-enabled: true'
+    put 'locked?object-lock=' "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>$rule</ObjectLockConfiguration>"
+    start_archiver seventh
+    eventually has_logged seventh 'full backup of revision'
+    prints 'revision*' kvctl set locked 1
+    eventually is_current
+    stop seventh TERM
+    # The times of versions are whole seconds.
+    now=$(date +%s)
+    before=$(date --utc --date "@$((now + 1))" +%FT%TZ)
+    eventually is_later_than $((now + 1))
+    for name in $(s3 'locked?list-type=2' | grep -oP '<Key>\K[^<]*'); do
+        case $name in
+        */full/*) put "locked/$name" overwritten ;;
+        *) s3 "locked/$name" --request DELETE ;;
+        esac
+    done
+    refuses 'nothing can be restored' kvctl archive verify "$url"
+    commands=$(from_page archive.md 'Recovery with Object Lock' 1)
+    (cd "$work" && before=$before prints '*restorable*extracted*' eval "${commands/backups/locked}")
+    url=$work/recovered extract_is_exact
+}
+
 wrong_settings_are_named() {
     SSL_CERT_FILE=/dev/null SSL_CERT_DIR=/nonexistent refuses 'no archive' kvctl archive status s3://backups/elsewhere
     refuses NoSuchBucket kvctl archive status s3://missing/raftkv
@@ -147,4 +181,5 @@ start_cluster raftkv 1
 eventually s3 backups --request PUT
 check a_full_backup_is_uploaded_in_parts a_listing_has_several_pages an_outage_and_a_kill_leave_no_gap \
     a_second_archiver_excludes_the_first_and_deletes_old_files a_lost_file_of_changes_is_repaired \
-    checksums_are_accepted a_clear_archive_goes_on_encrypted wrong_settings_are_named
+    checksums_are_accepted a_clear_archive_goes_on_encrypted \
+    the_manual_recovers_deleted_and_overwritten_files_with_object_lock wrong_settings_are_named
