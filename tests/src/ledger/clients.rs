@@ -53,13 +53,22 @@ impl Load {
             .collect();
         let client = Client::builder().endpoints(endpoints).timeout(timeout).build();
         let client = client.expect("addresses of this form are valid");
+        Load::start_with(plan, client, Duration::ZERO)
+    }
+
+    /// Starts the writers with this client. Each pauses after each answer.
+    ///
+    /// # Panics
+    /// Panics if the system refuses the necessary resources.
+    #[must_use]
+    pub fn start_with(plan: LoadPlan, client: Client, pause: Duration) -> Load {
         let (stop, stopped) = watch::channel(false);
         let answered: Arc<AtomicU64> = Arc::default();
         let counter = Arc::clone(&answered);
         let run = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime = runtime.expect("a runtime for clients");
-            runtime.block_on(run_all(plan, client, counter, stopped))
+            runtime.block_on(run_all(plan, (client, pause), counter, stopped))
         };
         let thread = std::thread::Builder::new().name("writers".into()).spawn(run);
         Load {
@@ -104,7 +113,7 @@ impl Load {
 
 async fn run_all(
     plan: LoadPlan,
-    client: Client,
+    (client, pause): (Client, Duration),
     answered: Arc<AtomicU64>,
     stopped: watch::Receiver<bool>,
 ) -> Ledger {
@@ -114,6 +123,7 @@ async fn run_all(
             number,
             plan,
             client: client.clone(),
+            pause,
             answered: Arc::clone(&answered),
             rng: fastrand::Rng::with_seed((plan.round << 32) ^ u64::from(number)),
             slots: vec![0; plan.keys_each],
@@ -156,6 +166,7 @@ struct Writer {
     number: u32,
     plan: LoadPlan,
     client: Client,
+    pause: Duration,
     answered: Arc<AtomicU64>,
     rng: fastrand::Rng,
     /// Number of keys already used in each slot.
@@ -189,6 +200,9 @@ impl Writer {
                 tokio::time::sleep(REFUSED_WAIT).await;
             } else {
                 self.answered.fetch_add(1, Ordering::Relaxed);
+            }
+            if !self.pause.is_zero() {
+                tokio::time::sleep(self.pause).await;
             }
         }
         self.stories

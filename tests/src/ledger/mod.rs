@@ -180,6 +180,16 @@ impl Ledger {
         Ok(())
     }
 
+    /// Compares one key of the ledger with its current record.
+    ///
+    /// # Errors
+    /// Returns the difference.
+    pub fn check_key(&self, key: &Bytes, found: Option<&Record>) -> Result<(), String> {
+        let story = self.stories.get(key).ok_or("the key is not in the ledger")?;
+        let allowed = story.allows(found, Revision(u64::MAX));
+        allowed.map_err(|what| format!("{key:?}: {what}"))
+    }
+
     /// Checks that no revision was used twice.
     ///
     /// # Panics

@@ -7,6 +7,7 @@ mod damaged_history;
 mod disk;
 mod flips;
 mod interrupted_flush;
+mod life;
 mod memory;
 mod refetch;
 mod salvage;
