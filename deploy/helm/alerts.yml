@@ -77,7 +77,7 @@ groups:
         expr: raftkv_disk_is_low == 1
         labels: {severity: page}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is nearly full: it hands leadership to a voter that has room. If none has, puts are refused (no_space)."
+          summary: "The disk of {{ $labels.instance }} is nearly full: it hands leadership to a voter that has room. If no majority has, puts are refused (no_space)."
 
       - alert: RaftkvDiskFillsSoon
         expr: predict_linear(raftkv_disk_free_bytes[6h], 86400) < raftkv_disk_reserve_bytes

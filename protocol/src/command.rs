@@ -170,6 +170,13 @@ pub enum Command<'a> {
 }
 
 impl Command<'_> {
+    /// Like [`CheckedCommand::grows_the_store`]. Unstable: only for the crates of raftkv.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn grows_the_store(&self) -> bool {
+        grows(self)
+    }
+
     /// The lowest cluster version in which the command can be proposed.
     #[must_use]
     pub fn cluster_version(&self) -> ClusterVersion {

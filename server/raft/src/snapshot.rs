@@ -105,6 +105,15 @@ impl Raft {
         self.shared.apply = Apply::new(last.index);
     }
 
+    /// Requests a snapshot for a peer although the log has its next entry. An acknowledgement of the peer ends that.
+    /// Unstable: only for the crates of raftkv.
+    #[doc(hidden)]
+    pub fn send_snapshot(&mut self, peer: crate::NodeId) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.send_snapshot(peer);
+        }
+    }
+
     /// Continues replication after the snapshot up to `last`, which the peer has installed durably.
     pub fn snapshot_sent(&mut self, _now: Time, sent: SendSnapshot, last: EntryId) {
         if let (true, Role::Leader(leader)) = (sent.term == self.shared.term(), &mut self.role) {

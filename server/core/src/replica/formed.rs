@@ -66,6 +66,7 @@ use super::shared::core::Core;
 use super::shared::outbox::{Asked, Outbox};
 use super::shared::translate;
 use super::shared::waits::Work;
+use super::storage::appends::Appends;
 use super::storage::commit_writes::CommitWrites;
 use super::storage::flushes::FlushCycle;
 use super::storage::idle::Idle;
@@ -88,6 +89,7 @@ pub(super) struct Formed {
     pub(super) starting: Starting,
     pub(super) repair: StateRepair,
     pub(super) reachability: Reachability,
+    appends: Appends,
     commit_writes: CommitWrites,
     peers: Peers,
     writes: Writes,
@@ -124,6 +126,7 @@ impl Formed {
             starting: Starting::new(&core, now),
             repair: StateRepair::default(),
             reachability: Reachability::starting(now),
+            appends: Appends::default(),
             commit_writes: CommitWrites::new(&core),
             peers: Peers::new(&core, commit, now),
             writes: Writes::new(),
@@ -377,7 +380,10 @@ impl Formed {
             return;
         }
         match translate::from_wire(message) {
-            Ok(envelope) => {
+            Ok(mut envelope) => {
+                if !self.appends.limit(&mut self.core, now, &mut envelope) {
+                    return;
+                }
                 if let Some(member) = self.core.members.current().member(envelope.from) {
                     self.peers.heard_from(envelope.from);
                     self.core
@@ -470,6 +476,8 @@ impl Formed {
         if !self.core.mode().applies {
             return self.act_without_state(now, out);
         }
+        self.peers
+            .follow_rooms(&mut self.core, now, self.flushes.in_base());
         self.integrity.poll(&mut self.core, now, out);
         self.end_requests(out);
         self.freeze_if_due(now, out);

@@ -36,6 +36,14 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "two members that have exchanged their addresses find each other only through a third",
     ),
     (
+        "puts_ignore_the_disks_of_followers",
+        "a leader with room accepts puts for which no quorum has room (R104)",
+    ),
+    (
+        "full_follower_keeps_appending",
+        "a follower stores puts until its disk is full (R104)",
+    ),
+    (
         "stuck_leader_stays",
         "a leader whose worker hangs keeps leading, unless the log is affected",
     ),

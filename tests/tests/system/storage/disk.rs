@@ -1,6 +1,7 @@
 //! Tests with a full disk: a small file system in memory, if this machine lets a test mount one.
 
 mod deletes;
+mod followers;
 mod snapshots;
 
 use std::collections::BTreeMap;

@@ -15,9 +15,11 @@ impl Formed {
     pub(in crate::replica) fn status(&self, now: Time) -> Status {
         let (core, role, backlog) = (&self.core, role(&self.core), self.backlog(now));
         let (shortage, obstacle) = (self.receiving.shortage(core), self.obstacle(now));
+        let shortage = shortage.or_else(|| self.appends.shortage(core));
         let ready = shortage.is_none() && obstacle.is_none() && !backlog.prevents_readiness(role);
         let main = obstacle
             .or_else(|| backlog.delay_explanation())
+            .or_else(|| core.space.lack_of_voters())
             .or_else(|| hindrance(core))
             .or_else(|| backlog.explanation());
         let problems = [

@@ -16,12 +16,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftkv_protocol::NodeId;
 use raftkv_protocol::internal::NodeMessage;
-use raftkv_protocol::{MembershipMessage, NodeId, RoomReport};
 use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{self as raft, PeerProgress, Time};
 
 use super::Peers;
+use super::rooms::{REPORT_HOLDS, Rooms};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::waits::HANGS_AFTER;
@@ -36,9 +37,6 @@ const MUCH_LONGER: u32 = 4;
 /// Interval between the reports of a node with stuck work.
 const STUCK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time for which a member's report about its disk is valid. Reports come at least every two seconds.
-const REPORT_HOLDS: Duration = Duration::from_secs(5);
-
 /// The waits of a member, and the arrival of their report.
 #[derive(Debug)]
 struct ReportedWaits {
@@ -50,8 +48,7 @@ struct ReportedWaits {
 /// State of the members' disks.
 #[derive(Debug, Default)]
 pub(super) struct Relief {
-    /// Last report of each member: its time, and whether the disk is nearly full.
-    reports: BTreeMap<raft::NodeId, (Time, bool)>,
+    pub(super) rooms: Rooms,
     waits: BTreeMap<raft::NodeId, ReportedWaits>,
     /// Earliest time of the next report about stuck work.
     report_at: Time,
@@ -60,21 +57,6 @@ pub(super) struct Relief {
 }
 
 impl Relief {
-    fn report(&self, now: Time, node: raft::NodeId) -> Option<bool> {
-        let (at, is_low) = self.reports.get(&node)?;
-        (now.since(*at) < REPORT_HOLDS).then_some(*is_low)
-    }
-
-    /// Returns whether this node has reported that its disk is nearly full.
-    pub(super) fn is_low(&self, now: Time, node: raft::NodeId) -> bool {
-        self.report(now, node) == Some(true)
-    }
-
-    /// Returns whether this node has reported that its disk has space.
-    fn has_room(&self, now: Time, node: raft::NodeId) -> bool {
-        self.report(now, node) == Some(false)
-    }
-
     fn waits(&self, now: Time, node: raft::NodeId) -> Option<&ReportedWaits> {
         let waits = self.waits.get(&node);
         waits.filter(|waits| now.since(waits.at) < REPORT_HOLDS)
@@ -82,7 +64,7 @@ impl Relief {
 
     /// Returns whether this node has reported neither a full disk nor stuck work.
     pub(super) fn is_fit(&self, now: Time, node: raft::NodeId) -> bool {
-        !self.is_low(now, node) && self.waits(now, node).is_none_or(|waits| !waits.is_stuck)
+        !self.rooms.is_low(now, node) && self.waits(now, node).is_none_or(|waits| !waits.is_stuck)
     }
 
     /// Returns whether this node would do better than a leader whose work has been stuck since that time. The waits
@@ -101,7 +83,7 @@ impl Relief {
             core.raft.best_successor_of(now, is_able)
         };
         if core.space.is_low()
-            && let Some(successor) = successor(&|peer| self.has_room(now, peer.peer))
+            && let Some(successor) = successor(&|peer| self.rooms.has_room(now, peer.peer))
         {
             mark("leader without room hands over");
             return Some((Trouble::NoRoom, successor));
@@ -146,29 +128,6 @@ fn send_waits(core: &Core, now: Time, to: raft::NodeId, out: &mut Outbox) {
 }
 
 impl Peers {
-    /// Report about this node's disk.
-    pub(super) fn room_report(&self, core: &Core) -> MembershipMessage {
-        MembershipMessage::Room(RoomReport {
-            cluster: core.members.current().cluster,
-            identity: core.config.introduction.identity,
-            is_low: core.space.is_low(),
-        })
-    }
-
-    /// Handles the report of a member.
-    pub(super) fn room_received(&mut self, core: &mut Core, now: Time, report: &RoomReport) {
-        let NodeId(identity) = report.identity;
-        let node = raft::NodeId(identity);
-        let members = core.raft.configuration().members();
-        if report.cluster == core.members.current().cluster && members.contains(&node) {
-            self.relief.reports.retain(|node, _| members.contains(node));
-            self.relief.reports.insert(node, (now, report.is_low));
-            if report.is_low {
-                core.space.note_low_member(now.after(REPORT_HOLDS));
-            }
-        }
-    }
-
     /// Tells the other voters while work of this node is stuck.
     pub(super) fn report_stuck_work(&mut self, core: &Core, now: Time, out: &mut Outbox) {
         if now < self.relief.report_at || core.waits.stuck(now).is_none() {

@@ -16,6 +16,7 @@
 //! raising.rs           requests to raise the cluster version
 //! presence.rs          announcements of addresses and incarnations; urls.rs has those of URLs
 //! reachability.rs      members that cannot reach this node
+//! rooms.rs             the disk space of the members
 //! planned_transfer.rs  transfers of leadership on request, and before a stop
 //! forced_transfer.rs   transfers of leadership away from a node that cannot work
 //! ```
@@ -33,6 +34,7 @@ mod presence;
 mod raising;
 pub(super) mod reachability;
 mod rejoins;
+mod rooms;
 mod roster_changes;
 mod urls;
 

@@ -27,7 +27,7 @@ impl Peers {
                 }
             },
             Some(name) => match core.members.current().named(name) {
-                Some(member) if self.relief.is_low(now, raft::NodeId(member.identity.0)) => {
+                Some(member) if self.relief.rooms.is_low(now, raft::NodeId(member.identity.0)) => {
                     return Look::Refused(format!(
                         "the disk of {name} is nearly full, so it would reject puts as leader; free disk \
                          space there first"

@@ -1,5 +1,13 @@
 //! Disk space for writes. Puts are refused before the disk is full, so that deletes, flushes and compactions
-//! always have enough.
+//! always have enough (R104).
+//!
+//! | free space | the node |
+//! |---|---|
+//! | below the reserve | refuses puts as a leader, and reports to the members (`peers/rooms.rs`) |
+//! | below half of it | stores only puts that wait for it (`storage/appends.rs`) |
+//! | below an eighth | stores no puts |
+
+use std::time::Duration;
 
 use raftkv_raft::Time;
 
@@ -33,6 +41,31 @@ const LEFT_BY_HISTORY: u64 = 4;
 /// A disk that was nearly full has recovered at this multiple of the reserve, or with the next put.
 const RECOVERED_RESERVES: u64 = 4;
 
+/// Time for which silent voters and full ones must have prevented puts before history is given up. So a restart
+/// beside one full disk costs no history.
+const SILENCE_TOLERATED: Duration = Duration::from_secs(60);
+
+/// Time for which a leader still gives up history after the voters have room again, unless a put comes first.
+const VOTERS_RECOVER_FOR: Duration = Duration::from_secs(60);
+
+/// The reason why a leader finds no quorum with room.
+#[derive(Clone, Debug)]
+pub(crate) struct Lack {
+    /// Names of the voters whose disks are nearly full.
+    pub(crate) names: String,
+    /// Whether the others would be a quorum if all of them answered.
+    pub(crate) is_due_to_silence: bool,
+}
+
+/// The disks of the voters, as their leader sees them.
+#[derive(Clone, Debug, Default)]
+struct Voters {
+    /// The present lack, and its start.
+    lack: Option<(Lack, Time)>,
+    need_history_given_up: bool,
+    recovering_until: Option<Time>,
+}
+
 /// Free space, as far as the acceptance of writes is concerned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Room {
@@ -44,16 +77,19 @@ enum Room {
 }
 
 /// Free space and reserve.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Space {
     room: Room,
     free_bytes: u64,
     /// Maximum space that the writes accepted since the last measurement may have used.
     spent_bytes: u64,
+    /// The same for the entries of a leader that this node has stored.
+    appended_bytes: u64,
     reserve_bytes: u64,
     /// Time until which the disk of another member counts as nearly full.
     member_low_until: Time,
     is_recovering: bool,
+    voters: Voters,
 }
 
 impl Space {
@@ -63,9 +99,11 @@ impl Space {
             room: Room::Enough,
             free_bytes: UNKNOWN,
             spent_bytes: 0,
+            appended_bytes: 0,
             reserve_bytes,
             member_low_until: Time(0),
             is_recovering: false,
+            voters: Voters::default(),
         }
     }
 
@@ -73,7 +111,7 @@ impl Space {
     /// otherwise each new file would change the decision.
     pub(crate) fn measured(&mut self, free_bytes: u64) {
         self.free_bytes = free_bytes;
-        self.spent_bytes = 0;
+        (self.spent_bytes, self.appended_bytes) = (0, 0);
         self.room = match self.room {
             Room::Enough if free_bytes < self.reserve_bytes => Room::Low,
             Room::Doubtful | Room::Low if free_bytes < self.enough_bytes() => Room::Low,
@@ -85,20 +123,53 @@ impl Space {
 
     /// Returns whether history is given up for space. That outlasts the refusal of puts: an operator who deletes keys
     /// on a full disk wants their space, and history would keep all large values after the first few.
-    pub(crate) fn is_recovering(self) -> bool {
-        self.is_recovering
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.is_recovering || self.voters.recovering_until.is_some()
+    }
+
+    /// Returns whether a leader trims all history after each write, for its own disk or for those of the voters.
+    pub(crate) fn gives_up_history(&self) -> bool {
+        self.is_low() || self.voters.need_history_given_up
+    }
+
+    /// Stores whether this node leads voters of which too few have room.
+    pub(crate) fn follow_voters(&mut self, now: Time, lack: Option<Lack>) {
+        let voters = &mut self.voters;
+        let since = voters.lack.as_ref().map_or(now, |(_, since)| *since);
+        let is_certain = |lack: &Lack| !lack.is_due_to_silence || now.since(since) >= SILENCE_TOLERATED;
+        voters.need_history_given_up = lack.as_ref().is_some_and(is_certain);
+        voters.recovering_until = match voters.need_history_given_up {
+            true => Some(now.after(VOTERS_RECOVER_FOR)),
+            false => voters.recovering_until.filter(|until| now < *until),
+        };
+        voters.lack = lack.map(|lack| (lack, since));
+    }
+
+    /// Names the voters for whose disks this leader refuses puts, and the cure.
+    pub(crate) fn lack_of_voters(&self) -> Option<String> {
+        let (lack, _) = self.voters.lack.as_ref()?;
+        let start = match lack.is_due_to_silence {
+            true => ", or start the voters that do not answer",
+            false => "",
+        };
+        Some(format!(
+            "puts are refused, because no majority of the voters has room for them. Nearly full disks: {}. Reads \
+             and deletes still work. Free disk space there or delete keys{start}",
+            lack.names
+        ))
     }
 
     /// Records that a put was accepted.
     pub(crate) fn note_put(&mut self) {
         self.is_recovering = false;
+        self.voters.recovering_until = None;
     }
 
-    fn enough_bytes(self) -> u64 {
+    fn enough_bytes(&self) -> u64 {
         self.reserve_bytes + self.reserve_bytes / 4
     }
 
-    pub(crate) fn is_low(self) -> bool {
+    pub(crate) fn is_low(&self) -> bool {
         self.room == Room::Low
     }
 
@@ -107,19 +178,19 @@ impl Space {
         self.member_low_until = until;
     }
 
-    pub(crate) fn is_low_anywhere(self, now: Time) -> bool {
+    pub(crate) fn is_low_anywhere(&self, now: Time) -> bool {
         self.is_low() || now < self.member_low_until
     }
 
     /// Size up to which history can exceed its default limits, if it has `history_bytes` now. Puts are far from
     /// being refused at that size.
-    pub(crate) fn most_history_bytes(self, history_bytes: u64) -> u64 {
+    pub(crate) fn most_history_bytes(&self, history_bytes: u64) -> u64 {
         let possible = self.free_bytes.saturating_add(history_bytes);
         let possible = possible.saturating_sub(self.reserve_bytes.saturating_mul(2));
         possible - possible / LEFT_BY_HISTORY
     }
 
-    pub(crate) fn statistics(self) -> DiskStatistics {
+    pub(crate) fn statistics(&self) -> DiskStatistics {
         DiskStatistics {
             free_bytes: (self.free_bytes != UNKNOWN).then_some(self.free_bytes),
             reserve_bytes: self.reserve_bytes,
@@ -129,7 +200,7 @@ impl Space {
 
     /// Maximum size of the before-images of deletes in one memtable; `None`: there is no reserve, and thus no
     /// limit.
-    pub(crate) fn images_bytes(self) -> Option<u64> {
+    pub(crate) fn images_bytes(&self) -> Option<u64> {
         let beyond = self.free_bytes.saturating_sub(self.reserve_bytes) / IMAGES_OF_FREE;
         let least = self.reserve_bytes / LEAST_IMAGES_OF_RESERVE;
         let most = self.reserve_bytes / MOST_IMAGES_OF_RESERVE;
@@ -138,7 +209,7 @@ impl Space {
 
     /// Maximum size of all before-images of one memtable, beyond which they are not written: the free space
     /// beyond the reserve, but at least twice the limit for deletes plus one record that exceeds it.
-    fn most_image_bytes(self, largest_record_bytes: u64) -> Option<u64> {
+    fn most_image_bytes(&self, largest_record_bytes: u64) -> Option<u64> {
         let free_bytes = self.free_bytes.saturating_sub(self.spent_bytes);
         let of_deletes = self.images_bytes()?;
         Some((2 * of_deletes + largest_record_bytes).max(free_bytes.saturating_sub(self.reserve_bytes)))
@@ -146,7 +217,11 @@ impl Space {
 
     /// Like [`Space::most_image_bytes`], for a memtable that deletes values of `deleted_bytes`. A nearly full disk
     /// needs the space of a large delete at once, also if the leader has room and keeps its history.
-    pub(crate) fn most_image_bytes_after(self, deleted_bytes: u64, largest_record_bytes: u64) -> Option<u64> {
+    pub(crate) fn most_image_bytes_after(
+        &self,
+        deleted_bytes: u64,
+        largest_record_bytes: u64,
+    ) -> Option<u64> {
         let most = self.most_image_bytes(largest_record_bytes)?;
         Some(if self.is_low() && deleted_bytes > most {
             0
@@ -161,7 +236,7 @@ impl Space {
         let spent_bytes = self
             .spent_bytes
             .saturating_add(bytes.saturating_mul(WRITTEN_FOR_EACH));
-        if self.room != Room::Enough {
+        if self.room != Room::Enough || self.voters.lack.is_some() {
             return false;
         }
         if self.free_bytes.saturating_sub(spent_bytes) < self.reserve_bytes {
@@ -172,8 +247,25 @@ impl Space {
         true
     }
 
+    /// Returns whether entries of this size leave the fraction `1 / kept` of the reserve free.
+    pub(crate) fn can_append(&self, bytes: u64, kept: u64) -> bool {
+        let used = self.appended_bytes.saturating_add(bytes);
+        let free_bytes = self
+            .free_bytes
+            .saturating_sub(used.saturating_mul(WRITTEN_FOR_EACH));
+        free_bytes >= self.reserve_bytes / kept
+    }
+
+    /// Counts entries of the leader until the next measurement.
+    pub(crate) fn note_appended(&mut self, bytes: u64) {
+        self.appended_bytes = self.appended_bytes.saturating_add(bytes);
+    }
+
     /// Error message for refused puts.
-    pub(crate) fn explanation(self) -> String {
+    pub(crate) fn explanation(&self) -> String {
+        if let Some(lack) = self.lack_of_voters() {
+            return lack + "; nothing was written";
+        }
         let condition = match self.room {
             Room::Low => format!(
                 "puts are accepted again from {} MiB on",

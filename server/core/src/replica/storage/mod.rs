@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! flushes.rs         the flush cycle: freeze, sync, flush, cut the log, trim history
+//! appends.rs         the leader's entries on a nearly full disk
 //! commit_writes.rs   the commit index, stored without entries
 //! history_limits.rs  how much history the leader keeps
 //! history_age.rs     history trimmed because of its age
@@ -9,6 +10,7 @@
 //! idle.rs            the memory that an idle node returns
 //! ```
 
+pub(super) mod appends;
 pub(super) mod commit_writes;
 pub(super) mod flushes;
 pub(super) mod history_age;

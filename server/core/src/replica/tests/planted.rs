@@ -6,7 +6,7 @@ use raftkv_raft::simulation::set_mutant;
 
 use super::{
     backups, bootstrapping, cluster_version, flushes, forced, members, read_round_trips, reads, rejoins,
-    relief, scrub, starting, ttl, writes,
+    relief, scrub, space, starting, ttl, writes,
 };
 use crate::replica::planted::MUTANTS;
 
@@ -27,6 +27,8 @@ fn catcher(mutant: &str) -> fn() {
         "older_build_admitted" => cluster_version::an_old_build_is_admitted_only_after_its_upgrade,
         "exchanged_address_not_tried" => members::two_nodes_that_exchanged_their_addresses_find_each_other,
         "stuck_leader_stays" => relief::leader_whose_flush_hangs_hands_over_when_writes_need_it,
+        "puts_ignore_the_disks_of_followers" => space::r104_puts_need_a_majority_with_room_and_deletes_do_not,
+        "full_follower_keeps_appending" => space::r104_a_full_follower_stops_and_returns_after_deletes,
         "force_ignored" => {
             forced::r64_forced_removal_is_proposed_and_completes_once_the_nodes_it_needs_are_back
         }

@@ -36,10 +36,12 @@ fn leader_without_room_hands_over_once_to_a_voter_that_has_it() {
     let also_full = cluster.follower();
     cluster.measure(also_full, HARDLY_ANY);
     cluster.run_for(Duration::from_millis(10));
-    cluster.measure(full, HARDLY_ANY);
+    cluster.measure(full, cluster.settings(full).retention.reserve_bytes - 1);
     cluster.run_for(Duration::from_millis(50));
     let leader = cluster.leader().unwrap();
     assert!(leader != full && leader != also_full);
+    cluster.measure(also_full, PLENTY);
+    cluster.run_for(Duration::from_millis(10));
     assert!(
         cluster.call(full, put("k", "v")).outcome.is_ok(),
         "whoever is asked"

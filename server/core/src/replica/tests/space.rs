@@ -1,13 +1,15 @@
-//! Disk space: deletes that can be undone, deletes whose space returns, and snapshots that do not fit.
+//! Disk space: deletes that can be undone, deletes whose space returns, snapshots that do not fit, and full
+//! followers.
 
 use std::time::Duration;
 
-use raftkv_protocol::{Command, Consistency, Keys, Op, Previous, Revision, Txn};
+use raftkv_protocol::{Command, Consistency, ErrorCode, Keys, Op, Previous, Revision, Txn};
 
-use super::cluster::{Cluster, delete, found, get, put};
+use super::cluster::{Cluster, code, delete, found, get, put};
 use super::flushes::{tiny, write_many};
 use super::snapshots::{hashes_agree, installs};
 use super::tenure::write;
+use crate::internal::Input;
 use crate::replica::{LogEvent, NodeConfig};
 
 const RESERVE: u64 = 40_000;
@@ -228,4 +230,152 @@ fn a_follower_without_room_says_so_votes_and_catches_up_once_there_is_room() {
         Revision(1),
         "with its history"
     );
+}
+
+/// The leader of a cluster, and its followers.
+fn roles(cluster: &Cluster) -> (usize, [usize; 2]) {
+    let leader = cluster.leader().unwrap();
+    (leader, [(leader + 1) % 3, (leader + 2) % 3])
+}
+
+/// Leaves this space to each of the machines, and lets them report it.
+fn leave(cluster: &mut Cluster, machines: &[usize], bytes: u64) {
+    for machine in machines {
+        cluster.leave_free(*machine, bytes);
+    }
+    cluster.run_for(Duration::from_millis(10));
+}
+
+fn problem(cluster: &Cluster, machine: usize) -> String {
+    let status = cluster.node(machine).status(cluster.now);
+    status.not_ready_because.unwrap_or_default()
+}
+
+#[test]
+pub(super) fn r104_puts_need_a_majority_with_room_and_deletes_do_not() {
+    let mut cluster = filled(3, |_| {});
+    let (leader, followers) = roles(&cluster);
+    let report = |cluster: &mut Cluster, machine, bytes| {
+        cluster.measure(machine, bytes);
+        cluster.run_for(Duration::from_millis(10));
+    };
+    report(&mut cluster, followers[0], RESERVE - 1);
+    assert!(cluster.call(leader, put("k", "v")).outcome.is_ok());
+    report(&mut cluster, followers[1], 0);
+    let refusal = cluster.call(followers[0], put("k", "w")).outcome.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::NoSpace);
+    assert!(refusal.message.contains("no majority of the voters has room"));
+    assert!(problem(&cluster, leader).contains("no majority of the voters has room"));
+
+    report(&mut cluster, followers[0], 0);
+    let deleted = delete_together(&mut cluster, 3);
+    cluster.run_for(Duration::from_secs(1));
+    for follower in followers {
+        assert_eq!(cluster.node(follower).store().unwrap().oldest_kept(), deleted);
+        assert!(cluster.stored_bytes(follower) < 5_000);
+    }
+
+    report(&mut cluster, followers[1], 100 * RESERVE);
+    assert!(cluster.call(leader, put("k", "w")).outcome.is_ok());
+    assert!(cluster.call(leader, delete("k")).outcome.is_ok());
+    cluster.measure(leader, 100 * RESERVE);
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(cluster.node(leader).store().unwrap().oldest_kept(), deleted);
+}
+
+#[test]
+fn r104_a_silent_voter_has_no_room_and_costs_history_only_after_a_minute() {
+    let mut cluster = filled(3, |_| {});
+    let (leader, [full, silent]) = roles(&cluster);
+    cluster.measure(full, RESERVE - 1);
+    cluster.kill(silent);
+    for (seconds, key, keeps_history) in [(2, "large0", true), (60, "large1", false)] {
+        cluster.run_for(Duration::from_secs(seconds));
+        assert_eq!(
+            code(&cluster.call(leader, put("k", "v"))),
+            Some(ErrorCode::NoSpace)
+        );
+        assert!(cluster.call(leader, delete(key)).outcome.is_ok());
+        cluster.run_for(Duration::from_millis(10));
+        let oldest = cluster.node(leader).store().unwrap().oldest_kept();
+        assert_eq!(oldest == Revision(1), keeps_history);
+    }
+    cluster.start(silent);
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    assert!(cluster.call(leader, put("k", "v")).outcome.is_ok());
+}
+
+#[test]
+fn r104_a_put_that_was_accepted_before_the_reports_blocks_no_delete() {
+    let mut cluster = filled(1, |_| {});
+    let (leader, followers) = roles(&cluster);
+    let accepted = cluster.ask(leader, put("k", "v"));
+    for follower in followers {
+        cluster.measure(follower, RESERVE / 4);
+    }
+    cluster.run_for(Duration::from_millis(500));
+    assert!(cluster.answer(accepted).is_none());
+    assert!(cluster.call(leader, delete("large0")).outcome.is_ok());
+    assert!(cluster.wait(accepted).outcome.is_ok());
+}
+
+/// A follower with less than half of its reserve has missed a put. The leader's log keeps that entry.
+fn with_stopped_follower(is_damaged: bool) -> (Cluster, usize) {
+    const LARGE_RESERVE: u64 = 4_000_000;
+    let mut cluster = filled(10, |config| {
+        config.retention.reserve_bytes = LARGE_RESERVE;
+        config.retention.freeze_age = Duration::from_millis(500);
+        (config.retention.log_tail_bytes, config.retention.log_tail_entries) = (1 << 30, 1 << 30);
+    });
+    let (leader, [full, _]) = roles(&cluster);
+    leave(&mut cluster, &[full], LARGE_RESERVE / 2 - 1);
+    let missed = match is_damaged {
+        true => {
+            let (now, cause) = (cluster.now, "a table is damaged".to_owned());
+            let replica = &mut cluster.node_mut(full).replica;
+            replica.handle(now, Input::StateDamaged { cause });
+            delete("large9")
+        }
+        false => put("missed", "v"),
+    };
+    let last = cluster.node(full).raft().unwrap().last();
+    assert!(cluster.call(leader, missed).outcome.is_ok());
+    cluster.run_for(Duration::from_millis(10));
+    assert_eq!(cluster.node(full).raft().unwrap().last(), last);
+    assert!(problem(&cluster, full).contains("stopped storing new entries"));
+    assert!(!cluster.node(full).status(cluster.now).ready);
+    (cluster, full)
+}
+
+#[test]
+pub(super) fn r104_a_full_follower_stops_and_returns_after_deletes() {
+    let (mut cluster, full) = with_stopped_follower(false);
+    let (leader, term) = (
+        cluster.leader().unwrap(),
+        cluster.node(full).raft().unwrap().term(),
+    );
+    cluster.run_for(Duration::from_secs(20));
+    assert!(problem(&cluster, full).contains("does not fit"));
+    assert_eq!(installs(&cluster, full), 0, "a snapshot must free space");
+    for key in ["large0", "large1"] {
+        assert!(cluster.call(leader, delete(key)).outcome.is_ok());
+    }
+    cluster.run_for(Duration::from_secs(120));
+    assert_eq!(installs(&cluster, full), 1);
+    assert!(cluster.all_ready() && hashes_agree(&cluster));
+    assert_eq!(cluster.node(full).raft().unwrap().term(), term);
+}
+
+#[test]
+fn r104_a_full_follower_continues_with_the_log_once_it_has_room() {
+    let (mut cluster, full) = with_stopped_follower(false);
+    leave(&mut cluster, &[full], 1 << 30);
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    assert!(found(&cluster.call(full, get("missed", Consistency::Linearizable))).is_some());
+    assert_eq!(installs(&cluster, full), 0);
+}
+
+#[test]
+fn r104_a_full_node_that_does_not_apply_stores_no_entry() {
+    with_stopped_follower(true);
 }

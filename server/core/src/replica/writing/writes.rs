@@ -360,7 +360,7 @@ impl Writes {
         }
         let stamp = core.stamp(now);
         let mut proposals = proposals::of_writes(&batch, stamp);
-        let is_history_given_up = core.space.is_low();
+        let is_history_given_up = core.space.gives_up_history();
         if is_history_given_up {
             proposals = self.without_history(core, now, proposals);
         }

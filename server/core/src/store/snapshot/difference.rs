@@ -15,6 +15,7 @@ use raftkv_raft::EntryId;
 use super::builder::{Builder, Failure, MEMTABLE, ROWS};
 use super::part::{Content, Position, decode};
 use super::receiver::{Receiver, Taken, rows_in, verified};
+use super::room;
 use crate::disk::Disk;
 use crate::store::base::{Base, BaseView, RowIter, VALUES};
 use crate::store::records::flush_metadata;
@@ -25,6 +26,17 @@ use crate::store::{FlushMetadata, LazyRecord, StoreError, Value, flush_metadata_
 
 fn invalid_row(_: StoreError) -> Failure {
     Failure::Broken("a row cannot be decoded")
+}
+
+/// Size of a row with its large value, if it is a record.
+fn record_bytes(key: &[u8], row: &Bytes) -> u64 {
+    if key[0] != RECORDS {
+        return 0;
+    }
+    let apart = record_of_row(row.clone())
+        .ok()
+        .and_then(|record| record.reference());
+    (key.len() + row.len()) as u64 + apart.map_or(0, |apart| u64::from(apart.bytes))
 }
 
 /// A snapshot that is being received as a difference.
@@ -40,19 +52,28 @@ pub(super) struct Difference<B: Base, D: Disk> {
     progress: Progress,
     /// Number of records whose large values have not arrived.
     awaited_values: u64,
+    /// Whether the difference is given up unless it deletes more than it writes, and these two sizes.
+    must_shrink: bool,
+    deleted_bytes: u64,
+    written_bytes: u64,
 }
 
 impl<B: Base, D: Disk> Difference<B, D> {
-    /// Takes the place of a receiver that has begun in a fork.
-    pub(super) fn begin(receiver: Receiver<B, D>) -> Result<Difference<B, D>, StoreError> {
+    /// Takes the place of a receiver that has begun in a fork. An empty fork need not shrink: it replaces a damaged
+    /// store, whose space returns, or none.
+    pub(super) fn begin(receiver: Receiver<B, D>, must_shrink: bool) -> Result<Difference<B, D>, StoreError> {
         let Receiver { builder, last, .. } = receiver;
         let view = builder.base.view()?;
+        let mut old = view.range(&[], Some(&[VALUE_LISTS])).peekable();
         Ok(Difference {
+            must_shrink: must_shrink && old.peek().is_some(),
+            deleted_bytes: 0,
+            written_bytes: 0,
             builder,
             last,
             expected: Position::START,
             last_key: Bytes::new(),
-            old: view.range(&[], Some(&[VALUE_LISTS])).peekable(),
+            old,
             records: None,
             progress: Progress::default().numbering_after(&Progress::of(&view)?),
             awaited_values: 0,
@@ -106,6 +127,7 @@ impl<B: Base, D: Disk> Difference<B, D> {
             value = metadata.encode();
         }
         if old.as_ref() != Some(&value) {
+            self.written_bytes += record_bytes(key, &value);
             self.builder.set(key, Some(&value))?;
         }
         Ok(())
@@ -136,6 +158,7 @@ impl<B: Base, D: Disk> Difference<B, D> {
     fn delete_old_below(&mut self, key: &[u8]) -> Result<(), StoreError> {
         let is_skipped = |old: &Result<(Bytes, Bytes), _>| !old.as_ref().is_ok_and(|old| old.0[..] >= *key);
         while let Some((key, value)) = self.old.next_if(is_skipped).transpose()? {
+            self.deleted_bytes += record_bytes(&key, &value);
             if key[0] == RECORDS {
                 self.builder.delete_value(record_of_row(value)?.reference())?;
             }
@@ -150,6 +173,9 @@ impl<B: Base, D: Disk> Difference<B, D> {
             return Ok(view.clone());
         }
         self.delete_old_below(&[VALUE_LISTS])?;
+        if self.must_shrink && self.written_bytes > self.deleted_bytes {
+            return Err(room::lacking());
+        }
         for list in self.builder.base.view()?.range(&[VALUE_LISTS], Some(&[VALUES])) {
             let (key, list) = list?;
             for (_, number) in replaced_in(&key, &list)? {

@@ -24,7 +24,7 @@ use crate::store::{StoreError, StoreNumber};
 pub const NO_ROOM: &str = raftkv_protocol::internal::Reason::NoRoom.text();
 
 /// A difference can always take this fraction of the free space, also of the reserve: it may bring the deletes
-/// that a nearly full disk needs.
+/// that a nearly full disk needs. Below half of the reserve it must do so, or a series of them would fill the disk.
 const LEAST_OF_FREE: u64 = 8;
 
 /// The stores in a data directory.
@@ -144,7 +144,8 @@ impl<B: Base, D: Disk> Intake<B, D> {
         let free_bytes = room::free_bytes(&disk);
         let floor_bytes = self.reserve_bytes.min(free_bytes - free_bytes / LEAST_OF_FREE);
         let receiver = Receiver::begin(stores.fork(store)?, disk, store, self.last)?;
-        let difference = Difference::begin(receiver.leaving_free(floor_bytes))?;
+        let must_shrink = free_bytes < self.reserve_bytes / 2;
+        let difference = Difference::begin(receiver.leaving_free(floor_bytes), must_shrink)?;
         Ok(Way::Difference(Box::new(difference)))
     }
 }

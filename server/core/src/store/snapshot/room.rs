@@ -14,9 +14,14 @@ pub(super) fn free_bytes(disk: &impl Disk) -> u64 {
 pub(super) fn check(disk: &impl Disk, floor_bytes: u64, bytes: u64) -> Result<(), StoreError> {
     match free_bytes(disk) >= floor_bytes.saturating_add(bytes) {
         true => Ok(()),
-        false => Err(StoreError::BaseFull {
-            action: "receiving a snapshot",
-        }),
+        false => Err(lacking()),
+    }
+}
+
+/// The error of a full disk.
+pub(super) fn lacking() -> StoreError {
+    StoreError::BaseFull {
+        action: "receiving a snapshot",
     }
 }
 

@@ -61,6 +61,13 @@ impl Leader {
         lagging.for_each(Progress::need_snapshot);
     }
 
+    /// See [`Raft::send_snapshot`](crate::Raft::send_snapshot).
+    pub(crate) fn send_snapshot(&mut self, peer: NodeId) {
+        if let Some(progress) = self.peers.get_mut(&peer) {
+            progress.need_snapshot();
+        }
+    }
+
     /// Snapshot requests for the caller, one for each transfer.
     pub(crate) fn snapshots_to_send(&mut self, term: Term) -> Vec<SendSnapshot> {
         let peers = self.peers.iter_mut();

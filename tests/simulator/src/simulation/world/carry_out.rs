@@ -11,6 +11,7 @@ use raftkv_protocol::{Address, PeerMessage, Response};
 use super::clients::Reply;
 use super::damage::RepairStep;
 use super::machine::Waiting;
+use super::space::writes_put_after;
 use super::watch_threads::Order;
 use super::watchers::Received;
 use super::wire::{answer_words, describe, fingerprint};
@@ -27,7 +28,14 @@ impl World {
         };
         process.is_poll_arranged = false;
         let mut outputs = std::mem::take(&mut self.outputs_buffer);
+        let without_room = process.space.last_without_room(&process.node, local);
         process.node.poll(local, &mut outputs);
+        if without_room.is_some_and(|last| writes_put_after(&outputs, last))
+            && process.space.last_without_room(&process.node, local).is_some()
+        {
+            let what = "it accepts a put for which no majority has room".to_owned();
+            self.observer.violate("I51", Some(id.slot), what);
+        }
         process.note_batch(&outputs);
         // All decisions are checked before any of them is visible, so a crash in between changes nothing.
         self.observer.polled(id.slot, &process.node, &outputs);

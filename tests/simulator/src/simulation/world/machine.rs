@@ -24,6 +24,7 @@ use super::hangs::Hang;
 use super::jobs::JobRequest;
 use super::operators::OperationId;
 use super::snapshots::Snapshots;
+use super::space::KnownSpace;
 use super::tenants::CallName;
 use super::watch_threads::WatchThread;
 use super::watchers::WatchName;
@@ -63,6 +64,7 @@ pub(super) struct Process {
     pub(super) history: History<SimulatedDisk>,
     pub(super) snapshots: Snapshots,
     pub(super) workers: Workers,
+    pub(super) space: KnownSpace,
     pub(super) hang: Option<Hang>,
     pub(super) watches: WatchThread,
     /// Reader of pages of ranges. It keeps states open between pages.
@@ -114,6 +116,7 @@ impl Process {
             history,
             snapshots: Snapshots::default(),
             workers: Workers::default(),
+            space: KnownSpace::default(),
             hang: None,
             watches: WatchThread::new(watches),
             pages: PageReader::default(),

@@ -69,6 +69,7 @@ mod scans;
 mod scrubs;
 mod settle;
 mod snapshots;
+mod space;
 mod starts;
 mod storage;
 mod store;
@@ -514,7 +515,14 @@ impl World {
             return;
         };
         process.handled += 1;
-        process.node.handle(local, input.into());
+        let input = input.into();
+        let too_much = process.space.note(&process.node, local, &input);
+        process.node.handle(local, input);
+        let last = process.node.raft().map(|raft| raft.last().index.get());
+        if let Some(put) = too_much.filter(|put| Some(*put) <= last) {
+            let what = format!("it stores the put at {put} on a full disk");
+            self.observer.violate("I51", Some(id.slot), what);
+        }
         self.wants_poll(id);
     }
 

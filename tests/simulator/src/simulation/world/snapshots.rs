@@ -246,7 +246,7 @@ impl World {
             snapshots.newest = snapshots.newest.max(process.store.0) + 1;
             // Such a reserve leaves room for a difference only.
             let is_tight = machine.store_rng.u32(..TIGHT_ONE_IN) == 0;
-            let reserve_bytes = if is_tight { u64::MAX } else { 0 };
+            let reserve_bytes = if is_tight { (1 << 40) + 1 } else { 0 };
             let intake = Intake::new(disk.clone(), StoreNumber(snapshots.newest), last, reserve_bytes);
             Incoming {
                 from,

@@ -14,6 +14,9 @@ use crate::store::snapshot::{
 use crate::store::tests::rig::{Applier, delete, put};
 use crate::store::{StoreError, StoreNumber, Stored, record_in};
 
+/// A reserve just above the free space of a simulated disk, which leaves room for a difference only.
+const BEYOND_THE_DISK: u64 = (1 << 40) + 1;
+
 /// Real stores in a directory, with the current one.
 struct RealStores(LsmBase, PathBuf);
 
@@ -65,7 +68,7 @@ pub(in crate::store) fn difference(
         current: current.clone(),
         disk: disk.clone(),
     };
-    transfer(from, (&stores, &disk), u64::MAX, |part| part).unwrap()
+    transfer(from, (&stores, &disk), BEYOND_THE_DISK, |part| part).unwrap()
 }
 
 /// The part as a release sends it, without the size of the snapshot.
@@ -208,7 +211,13 @@ fn a_real_fork_takes_space_only_for_the_changes_and_outlives_its_origin() {
     let (mut follower, leader) = pair(open(&old));
     let before = records(follower.base());
     let stores = RealStores(follower.base().clone(), new.clone());
-    let received = transfer(&leader, (&stores, &SimulatedDisk::new(2)), u64::MAX, |part| part).unwrap();
+    let received = transfer(
+        &leader,
+        (&stores, &SimulatedDisk::new(2)),
+        BEYOND_THE_DISK,
+        |part| part,
+    )
+    .unwrap();
     assert!((10_000..20_000).contains(&own_bytes(&new)), "{}", own_bytes(&new));
     received.base.compact_all().unwrap();
     assert_eq!(

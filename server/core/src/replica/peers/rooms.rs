@@ -1,0 +1,152 @@
+//! The disk space of the members, which each of them reports with its announcements (R104).
+//!
+//! A leader accepts puts only while a quorum answers and has room. A member that has stopped storing puts also
+//! misses the deletes behind them in the log, so it gets a snapshot instead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use raftkv_protocol::{MembershipMessage, NodeId, RoomReport};
+use raftkv_raft::simulation::mutant;
+use raftkv_raft::{self as raft, Configuration, Index, RoleName, Time};
+
+use super::Peers;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::presences::ALIVE;
+use crate::replica::shared::space::Lack;
+
+/// Time for which a member's report is valid. Reports come at least every two seconds.
+pub(super) const REPORT_HOLDS: Duration = Duration::from_secs(5);
+
+/// Time without progress after which a member with a nearly full disk gets a snapshot.
+const STALLED_AFTER: Duration = Duration::from_secs(3);
+
+/// The last report of a member.
+#[derive(Debug, Default)]
+struct Report {
+    at: Time,
+    is_low: bool,
+    /// The member's last entry and the time since which it has not changed, while the leader has flushed more.
+    behind: Option<(Index, Time)>,
+}
+
+impl Report {
+    fn is_valid(&self, now: Time) -> bool {
+        now.since(self.at) < REPORT_HOLDS
+    }
+}
+
+/// The reports of the other members.
+#[derive(Debug, Default)]
+pub(super) struct Rooms(BTreeMap<raft::NodeId, Report>);
+
+impl Rooms {
+    fn report(&self, now: Time, node: raft::NodeId) -> Option<&Report> {
+        self.0.get(&node).filter(|report| report.is_valid(now))
+    }
+
+    /// Returns whether this node has reported that its disk is nearly full.
+    pub(super) fn is_low(&self, now: Time, node: raft::NodeId) -> bool {
+        self.report(now, node).is_some_and(|report| report.is_low)
+    }
+
+    /// Returns whether this node has reported that its disk has space.
+    pub(super) fn has_room(&self, now: Time, node: raft::NodeId) -> bool {
+        self.report(now, node).is_some_and(|report| !report.is_low)
+    }
+
+    /// Describes the lack of a quorum with room. A voter without a report counts as having room.
+    fn lack(&self, core: &Core, now: Time) -> Option<Lack> {
+        let voters = core.raft.configuration();
+        let is_low = |node| match node == core.raft.id() {
+            true => core.space.is_low(),
+            false => self.is_low(now, node),
+        };
+        let answers = |node| answers(core, now, node);
+        if is_quorum(voters, |node| answers(node) && !is_low(node)) {
+            return None;
+        }
+        let is_due_to_silence = is_quorum(voters, |node| !is_low(node));
+        // Without any quorum, more space would not help.
+        if is_due_to_silence && !is_quorum(voters, answers) {
+            return None;
+        }
+        let low = core.members.current().everyone().filter(|member| {
+            let node = raft::NodeId(member.identity.0);
+            voters.is_voter(node) && is_low(node)
+        });
+        let names: Vec<_> = low.map(|member| member.name.to_string()).collect();
+        Some(Lack {
+            names: names.join(", "),
+            is_due_to_silence,
+        })
+    }
+
+    /// Replaces the log by a snapshot for each member with a nearly full disk that stays before `flushed`.
+    fn send_snapshots(&mut self, core: &mut Core, now: Time, flushed: Index) {
+        for (node, report) in &mut self.0 {
+            let is_short = report.is_low && report.is_valid(now) && core.is_alive(now, NodeId(node.0));
+            let matched = core.raft.progress(*node).and_then(|progress| progress.matched);
+            let matched = matched.filter(|matched| is_short && *matched < flushed);
+            let unchanged = report.behind.filter(|(before, _)| Some(*before) == matched);
+            report.behind = unchanged.or(matched.map(|matched| (matched, now)));
+            if unchanged.is_some_and(|(_, since)| now.since(since) >= STALLED_AFTER) {
+                core.raft.send_snapshot(*node);
+            }
+        }
+    }
+}
+
+/// Returns whether a member answers this leader. Before its first answer in this term, any recent message counts.
+fn answers(core: &Core, now: Time, node: raft::NodeId) -> bool {
+    let identity = NodeId(node.0);
+    let is_new = core.raft.progress(node).is_some_and(|it| it.last_heard.is_none());
+    let heard = core.presences.last_heard(identity);
+    core.is_alive(now, identity) || (is_new && heard.is_some_and(|heard| now.since(heard) < ALIVE))
+}
+
+/// Returns whether the voters that count are a majority, in both halves of a joint configuration (R58).
+fn is_quorum(configuration: &Configuration, counts: impl Fn(raft::NodeId) -> bool) -> bool {
+    let is_majority =
+        |half: &BTreeSet<raft::NodeId>| half.iter().filter(|node| counts(**node)).count() > half.len() / 2;
+    is_majority(&configuration.voters) && configuration.outgoing.as_ref().is_none_or(is_majority)
+}
+
+impl Peers {
+    /// Report about this node's disk.
+    pub(super) fn room_report(&self, core: &Core) -> MembershipMessage {
+        MembershipMessage::Room(RoomReport {
+            cluster: core.members.current().cluster,
+            identity: core.config.introduction.identity,
+            is_low: core.space.is_low(),
+        })
+    }
+
+    /// Handles the report of a member.
+    pub(super) fn room_received(&mut self, core: &mut Core, now: Time, report: &RoomReport) {
+        let node = raft::NodeId(report.identity.0);
+        let (members, Rooms(reports)) = (core.raft.configuration().members(), &mut self.relief.rooms);
+        if report.cluster == core.members.current().cluster && members.contains(&node) {
+            reports.retain(|node, _| members.contains(node));
+            let stored = reports.entry(node).or_default();
+            (stored.at, stored.is_low) = (now, report.is_low);
+            if report.is_low {
+                core.space.note_low_member(now.after(REPORT_HOLDS));
+            }
+        }
+    }
+
+    /// Acts on the reports, if this node leads. Its LSM store holds the entries up to `flushed`.
+    pub(in crate::replica) fn follow_rooms(&mut self, core: &mut Core, now: Time, flushed: Index) {
+        let rooms = &mut self.relief.rooms;
+        let has_low_member = rooms.0.keys().any(|node| rooms.is_low(now, *node));
+        let acts = has_low_member && core.raft.role() == RoleName::Leader;
+        if !acts || mutant("puts_ignore_the_disks_of_followers") {
+            rooms.0.values_mut().for_each(|report| report.behind = None);
+            return core.space.follow_voters(now, None);
+        }
+        let lack = rooms.lack(core, now);
+        core.space.follow_voters(now, lack);
+        rooms.send_snapshots(core, now, flushed);
+    }
+}

@@ -1,0 +1,107 @@
+//! Followers whose disks are smaller than that of the leader.
+
+use raftkv_harness::{Cluster, Deadline, Links, incompressible, wait_for};
+
+use super::{PATIENCE_SECONDS, SmallDisk, WITH_RESERVE, free_mib, leave_mib};
+
+const RESERVE_MIB: u64 = 16;
+const VALUE_BYTES: usize = 256 << 10;
+
+/// Three nodes, of which those in `small` have this space. The first one has plenty, and leads.
+fn start(small: &[usize], left_mib: u64) -> Option<(Cluster, Vec<SmallDisk>)> {
+    let reserve = RESERVE_MIB.to_string();
+    let flags = [&WITH_RESERVE[..8], &["--disk-reserve-mib", &reserve]].concat();
+    let mut cluster = Cluster::prepare_with(3, Links::Direct, &flags);
+    let mount = |node: &usize| SmallDisk::mount(&cluster.data_directory(*node));
+    let disks: Vec<_> = small.iter().map(mount).collect::<Option<_>>()?;
+    cluster.start_all();
+    cluster.wait_until_ready();
+    wait_for("the leader", Deadline::seconds(PATIENCE_SECONDS), || {
+        let printed = cluster.kvctl().run(&["member", "transfer-leader", "n1"]);
+        (printed.code == Some(0)).then_some(()).ok_or(printed.stderr)
+    });
+    for disk in &disks {
+        leave_mib(disk, left_mib);
+    }
+    Some((cluster, disks))
+}
+
+/// Sends a put to the first node. Returns the message if it is refused for lack of space.
+fn put(cluster: &Cluster, number: usize, value: &str) -> Result<(), String> {
+    wait_for("an answer", Deadline::seconds(PATIENCE_SECONDS), || {
+        assert_all_run(cluster);
+        match cluster.node(0).http().set(&format!("key{number}"), value) {
+            Ok(reply) if reply.status == 200 => Ok(Ok(())),
+            Ok(reply) if reply.code() == Some("no_space") => Ok(Err(reply.body.to_string())),
+            other => Err(format!("{other:?}")),
+        }
+    })
+}
+
+#[track_caller]
+fn assert_all_run(cluster: &Cluster) {
+    for node in cluster.nodes() {
+        assert!(node.is_running(), "{}", node.output_tail());
+    }
+}
+
+#[test]
+fn puts_are_refused_when_a_majority_has_no_room_and_deletes_bring_the_cluster_back() {
+    let Some((cluster, disks)) = start(&[1, 2], 2 * RESERVE_MIB) else {
+        return;
+    };
+    let (value, mut keys) = (incompressible(VALUE_BYTES), 0);
+    let refusal = loop {
+        match put(&cluster, keys, &value) {
+            Ok(()) => keys += 1,
+            Err(refusal) => break refusal,
+        }
+    };
+    assert!(
+        refusal.contains("no majority of the voters has room"),
+        "{refusal}"
+    );
+    assert!(keys >= 10 && disks.iter().all(|disk| free_mib(disk) >= RESERVE_MIB / 8));
+    for number in 0..keys {
+        wait_for("a delete", Deadline::seconds(PATIENCE_SECONDS), || {
+            let reply = cluster
+                .node(0)
+                .http()
+                .delete(format!("key{number}"))
+                .expect("an answer");
+            assert_ne!(reply.code(), Some("no_space"));
+            (reply.status == 200).then_some(()).ok_or(reply.body)
+        });
+    }
+    wait_for("room", Deadline::seconds(PATIENCE_SECONDS), || {
+        put(&cluster, 0, &value)
+    });
+    cluster.wait_until_ready();
+    cluster.wait_until_caught_up();
+}
+
+#[test]
+fn one_follower_without_room_waits_while_the_others_continue() {
+    let Some((cluster, disks)) = start(&[2], RESERVE_MIB + 2) else {
+        return;
+    };
+    let (value, keys) = (incompressible(VALUE_BYTES), 5 * RESERVE_MIB as usize);
+    for number in 0..keys {
+        wait_for("a put", Deadline::seconds(PATIENCE_SECONDS), || {
+            put(&cluster, number, &value)
+        });
+    }
+    wait_for(
+        "the reason",
+        Deadline::seconds(PATIENCE_SECONDS),
+        || match cluster.node(2).ready() {
+            Err(reason) if reason.contains("Free disk space") => Ok(()),
+            other => Err(format!("{other:?}")),
+        },
+    );
+    assert!(free_mib(&disks[0]) >= RESERVE_MIB / 8);
+    disks[0].grow();
+    cluster.wait_until_ready();
+    cluster.wait_until_caught_up();
+    assert!(cluster.get(2, &format!("key{}", keys - 1)).body["value"] == value);
+}
