@@ -224,6 +224,7 @@ impl NodeLoop {
                 Output::Send { to, message } => self.peers.send(&to, Message::Node(message)),
                 Output::RecordDamage(record) => self.snapshots.record_damage(self.context.identity, *record),
                 Output::SwitchStore(store) => self.snapshots.switch(store),
+                Output::ReleaseAside { wanted_bytes } => self.snapshots.release_aside(wanted_bytes),
                 Output::Probe { member, address } => self.probes.start(self.context.clone(), member, address),
                 Output::LogWarning(line) => tracing::warn!("{line}"),
                 Output::Restart(restart) => self.leave(restart),

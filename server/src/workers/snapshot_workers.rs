@@ -14,9 +14,9 @@ use raftkv_raft::{EntryId, NodeId};
 use super::store_workers::{StoreFiles, worker};
 use crate::data_directory::damage_record;
 use crate::disk::Folders;
-use crate::disk::{RealDisk, RealFile};
+use crate::disk::{Disk, RealDisk, RealFile};
 use crate::error::ServerError;
-use crate::life::{base_directory, store_of_base};
+use crate::life::{base_directory, release_aside, store_of_base};
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::{DamageRecord, Event, PartTaken, ReceivedState, SnapshotNumber, WarningKind};
 use crate::store::base::{BaseConfig, LsmBase, LsmView, damaged_table};
@@ -44,6 +44,8 @@ enum TakeJob {
     RecordDamage(Identity, DamageRecord),
     /// Makes a received store the current one.
     Switch(StoreNumber),
+    /// Removes former files until this many bytes are free.
+    ReleaseAside(u64),
 }
 
 /// The received snapshot until its installation, with the last revision in its LSM store, so that the node
@@ -158,6 +160,11 @@ impl SnapshotWorkers {
         let _ = self.takes.send(TakeJob::Switch(store));
     }
 
+    /// Removes the directories `damaged.N`, oldest first, until this much disk space is free.
+    pub(crate) fn release_aside(&self, wanted_bytes: u64) {
+        let _ = self.takes.send(TakeJob::ReleaseAside(wanted_bytes));
+    }
+
     /// Searches for the damaged table behind an error of the engine. It reads all tables, so the repair does not wait.
     pub(crate) fn locate_damage(&self) {
         let (place, event_queue) = (self.place.clone(), self.event_queue.clone());
@@ -235,6 +242,21 @@ impl SnapshotWorkers {
 }
 
 impl Place {
+    /// A failure costs only the space, and the replica asks again.
+    fn release_aside(&self, wanted_bytes: u64) {
+        while self.disk.free_bytes().is_ok_and(|free| free < wanted_bytes) {
+            match release_aside(&self.disk) {
+                Ok(Some(name)) => {
+                    tracing::warn!("the disk is nearly full, so the former files in {name} were removed")
+                }
+                Ok(None) => return,
+                Err(error) => {
+                    return tracing::warn!(%error, "failed to remove former files from the nearly full disk");
+                }
+            }
+        }
+    }
+
     /// Removes the files of abandoned stores.
     pub(crate) fn remove(&self, is_given_up: impl Fn(StoreNumber) -> bool) {
         if let Err(error) = remove_history_of(&self.disk, &is_given_up) {
@@ -343,6 +365,7 @@ impl Taker {
         for job in jobs {
             match job {
                 TakeJob::Abandon => self.give_up(),
+                TakeJob::ReleaseAside(wanted_bytes) => self.place.release_aside(wanted_bytes),
                 TakeJob::RecordDamage(identity, record) => {
                     if let Err(error) = damage_record::store(&self.place.disk, identity, &record) {
                         event_queue.send(LoopEvent::QuarantineFailed(error));

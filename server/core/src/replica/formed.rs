@@ -69,6 +69,7 @@ use super::shared::waits::Work;
 use super::storage::appends::Appends;
 use super::storage::commit_writes::CommitWrites;
 use super::storage::flushes::FlushCycle;
+use super::storage::former_files::FormerFiles;
 use super::storage::idle::Idle;
 use super::transfer::backups::Backups;
 use super::transfer::receiving::{NewState, Receiving};
@@ -103,6 +104,7 @@ pub(super) struct Formed {
     watches: Watches,
     integrity: Integrity,
     flushes: FlushCycle,
+    former_files: FormerFiles,
     idle: Idle,
     pub(super) discarding: Discarding,
     pause_detector: PauseDetector,
@@ -140,6 +142,7 @@ impl Formed {
             watches: Watches::default(),
             integrity: Integrity::new(now, &core.config.scrub),
             flushes: FlushCycle::new(&core, base, now),
+            former_files: FormerFiles::default(),
             idle: Idle::new(&core),
             discarding: Discarding::default(),
             pause_detector: PauseDetector::starting(now),
@@ -237,12 +240,18 @@ impl Formed {
                 self.flushes.log_cut(&mut self.core, base);
                 self.sendings.log_cut(&mut self.core, now, base.index, out);
             }
-            Event::FreeSpace { bytes } => self.flushes.space_measured(&mut self.core, now, bytes, out),
+            Event::FreeSpace { bytes } => self.space_measured(now, bytes, out),
             Event::Request { .. } | Event::LogCreated | Event::WallClock { .. } | Event::Shutdown => {
                 unreachable!("requests, log creation, wall-clock time and shutdown are handled by the node")
             }
         }
         self.end_requests(out);
+    }
+
+    fn space_measured(&mut self, now: Time, bytes: u64, out: &mut Outbox) {
+        self.flushes.space_measured(&mut self.core, now, bytes, out);
+        let progress = (self.reads.is_caught_up(), self.receiving.is_busy());
+        self.former_files.measured(&self.core, now, progress, out);
     }
 
     fn follower_lags(&mut self, now: Time, follower: NodeId, delay_ms: u32) {

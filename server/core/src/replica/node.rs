@@ -245,7 +245,10 @@ impl Node {
                 Output::SwitchStore(store) => self.switch = Some(store),
                 // Programs ask `is_superseded` and `is_removed`.
                 Output::Restart(_) => {}
-                Output::Send { .. } | Output::Probe { .. } | Output::LogWarning(_) => {
+                Output::Send { .. }
+                | Output::ReleaseAside { .. }
+                | Output::Probe { .. }
+                | Output::LogWarning(_) => {
                     #[cfg(test)]
                     self.dropped.push(output);
                 }

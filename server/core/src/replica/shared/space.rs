@@ -165,7 +165,8 @@ impl Space {
         self.voters.recovering_until = None;
     }
 
-    fn enough_bytes(&self) -> u64 {
+    /// Free space from which a nearly full disk has room again.
+    pub(crate) fn enough_bytes(&self) -> u64 {
         self.reserve_bytes + self.reserve_bytes / 4
     }
 

@@ -7,12 +7,14 @@
 //! history_limits.rs  how much history the leader keeps
 //! history_age.rs     history trimmed because of its age
 //! last_trim.rs       the flush after a trim up to the current revision
+//! former_files.rs    the directories `damaged.N` on a nearly full disk
 //! idle.rs            the memory that an idle node returns
 //! ```
 
 pub(super) mod appends;
 pub(super) mod commit_writes;
 pub(super) mod flushes;
+pub(super) mod former_files;
 pub(super) mod history_age;
 pub(super) mod history_limits;
 pub(super) mod idle;

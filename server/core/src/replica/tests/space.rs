@@ -9,7 +9,7 @@ use super::cluster::{Cluster, code, delete, found, get, put};
 use super::flushes::{tiny, write_many};
 use super::snapshots::{hashes_agree, installs};
 use super::tenure::write;
-use crate::internal::Input;
+use crate::internal::{Input, Output};
 use crate::replica::{LogEvent, NodeConfig};
 
 const RESERVE: u64 = 40_000;
@@ -378,4 +378,19 @@ fn r104_a_full_follower_continues_with_the_log_once_it_has_room() {
 #[test]
 fn r104_a_full_node_that_does_not_apply_stores_no_entry() {
     with_stopped_follower(true);
+}
+
+#[test]
+fn r104_former_files_are_given_up_below_the_reserve_unless_the_state_is_damaged() {
+    let mut cluster = filled(1, |_| {});
+    let (_, [intact, damaged]) = roles(&cluster);
+    let (now, cause) = (cluster.now, "a table is damaged".to_owned());
+    let replica = &mut cluster.node_mut(damaged).replica;
+    replica.handle(now, Input::StateDamaged { cause });
+    for (machine, bytes, requests) in [(intact, RESERVE, 0), (intact, RESERVE - 1, 1), (damaged, 0, 0)] {
+        cluster.measure(machine, bytes);
+        let outputs = cluster.node(machine).dropped.iter();
+        let is_request = |output: &&Output| matches!(output, Output::ReleaseAside { .. });
+        assert_eq!(outputs.filter(is_request).count(), requests);
+    }
 }

@@ -20,6 +20,9 @@ pub enum Output {
     RecordDamage(Box<DamageRecord>),
     /// Durably make this received store the current one, and keep the log; answered by `Input::StoreSwitched`.
     SwitchStore(StoreNumber),
+    /// Call `life::release_aside` until this much disk space is free, or nothing is left. It has no answer.
+    #[allow(missing_docs)]
+    ReleaseAside { wanted_bytes: u64 },
     /// Try a handshake with a silent member; answered by `Input::ProbeAnswered` if it succeeds.
     #[allow(missing_docs)]
     Probe { member: NodeId, address: Address },

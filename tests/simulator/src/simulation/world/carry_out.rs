@@ -60,6 +60,8 @@ impl World {
                 Output::SwitchStore(store) => self.arrange_repair(id, RepairStep::Switch(store)),
                 // Handshakes are not simulated, and a probe changes only the text of the status.
                 Output::Probe { .. } | Output::LogWarning(_) => {}
+                // The reported free space does not depend on the files.
+                Output::ReleaseAside { .. } => {}
                 Output::Restart(restart) => self.restart(id, restart),
             }
         }

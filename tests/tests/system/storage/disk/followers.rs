@@ -105,3 +105,23 @@ fn one_follower_without_room_waits_while_the_others_continue() {
     cluster.wait_until_caught_up();
     assert!(cluster.get(2, &format!("key{}", keys - 1)).body["value"] == value);
 }
+
+#[test]
+fn the_oldest_former_files_are_removed_below_the_reserve() {
+    let Some((cluster, disks)) = start(&[2], 4 * RESERVE_MIB) else {
+        return;
+    };
+    let [older, newer] = ["damaged.1", "damaged.2"].map(|name| disks[0].path.join(name));
+    for (folder, mib) in [(&older, 2 * RESERVE_MIB), (&newer, 1)] {
+        std::fs::create_dir(folder).expect("a folder");
+        std::fs::write(folder.join("cause.txt"), "a test").expect("a file");
+        std::fs::write(folder.join("table"), vec![1; (mib << 20) as usize]).expect("a file");
+    }
+    let filling = vec![1; (RESERVE_MIB + 4) as usize * (1 << 20)];
+    std::fs::write(disks[0].path.join("filling"), filling).expect("a file");
+    wait_for("the removal", Deadline::seconds(PATIENCE_SECONDS), || {
+        (!older.exists()).then_some(()).ok_or("it exists")
+    });
+    assert!(newer.exists());
+    assert_all_run(&cluster);
+}
