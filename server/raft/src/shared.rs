@@ -54,6 +54,8 @@ pub(crate) struct Shared {
     pub(crate) patience: Patience,
     /// Whether this process has neither voted nor heard a leader yet.
     pub(crate) is_starting: bool,
+    /// Whether a leader has shown that this node has lost acknowledged entries (R99).
+    pub(crate) is_behind: bool,
     /// Time of the last message of a leader, for status.
     pub(crate) leader_contact: Option<Time>,
     next_read_id: u64,
@@ -101,6 +103,7 @@ impl Shared {
             election_deadline: Time(0),
             timer_started: Time(0),
             is_starting: true,
+            is_behind: false,
             leader_contact: None,
             next_read_id,
             promised_until: Time(0),
@@ -268,7 +271,7 @@ impl Shared {
     /// Time at which this node campaigns; never while its vote or term is not durable, because its requests
     /// could not leave.
     pub(crate) fn campaign_at(&self) -> Time {
-        if self.may_campaign() && self.is_hard_state_persisted() {
+        if self.may_campaign() && !self.is_behind && self.is_hard_state_persisted() {
             self.election_deadline
         } else {
             Time::NEVER

@@ -50,6 +50,14 @@ pub const HAS_HOOKS: bool =
 #[cfg(feature = "simulation")]
 pub const MUTANTS: &[(&str, &str)] = &[
     (
+        "commit_beyond_the_log_ignored",
+        "a node keeps voting after a leader has shown that it has lost acknowledged entries (R99)",
+    ),
+    (
+        "heartbeat_commits_an_unproven_tail",
+        "a heartbeat commits whatever an older copy of the log has at that index (R99)",
+    ),
+    (
         "X01_old_term_committed_by_counting",
         "an entry of an older term is committed by counting replicas (R27)",
     ),

@@ -147,6 +147,9 @@ impl Raft {
             mark("snapshot refused as garbage");
             return SnapshotVerdict::Refused;
         }
+        if self.shared.is_behind {
+            return SnapshotVerdict::Refused;
+        }
         match offer.term.cmp(&self.shared.term()) {
             Ordering::Less => {
                 mark("snapshot of an older term refused");

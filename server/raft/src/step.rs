@@ -35,10 +35,22 @@ impl Raft {
             mark("message for another node or garbage dropped");
             return;
         }
-        if self.admits(now, &envelope) {
+        if !self.shared.is_behind && self.admits(now, &envelope) {
             let next = self.dispatch(now, envelope.from, envelope.message);
             self.enter(now, next);
+            if self.shared.is_behind {
+                // This drops the acknowledgement and the reads that wait.
+                self.follow(now, self.shared.term(), None, StepDown::HigherTerm);
+            }
         }
+    }
+
+    /// Returns whether a leader has shown that this node has lost entries that it had acknowledged (R99). The node
+    /// then ignores all messages and never campaigns. The caller must durably give up its identity.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.shared.is_behind
     }
 
     /// Compares the terms, and follows a higher one. Returns whether the message has to be handled further.

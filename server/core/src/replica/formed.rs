@@ -583,7 +583,9 @@ impl Formed {
     /// The reason why the node cannot continue with its data directory.
     pub(super) fn restart(&self) -> Option<Restart> {
         let core = &self.core;
-        if core.restoring.is_superseded() {
+        if core.raft.is_behind() {
+            Some(Restart::Behind)
+        } else if core.restoring.is_superseded() {
             Some(Restart::Superseded)
         } else if self.peers.is_empty_substitute(core) {
             Some(Restart::SecondCluster)

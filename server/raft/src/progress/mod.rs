@@ -53,7 +53,7 @@ pub(crate) struct Probe {
 /// Replication state of one peer.
 ///
 /// # Invariants
-/// * `matched` only increases, and only by acknowledgements (R23).
+/// * `matched` only increases, and only by acknowledgements (R23), unless it is withdrawn as a whole (R99).
 /// * `matched < next`: proven entries are never sent again, and `next` never points to the base.
 #[derive(Debug)]
 pub(crate) struct Progress {
@@ -250,6 +250,15 @@ impl Progress {
         }
         self.check();
         rises
+    }
+
+    /// Forgets the match if the peer has refused a probe for exactly that entry, and returns whether it has. The peer
+    /// may have lost its log's end. If the refusal is only late, the next probe finds the match again.
+    pub(crate) fn withdraw_match(&mut self, refused: Index) -> bool {
+        let is_asked = matches!(&self.state, State::Probe(probe) if probe.outstanding == Some(refused));
+        self.matched
+            .take_if(|matched| is_asked && *matched == refused)
+            .is_some()
     }
 
     /// Notes that the peer does not hold `refused`. `resume_at` is the next entry according to the hint.

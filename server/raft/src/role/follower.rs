@@ -23,6 +23,8 @@ pub(crate) struct Follower {
     verified: Option<Index>,
     /// Greatest commit index that this leader has sent.
     leader_commit: Option<Index>,
+    /// Greatest commit index in a heartbeat: this node has acknowledged the entries up to there (R21).
+    promised: Option<Index>,
     /// Session of the acknowledgement that waits for the disk.
     owed: Option<ReplicationSession>,
     reads: ForwardedReads,
@@ -95,6 +97,10 @@ impl Follower {
             return;
         }
         if !matches_at(shared, append.prev) {
+            if Some(append.prev.index) <= self.promised {
+                shared.is_behind = true;
+                return;
+            }
             let refusal = refusal(shared, append.session, append.prev);
             shared.send(leader, refusal);
             return;
@@ -155,9 +161,18 @@ impl Follower {
     pub(crate) fn heartbeat(&mut self, shared: &mut Shared, now: Time, leader: NodeId, heartbeat: Heartbeat) {
         self.hear(shared, now);
         if let Some(commit) = heartbeat.commit {
-            // The leader limits the index to entries that are known to match here (R21). The end of this log
-            // is an additional limit.
-            shared.commit_to(commit);
+            // The leader limits the index to entries that this node has acknowledged (R21).
+            let last = shared.log.last();
+            if commit > last.index && !mutant("commit_beyond_the_log_ignored") {
+                shared.is_behind = true;
+                return;
+            }
+            self.promised = self.promised.max(Some(commit));
+            // An older copy of the log can have other entries there, unless it ends with one of this leader (R99).
+            let is_proven = last.term == shared.term() || Some(commit) <= self.verified;
+            if is_proven || mutant("heartbeat_commits_an_unproven_tail") {
+                shared.commit_to(commit);
+            }
         }
         let reply = Message::HeartbeatReply {
             session: heartbeat.session,

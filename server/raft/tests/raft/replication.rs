@@ -104,10 +104,45 @@ pub(crate) fn r20_commit_follows_what_is_verified() {
 }
 
 #[test]
-fn r21_large_commit_in_a_heartbeat_is_survived() {
-    let mut node = Lone::new();
-    node.hear(2, 2, heartbeat(Some(1000), 1));
+fn r99_a_commit_beyond_the_log_ends_all_participation() {
+    let mut node = follower(&[1, 1]);
+    assert_eq!(node.hear(2, 2, heartbeat(Some(4), 1)), []);
+    assert!(node.node.raft.is_behind());
+    assert_eq!(node.hear(2, 2, append(id(3, 1), 3, entries(&[(4, 2)]))), []);
+    assert_eq!(node.wait(60_000), []);
     assert_eq!(node.commit(), index(1));
+}
+
+#[test]
+fn r99_another_tail_in_place_of_acknowledged_entries_is_not_applied() {
+    let mut node = follower(&[1, 1, 1]);
+    node.hear(2, 2, heartbeat(Some(3), 1));
+    assert!(node.commit() == index(1) && !node.node.raft.is_behind());
+    assert_eq!(node.hear(2, 2, append(id(3, 2), 3, Vec::new())), []);
+    assert!(node.node.raft.is_behind());
+}
+
+#[test]
+fn r99_a_leader_withdraws_a_match_that_its_probe_does_not_find() {
+    let mut leader = leader(&[1, 1]);
+    leader.hear(2, 2, accepted(4));
+    let peer = raftkv_raft::NodeId(2);
+    let refusal = || Message::AppendRefused {
+        session: raftkv_raft::ReplicationSession(index(1)),
+        refused: index(4),
+        hint: id(2, 1),
+    };
+    assert_eq!(leader.hear(2, 2, refusal()), [], "no probe is outstanding");
+    leader.node.raft.peer_reset(raftkv_raft::Time(0), peer);
+    leader.wait(0);
+    let sent = messages(leader.hear(2, 2, refusal()));
+    let reminder = Message::Heartbeat {
+        session: raftkv_raft::ReplicationSession(index(1)),
+        commit: Some(index(4)),
+        round: raftkv_raft::Round(0),
+    };
+    assert_eq!(sent, [reminder, append(id(2, 1), 4, Vec::new())]);
+    assert_eq!(leader.node.raft.progress(peer).unwrap().matched, None);
 }
 
 #[test]

@@ -411,12 +411,12 @@ fn s08_candidate_takes_the_snapshot_of_its_terms_leader() {
 }
 
 #[test]
-fn s08_empty_learner_survives_a_large_commit_and_takes_a_snapshot() {
+fn s08_empty_learner_takes_a_snapshot() {
     let mut learner = Lone::with(Durable::bootstrapped(Configuration {
         learners: [NodeId(1)].into(),
         ..Configuration::of_voters([2, 3].map(NodeId))
     }));
-    learner.hear(2, 2, heartbeat(Some(1000), 1));
+    learner.hear(2, 2, heartbeat(None, 1));
     assert_eq!(learner.commit(), index(1));
     assert_eq!(install(&mut learner, 2, 2, id(9, 2)), SnapshotVerdict::Accepted);
     learner.persist();

@@ -56,6 +56,8 @@ pub const BY_THE_RAFT_SEARCH: &[&str] = &[
     "X24_no_check_after_the_read",
     "X27_transfer_flag_ignored",
     "X29_proposal_stamped_with_a_newer_term",
+    "commit_beyond_the_log_ignored",
+    "heartbeat_commits_an_unproven_tail",
 ];
 
 /// Planted bugs that neither the simulator nor the search of Raft has to find. Each has the test that finds it, and the

@@ -24,6 +24,9 @@ pub(crate) const SHUTTING_DOWN: &str = "this node is shutting down; use another 
 /// Error message for requests and watches.
 pub(crate) const DAMAGED: &str = Reason::Damaged.text();
 
+const BEHIND: &str = "this node has lost entries that it had acknowledged, as with an older copy of its data \
+    directory, so it needs a new identity";
+
 const RESTORING: &str = "the restored cluster is being formed: this node serves when a second node of --peers has \
     received the data and votes";
 
@@ -83,7 +86,10 @@ impl Outage {
 impl Core {
     /// The mode, apart from a shutdown, which changes nothing for the parts of a node.
     pub(crate) fn mode(&self) -> Mode {
-        let (votes, applies) = (self.presences.takes_part(), !self.is_damaged);
+        let (votes, applies) = (
+            self.presences.takes_part() && !self.raft.is_behind(),
+            !self.is_damaged,
+        );
         let outage = if self.quarantine.is_some() {
             Some(Outage::Diverged)
         } else if !applies {
@@ -105,6 +111,7 @@ impl Core {
         let explanation = match outage {
             Outage::Diverged => self.quarantine.as_ref().map(Quarantine::explanation),
             Outage::Damaged => Some(DAMAGED.to_owned()),
+            Outage::Suspended if self.raft.is_behind() => Some(BEHIND.to_owned()),
             Outage::Suspended => self.presences.explanation(),
             Outage::Restoring => Some(RESTORING.to_owned()),
             Outage::Stopping | Outage::Unformed => None,

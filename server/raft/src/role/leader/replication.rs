@@ -6,7 +6,8 @@ use crate::progress::{Progress, State};
 use crate::shared::Shared;
 use crate::simulation::{buggify, mark, mutant, planted};
 use crate::{
-    Entry, EntryId, Fetch, FetchPurpose, Index, Message, NodeId, ReplicationSession, SendSnapshot, Term, Time,
+    Entry, EntryId, Fetch, FetchPurpose, Index, Message, NodeId, ReplicationSession, Round, SendSnapshot,
+    Term, Time,
 };
 
 impl Leader {
@@ -137,6 +138,18 @@ impl Leader {
         let Some(progress) = self.answering(from, session, now) else {
             return;
         };
+        if refused > Index::FIRST && progress.withdraw_match(refused) {
+            // The peer learns what it had acknowledged, before new appends hide its loss (R99).
+            let (commit, round) = (Some(refused.min(shared.commit())), Round::NONE);
+            shared.send(
+                from,
+                Message::Heartbeat {
+                    session,
+                    commit,
+                    round,
+                },
+            );
+        }
         // The greatest entry of this log that could be in the peer's log up to its hint. It skips whole terms
         // of this log, as the hint skipped whole terms of the peer's (R24).
         // A hint below the base shows that the peer does not hold the base: it needs a snapshot, and no

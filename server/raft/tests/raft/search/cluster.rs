@@ -126,6 +126,10 @@ impl Cluster {
         self.history.observe(node_id(slot), &out);
         self.check_leases();
         self.check_matches(slot);
+        assert!(
+            !self.members[slot].raft().is_behind(),
+            "R99: n{slot} has lost nothing"
+        );
         if let Some(before) = patience {
             self.check_patience(slot, before);
         }

@@ -165,6 +165,18 @@ impl Member {
         }
     }
 
+    /// A second process on a copy of this node's disk.
+    pub(super) fn copy(&self, seed: u64, now: Time) -> Member {
+        Member {
+            node: Node::start(self.raft().id().0, &self.config, self.disk().clone(), seed, now),
+            config: self.config.clone(),
+            is_slow: false,
+            is_older: false,
+            transfers: VecDeque::new(),
+            reported: 0,
+        }
+    }
+
     pub(super) fn raft(&self) -> &Raft {
         &self.node.raft
     }
@@ -426,7 +438,7 @@ impl Member {
         );
     }
 
-    /// I8, R23: term, commit index and matches never fall.
+    /// I8, R23: term, commit index and matches never fall. A match can only be withdrawn as a whole (R99).
     fn check_progress(&self, before: &Before) {
         let raft = self.raft();
         assert!(raft.term() >= before.term, "I8: the term falls");
@@ -434,7 +446,7 @@ impl Member {
         for peer in raft.peer_progress().filter(|_| raft.term() == before.term) {
             let matched = before.matches.get(&peer.peer).copied();
             assert!(
-                peer.matched >= matched,
+                peer.matched >= matched || peer.matched.is_none(),
                 "R23: {peer:?} follows the match {matched:?}"
             );
         }

@@ -6,6 +6,7 @@
 //! history.rs     the oracle: leaders, applied entries and reads
 //! random.rs      the random search: an adversary's moves
 //! cluster.rs     its nodes, clocks and links, and the oracle for leader leases
+//! older_disks.rs nodes that return with an older copy of their disk
 //! liveness.rs    the recovery at the end of each run
 //! exhaustive.rs  the exhaustive search
 //! scenarios.rs   its scenarios
@@ -23,6 +24,7 @@ mod exhaustive;
 mod history;
 mod liveness;
 mod member;
+mod older_disks;
 mod random;
 mod scenarios;
 #[cfg(all(feature = "simulation", debug_assertions))]

@@ -10,6 +10,7 @@ use raftkv_raft::{ChangeChecks, Config, Configuration, LeaderLeases, NodeId};
 use super::cluster::{Cluster, DRIFT_PPM, Totals};
 use super::liveness;
 use super::member::{Input, Member, Packet, founders, node_id};
+use super::older_disks::OlderDisks;
 
 const MOVES: usize = 120;
 
@@ -78,11 +79,15 @@ struct Adversary {
 pub(super) fn run(seed: u64, is_traced: bool) -> Totals {
     let mut adversary = Adversary::new(seed);
     adversary.cluster.is_traced = is_traced;
+    let mut older_disks = (seed % 4 == 1).then(|| OlderDisks::new(seed));
     for _ in 0..MOVES {
         let chosen = adversary.cluster.rng.usize(..adversary.moves.len());
         adversary.moves[chosen](&mut adversary);
         adversary.flow();
         adversary.interrogate();
+        if let Some(older_disks) = &mut older_disks {
+            older_disks.act(&mut adversary.cluster);
+        }
     }
     // The recovery takes as long as the rest of the run.
     if seed.is_multiple_of(4) {

@@ -412,7 +412,8 @@ impl Observer {
                 continue;
             }
             let before = std::mem::replace(last, (term, matched));
-            let fell = before.0 == term && matched < before.1;
+            // A match can be withdrawn as a whole (R99).
+            let fell = before.0 == term && matched != 0 && matched < before.1;
             let own = self.views[view].identity;
             let acknowledged = |peer: usize| self.acknowledged.get(&(peer, own)).copied();
             let is_reported = matched == 0
