@@ -573,6 +573,7 @@ impl Formed {
         let of_members = [
             self.peers.warning(now),
             self.core.only_voter_warning(),
+            self.core.presences.copy_warning(now),
             self.peers.rejoin_warning(&self.core, now),
         ];
         let of_data = self.integrity.warnings(&self.core);

@@ -31,19 +31,23 @@ impl Peers {
             ASK_INTERVAL
         };
         core.presences.next_telling = now.after(interval);
+        let presence = own_presence(core);
+        let stored = core.members.address(core.raft.id());
+        if let Some(stored) = stored.filter(|stored| **stored != presence.address && !core.mode().votes) {
+            // If this node is a copy, its original answers there.
+            out.push(Effect::Send {
+                to: stored.clone(),
+                message: PeerMessage::Membership(MembershipMessage::Present(presence.clone())),
+            });
+        }
+        if core.presences.is_copy {
+            // A member that has just started would take an announcement for a move.
+            return;
+        }
         self.ask_claimants(core, out);
         core.introduce_restored(out);
         self.report_urls(core, out);
         let ours = &core.config.introduction;
-        let presence = Presence {
-            cluster: core.members.current().cluster,
-            identity: ours.identity,
-            name: ours.name.clone(),
-            address: ours.address.clone(),
-            http: ours.http.clone(),
-            incarnation: core.presences.incarnation,
-            lease_drift_ppm: lease_drift_ppm(core.config.raft.leader_leases),
-        };
         // Members that moved at the same time as this node may be at the addresses in the flags.
         for to in self.meeting.unlisted_peers() {
             let message = MembershipMessage::Present(presence.clone());
@@ -83,7 +87,7 @@ impl Peers {
             return;
         };
         let is_alone = is_only_voter(core.members.current(), core.config.introduction.identity);
-        if is_alone && now.since(since) >= ALIVE {
+        if is_alone && !core.presences.is_copy && now.since(since) >= ALIVE {
             mark("the only voter takes part again, nobody spoke of a rival");
             core.presences.part = Part::Takes;
             out.log_event(LogEvent::TakesPart);
@@ -124,11 +128,22 @@ impl Peers {
             return self.called_by_another_cluster(core, now, presence, out);
         }
         let ours = &core.config.introduction;
-        let is_member = membership.member(raft::NodeId(presence.identity.0)).is_some();
+        let stored = membership.member(raft::NodeId(presence.identity.0));
+        let stored = stored.map(|member| member.address.clone());
+        let mut is_own_copy = false;
         let membership_status = if presence.identity == ours.identity {
-            if presence.incarnation == core.presences.incarnation || !core.mode().votes {
+            if presence.incarnation == core.presences.incarnation {
                 return;
             }
+            let is_apart = presence.address != ours.address;
+            if !core.mode().votes {
+                // An announcement can be old, but the verdict before it names this process.
+                let is_accused = matches!(core.presences.part, Part::Duplicate { .. });
+                core.presences.is_copy |=
+                    is_accused && is_apart && stored.as_ref() == Some(&presence.address);
+                return;
+            }
+            is_own_copy = is_apart && stored.as_ref() == Some(&ours.address);
             mark("our own identity spoke to us from another process");
             MembershipStatus::Duplicate {
                 address: ours.address.clone(),
@@ -137,15 +152,16 @@ impl Peers {
             .members
             .as_of(core.raft.commit())
             .was_removed(presence.identity)
-            && !is_member
+            && stored.is_none()
         {
             MembershipStatus::Removed
-        } else if !is_member {
-            // This node may lag: the sender may be a member that the local log does not list yet.
-            core.presences.learn(presence.identity, &presence.address);
-            return;
         } else {
-            match core.presences.judge(presence, now) {
+            let Some(stored) = stored else {
+                // This node may lag: the sender may be a member that the local log does not list yet.
+                core.presences.learn(presence.identity, &presence.address);
+                return;
+            };
+            match core.presences.judge(presence, &stored, now) {
                 Verdict::Duplicate(address) => {
                     mark("second process with a member's identity refused");
                     MembershipStatus::Duplicate { address }
@@ -174,6 +190,13 @@ impl Peers {
             to: presence.address.clone(),
             message: PeerMessage::Membership(message),
         });
+        if is_own_copy {
+            core.presences.hear_copy(presence, now);
+            out.push(Effect::Send {
+                to: presence.address.clone(),
+                message: PeerMessage::Membership(MembershipMessage::Present(own_presence(core))),
+            });
+        }
     }
 
     /// Stores the announcement of a member.
@@ -233,6 +256,7 @@ impl Peers {
         }
         let next = match (&reply.membership_status, &core.presences.part) {
             (MembershipStatus::Welcome, Part::Takes) => return core.raft.member_appeared(now),
+            (MembershipStatus::Welcome, _) if core.presences.is_copy => return,
             // The member that reported the duplicate may know more than the one that sent `Welcome`.
             (MembershipStatus::Welcome, Part::Duplicate { since, .. }) if now.since(*since) < ALIVE => return,
             // A removal is final, so any other reply is late, or comes from a member that lags.
@@ -264,5 +288,18 @@ impl Peers {
     pub(super) fn set_aside(&mut self, core: &mut Core) {
         let reason = core.presences.explanation().unwrap_or_default();
         core.ending = Some(Ending::SetAside { reason });
+    }
+}
+
+fn own_presence(core: &Core) -> Presence {
+    let ours = &core.config.introduction;
+    Presence {
+        cluster: core.members.current().cluster,
+        identity: ours.identity,
+        name: ours.name.clone(),
+        address: ours.address.clone(),
+        http: ours.http.clone(),
+        incarnation: core.presences.incarnation,
+        lease_drift_ppm: lease_drift_ppm(core.config.raft.leader_leases),
     }
 }

@@ -9,6 +9,10 @@
 //! A node that asks or is suspended neither sends nor accepts consensus messages: it does not vote or
 //! acknowledge entries. If two processes have one identity, the one that is known to be alive wins; the later
 //! one waits until nobody has heard of the other for [`ALIVE`].
+//!
+//! Silence proves a move only if the two were never seen side by side. A node that asks also calls its stored
+//! address. If its original answers there, it is a *known copy*: it stays suspended, and calls no other member. The
+//! members remember such an address too, so that a restart of the copy does not help it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,6 +20,7 @@ use std::time::Duration;
 use raftkv_protocol::{Address, NodeId, Presence};
 use raftkv_raft::{self as raft, LeaderLeases, Time};
 
+use super::warnings::{Warning, WarningKind};
 use crate::membership::Membership;
 use crate::replica::types::log_event::Repeated;
 
@@ -24,6 +29,9 @@ pub(crate) const TELL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Time for which a process counts as alive after it was heard of. It covers several announcements.
 pub(crate) const ALIVE: Duration = Duration::from_secs(5);
+
+/// Duration of the warning about a copy after its last announcement.
+const COPY_WARNING: Duration = Duration::from_secs(30);
 
 /// Maximum number of remembered addresses, which exceeds the size of any cluster.
 const MAX_CONTACTS: usize = 256;
@@ -69,6 +77,17 @@ pub(crate) struct Claim {
     pub(crate) since: Time,
 }
 
+/// A process that has claimed a member's identity at another address than the stored one.
+#[derive(Debug)]
+struct Rival {
+    address: Address,
+    since: Time,
+    /// Incarnation of the process that had the identity then.
+    original: Option<u64>,
+    /// Whether that process has announced itself since, so that the rival is a copy.
+    is_copy: bool,
+}
+
 /// Result of the check of an announcement.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -89,6 +108,11 @@ pub(crate) struct Presences {
     /// Indirectly learned addresses of identities that no local configuration lists yet.
     pub(crate) learned_addresses: BTreeMap<NodeId, Address>,
     pub(crate) leases_said: Repeated,
+    /// Whether this process has heard its original.
+    pub(crate) is_copy: bool,
+    rivals: BTreeMap<NodeId, Rival>,
+    /// The last announcement of a known copy, with its time.
+    copy_heard: Option<(Presence, Time)>,
 }
 
 impl Presences {
@@ -113,6 +137,9 @@ impl Presences {
             seen: BTreeMap::new(),
             learned_addresses: BTreeMap::new(),
             leases_said: Repeated::default(),
+            is_copy: false,
+            rivals: BTreeMap::new(),
+            copy_heard: None,
         }
     }
 
@@ -202,8 +229,53 @@ impl Presences {
         }
     }
 
+    /// Checks the announcement of a member whose stored address is `stored`.
+    pub(crate) fn judge(&mut self, presence: &Presence, stored: &Address, now: Time) -> Verdict {
+        let (identity, is_elsewhere) = (presence.identity, presence.address != *stored);
+        if let Some(rival) = self.rivals.get_mut(&identity) {
+            // The last announcement of a process that has ended can be a little late.
+            let has_lived_on =
+                rival.original == Some(presence.incarnation) && now.since(rival.since) > TELL_INTERVAL;
+            rival.is_copy |= has_lived_on;
+            if rival.is_copy && is_elsewhere && rival.address == presence.address {
+                self.hear_copy(presence, now);
+                return Verdict::Duplicate(stored.clone());
+            }
+        }
+        let verdict = self.judge_by_life(presence, now);
+        if is_elsewhere && matches!(verdict, Verdict::Duplicate(_)) {
+            let original = self.seen.get(&identity).and_then(|seen| seen.incarnation);
+            let is_known = |rival: &Rival| rival.is_copy || rival.original == original;
+            if !self.rivals.get(&identity).is_some_and(is_known) {
+                let rival = Rival {
+                    address: presence.address.clone(),
+                    since: now,
+                    original,
+                    is_copy: false,
+                };
+                self.rivals.insert(identity, rival);
+            }
+        }
+        verdict
+    }
+
+    /// Notes the announcement of a known copy.
+    pub(crate) fn hear_copy(&mut self, presence: &Presence, now: Time) {
+        self.copy_heard = Some((presence.clone(), now));
+    }
+
+    pub(crate) fn copy_warning(&self, now: Time) -> Option<Warning> {
+        let (Presence { name, address, .. }, heard) = self.copy_heard.as_ref()?;
+        (now.since(*heard) < COPY_WARNING).then(|| {
+            WarningKind::CopiedDirectory.warning(format!(
+                "the server at {address} runs on a copy of the data directory of {name}, and is suspended: stop it. \
+                 To make another cluster from a copy, run `server recover --new-cluster` on it"
+            ))
+        })
+    }
+
     /// Checks whether an announcement comes from the process that is known to be alive, if there is one.
-    pub(crate) fn judge(&mut self, presence: &Presence, now: Time) -> Verdict {
+    fn judge_by_life(&mut self, presence: &Presence, now: Time) -> Verdict {
         let Some(seen) = self.seen.get_mut(&presence.identity) else {
             return Verdict::Itself;
         };

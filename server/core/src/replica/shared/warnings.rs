@@ -30,6 +30,8 @@ pub enum WarningKind {
     RepairStopped,
     /// A limit has displaced idempotency keys before their time.
     IdempotencyWindow,
+    /// A second process runs on a copy of a member's data directory.
+    CopiedDirectory,
 }
 
 impl WarningKind {
@@ -44,6 +46,7 @@ impl WarningKind {
         (WarningKind::EtcdData, "etcd_data"),
         (WarningKind::RepairStopped, "repair_stopped"),
         (WarningKind::IdempotencyWindow, "idempotency_window"),
+        (WarningKind::CopiedDirectory, "copied_directory"),
     ];
 
     /// Creates a warning of this kind. The text names the problem and its cure.

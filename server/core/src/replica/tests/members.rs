@@ -616,6 +616,7 @@ fn copy_of_a_data_directory_is_refused_while_the_original_lives() {
     let mut elsewhere = config(3, &[1, 2, 3]);
     elsewhere.introduction.address = address(9);
     let mut cluster = three_and(vec![elsewhere], 270);
+    cluster.run_for(Duration::from_secs(3));
     cluster.copy_directory(2, 3);
     cluster.start(3);
     cluster.run_for(Duration::from_secs(8));
@@ -631,14 +632,24 @@ fn copy_of_a_data_directory_is_refused_while_the_original_lives() {
         .iter()
         .filter(|(machine, log_event)| *machine == 3 && matches!(log_event, LogEvent::SetAside { .. }));
     assert_eq!(said.count(), 1);
-    // Once the original is permanently gone, the copy is that node.
+    // The original is silent, and then the copy restarts too.
     cluster.kill(2);
-    cluster.run_until("the copy takes its place", |cluster| is_ready(cluster, 3));
+    for _ in 0..2 {
+        cluster.run_for(Duration::from_secs(15));
+        assert!(why_not_ready(&cluster, 3).contains("copy"));
+        cluster.kill(3);
+        cluster.start(3);
+    }
     cluster.start(2);
-    cluster.run_until("now the original is the later one", |cluster| {
-        why_not_ready(cluster, 2).contains("copy")
-    });
-    assert!(is_ready(&cluster, 3));
+    for machine in [0, 1, 2] {
+        cluster.run_for(Duration::from_secs(6));
+        cluster.kill(machine);
+        cluster.run_for(Duration::from_secs(6));
+        cluster.start(machine);
+    }
+    cluster.run_for(Duration::from_secs(10));
+    assert!(why_not_ready(&cluster, 3).contains("copy"));
+    assert!((0..3).all(|machine| is_ready(&cluster, machine)));
 }
 
 #[test]
