@@ -10,7 +10,7 @@ use super::{GENEROUS, Load, newcomer, one_node, three_nodes, wait_for_voters};
 
 const ALL: [&str; 3] = ["n1", "n2", "n3"];
 
-fn data_of(node: &Node, directory: &Path) -> PathBuf {
+pub(super) fn data_of(node: &Node, directory: &Path) -> PathBuf {
     directory.join("data").join(node.name())
 }
 
@@ -22,11 +22,11 @@ fn etcd_members(node: &Node) -> Value {
     list.expect("an answer").body["members"].clone()
 }
 
-fn identity(node: &Node) -> Option<u64> {
+pub(super) fn identity(node: &Node) -> Option<u64> {
     node.http().get("k").ok()?.node_identity()
 }
 
-fn wait_for_reason(node: &Node, text: &str) {
+pub(super) fn wait_for_reason(node: &Node, text: &str) {
     wait_for(text, Deadline::seconds(GENEROUS), || match node.ready() {
         Err(reason) if reason.contains(text) => Ok(()),
         other => Err(format!("{other:?}")),
@@ -34,7 +34,7 @@ fn wait_for_reason(node: &Node, text: &str) {
 }
 
 /// Waits until the node is a voter with a new identity, and has the key `k`.
-fn wait_for_rejoin(node: &Node, former: Option<u64>) {
+pub(super) fn wait_for_rejoin(node: &Node, former: Option<u64>) {
     wait_for("the rejoin", Deadline::seconds(GENEROUS), || {
         let status = node.http().status()?;
         match (status.role.as_str(), identity(node)) {
@@ -47,7 +47,7 @@ fn wait_for_rejoin(node: &Node, former: Option<u64>) {
 }
 
 /// Stops a node, changes its directory and starts it. Returns its former identity.
-fn restart_after(node: &mut Node, directory: &Path, change: impl FnOnce(&Path)) -> Option<u64> {
+pub(super) fn restart_after(node: &mut Node, directory: &Path, change: impl FnOnce(&Path)) -> Option<u64> {
     let former = identity(node);
     assert!(former.is_some());
     assert_eq!(node.stop(), Exit::Code(0));
@@ -76,7 +76,7 @@ fn damage_log(data: &Path) {
     fs::write(first_segment(data), bytes).expect("it can be written");
 }
 
-fn write_marker(nodes: &[Node]) {
+pub(super) fn write_marker(nodes: &[Node]) {
     for (key, value) in [("m", "marker"), ("k", "v")] {
         assert_eq!(nodes[0].http().set(key, value).expect("an answer").status, 200);
     }
