@@ -2,6 +2,7 @@
 
 use std::io;
 
+use rustix::io::Errno;
 use thiserror::Error;
 
 /// Reason why the store's files (LSM store, history, pointer) cannot be used. After a failed write the
@@ -52,12 +53,20 @@ const CHANGING_TABLES: &str = "changing its list of tables";
 /// `what` in [`StoreError::Engine`] if a full disk has caused that.
 const DISK_FULL: &str = "the disk is full";
 
-/// Error number of a sector that the disk cannot read.
-const EIO: i32 = 5;
+/// Returns whether the file system has found wrong data or metadata. ext4 and XFS report that with these numbers.
+pub(super) fn is_corrupt(error: &io::Error) -> bool {
+    let errno = Errno::from_io_error(error);
+    #[cfg(target_os = "linux")]
+    if errno == Some(Errno::UCLEAN) {
+        return true;
+    }
+    errno == Some(Errno::BADMSG)
+}
 
-/// Returns whether the disk itself has failed, not a limit or a permission.
-pub(crate) fn is_disk_fault(error: &io::Error) -> bool {
-    error.raw_os_error() == Some(EIO)
+/// Returns whether the disk or the file system itself has failed, not a limit or a permission.
+#[must_use]
+pub fn is_disk_fault(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::IO) || is_corrupt(error)
 }
 
 impl StoreError {
@@ -107,7 +116,11 @@ impl StoreError {
         match self {
             StoreError::Damaged { .. } => true,
             StoreError::Engine { action, what } => *action != CHANGING_TABLES && what.starts_with(UNREADABLE),
-            StoreError::Io { action, source, .. } => *action == "reading" && is_disk_fault(source),
+            StoreError::Io { action, source, .. } => match *action {
+                "reading" => is_disk_fault(source),
+                "opening" | "listing" | "measuring" => is_corrupt(source),
+                _ => false,
+            },
             StoreError::BaseFull { .. }
             | StoreError::UnexpectedFile { .. }
             | StoreError::NewerFormat { .. }
@@ -122,5 +135,22 @@ pub(crate) fn io_error(action: &'static str, file: &str) -> impl FnOnce(io::Erro
         action,
         file: file.to_owned(),
         source,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn corruption_that_a_file_system_reports_to_a_reader_is_damage() {
+        let is_damage = |action, errno: Errno| io_error(action, "file")(errno.into()).is_damage();
+        for errno in [Errno::UCLEAN, Errno::BADMSG] {
+            assert!(is_damage("reading", errno) && is_damage("opening", errno));
+            assert!(!is_damage("writing", errno));
+        }
+        assert!(is_damage("reading", Errno::IO));
+        assert!(!is_damage("reading", Errno::ACCESS) && !is_damage("syncing", Errno::IO));
     }
 }

@@ -78,7 +78,7 @@ pub mod base;
 mod compression;
 mod config;
 mod effects;
-mod error;
+pub(crate) mod error;
 mod flush;
 pub mod history;
 mod memory;

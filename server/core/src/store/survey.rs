@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
-use super::base::{BaseView, Found, LsmBase};
+use super::base::{BaseView, Found, LsmBase, VALUES};
 use super::error::StoreError;
 use super::records::flush_metadata::FlushMetadata;
 use super::records::reading::flush_metadata_in;
 use super::tables::{Tables, tables_in};
+use super::values::replaced_at;
 
 /// Result of [`LsmBase::survey`].
 #[derive(Clone, Debug)]
@@ -42,8 +43,38 @@ impl Surveyed {
     }
 }
 
+/// Reads all tables and values of a state (R100). A damaged value that only history needs is no error.
+///
+/// # Errors
+/// The first damage, or an error of the file system.
+pub fn verify_state(view: &impl BaseView) -> Result<(), StoreError> {
+    view.doubt_tables();
+    view.verify_tables(&[], None)?;
+    let is_replaced = |error: &StoreError| match error {
+        // Offset 0 stands for a whole value file.
+        StoreError::Damaged {
+            file,
+            offset: offset @ 1..,
+            ..
+        } => replaced_at(view, &(file.clone(), *offset)).is_some(),
+        _ => false,
+    };
+    let mut errors = view.range(&[VALUES], None).filter_map(Result::err);
+    errors.find(|error| !is_replaced(error)).map_or(Ok(()), Err)
+}
+
 impl LsmBase {
-    /// Reads the state in `directory`, and changes no file. No process may have the store open. Unstable.
+    /// Runs [`verify_state`] on the store in `directory`, if [`LsmBase::survey`] finds one. Unstable.
+    ///
+    /// # Errors
+    /// Those of both functions.
+    #[doc(hidden)]
+    pub fn verify(directory: &Path) -> Result<(), StoreError> {
+        LsmBase::read_unopened(directory, verify_state).map(drop)
+    }
+
+    /// Reads the state in `directory`, and changes no file. It can fail while a process changes the store.
+    /// Unstable.
     ///
     /// # Errors
     /// Whatever would make [`LsmBase::open`], [`flush_metadata_in`] or [`tables_in`] fail in a read.

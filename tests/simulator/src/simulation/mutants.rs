@@ -115,6 +115,26 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "the model follows each trim in the log, whatever its reason",
     ),
     (
+        "table_not_verified_at_a_start",
+        "store::base::lsm::tests::misplaced::every_planted_bug_of_tables_is_seen in the server",
+        "the simulator has no tables",
+    ),
+    (
+        "table_not_verified_before_a_merge",
+        "store::base::lsm::tests::misplaced::every_planted_bug_of_tables_is_seen in the server",
+        "the simulator has no tables",
+    ),
+    (
+        "table_not_verified_in_a_snapshot",
+        "store::base::lsm::tests::misplaced::every_planted_bug_of_tables_is_seen in the server",
+        "the simulator has no tables",
+    ),
+    (
+        "history_accepts_entries_of_other_files",
+        "store::history::tests::lives::every_planted_bug_of_history_is_seen in the server",
+        "simulated disks flip bits, and move no valid bytes",
+    ),
+    (
         "damaged_node_bootstraps",
         "replica::tests::planted::every_planted_bug_is_caught in the server",
         "all nodes must lose their data, which the fault budget excludes",

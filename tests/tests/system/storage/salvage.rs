@@ -96,8 +96,7 @@ fn a_damaged_table_is_named_and_costs_only_the_range_of_its_block() {
         (0..40).map(|number| (key(number), value(number))),
     ));
     let file = damage(&cluster, "tables", "value 15.");
-    restart(&mut cluster);
-    drop(cluster.node(0).http().get("k15"));
+    cluster.node_mut(0).start();
     cluster.node_mut(0).wait_for_exit();
     assert_names_file_and_cure(&cluster.node(0).output(), &file);
 

@@ -165,6 +165,20 @@ pub trait BaseView: Clone + Send + Sync + 'static {
         Ok(())
     }
 
+    /// Makes [`BaseView::verify_tables`] read each table of this view again. Unstable.
+    #[doc(hidden)]
+    fn doubt_tables(&self) {}
+
+    /// Proves that the rows from `first` through `last` (`None`: no upper bound) are in their own places, which the
+    /// checksum of a block does not (R101). It reads each table only once, also over several views. Unstable.
+    ///
+    /// # Errors
+    /// Damage, or an error of the file system.
+    #[doc(hidden)]
+    fn verify_tables(&self, _first: &[u8], _last: Option<&[u8]>) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Looks up `keys`, which must be ascending, and calls `found` for each in turn. Cheaper for keys that
     /// are close together.
     ///

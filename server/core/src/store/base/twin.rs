@@ -22,7 +22,7 @@ use crate::disk::SimulatedDisk;
 use crate::disk::simulated::steps::{self, Step};
 use crate::store::error::StoreError;
 
-/// Planted bugs of large values with their effects. See [`raftkv_raft::simulation`].
+/// Planted bugs of tables and large values with their effects. See [`raftkv_raft::simulation`].
 pub const MUTANTS: &[(&str, &str)] = &[
     (
         "value_file_not_durable_before_the_ingest",
@@ -35,6 +35,18 @@ pub const MUTANTS: &[(&str, &str)] = &[
     (
         "values_moved_beside_a_flush",
         "a step of the migration of values does not exclude flushes",
+    ),
+    (
+        "table_not_verified_at_a_start",
+        "a start accepts a table with a valid block from another place (R101)",
+    ),
+    (
+        "table_not_verified_before_a_merge",
+        "a compaction gives a valid block from another place a new checksum (R101)",
+    ),
+    (
+        "table_not_verified_in_a_snapshot",
+        "a valid block from another place is sent as a part of the state (R101)",
     ),
 ];
 

@@ -69,8 +69,7 @@ impl<F: DiskFile> Events<F> {
     fn advance(&mut self) -> Result<Option<Event>, StoreError> {
         while let Some(scan) = next_scan(&mut self.scans, &mut self.memtables, self.from) {
             let Some((header, left)) = &mut self.block else {
-                let header = scan.peek(BLOCK_HEADER_BYTES)?;
-                let header = BlockHeader::decode(&header).map_err(|bad| scan.bad(bad))?;
+                let header = scan.peek_header()?;
                 if header.first > self.to {
                     self.end();
                     return Ok(None);

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use raftkv_protocol::Revision;
 use raftkv_raft::simulation::planted;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::bookmarks::Bookmarks;
 use super::format::{
-    BLOCK_HEADER_BYTES, Bad, BlockHeader, ENTRY_HEADER_BYTES, Entry, FOOTER_BYTES, FORMAT_VERSION, Footer,
-    HEADER_BYTES, PAGE_BYTES, PAGE_ENTRIES, STRIDE_BYTES, Span, Stride, check_header,
+    AUTHOR_REVISION, BLOCK_HEADER_BYTES, Bad, BlockHeader, ENTRY_HEADER_BYTES, Entry, FOOTER_BYTES,
+    FORMAT_VERSION, Footer, HEADER_BYTES, PAGE_BYTES, PAGE_ENTRIES, STRIDE_BYTES, Span, Stride, check_header,
+    key_hash,
 };
 use super::index::{Page, Pointer, Pointers, put_page};
-use super::names::FileId;
+use super::names::{Content, FileId};
 use super::stream::Stream;
 use crate::disk::{Disk, DiskFile};
 use crate::store::StoreError;
@@ -30,6 +32,8 @@ pub(super) struct Blocks<F> {
     pub(super) id: FileId,
     pub(super) file: Arc<F>,
     pub(super) end: u64,
+    /// The revisions of the file, once it is sealed.
+    pub(super) span: Option<Span>,
 }
 
 impl<F> Clone for Blocks<F> {
@@ -57,7 +61,26 @@ impl<F: DiskFile> Blocks<F> {
             bytes = self.read(offset, length as u64)?;
         }
         bytes.truncate(length);
-        Entry::decode(bytes.into()).map_err(|bad| self.bad(offset, bad))
+        self.own_entry(bytes.into()).map_err(|bad| self.bad(offset, bad))
+    }
+
+    /// Decodes an entry. No other file of its kind has the same revisions (R101).
+    fn own_entry(&self, bytes: Bytes) -> Result<Entry, Bad> {
+        let entry = Entry::decode(bytes)?;
+        let is_foreign = |span: Span| entry.revision <= span.before || span.last < entry.revision;
+        planted!("history_accepts_entries_of_other_files" => return Ok(entry));
+        match entry.revision != AUTHOR_REVISION && self.span.is_some_and(is_foreign) {
+            true => Err(Bad::Damaged("an entry belongs to another file")),
+            false => Ok(entry),
+        }
+    }
+
+    fn own_header(&self, bytes: &[u8]) -> Result<BlockHeader, Bad> {
+        let header = BlockHeader::decode(bytes)?;
+        match header.memtable == self.id.memtable {
+            true => Ok(header),
+            false => Err(Bad::Damaged("a block belongs to another file")),
+        }
     }
 
     /// Last revision of the last block with a log time of at most `log_time_us`; `None` if all blocks are
@@ -72,7 +95,7 @@ impl<F: DiskFile> Blocks<F> {
             let middle = low + (high - low) / 2;
             let offset = strides[middle].offset;
             let header = self.read(offset, BLOCK_HEADER_BYTES as u64)?;
-            let header = BlockHeader::decode(&header).map_err(|bad| self.bad(offset, bad))?;
+            let header = self.own_header(&header).map_err(|bad| self.bad(offset, bad))?;
             match header.log_time_us <= log_time_us {
                 true => low = middle + 1,
                 false => high = middle,
@@ -83,8 +106,7 @@ impl<F: DiskFile> Blocks<F> {
         let mut scan = Scan::file(self.clone(), start, self.end);
         let mut newest = None;
         while !scan.is_at_end() {
-            let header = scan.peek(BLOCK_HEADER_BYTES)?;
-            let header = BlockHeader::decode(&header).map_err(|bad| scan.bad(bad))?;
+            let header = scan.peek_header()?;
             if header.log_time_us > log_time_us {
                 break;
             }
@@ -172,7 +194,7 @@ impl<F: DiskFile> Sealed<F> {
             apart_bytes,
         };
         let mut blocks = stream.blocks();
-        blocks.end = blocks_end;
+        (blocks.end, blocks.span) = (blocks_end, Some(span));
         footer.encode(&mut out, blocks.id);
         stream.push(&out);
         stream.finish()?;
@@ -204,7 +226,12 @@ impl<F: DiskFile> Sealed<F> {
 
     fn of_file(file: Arc<F>, id: FileId) -> Result<Sealed<F>, StoreError> {
         let length = file.len().map_err(io_error("measuring", &id.name()))?;
-        let mut blocks = Blocks { id, file, end: 0 };
+        let mut blocks = Blocks {
+            id,
+            file,
+            end: 0,
+            span: None,
+        };
         let footer_start = length.saturating_sub(FOOTER_BYTES as u64);
         if footer_start < HEADER_BYTES as u64 {
             return Err(blocks.bad(length, Bad::Damaged("the file is truncated")));
@@ -219,7 +246,7 @@ impl<F: DiskFile> Sealed<F> {
                 Bad::Damaged("the footer contains a different file length"),
             ));
         }
-        blocks.end = footer.blocks_end;
+        (blocks.end, blocks.span) = (footer.blocks_end, Some(footer.span));
         let tail = blocks.read(footer.tail_start(), footer.tail_bytes())?;
         if crc32c::crc32c(&tail) != footer.tail_checksum {
             let bad = Bad::Damaged("the checksum of first hashes and strides is wrong");
@@ -235,25 +262,41 @@ impl<F: DiskFile> Sealed<F> {
         })
     }
 
-    /// Reads the whole file and verifies all checksums. Calls `after` with the size of each block; the call
-    /// can end the check.
+    /// Reads the whole file, verifies all checksums, and checks that each entry is where its block and the index have
+    /// it (R101). Calls `after` with the size of each block; the call can end the check.
     pub(super) fn verify(&self, after: &mut dyn FnMut(u64) -> ControlFlow<()>) -> Result<(), StoreError> {
         let now = Sealed::of_file(Arc::clone(&self.blocks.file), self.blocks.id)?;
         let mut scan = Scan::file(now.blocks.clone(), HEADER_BYTES as u64, now.blocks.end);
+        let (mut unindexed, mut latest) = (0_u64, Revision(0));
         while !scan.is_at_end() {
-            let header = scan.peek(BLOCK_HEADER_BYTES)?;
-            let header = BlockHeader::decode(&header).map_err(|bad| scan.bad(bad))?;
+            let header = scan.peek_header()?;
             scan.skip(BLOCK_HEADER_BYTES as u64);
             for _ in 0..header.entries {
-                scan.entry()?;
+                let (offset, entry) = (scan.at, scan.entry()?);
+                if entry.revision == AUTHOR_REVISION {
+                    continue;
+                }
+                if !(header.first.max(latest)..=header.last).contains(&entry.revision) {
+                    let bad = Bad::Damaged("an entry belongs to another place");
+                    return Err(now.blocks.bad(offset, bad));
+                }
+                if now.blocks.id.content == Content::Events {
+                    latest = entry.revision;
+                }
+                unindexed = unindexed.wrapping_add(fingerprint(key_hash(&entry.key), offset));
             }
             if after(u64::from(header.body_bytes)).is_break() {
                 return Ok(());
             }
         }
         let mut pointers = now.pointers();
-        for first_of_page in (0..now.footer.entries as usize).step_by(PAGE_ENTRIES) {
-            pointers.get(first_of_page)?;
+        for at in 0..now.footer.entries as usize {
+            let pointer = pointers.get(at)?;
+            unindexed = unindexed.wrapping_sub(fingerprint(pointer.hash(), pointer.offset()));
+        }
+        if unindexed != 0 {
+            let bad = Bad::Damaged("the index does not match the entries");
+            return Err(now.blocks.bad(now.blocks.end, bad));
         }
         Ok(())
     }
@@ -265,6 +308,11 @@ impl<F: DiskFile> Sealed<F> {
             page: None,
         }
     }
+}
+
+/// A hash of the place of a key. Equal sets of places have equal sums.
+fn fingerprint(key_hash: u32, offset: u64) -> u64 {
+    xxh3_64(&(u64::from(key_hash) << 32 | offset).to_le_bytes())
 }
 
 /// Offset of the last stride that begins before `revision`. All events from this revision on are after this
@@ -319,8 +367,13 @@ impl<F: DiskFile> Pointers for Paged<'_, F> {
                 let blocks = &self.sealed.blocks;
                 let offset = blocks.end + (number * PAGE_BYTES) as u64;
                 let bytes = blocks.read(offset, PAGE_BYTES as u64)?;
-                Page::decode(number, bytes)
-                    .ok_or_else(|| blocks.bad(offset, Bad::Damaged("an index page's checksum is wrong")))?
+                let bad = |what| blocks.bad(offset, Bad::Damaged(what));
+                let page =
+                    Page::decode(number, bytes).ok_or_else(|| bad("an index page's checksum is wrong"))?;
+                if self.sealed.first_hashes.get(number) != Some(&page.pointer(0).hash()) {
+                    return Err(bad("an index page belongs to another place"));
+                }
+                page
             }
         };
         let pointer = page.pointer(at % PAGE_ENTRIES);
@@ -390,12 +443,26 @@ impl<F: DiskFile> Scan<F> {
         }
     }
 
+    /// Reads the header of the next block, without consuming it.
+    pub(super) fn peek_header(&mut self) -> Result<BlockHeader, StoreError> {
+        let bytes = self.peek(BLOCK_HEADER_BYTES)?;
+        let header = match &self.blocks {
+            Some(blocks) => blocks.own_header(&bytes),
+            None => BlockHeader::decode(&bytes),
+        };
+        header.map_err(|bad| self.bad(bad))
+    }
+
     /// Reads the next entry.
     pub(super) fn entry(&mut self) -> Result<Entry, StoreError> {
         let header = self.peek(ENTRY_HEADER_BYTES)?;
         let length = Entry::length(&header).map_err(|bad| self.bad(bad))?;
         let bytes = self.peek(length)?;
-        let entry = Entry::decode(bytes).map_err(|bad| self.bad(bad))?;
+        let entry = match &self.blocks {
+            Some(blocks) => blocks.own_entry(bytes),
+            None => Entry::decode(bytes),
+        };
+        let entry = entry.map_err(|bad| self.bad(bad))?;
         self.skip(length as u64);
         Ok(entry)
     }

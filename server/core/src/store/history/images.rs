@@ -299,8 +299,7 @@ impl<F: DiskFile> Images<F> {
             .get(at + 1)
             .map_or(self.sealed.blocks.end, |next| next.offset);
         let mut scan = Scan::file(self.sealed.blocks.clone(), strides[at].offset, end);
-        let header = scan.peek(BLOCK_HEADER_BYTES)?;
-        BlockHeader::decode(&header).map_err(|bad| scan.bad(bad))?;
+        scan.peek_header()?;
         scan.skip(BLOCK_HEADER_BYTES as u64);
         while !scan.is_at_end() {
             let entry = scan.entry()?;

@@ -34,4 +34,8 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "damaged_events_skipped",
         "a watch continues after the events that it could not read",
     ),
+    (
+        "history_accepts_entries_of_other_files",
+        "a reader returns a valid entry that belongs to another file (R101)",
+    ),
 ];

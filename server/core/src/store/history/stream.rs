@@ -97,6 +97,7 @@ impl<F: DiskFile> Stream<F> {
             id: self.id,
             file: Arc::clone(&self.file),
             end: self.start + self.written as u64,
+            span: None,
         }
     }
 }

@@ -23,6 +23,7 @@ use crate::store::effects::EffectsHash;
 use crate::store::error::StoreError;
 use crate::store::records::reading::flush_metadata_in;
 use crate::store::records::record::{Lineage, MemtableNumber, Stored};
+use crate::store::records::rows;
 
 /// Number of a scrub on this node; never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -106,6 +107,14 @@ impl ScrubWanted {
             add_record(&mut hash, &key, &stored);
             (keys, bytes) = (keys + 1, bytes + size);
         }
+        // Otherwise a block in the wrong place would look like a difference between the replicas (R101).
+        let view = state.base_view();
+        if self.from.is_empty() {
+            view.doubt_tables();
+        }
+        let last = next.as_deref().map(rows::record_row);
+        let last = last.as_deref().unwrap_or(rows::RECORDS_END);
+        view.verify_tables(&rows::record_row(&self.from), Some(last))?;
         hash.add(keys, u64::from(next.is_some()));
         hash.add_bytes(next.as_deref().unwrap_or_default());
         Ok(Scrubbed {

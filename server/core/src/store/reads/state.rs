@@ -50,6 +50,12 @@ pub struct State<V> {
     empty: EmptyRanges,
 }
 
+impl<V> State<V> {
+    pub(super) fn base_view(&self) -> &V {
+        &self.view
+    }
+}
+
 impl MemoryView {
     pub(in crate::store) fn of(memtables: &Memtables, revision: Revision, empty: EmptyRanges) -> MemoryView {
         MemoryView {

@@ -9,6 +9,7 @@
 //!
 //! # Invariants
 //! - A received snapshot becomes the current store only when it is complete, durable and verified.
+//! - A row is sent only after the checksum of its whole table was verified for this snapshot (R101).
 //! - Its receipt never fills the disk, and a lack of space does not stop the node.
 //! - Memory use does not depend on the amount of data: the sender needs one part for each receiver, the
 //!   receiver one part and a batch of [`BATCH_BYTES`].

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::key_after;
 use raftkv_raft::EntryId;
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant};
 
 use super::PART_BYTES;
 use super::part::{Content, Head, Position, encode, put_row};
@@ -56,6 +56,7 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
         let Some(flush_metadata) = flush_metadata_in(&view)? else {
             return Ok(None);
         };
+        view.doubt_tables();
         let freed = freed_at(&view)?.and_then(|at| {
             let mut memtables = history.statistics().memtables.into_iter();
             memtables.rfind(|memtable| memtable.revisions.is_some_and(|(first, _)| first <= at))
@@ -147,16 +148,21 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
             false => key_after(after),
         };
         let mut body = BytesMut::new();
-        let mut last = None;
+        let (mut last, mut highest) = (None, from.clone());
         for row in self.view.range(&from, None) {
             let (key, value) = row?;
             put_row(&mut body, &key, &value);
             last = Some(key.to_vec());
+            // Keys from a block in the wrong place need not ascend.
+            highest = highest.max(key);
             if body.len() >= self.part_bytes {
                 break;
             }
         }
         let is_full = body.len() >= self.part_bytes;
+        if !mutant("table_not_verified_in_a_snapshot") {
+            self.view.verify_tables(&from, is_full.then_some(&highest[..]))?;
+        }
         let next = match last {
             Some(after) if is_full => Position::Rows { after },
             Some(_) | None => self.file_or_end(0),

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use raftkv_protocol::{Condition, Revision, Shape};
 
 use super::rig::{Applier, put};
-use crate::disk::{Disk, SimulatedDisk};
+use crate::disk::{Disk, DiskFile, SimulatedDisk};
 use crate::store::base::Base;
-use crate::store::history::{Direction, History, HistoryError, KeyRange};
+use crate::store::history::{Direction, History, HistoryError, HistoryFile, KeyRange};
 use crate::store::snapshot::Position;
 use crate::store::{
-    HistoryQuery, HistoryWanted, Keep, PageAt, PageContent, PageNumber, PageOutcome, PageReader, PageWanted,
-    StoreError, StoreNumber, flush_metadata_in,
+    HistoryQuery, HistoryWanted, Keep, MemtableNumber, PageAt, PageContent, PageNumber, PageOutcome,
+    PageReader, PageWanted, StoreError, StoreNumber, flush_metadata_in,
 };
 use crate::watch::{Reader, Records, Window, WindowRead};
 
@@ -271,5 +271,56 @@ pub(in crate::store) fn the_loss_stays_local() {
         );
         history.finish_repair(applier.base()).unwrap();
         applier.restart();
+    }
+}
+
+/// The positions in a file of history at which a block, an entry, the index or its end begins.
+fn borders(file: &[u8]) -> Vec<usize> {
+    let (mut borders, mut at) = (Vec::new(), 64);
+    // These files have one page, which has a checksum and the number of its entries where an entry has its length.
+    loop {
+        borders.push(at);
+        let length = u32::from_le_bytes(file[at + 4..at + 8].try_into().unwrap()) as usize;
+        at += match &file[at..at + 4] {
+            b"RKVH" => 48,
+            _ if length > 20 => length,
+            _ => return [borders, vec![at + 4096]].concat(),
+        };
+    }
+}
+
+#[test]
+pub(in crate::store) fn valid_bytes_from_another_place_are_damage() {
+    for seed in 0..200 {
+        let (applier, rng) = (written(), &mut fastrand::Rng::with_seed(seed));
+        let (files, ending) = (
+            applier.disk().durable_image().files,
+            ["events", "images"][rng.usize(..2)],
+        );
+        let (name, other) = (file(3, ending), file(rng.u64(2..=3), ending));
+        let (before, source) = (&files[&name], &files[&other]);
+        let (places, origins) = (borders(before), borders(source));
+        let (place, first) = (rng.usize(..places.len() - 1), rng.usize(..origins.len() - 1));
+        let moved = &source[origins[first]..origins[rng.usize(first + 1..origins.len())]];
+        let place = places[if name == other {
+            place
+        } else {
+            first.min(places.len() - 2)
+        }];
+        if before
+            .get(place..place + moved.len())
+            .is_none_or(|own| own == moved)
+        {
+            continue;
+        }
+        let damaged = applier.disk().open(&name).unwrap();
+        damaged.write_all_at(moved, place as u64).unwrap();
+        let sealed = applier.history().view().files(MemtableNumber(3));
+        let verified = sealed.iter().try_for_each(HistoryFile::verify);
+        assert!(matches!(verified, Err(StoreError::Damaged { .. })), "seed {seed}");
+        // A reader alone notices the blocks and entries of another file.
+        if name != other && moved.len() < 4096 {
+            assert!(last_refused(&applier) <= 13, "seed {seed}");
+        }
     }
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use bytes::Bytes;
-use lsm_tree::compaction::Leveled;
+use lsm_tree::compaction::{CompactionStrategy, Leveled};
 use lsm_tree::{AbstractTree, AnyTree, SequenceNumberCounter};
 
 use super::commits::{Commits, Turn};
@@ -22,10 +22,11 @@ use super::tables;
 use super::tombstones::{Pacing, RowStatistics};
 use super::value_files::ValueDirectory;
 use super::value_folder::RealFolder;
+use super::verifying;
 use super::version::Version;
 use super::view::{Held, LsmView};
 use crate::store::base::{Base, CompressedRows, Row};
-use crate::store::error::{StoreError, UNREADABLE, io_error, is_disk_fault};
+use crate::store::error::{StoreError, UNREADABLE, io_error, is_corrupt, is_disk_fault};
 
 /// Directory with the engine's tables, below its main directory.
 pub(super) const TABLES: &str = "tables";
@@ -128,7 +129,10 @@ pub(super) fn engine_error(action: &'static str) -> impl FnOnce(lsm_tree::Error)
         },
         other => StoreError::Engine {
             action,
-            what: format!("{UNREADABLE} ({other})"),
+            what: match other {
+                lsm_tree::Error::Io(source) => format!("{UNREADABLE} ({source})"),
+                other => format!("{UNREADABLE} ({other})"),
+            },
         },
     }
 }
@@ -137,7 +141,7 @@ pub(super) fn engine_error(action: &'static str) -> impl FnOnce(lsm_tree::Error)
 /// be either.
 fn is_unreadable(action: &str, error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
-    let is_invalid = matches!(error.kind(), InvalidData | NotFound | UnexpectedEof);
+    let is_invalid = matches!(error.kind(), InvalidData | NotFound | UnexpectedEof) || is_corrupt(error);
     match action.split(' ').next() {
         Some("reading" | "iterating") => is_invalid || is_disk_fault(error),
         Some("opening" | "compacting") => is_invalid,
@@ -167,6 +171,7 @@ impl LsmBase {
     /// errors if the file system or the engine fails.
     pub fn open(directory: &Path, config: &BaseConfig) -> Result<LsmBase, StoreError> {
         let leftovers = list::check_files(directory)?;
+        verifying::verify_at_a_start(directory)?;
         prepare(directory, &leftovers).map_err(io_error("preparing", &directory.display().to_string()))?;
         let next_number = SequenceNumberCounter::default();
         let commits = Arc::new(Commits::of(directory)?);
@@ -360,7 +365,8 @@ impl LsmBase {
         // A newer row replaces older ones below this sequence number. Views keep their own tables, so all
         // older rows can be dropped.
         let below = shared.next_number.get();
-        shared.compact(|tree| tree.compact(shared.strategy(), below))?;
+        let strategy = shared.strategy();
+        shared.compact(Some(&*strategy), |tree| tree.compact(strategy.clone(), below))?;
         // Concurrent ingestions change only level 0; a compaction always changes a lower level.
         if before == shared.lower_levels() {
             return Ok(CompactionStep::Nothing);
@@ -402,7 +408,9 @@ impl LsmBase {
         let compacted = {
             let _one = lock(&shared.compacting);
             let below = shared.next_number.get();
-            shared.compact(|tree| tree.major_compact(BaseConfig::default().table_size_bytes, below))
+            shared.compact(None, |tree| {
+                tree.major_compact(BaseConfig::default().table_size_bytes, below)
+            })
         };
         compacted.map_err(|error| shared.give_up(error))
     }
@@ -541,12 +549,39 @@ impl Shared {
             .collect()
     }
 
-    fn compact(&self, compact: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>) -> Result<(), StoreError> {
+    /// Runs a compaction of the tables that `strategy` chooses; `None`: of all.
+    fn compact(
+        &self,
+        strategy: Option<&dyn CompactionStrategy>,
+        compact: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>,
+    ) -> Result<(), StoreError> {
         self.compaction_turn.run(
-            || compact(&self.tree).map_err(engine_error("compacting")),
+            || {
+                self.verify_inputs(strategy)?;
+                compact(&self.tree).map_err(engine_error("compacting"))
+            },
             |error| self.judge(error),
         )?;
         self.refresh()
+    }
+
+    /// Verifies the tables of the next merge (R101). Ingestions continue in the meantime, and can change the choice.
+    /// It returns during the turn, so the engine makes the same one.
+    fn verify_inputs(&self, strategy: Option<&dyn CompactionStrategy>) -> Result<(), StoreError> {
+        let mut verified = BTreeSet::new();
+        loop {
+            let mut inputs = verifying::inputs(&self.tree, strategy);
+            inputs.retain(|table| verified.insert(table.id()));
+            if inputs.is_empty() {
+                return Ok(());
+            }
+            self.compaction_turn.end();
+            if verifying::verify_all(&inputs, &mut |bytes| self.pacing.merged(bytes))?.is_break() {
+                // As in `compacting.rs`.
+                return Err(StoreError::BaseFull { action: "compacting" });
+            }
+            self.compaction_turn.begin()?;
+        }
     }
 
     /// Checks after `error` whether the tree still uses the list of tables on disk. If not, the tables of

@@ -13,6 +13,7 @@
 //!   start may write or delete anything after that.
 //! - Opening the tree uses the list of tables without verifying its checksum, and deletes every table that is
 //!   not in it.
+//! - The list has the checksum of each whole table, which the engine never verifies.
 //! - All rows of an ingestion get the same sequence number. Only the engine uses these numbers, to order its
 //!   rows: reads use a fixed version and see all of it. The counter is not stored; opening the tree sets it
 //!   above the highest number in any table.
@@ -38,6 +39,7 @@
 //! config.rs      BaseConfig, and the engine's configuration
 //! list.rs        checks of the engine's files before it opens them
 //! surveying.rs   reads of a store that is not open, without any change
+//! verifying.rs   checksums of whole tables, which show a block in the wrong place
 //! view.rs        LsmView: a fixed version, with lookups and iterators
 //! tables.rs      tables for readers, with as many indexes and filters in memory as fit
 //! sparse.rs      tables whose index does not fit in memory
@@ -78,6 +80,7 @@ mod tests;
 mod tombstones;
 pub(super) mod value_files;
 pub(super) mod value_folder;
+mod verifying;
 pub(super) mod version;
 mod view;
 

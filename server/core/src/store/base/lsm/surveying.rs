@@ -11,6 +11,7 @@ use super::list::{self, Named};
 use super::tables::{self, table_error};
 use super::value_files::ValueDirectory;
 use super::value_folder::RealFolder;
+use super::verifying::verify_at_a_start;
 use super::version::Version;
 use super::view::{Held, LsmView};
 use crate::store::error::StoreError;
@@ -37,6 +38,7 @@ impl LsmBase {
             return list::check_files(directory).map(|_| Found::Nothing);
         };
         list::check_files(directory)?;
+        verify_at_a_start(directory)?;
         let config = BaseConfig::default();
         let shared = Arc::new(tables::Shared {
             tree: 0,

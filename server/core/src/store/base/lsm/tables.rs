@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use lsm_tree::{BoxedIterator, InternalValue, SeqNo, Table, TreeId};
 
@@ -21,6 +22,7 @@ use super::config::Caches;
 use super::engine::carried;
 use super::rows::Bounds;
 use super::sparse::{SparseRows, SparseTable};
+use super::verifying::Unverified;
 use crate::store::error::{StoreError, UNREADABLE, io_error};
 
 /// Makes all rows visible: a version contains no rows newer than itself.
@@ -47,6 +49,8 @@ pub(super) struct ReadTable {
     access: Access,
     /// Access to single blocks. Its index is created by the first use.
     sparse: Arc<SparseTable>,
+    /// Set by [`ReadTable::verify`] until [`ReadTable::doubt`].
+    is_verified: AtomicBool,
 }
 
 pub(super) enum Access {
@@ -82,7 +86,21 @@ impl ReadTable {
             table: table.clone(),
             access,
             sparse,
+            is_verified: AtomicBool::new(false),
         })
+    }
+
+    /// Verifies the whole file, unless that was done since the last [`ReadTable::doubt`].
+    pub(super) fn verify(&self) -> Result<(), StoreError> {
+        if !self.is_verified.load(Ordering::Acquire) {
+            Unverified::of(&self.table)?.verify()?;
+            self.is_verified.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    pub(super) fn doubt(&self) {
+        self.is_verified.store(false, Ordering::Release);
     }
 
     pub(super) fn table(&self) -> &Table {

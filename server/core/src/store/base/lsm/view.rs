@@ -120,6 +120,11 @@ impl Held {
         &self.tables
     }
 
+    /// The table with this number.
+    pub(super) fn table(&self, number: u64) -> Option<&Table> {
+        self.readers.get(&number).map(|reader| reader.table())
+    }
+
     /// Size of the tables in level 0, in bytes.
     pub(super) fn waiting_bytes(&self) -> u64 {
         let waiting = self.tables.first().into_iter().flatten();
@@ -217,6 +222,17 @@ impl BaseView for LsmView {
     fn visit_keys(&self, from: &[u8], to: &[u8], visit: KeyVisitor<'_>) -> Result<(), StoreError> {
         let to = to.min(&[FILE_STATES]);
         visit_keys(&self.held.runs, from, to, visit).map_err(engine_error("iterating over keys"))
+    }
+
+    fn doubt_tables(&self) {
+        self.held.readers.values().for_each(|table| table.doubt());
+    }
+
+    fn verify_tables(&self, first: &[u8], last: Option<&[u8]>) -> Result<(), StoreError> {
+        let tables = self.held.readers.values();
+        tables
+            .filter(|table| first <= table.last_key() && last.is_none_or(|last| table.first_key() <= last))
+            .try_for_each(|table| table.verify())
     }
 
     fn get_ascending(

@@ -187,6 +187,7 @@ fn every_planted_bug_of_history_is_seen() {
             set_mutant(mutant);
             let damaged = || {
                 crate::store::tests::damage::the_loss_stays_local();
+                crate::store::tests::damage::valid_bytes_from_another_place_are_damage();
                 crate::store::tests::damage::a_reader_gives_up_history_through_the_damaged_memtable_and_no_more();
             };
             std::panic::catch_unwind(damaged).is_err()

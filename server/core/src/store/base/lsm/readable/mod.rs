@@ -28,7 +28,7 @@ use super::engine::TABLES;
 use super::list::Listed;
 use super::value_files::{Pointer, ValueDirectory, ValueFile};
 use super::value_folder::RealFolder;
-use crate::store::error::StoreError;
+use crate::store::error::{StoreError, is_disk_fault};
 use table::{ReadableTable, key_after};
 
 /// Maximum number of open value files.
@@ -180,7 +180,7 @@ impl ReadableBase {
             match ValueFile::new(pointer.file, &self.values).read(pointer) {
                 Ok(row) => return Ok(Some(row)),
                 Err(StoreError::Damaged { file, .. }) => self.damaged.borrow_mut().insert(file),
-                Err(StoreError::Io { file, source, .. }) if is_unreadable(&source) => {
+                Err(StoreError::Io { file, source, .. }) if is_disk_fault(&source) => {
                     self.damaged.borrow_mut().insert(file)
                 }
                 Err(error) => return Err(error),
@@ -188,10 +188,6 @@ impl ReadableBase {
         }
         Ok(None)
     }
-}
-
-fn is_unreadable(error: &std::io::Error) -> bool {
-    rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::IO)
 }
 
 /// Limits each hole by the next tables of its run, which do not overlap it.
