@@ -51,6 +51,8 @@ pub(crate) enum LoopEvent {
     StoreDamaged(StoreNumber, StoreError),
     /// The description of the damage, with the file that the engine's error does not name.
     DamageLocated(String),
+    /// See [`Input::Rechecked`](crate::internal::Input::Rechecked).
+    Rechecked(Result<Option<raftkv_raft::Index>, String>),
     /// The fetched store has become the current one.
     Switched(StoreNumber),
     /// A quarantine or a record of damage could not be stored: the node stops at once, without further answers.

@@ -162,6 +162,7 @@ impl NodeLoop {
     /// When the log or the store has failed. No request is answered after that.
     pub(crate) async fn run(mut self, shutdown_timeout: Duration) -> Result<(), ServerError> {
         self.batch(shutdown_timeout)?;
+        self.store.check_after_start();
         while !self.is_shut_down() {
             let until = self
                 .shutdown_until
@@ -225,6 +226,7 @@ impl NodeLoop {
                 Output::RecordDamage(record) => self.snapshots.record_damage(self.context.identity, *record),
                 Output::SwitchStore(store) => self.snapshots.switch(store),
                 Output::ReleaseAside { wanted_bytes } => self.snapshots.release_aside(wanted_bytes),
+                Output::Recheck => self.snapshots.recheck(),
                 Output::Probe { member, address } => self.probes.start(self.context.clone(), member, address),
                 Output::LogWarning(line) => tracing::warn!("{line}"),
                 Output::Restart(restart) => self.leave(restart),
@@ -296,6 +298,7 @@ impl NodeLoop {
                 LoopEvent::DamageLocated(cause) => {
                     self.handle(Input::DamageLocated { cause });
                 }
+                LoopEvent::Rechecked(result) => self.inputs.push(Input::Rechecked(result)),
                 LoopEvent::Switched(store) => self.switched(store)?,
                 LoopEvent::QuarantineFailed(error) => return Err(error.into()),
                 LoopEvent::DirectoryLost(error) => return Err(error.into()),

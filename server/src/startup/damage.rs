@@ -33,7 +33,7 @@ impl ServerError {
     }
 
     fn affected(&self) -> Option<&'static str> {
-        let is_unreadable = |error| rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::IO);
+        let is_unreadable = crate::internal::is_disk_fault;
         Some(match self {
             ServerError::Store(StoreError::Damaged { file, .. }) => affected_in(file),
             ServerError::Store(StoreError::Io {

@@ -3,9 +3,11 @@
 //!
 //! ```text
 //! log_workers.rs       write, read and create the Raft log
-//! store_workers.rs     flush memtables, record history, verify files
+//! store_workers.rs     flush memtables, record history
 //! lookup_workers.rs    look up records
 //! range_workers.rs     read pages and historical states, scrub
+//! checker.rs           verifies the files of the open store
+//! recheck.rs           verifies a state that has failed
 //! compactor.rs         merges tables of the LSM store
 //! snapshot_workers.rs  send and receive snapshots
 //! watch_worker.rs      finds and encodes the events of each watch; watch_sender.rs is its queue
@@ -24,8 +26,9 @@
 //! | `lookup`, `range` (pools) | read records; read listings and past states. Counts leave two threads to listings. | |
 //! | `watch` | finds the watches of each change | |
 //! | `snapshot out`, `snapshot in` | send and receive snapshots | `store.current`, `repairs` |
-//! | `check`, `free space`, `tls files`, `access file`, `log lines` | as their names say | |
+//! | `check`, `recheck`, `free space`, `tls files`, `access file`, `log lines` | as their names say | |
 
+mod checker;
 mod compactor;
 mod log_workers;
 mod lookup_workers;
@@ -33,6 +36,7 @@ mod panic_guard;
 mod periodic;
 mod pool;
 mod range_workers;
+mod recheck;
 mod snapshot_workers;
 mod store_workers;
 mod watch_parts;

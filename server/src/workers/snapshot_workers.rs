@@ -11,6 +11,7 @@ use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{NodeId as Identity, Revision};
 use raftkv_raft::{EntryId, NodeId};
 
+use super::recheck;
 use super::store_workers::{StoreFiles, worker};
 use crate::data_directory::damage_record;
 use crate::disk::Folders;
@@ -182,6 +183,11 @@ impl SnapshotWorkers {
         };
         // Without the thread, the cause only lacks the name of the file.
         let _ = std::thread::Builder::new().name("locate".into()).spawn(locate);
+    }
+
+    /// Verifies the current store on the disk; answered by [`LoopEvent::Rechecked`].
+    pub(crate) fn recheck(&self) {
+        recheck::start(self.place.clone(), &self.event_queue);
     }
 
     pub(crate) fn abandon(&self) {

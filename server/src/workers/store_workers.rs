@@ -7,23 +7,22 @@
 //! compact   compacts the LSM store after flushes (`compactor.rs`)
 //! lookup    a pool that reads records which are not in memory (`lookup_workers.rs`)
 //! range     a pool that reads pages of ranges and past states (`range_workers.rs`)
-//! check     verifies the checksums of log and history
+//! check     verifies the checksums of log, tables and history (`checker.rs`)
 //! ```
 
-use std::ops::ControlFlow;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use raftkv_protocol::Revision;
 
+use super::checker::{self, Check};
 use super::compactor::Compactor;
 use super::lookup_workers::LookupWorkers;
 use super::panic_guard::PanicGuard;
 use super::range_workers::RangeWorkers;
-use crate::cold_files::check_and_locate;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::log::LogReader;
@@ -39,9 +38,6 @@ use crate::store::{
 
 /// Size of the queued events at which they are written. They are only synced at the end of their memtable.
 const WRITE_EVENTS_AT_BYTES: u64 = 512 << 10;
-
-/// Rate at which immutable files are verified.
-const CHECKED_BYTES_PER_SECOND: u64 = 4 << 20;
 
 enum HistoryJob {
     /// Writes the queued events.
@@ -87,7 +83,7 @@ pub(crate) struct StoreWorkers {
     released: Sender<Vec<Arc<ImmutableMemtable>>>,
     lookups: LookupWorkers<LsmView>,
     ranges: RangeWorkers,
-    checks: Sender<LogReader<RealDisk>>,
+    checks: Sender<Check>,
     pressure: Pressure,
     /// Dropped to end the compaction thread.
     owner: Arc<()>,
@@ -130,7 +126,7 @@ impl StoreWorkers {
         let (checks, wanted_checks) = mpsc::channel();
         let checked = files.clone();
         let checker = worker("check", event_queue, move |event_queue| {
-            check_files(&checked, &wanted_checks, event_queue);
+            checker::run(&checked, &wanted_checks, event_queue);
             Ok(())
         })?;
         let threads = vec![writer, flusher, releaser, compactor, reader, lister, checker];
@@ -211,7 +207,12 @@ impl StoreWorkers {
 
     /// Verifies this log and the history; [`Event::FilesChecked`] reports damage.
     pub(crate) fn check_files(&self, log: LogReader<RealDisk>) {
-        let _ = self.checks.send(log);
+        let _ = self.checks.send(Check::Scrub(log));
+    }
+
+    /// Verifies tables and history, which a start has no time for. A repair of history must be allowed or forbidden.
+    pub(crate) fn check_after_start(&self) {
+        let _ = self.checks.send(Check::AfterStart);
     }
 
     /// Reports that the active memtable contains `filled` of at most `limit` bytes.
@@ -369,26 +370,4 @@ impl Flusher {
 pub(super) fn tell_tombstones(base: &LsmBase, event_queue: &EventQueue) {
     let rows = base.tombstones();
     event_queue.send(LoopEvent::Event(Event::Tombstones { rows }));
-}
-
-fn check_files(files: &StoreFiles, jobs: &Receiver<LogReader<RealDisk>>, event_queue: &EventQueue) {
-    while let Ok(log) = jobs.recv() {
-        let mut rest = |bytes: u64| {
-            let pause = Duration::from_micros(bytes * 1_000_000 / CHECKED_BYTES_PER_SECOND);
-            // A shutdown does not wait for the end of the check.
-            match jobs.recv_timeout(pause) {
-                Err(RecvTimeoutError::Disconnected) => ControlFlow::Break(()),
-                Err(RecvTimeoutError::Timeout) | Ok(_) => ControlFlow::Continue(()),
-            }
-        };
-        if let Some((checked, of_log)) = check_and_locate(&log, &files.base, &files.history, &mut rest) {
-            event_queue.send(LoopEvent::FilesChecked(checked, of_log));
-            // The list of tables comes first, and only the next start would read it.
-            if let Err(error) = files.base.check_files(&mut |_| ControlFlow::Break(()))
-                && !files.history.absorbs(&error, &files.base)
-            {
-                event_queue.send(LoopEvent::StoreDamaged(files.number, error));
-            }
-        }
-    }
 }

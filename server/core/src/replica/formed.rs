@@ -590,6 +590,8 @@ impl Formed {
             Some(Restart::Superseded)
         } else if self.peers.is_empty_substitute(core) {
             Some(Restart::SecondCluster)
+        } else if self.repair.has_passed() {
+            Some(Restart::Recheck)
         } else {
             (core.presences.is_removed() && core.config.may_repair).then_some(Restart::Removed)
         }

@@ -245,6 +245,8 @@ impl Node {
                 Output::SwitchStore(store) => self.switch = Some(store),
                 // Programs ask `is_superseded` and `is_removed`.
                 Output::Restart(_) => {}
+                // Their drivers cannot answer it.
+                Output::Recheck => {}
                 Output::Send { .. }
                 | Output::ReleaseAside { .. }
                 | Output::Probe { .. }

@@ -200,6 +200,14 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a node with a damaged state serves again after a restart (R82)",
     ),
     (
+        "damage_tested_again_only_once",
+        "a node whose files have failed twice never verifies them again (R100)",
+    ),
+    (
+        "read_errors_use_up_repairs",
+        "a read error counts towards the limit of repairs (R100)",
+    ),
+    (
         "damaged_node_stops_voting",
         "a node with a damaged state ignores the other nodes (R82)",
     ),

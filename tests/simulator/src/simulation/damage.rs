@@ -17,6 +17,9 @@ pub(super) fn draw_damage(plan: &Plan) -> Vec<Step> {
     if rng.u32(..4) != 0 || plan.kinds.is_empty() || plan.scrub.accused.is_some() {
         return steps;
     }
+    if stream(plan.seed, Stream::Damage, 100).u32(..3) == 0 {
+        return draw_outages(plan, rng);
+    }
     let mut at_us = plan.length_us / 2;
     for _ in 0..2 * plan.nodes {
         // Every other fault comes with the previous one, so that two nodes are damaged together.
@@ -34,6 +37,37 @@ pub(super) fn draw_damage(plan: &Plan) -> Vec<Step> {
             let (remains, down_us) = (Remains::Synced, log_uniform(rng, 1_000, 500_000));
             steps.push(Step {
                 at_us: at_us + log_uniform(rng, 10_000, LASTS_US),
+                action: Action::Crash {
+                    node,
+                    remains,
+                    down_us,
+                },
+            });
+        }
+    }
+    steps
+}
+
+/// Draws times in which reads fail, mostly on all nodes, as with shared network storage. A crash can follow.
+fn draw_outages(plan: &Plan, rng: &mut Rng) -> Vec<Step> {
+    let all = ((1_u16 << plan.nodes) - 1) as u8;
+    let mut steps = Vec::new();
+    for _ in 0..rng.u32(1..=5) {
+        let (at_us, for_us) = (
+            rng.u64(..plan.length_us.max(1)),
+            log_uniform(rng, 100_000, 2 * LASTS_US),
+        );
+        let action = Action::ReadsFail {
+            nodes: NodeSet(if rng.u32(..3) == 0 { rng.u8(..) & all } else { all }),
+            prevents_start: rng.bool(),
+            for_us,
+        };
+        steps.push(Step { at_us, action });
+        if rng.bool() {
+            let (node, remains) = (rng.usize(..plan.nodes), Remains::Synced);
+            let down_us = log_uniform(rng, 1_000, 500_000);
+            steps.push(Step {
+                at_us: at_us + rng.u64(..for_us),
                 action: Action::Crash {
                     node,
                     remains,

@@ -253,6 +253,12 @@ pub enum Action {
     BitRot { node: usize },
     /// A file of the node's state is damaged, so that reads of it fail, and perhaps each start.
     DamageState { node: usize, prevents_start: bool },
+    /// Reads of the state fail on these nodes, and perhaps each start. The files stay intact.
+    ReadsFail {
+        nodes: NodeSet,
+        prevents_start: bool,
+        for_us: u64,
+    },
     /// One bit flips in the node's history, or in a segment of its log that is no longer written.
     DamageCold { node: usize },
     /// The node's disk is replaced by an empty one.
@@ -298,6 +304,7 @@ impl Action {
             | Action::SlowLink { .. }
             | Action::StallLink { .. }
             | Action::CrossAddresses { .. }
+            | Action::ReadsFail { .. }
             | Action::Clog { .. } => None,
         }
     }

@@ -20,7 +20,7 @@ fn value(revision: usize) -> String {
 }
 
 /// A backup begins with a flush.
-fn flush(cluster: &Cluster, node: usize) {
+pub(super) fn flush(cluster: &Cluster, node: usize) {
     let file = cluster.directory().join("backup");
     drop(fs::remove_file(&file));
     ok(cluster

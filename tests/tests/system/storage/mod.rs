@@ -13,6 +13,7 @@ mod refetch;
 mod salvage;
 mod scrub;
 mod starts;
+mod verdicts;
 
 use std::time::Duration;
 

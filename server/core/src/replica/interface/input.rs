@@ -3,7 +3,7 @@
 use raftkv_protocol::internal::{Message, NodeMessage};
 use raftkv_protocol::{ErrorCode, Failure, NodeId, PeerMessage, RaftBody, Request};
 use raftkv_raft::simulation::mark;
-use raftkv_raft::{Fetch, Time};
+use raftkv_raft::{Fetch, Index, Time};
 
 use super::{Phase, Replica};
 use crate::cold_files::FilesChecked;
@@ -33,6 +33,8 @@ pub enum Input {
     StateDamaged { cause: String },
     /// A more exact cause of that damage.
     DamageLocated { cause: String },
+    /// Result of `Output::Recheck`: the last entry of the intact state (`None`: it is empty), or the damage.
+    Rechecked(Result<Option<Index>, String>),
     /// The store of `Output::SwitchStore` is the current one. All later outputs refer to it.
     StoreSwitched,
     /// The damage that [`Effect::Fetch`] has met, in place of an answer.
@@ -124,6 +126,7 @@ impl Replica {
                 formed.handle(now, Event::FilesChecked(checked), out);
             }
             (Input::DamageLocated { cause }, Some(formed)) => formed.repair.describe(cause),
+            (Input::Rechecked(result), Some(formed)) => formed.repair.rechecked(&formed.core, now, result),
             (Input::StoreSwitched, Some(formed)) => formed.state_switched(now, out),
             (Input::HistoryRepair(repair), Some(formed)) => formed.history_repair(&repair, out),
             (Input::KeepReplaced(is_wanted), Some(formed)) => formed.core.store.keep_replaced(is_wanted),

@@ -3,12 +3,14 @@
 //! ```text
 //! Found ─► Waiting ⇄ Fetching ─► Received ─(the log holds its last entry)─► Switching ─► CatchingUp ─► Done
 //!   └─(too many repairs, or a quarantine)─► Stopped
+//! Stopped, or Waiting without a donor ─(its own files pass their checks)─► Passed ─► a new start
 //! ```
 //! Log, term and vote are promises to other nodes, and a repair never changes them. The state follows from committed
 //! entries, so any member's copy can take its place. Until then the node votes and appends, and neither applies nor
 //! serves. A snapshot of the leader, which a node gets if its log lags too far, also ends the damage.
 
 mod fetching;
+mod recheck;
 mod stand_in;
 
 use std::collections::BTreeMap;
@@ -16,7 +18,7 @@ use std::time::Duration;
 
 use raftkv_protocol::{NodeId, Repair, RepairKind, RepairStep};
 use raftkv_raft::simulation::{mark, mutant, planted};
-use raftkv_raft::{self as raft, EntryId, RoleName, Time};
+use raftkv_raft::{self as raft, EntryId, Index, RoleName, Time};
 
 use crate::membership::Membership;
 use crate::replica::shared::core::Core;
@@ -26,6 +28,7 @@ use crate::replica::types::output::Output;
 use crate::replica::{DamageRecord, Effect, ReceivedState};
 use crate::store::StoreNumber;
 use fetching::Fetching;
+use recheck::Recheck;
 
 /// Time in which [`MOST_REPAIRS`] are allowed.
 const REPAIR_PERIOD: Duration = Duration::from_secs(24 * 3600);
@@ -55,6 +58,8 @@ enum Stage {
     CatchingUp,
     Done,
     Stopped,
+    /// The files of the own state are intact again. Jobs on them were dropped, so the node starts again.
+    Passed,
 }
 
 /// The repair of this node's state.
@@ -65,6 +70,7 @@ pub(crate) struct StateRepair {
     is_record_due: bool,
     switch: Option<StoreNumber>,
     fetching: Fetching,
+    recheck: Recheck,
     /// Members that are damaged too or were just offered the leadership, and until when they are passed over.
     passed_over: BTreeMap<raft::NodeId, Time>,
 }
@@ -103,21 +109,27 @@ impl StateRepair {
         self.record.store = Some(core.store_number);
         cause.clone_into(&mut self.record.cause);
         self.fetching.begin_anew();
+        self.recheck.begin_anew();
     }
 
     /// Replaces the description of the damage.
     pub(crate) fn describe(&mut self, cause: String) {
-        self.record.cause = cause;
+        if !self.record.is_read_error() {
+            self.record.cause = cause;
+        }
     }
 
-    /// Counts the damage, and decides whether it is repaired. A diverged replica is left to the operator.
+    /// Counts the damage unless it can pass, and decides whether it is repaired. A diverged replica is left to the
+    /// operator.
     fn count(&mut self, core: &Core, now: Time) {
-        let now_us = core.clock.own_wall_us(now).unwrap_or(1);
-        let [oldest_us, ..] = self.record.began_us;
-        let age = Duration::from_micros(now_us.abs_diff(oldest_us));
-        self.record.is_stopped = oldest_us != 0 && age < REPAIR_PERIOD;
-        self.record.began_us.rotate_left(1);
-        self.record.began_us[MOST_REPAIRS - 1] = now_us;
+        if !self.record.is_read_error() || mutant("read_errors_use_up_repairs") {
+            let now_us = core.clock.own_wall_us(now).unwrap_or(1);
+            let [oldest_us, ..] = self.record.began_us;
+            let age = Duration::from_micros(now_us.abs_diff(oldest_us));
+            self.record.is_stopped = oldest_us != 0 && age < REPAIR_PERIOD;
+            self.record.began_us.rotate_left(1);
+            self.record.began_us[MOST_REPAIRS - 1] = now_us;
+        }
         self.is_record_due = true;
         self.stage = match self.record.is_stopped || core.quarantine.is_some() {
             true => Stage::Stopped,
@@ -143,6 +155,34 @@ impl StateRepair {
             Stage::Received(_) => self.switch_if_due(core, now, out),
             _ => {}
         }
+        let has_no_donor = match self.stage {
+            Stage::Fetching => self.fetching.has_no_donor(core),
+            _ => matches!(self.stage, Stage::Stopped),
+        };
+        if has_no_donor && !is_receiving {
+            self.recheck.want(now);
+        }
+    }
+
+    /// Ends the damage if the own state is intact, and the log continues it (R100).
+    pub(crate) fn rechecked(&mut self, core: &Core, now: Time, result: Result<Option<Index>, String>) {
+        let fits =
+            result.and_then(
+                |applied| match core.raft.base().index <= applied.unwrap_or(Index::FIRST) {
+                    true => Ok(()),
+                    false => Err("its state is missing or older than its log".to_owned()),
+                },
+            );
+        if self.recheck.ended(core, now, fits) && matches!(self.stage, Stage::Fetching | Stage::Stopped) {
+            mark("damaged state passes its checks again");
+            self.stage = Stage::Passed;
+            (self.record.store, self.record.is_stopped, self.is_record_due) = (None, false, true);
+        }
+    }
+
+    /// Returns whether the node must start again with its own files.
+    pub(crate) fn has_passed(&self) -> bool {
+        matches!(self.stage, Stage::Passed)
     }
 
     /// Requests the switch once the log continues the copy. After a crash the start then finds the log consistent
@@ -220,6 +260,7 @@ impl StateRepair {
 
     /// Ends the damage after any replacement of the state, unless the repairs have stopped.
     pub(crate) fn state_replaced(&mut self, core: &mut Core, now: Time) {
+        self.recheck.begin_anew();
         if matches!(self.stage, Stage::Found) {
             self.count(core, now);
         }
@@ -256,6 +297,9 @@ impl StateRepair {
         if let Some(store) = self.switch.take() {
             outputs.push(Output::SwitchStore(store));
         }
+        if self.recheck.take_due() {
+            outputs.push(Output::Recheck);
+        }
         outputs
     }
 
@@ -267,13 +311,13 @@ impl StateRepair {
             Stage::Fetching if is_receiving || self.fetching.is_copying() => (RepairStep::Copying, None),
             Stage::Fetching => (RepairStep::Waiting, self.fetching.obstacle(core)),
             Stage::Received(_) | Stage::Switching(_) => (RepairStep::Copying, None),
-            Stage::CatchingUp => (RepairStep::CatchingUp, None),
+            Stage::CatchingUp | Stage::Passed => (RepairStep::CatchingUp, None),
             Stage::Done => (RepairStep::Done, None),
             Stage::Stopped => (RepairStep::Stopped, Some(self.why_stopped(core))),
         };
         let mut repair = Repair::new(RepairKind::State, self.record.cause.as_str(), step);
         repair.copied_bytes = self.fetching.copied_bytes();
-        repair.obstacle = obstacle;
+        repair.obstacle = obstacle.map(|obstacle| self.recheck.added_to(obstacle));
         Some(repair)
     }
 

@@ -90,6 +90,8 @@ fn every_planted_bug_is_caught() {
         "scrub_of_a_later_state",
         "damaged_node_serves",
         "damage_forgotten_at_restart",
+        "damage_tested_again_only_once",
+        "read_errors_use_up_repairs",
         "damaged_node_stops_voting",
         "repair_takes_a_stale_backup",
         "repair_switches_ahead_of_the_durable_log",

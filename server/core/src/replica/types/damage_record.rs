@@ -11,7 +11,7 @@ pub(crate) const MOST_REPAIRS: usize = 3;
 pub struct DamageRecord {
     /// The stores up to this number are damaged; `None`: the last repair is complete.
     pub store: Option<StoreNumber>,
-    /// Whether the limit of repairs was reached, which is final.
+    /// Whether the limit of repairs was reached, so that the state is not fetched.
     pub is_stopped: bool,
     /// Starts of the last repairs in microseconds since 1970, oldest first; 0: none.
     pub began_us: [u64; MOST_REPAIRS],
@@ -20,6 +20,12 @@ pub struct DamageRecord {
 }
 
 impl DamageRecord {
+    /// Returns whether the latest damage was `EIO`. An outage of network storage gives that too, so it says nothing
+    /// about the disk. The stored record has only the text.
+    pub(crate) fn is_read_error(&self) -> bool {
+        self.cause.contains("(os error 5)")
+    }
+
     /// Chooses the number of the empty store that takes the place of one that cannot be opened. `current` is the
     /// number of that one, if it is known, and `highest` the highest one on the disk. Stores from the result on are
     /// leftovers of this repair.

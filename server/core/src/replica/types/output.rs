@@ -23,6 +23,9 @@ pub enum Output {
     /// Call `life::release_aside` until this much disk space is free, or nothing is left. It has no answer.
     #[allow(missing_docs)]
     ReleaseAside { wanted_bytes: u64 },
+    /// Survey the store that is current on the disk, and verify its whole state; answered by `Input::Rechecked`. An
+    /// empty store can be open in its place.
+    Recheck,
     /// Try a handshake with a silent member; answered by `Input::ProbeAnswered` if it succeeds.
     #[allow(missing_docs)]
     Probe { member: NodeId, address: Address },

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::Output;
+use raftkv_core::internal::{Output, Restart};
 use raftkv_core::replica::{Effect, LogEvent, Token};
 use raftkv_protocol::internal::Message;
 use raftkv_protocol::{Address, PeerMessage, Response};
@@ -62,6 +62,8 @@ impl World {
                 Output::Probe { .. } | Output::LogWarning(_) => {}
                 // The reported free space does not depend on the files.
                 Output::ReleaseAside { .. } => {}
+                Output::Recheck => self.arrange_repair(id, RepairStep::Recheck),
+                Output::Restart(Restart::Recheck) => self.arrange_repair(id, RepairStep::Restart),
                 Output::Restart(restart) => self.restart(id, restart),
             }
         }

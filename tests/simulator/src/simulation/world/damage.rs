@@ -1,22 +1,30 @@
 //! Damage to the state of a node, which it must repair without an operator (I36).
 //!
 //! The files of the LSM store stay as they are, because the observer reads them. Instead some reads of a damaged store
-//! fail like a wrong checksum, and so do some starts.
+//! fail like a wrong checksum, and so do some starts. In an outage they fail with `EIO` for a while, on any number of
+//! nodes (R100).
+
+use std::collections::BTreeSet;
 
 use raftkv_core::data_directory::damage_record;
-use raftkv_core::internal::{Handled, Input, Output};
+use raftkv_core::internal::{Handled, Input, Output, Restart, verify_state};
 use raftkv_core::replica::{DamageRecord, Effect};
-use raftkv_core::store::{StoreNumber, make_current};
+use raftkv_core::store::base::Base;
+use raftkv_core::store::{StoreError, StoreNumber, current_store, flush_metadata_in, make_current};
 use raftkv_protocol::Answer;
+use raftkv_raft::Index;
 
 use super::machine::Machine;
 use super::store::StoreStep;
-use super::{ProcessId, World};
-use crate::simulation::schedule::Remains;
+use super::{Micros, ProcessId, World};
+use crate::simulation::schedule::{NodeSet, Remains};
 use crate::simulation::trace::Traced;
 
 /// The damage that a node finds.
 pub(super) const CAUSE: &str = "values/1 is damaged at byte 24: a value's checksum is wrong";
+
+/// The failure of a read during an outage.
+const READ_ERROR: &str = "values/1 cannot be read: Input/output error (os error 5)";
 
 /// Maximum number of faults on one disk; one more would reach the limit of repairs.
 const MOST_FAULTS: u32 = 3;
@@ -33,6 +41,10 @@ pub(super) struct Damage {
     /// The damaged store, and whether it cannot be opened.
     store: Option<(StoreNumber, bool)>,
     pub(super) faults: u32,
+    /// The end of the latest outage. A run has either outages or damage that stays.
+    outage_until: Option<Micros>,
+    /// The times of the repairs that count towards the limit.
+    counted_us: BTreeSet<u64>,
     /// The stores up to this one are durably marked as damaged.
     marked: Option<StoreNumber>,
     /// Additional duration of the next sync of the log, in microseconds.
@@ -51,6 +63,18 @@ impl Damage {
     pub(super) fn undo(&mut self) {
         self.store = None;
     }
+
+    /// The text with which a read fails.
+    pub(super) fn cause(&self) -> String {
+        self.outage_until.map_or(CAUSE, |_| READ_ERROR).to_owned()
+    }
+
+    /// Makes the store readable if its outage is over.
+    fn pass(&mut self, now: Micros) {
+        if self.outage_until.is_some_and(|until| until <= now) {
+            self.store = None;
+        }
+    }
 }
 
 /// Disk operation of a repair. They complete in order.
@@ -58,6 +82,9 @@ impl Damage {
 pub(super) enum RepairStep {
     Record(DamageRecord),
     Switch(StoreNumber),
+    Recheck,
+    /// The server completes the earlier steps before it starts again.
+    Restart,
 }
 
 impl Machine {
@@ -67,6 +94,22 @@ impl Machine {
             process.node.is_state_damaged()
                 || self.damage.store.is_some_and(|(store, _)| store == process.store)
         })
+    }
+
+    /// Verifies the current store like a server.
+    fn recheck(&self) -> Result<Option<Index>, String> {
+        let described = |error: StoreError| error.damage();
+        let store = current_store(&self.disk).map_err(described)?;
+        if self.damage.store.is_some_and(|(damaged, _)| damaged == store) {
+            return Err(self.damage.cause());
+        }
+        let Some(base) = self.bases.get(&store) else {
+            return Ok(None);
+        };
+        let view = base.view().map_err(described)?;
+        verify_state(&view).map_err(described)?;
+        let flushed = flush_metadata_in(&view).map_err(described)?;
+        Ok(flushed.map(|flushed| flushed.applied.index))
     }
 }
 
@@ -92,9 +135,30 @@ impl World {
             });
     }
 
+    /// Lets reads of the current stores fail for a while.
+    pub(super) fn fail_reads(&mut self, nodes: NodeSet, prevents_start: bool, for_us: Micros) {
+        for machine in self
+            .machines
+            .iter_mut()
+            .filter(|machine| nodes.contains(machine.slot))
+        {
+            let formed = machine.process.as_ref().filter(|process| process.log.is_some());
+            let Some(store) = formed.and_then(|_| current_store(&machine.disk).ok()) else {
+                continue;
+            };
+            machine.damage.store = Some((store, prevents_start));
+            machine.damage.outage_until = Some(self.now + for_us);
+            self.trace
+                .note(self.now, Some(machine.slot), Traced::Rot, [store.0, 3], || {
+                    format!("reads of {store:?} fail for {for_us} us")
+                });
+        }
+    }
+
     /// Returns whether a read of the current store fails. The node learns of it, and the job ends without a result.
     pub(super) fn meets_damage(&mut self, id: ProcessId) -> bool {
         let machine = &mut self.machines[id.slot];
+        machine.damage.pass(self.now);
         let Some(process) = machine.process.as_mut().filter(|process| process.life == id.life) else {
             return false;
         };
@@ -107,7 +171,7 @@ impl World {
         if process.node.store_number() != Some(store) {
             return true;
         }
-        let (local, cause) = (machine.clock.local(self.now), CAUSE.to_owned());
+        let (local, cause) = (machine.clock.local(self.now), machine.damage.cause());
         if process.node.handle(local, Input::StateDamaged { cause }) == Handled::Unrepairable {
             // The only voter stops, and an operator restores its files.
             machine.damage.store = None;
@@ -194,7 +258,21 @@ impl World {
             .and_then(|process| process.repair_steps.pop_front());
         match step {
             None => {}
+            Some(RepairStep::Recheck) => {
+                machine.damage.pass(self.now);
+                let result = machine.recheck();
+                if self.survives(id, Ok::<_, StoreError>(())).is_some() {
+                    self.handle(id, Input::Rechecked(result));
+                }
+            }
+            Some(RepairStep::Restart) => self.restart(id, Restart::Recheck),
             Some(RepairStep::Record(record)) => {
+                let [.., counted_us] = record.began_us;
+                let is_counted = counted_us != 0 && machine.damage.counted_us.insert(counted_us);
+                if is_counted && record.cause == READ_ERROR {
+                    let what = "a read error has used up one of its repairs".to_owned();
+                    self.observer.violate("I20", Some(id.slot), what);
+                }
                 // A crash within the call leaves either record.
                 machine.damage.marked = machine.damage.marked.min(record.store);
                 if self
@@ -230,11 +308,20 @@ impl World {
 
     /// Returns whether any disk was damaged in this run.
     pub(super) fn has_damaged(&self) -> bool {
-        self.machines.iter().any(|machine| machine.damage.faults > 0)
+        let mut disks = self.machines.iter().map(|machine| &machine.damage);
+        disks.any(|damage| damage.faults > 0 || damage.outage_until.is_some())
     }
 
     /// Returns whether damaged nodes have no source: no intact voter of the core can continue with their logs.
     pub(super) fn is_beyond_repair(&self, core: &[usize]) -> bool {
+        // After an outage each node has its own state.
+        if self
+            .machines
+            .iter()
+            .any(|machine| machine.damage.outage_until.is_some())
+        {
+            return false;
+        }
         let nodes = || {
             core.iter()
                 .filter_map(|&slot| Some(&self.machines[slot].process.as_ref()?.node))

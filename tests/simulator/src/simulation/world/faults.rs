@@ -254,6 +254,11 @@ impl World {
                 self.network.slow(from, to, by_us);
                 return Some(for_us);
             }
+            Action::ReadsFail {
+                nodes,
+                prevents_start,
+                for_us,
+            } => self.fail_reads(nodes, prevents_start, for_us),
             Action::DamageState { node, prevents_start } => self.damage_state(node, prevents_start),
             Action::DamageCold { node } => self.damage_cold(node),
             Action::Clog { from, to, for_us } => self.network.clog(from, to, self.now + for_us),

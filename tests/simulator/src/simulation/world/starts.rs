@@ -5,7 +5,6 @@ use raftkv_core::life::{Fault, Opened, Purpose};
 use raftkv_core::replica::{DamagedFiles, Event, Restored};
 use raftkv_raft::simulation::mutant;
 
-use super::damage::CAUSE;
 use super::directory::MachineDirectory;
 use super::machine::{Process, node_config};
 use super::{Happening, Life, Micros, ProcessId, World};
@@ -175,7 +174,7 @@ impl World {
                 // own clock.
                 let origin_us = WORLD_BEGINS_US + self.now - local.0;
                 node.handle(local, Event::WallClock { origin_us }.into());
-                let cause = CAUSE.to_owned();
+                let cause = machine.damage.cause();
                 assert!(
                     !is_stand_in || node.handle(local, Input::StateDamaged { cause }) == Handled::Accepted,
                     "its start has found another voter"

@@ -225,6 +225,14 @@ impl Fetching {
         });
     }
 
+    /// Returns whether no copy is under way, and the disk has no room for one or each other member has failed.
+    pub(super) fn has_no_donor(&self, core: &Core) -> bool {
+        let members = core.raft.configuration().members();
+        let has_failed =
+            |member: &raft::NodeId| *member == core.raft.id() || self.failures.contains_key(member);
+        !self.is_copying() && (self.shortage.is_some() || members.iter().all(has_failed))
+    }
+
     /// The reason for the wait and its cure, once each other member has failed.
     pub(super) fn obstacle(&self, core: &Core) -> Option<String> {
         if let Some(waiting) = self.shortage {
@@ -237,7 +245,7 @@ impl Fetching {
             Some(format!("{}: {why}", member.name))
         });
         Some(format!(
-            "no member can send an intact state ({}). This node keeps its files and tries again. If all members are \
+            "no member can send an intact state ({}). This node keeps its files and tries again. If all members stay \
              damaged, restore a backup, or run `server recover --new-cluster --salvage` on one of them",
             failures.collect::<Option<Vec<_>>>()?.join("; ")
         ))
