@@ -31,6 +31,8 @@ tls:
 auth:
   # A Secret with the password of root under the key `password`. By default the chart creates one.
   existingSecret: ""
+  # The same for the user raftkv-archiver, which may only take backups.
+  archiverSecret: ""
 
 # The service for clients.
 service:

@@ -7,3 +7,6 @@ mod released_forms;
 
 pub use message::{Message, NODE_MESSAGES, NodeMessage, Restore};
 pub use reason::Reason;
+
+/// Name of the role that permits backups and archiving. It is stored like any other role.
+pub const BACKUP_ROLE: &str = "raftkv:backup";

@@ -61,6 +61,17 @@ the_archiver_gets_public_keys_and_only_the_restore_the_secret_one() {
         part restore restore.existingClaim=a,restore.keySecret=k
 }
 
+the_archiver_has_only_a_user_for_backups() {
+    local values=archive.existingClaim=a
+    prints '*KVCTL_USER, value: raftkv-archiver}*items: ?{key: ca.crt, path: ca.crt}?}}*secretName: "raftkv-archiver"*' \
+        part archiver $values
+    [[ $(part archiver $values) != *tls.key* ]] || fail "the archiver has the key of the nodes"
+    prints '*--backup-user=raftkv-archiver,*secretName: "raftkv-archiver"*' part members $values
+    prints '*name: raftkv-root *name: raftkv-archiver *' part secrets $values
+    prints '*secretName: "own"*' part members $values,auth.archiverSecret=own
+    [[ $(part secrets $values,auth.archiverSecret=own)$(render replicas=3) != *archiver* ]] || fail "a needless user or Secret"
+}
+
 a_change_of_replicas_restarts_no_pod() { diff <(pod_template replicas=1) <(pod_template replicas=5); }
 
 bad_values_are_refused_with_their_cause() {
@@ -98,5 +109,5 @@ END
 
 check the_chart_is_valid_and_has_the_version_of_the_programs the_alerts_are_those_of_the_manual \
     each_option_changes_the_resources the_certificate_of_cert_manager_fits_the_nodes \
-    the_archiver_gets_public_keys_and_only_the_restore_the_secret_one \
+    the_archiver_gets_public_keys_and_only_the_restore_the_secret_one the_archiver_has_only_a_user_for_backups \
     a_change_of_replicas_restarts_no_pod bad_values_are_refused_with_their_cause

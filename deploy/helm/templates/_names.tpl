@@ -42,6 +42,13 @@
 {{ .Values.auth.existingSecret | default (print (include "raftkv.name" .) "-root") }}
 {{- end }}
 
+{{/* The Secret with the password of the archiver. Empty without an archive. */}}
+{{- define "raftkv.archiverSecret" -}}
+{{- if or .Values.archive.url .Values.archive.existingClaim -}}
+{{ .Values.auth.archiverSecret | default (print (include "raftkv.name" .) "-archiver") }}
+{{- end }}
+{{- end }}
+
 {{- define "raftkv.selector" -}}
 app.kubernetes.io/name: raftkv
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

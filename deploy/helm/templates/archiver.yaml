@@ -29,11 +29,15 @@ spec:
           args: [--keep={{ $archive.keep }}, --full-every={{ $archive.fullEvery }}{{ range $archive.encryptTo }}, --encrypt-to={{ . }}{{ end }}]
           env:
             - {name: KVCTL_ENDPOINTS, value: "{{ include "raftkv.clientHost" . }}:7001"}
-            {{- include "raftkv.kvctlCertificate" . | nindent 12 }}
+            - {name: KVCTL_TLS_CA, value: /tls/ca.crt}
+            - {name: KVCTL_USER, value: raftkv-archiver}
+            - {name: KVCTL_PASSWORD_FILE, value: /login/password}
           envFrom: {{ include "raftkv.archiveVariables" $archive }}
           resources: {{ toJson $archive.resources }}
-          volumeMounts: [{name: tls, mountPath: /tls}, {name: archive, mountPath: /archive}]
+          volumeMounts: [{name: tls, mountPath: /tls}, {name: login, mountPath: /login}, {name: archive, mountPath: /archive}]
       volumes:
-        - {{ include "raftkv.tlsVolume" . }}
+        # The key of the nodes would permit everything.
+        - {name: tls, secret: {secretName: {{ include "raftkv.tlsSecret" . | quote }}, items: [{key: ca.crt, path: ca.crt}]}}
+        - {name: login, secret: {secretName: {{ include "raftkv.archiverSecret" . | quote }}, defaultMode: 0440}}
         - {{ include "raftkv.archiveVolume" $archive }}
 {{- end }}

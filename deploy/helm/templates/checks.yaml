@@ -60,6 +60,7 @@
 {{- range list
   (list "tls.existingSecret" "Secret" .Values.tls.existingSecret "tls.crt" "tls.key" "ca.crt")
   (list "auth.existingSecret" "Secret" .Values.auth.existingSecret "password")
+  (list "auth.archiverSecret" "Secret" .Values.auth.archiverSecret "password")
   (list "archive.existingSecret" "Secret" .Values.archive.existingSecret)
   (list "archive.existingClaim" "PersistentVolumeClaim" .Values.archive.existingClaim)
   (list "restore.existingSecret" "Secret" $restore.existingSecret)

@@ -23,6 +23,13 @@ template:
         args: {{ include "raftkv.pods" . | splitList " " | toJson }}
         env: {{- include "raftkv.kvctlVariables" . | nindent 10 }}
         volumeMounts: [{name: tls, mountPath: /tls}]
+      {{- if include "raftkv.archiverSecret" . }}
+      - name: archiver
+        {{- include "raftkv.jobContainer" . | nindent 8 }}
+        command: [kvctl, auth, setup, --timeout=30s, --backup-user=raftkv-archiver, --new-password-file=/archiver/password]
+        env: {{- include "raftkv.kvctlVariables" . | nindent 10 }}
+        volumeMounts: [{name: tls, mountPath: /tls}, {name: archiver, mountPath: /archiver}]
+      {{- end }}
     containers:
       - name: auth
         {{- include "raftkv.jobContainer" . | nindent 8 }}
@@ -32,6 +39,9 @@ template:
     volumes:
       - {{ include "raftkv.tlsVolume" . }}
       - {name: root, secret: {secretName: {{ include "raftkv.rootSecret" . | quote }}, defaultMode: 0440}}
+      {{- with include "raftkv.archiverSecret" . }}
+      - {name: archiver, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+      {{- end }}
 {{- end }}
 
 {{- /* An upgrade that removes no pod must also work without a majority. A rollback uses the hooks of an older revision. */}}

@@ -1,14 +1,15 @@
 {{- /* An upgrade keeps the content of these Secrets. Like the volumes, they outlast `helm uninstall`. */}}
-{{- if not .Values.auth.existingSecret }}
-{{- $name := include "raftkv.rootSecret" . }}
+{{- $passwords := list (include "raftkv.rootSecret" .) (include "raftkv.archiverSecret" .) }}
+{{- range $name := without $passwords .Values.auth.existingSecret .Values.auth.archiverSecret | compact }}
+---
 apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $name }}
-  labels: {{- include "raftkv.labels" . | nindent 4 }}
+  labels: {{- include "raftkv.labels" $ | nindent 4 }}
   annotations: {helm.sh/resource-policy: keep}
 data:
-  password: {{ lookup "v1" "Secret" .Release.Namespace $name | dig "data" "password" (randAlphaNum 32 | b64enc) }}
+  password: {{ lookup "v1" "Secret" $.Release.Namespace $name | dig "data" "password" (randAlphaNum 32 | b64enc) }}
 {{- end }}
 {{- $name := include "raftkv.tlsSecret" . }}
 {{- $hosts := include "raftkv.hosts" . | splitList " " | compact }}

@@ -14,6 +14,7 @@
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
 
+use raftkv_protocol::internal::BACKUP_ROLE;
 use raftkv_protocol::{ClusterVersion, Failure, Guard, HistorySubject, KeySpan, Keys, Permission, Request};
 use raftkv_raft::simulation::planted;
 use raftkv_raft::{RoleName, Time};
@@ -34,6 +35,8 @@ pub struct Rights {
     pub reads: Vec<KeySpan>,
     /// Keys that the client may write, in the same form.
     pub writes: Vec<KeySpan>,
+    /// The client has the role for backups.
+    has_backup_role: bool,
 }
 
 impl Rights {
@@ -63,6 +66,7 @@ impl Rights {
             is_listed: true,
             reads: KeySpan::joined(reads),
             writes: KeySpan::joined(writes),
+            has_backup_role: false,
         }
     }
 
@@ -77,11 +81,14 @@ impl Rights {
             let granted = users.permissions(user).filter(move |one| is_granted(one));
             granted.map(Permission::span)
         };
-        Rights::listed(
-            user.is_administrator(),
-            own(Permission::reads).chain(public).collect(),
-            own(Permission::writes).collect(),
-        )
+        Rights {
+            has_backup_role: user.has_role(BACKUP_ROLE),
+            ..Rights::listed(
+                user.is_administrator(),
+                own(Permission::reads).chain(public).collect(),
+                own(Permission::writes).collect(),
+            )
+        }
     }
 
     /// Returns whether the client may read all of these keys.
@@ -104,6 +111,7 @@ impl Rights {
             Need::Write(span) => span.is_empty() || self.may_write(&keys_of(span)),
             Need::Listed => self.is_listed || self.is_administrator,
             Need::Administrator => self.is_administrator,
+            Need::Backup => self.has_backup_role || self.is_administrator,
         }
     }
 }
@@ -141,6 +149,8 @@ pub enum Need {
     Listed,
     /// All rights.
     Administrator,
+    /// Taking backups, and archiving.
+    Backup,
 }
 
 impl Need {
@@ -154,7 +164,7 @@ impl Need {
                 HistorySubject::Key(key) => KeySpan::one(key),
                 HistorySubject::Diff { span, .. } | HistorySubject::Changes(span) => span.clone(),
             }),
-            Request::Backup(_) => Need::Administrator,
+            Request::Backup(_) => Need::Backup,
             _ => return None,
         })
     }
@@ -179,7 +189,7 @@ impl Needs {
     pub fn all_of(rights: &Rights) -> Needs {
         let reads = rights.reads.iter().cloned().map(Need::Read);
         let writes = rights.writes.iter().cloned().map(Need::Write);
-        let ranks = [Need::Listed, Need::Administrator].into_iter();
+        let ranks = [Need::Listed, Need::Administrator, Need::Backup].into_iter();
         let ranks = ranks.filter(|need| rights.permits(need));
         Needs(reads.chain(writes).chain(ranks).collect())
     }

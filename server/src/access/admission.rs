@@ -4,13 +4,14 @@ mod guards;
 mod leases;
 mod new_ids;
 
+use raftkv_protocol::internal::BACKUP_ROLE;
 use raftkv_protocol::{
     Author, CheckedCommand, Command, ErrorCode, Failure, Guard, HistorySubject, KeySpan, Keys, LeaseId,
     LeaseQuery, Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, Txn, decode_command,
 };
 
 use super::{Basis, Grants, prefixes};
-use crate::rights::keys_of;
+use crate::rights::{Need, keys_of};
 pub(crate) use leases::{Admitted, LeaseCheck, Observer};
 
 /// Maximum number of granted prefixes that a refusal names.
@@ -73,10 +74,14 @@ impl Grants {
             | Request::Member(_)
             | Request::Roster(_)
             | Request::RaiseClusterVersion
-            | Request::Scrub(_)
-            | Request::Backup(_) => {
+            | Request::Scrub(_) => {
                 self.check_administrator()?;
             }
+            Request::Backup(_) if self.rights.permits(&Need::Backup) => {}
+            Request::Backup(_) if self.is_user() => {
+                return Err(self.refusal(&format!("take backups without the role {BACKUP_ROLE}")));
+            }
+            Request::Backup(_) => self.check_administrator()?,
             Request::Write(command) => {
                 if let Some(own) = self.admit_command(command, limits)? {
                     return Ok(Request::Write(own));

@@ -33,7 +33,7 @@ const BLOB_BYTES: usize = 256 << 10;
 
 pub(super) fn stream(session: Session, _: Empty) -> impl Stream<Item = Result<SnapshotResponse>> {
     let begin = async move {
-        session.check_administrator()?;
+        session.check(Request::Backup(BackupRequest::Begin))?;
         let permit = session
             .service
             .snapshots

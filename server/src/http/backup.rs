@@ -30,7 +30,7 @@ pub(super) async fn read(Extension(api): Shared, headers: HeaderMap) -> Outcome 
     foreign_page::refuse(&headers)?;
     let (header, first) = api.piece(BackupRequest::Begin).await?;
     let next = Next::Piece(first);
-    let need = Extension(Need::Administrator);
+    let need = Extension(Need::Backup);
     Ok((answer::header_fields(&header), need, Pieces { api, next }).into_response())
 }
 

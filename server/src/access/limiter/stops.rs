@@ -77,14 +77,15 @@ mod tests {
             Need::Read(KeySpan::prefix(b"c/")),
             Need::Read(KeySpan::all()),
             Need::Administrator,
+            Need::Backup,
             Need::Listed,
         ];
         for (scope, covered) in [
-            (LimitScope::User("app".into()), "xxxxx-"),
-            (LimitScope::User("other".into()), "------"),
-            (LimitScope::Prefix("b/".into()), "-x-x--"),
-            (LimitScope::Prefix("a/1".into()), "x--x--"),
-            (LimitScope::Prefix("".into()), "xxxx--"),
+            (LimitScope::User("app".into()), "xxxxxx-"),
+            (LimitScope::User("other".into()), "-------"),
+            (LimitScope::Prefix("b/".into()), "-x-x---"),
+            (LimitScope::Prefix("a/1".into()), "x--x---"),
+            (LimitScope::Prefix("".into()), "xxxx---"),
         ] {
             let limit = RateLimit::new(scope);
             let found = needs.clone().map(|need| covers(&limit, &client, &need.into()));

@@ -1,6 +1,7 @@
 //! Tests of permissions (`--access`) on real nodes, over both protocols.
 
 mod audit;
+mod backup_role;
 mod connections;
 mod lockout;
 mod node_rights;

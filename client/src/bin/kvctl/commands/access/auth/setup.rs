@@ -3,7 +3,9 @@
 use clap::Args;
 use raftkv_client::{AuthError, AuthFailure, Client, Error, ErrorCode, RuleSource};
 use raftkv_protocol::ROOT;
+use raftkv_protocol::internal::BACKUP_ROLE;
 
+use super::user::grant;
 use crate::connection::Options;
 use crate::connection::password::NewPassword;
 use crate::outcome::Trouble;
@@ -17,38 +19,56 @@ use crate::outcome::Trouble;
 pub(super) struct Setup {
     #[command(flatten)]
     password: NewPassword,
+    /// Set up this user with the role raftkv:backup instead. Root and authentication stay as they are
+    #[arg(long, value_name = "NAME")]
+    backup_user: Option<String>,
 }
 
 impl Setup {
     /// Returns the auth revision afterwards.
     pub(super) async fn run(&self, options: &Options) -> Result<u64, Trouble> {
-        let Some(password) = self.password.read(ROOT)? else {
+        let (name, role) = match self.backup_user.as_deref() {
+            None => (ROOT, ROOT),
+            Some(name) if name == ROOT || name.contains(':') => {
+                return Err(Trouble::Usage(
+                    "--backup-user needs a name other than root, and without ':'",
+                ));
+            }
+            Some(name) => (name, BACKUP_ROLE),
+        };
+        let Some(password) = self.password.read(name)? else {
             return Err(Trouble::Usage(
                 "auth setup needs a password; without one, use kvctl user add and kvctl auth enable",
             ));
         };
         let auth = options.client()?.auth();
         let status = auth.status().await?;
-        if status.rules == RuleSource::Users {
-            return match logs_in(options, &password).await? {
+        if status.rules == RuleSource::Users && name == ROOT {
+            return match logs_in(options, name, &password).await? {
                 true => Ok(status.revision),
-                false => Ok(auth.set_password(ROOT, Some(&password)).await?),
+                false => Ok(auth.set_password(name, Some(&password)).await?),
             };
         }
-        match auth.add_user(ROOT, Some(&password)).await {
+        match auth.add_user(name, Some(&password)).await {
+            Ok(_) => {}
             Err(AuthFailure::Refused(AuthError::UserExists)) => {
-                auth.set_password(ROOT, Some(&password)).await?
+                if status.rules != RuleSource::Users || !logs_in(options, name, &password).await? {
+                    auth.set_password(name, Some(&password)).await?;
+                }
             }
-            added => added?,
-        };
-        auth.grant_role(ROOT, ROOT).await?;
-        Ok(auth.enable().await?)
+            Err(failure) => return Err(failure.into()),
+        }
+        let revision = grant(&auth, name, role).await?;
+        match name == ROOT {
+            true => Ok(auth.enable().await?),
+            false => Ok(revision),
+        }
     }
 }
 
-/// Returns whether this is the password of root.
-async fn logs_in(options: &Options, password: &str) -> Result<bool, Trouble> {
-    let builder = Client::builder().password(ROOT, password);
+/// Returns whether this is the password of a user.
+async fn logs_in(options: &Options, name: &str, password: &str) -> Result<bool, Trouble> {
+    let builder = Client::builder().password(name, password);
     let builder = builder.endpoints(options.endpoints()).timeout(options.timeout);
     let client = options.tls.apply_certificates(builder).build()?;
     match client.auth().whoami().await {

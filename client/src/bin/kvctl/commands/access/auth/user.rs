@@ -1,8 +1,9 @@
 //! `kvctl user`
 
 use clap::{Args, Subcommand};
-use raftkv_client::{Auth, UserInfo};
+use raftkv_client::{Auth, AuthError, AuthFailure, UserInfo};
 use raftkv_protocol::ROOT;
+use raftkv_protocol::internal::BACKUP_ROLE;
 use serde_json::json;
 
 use super::format::{changed, listing, name, names};
@@ -37,7 +38,7 @@ enum Action {
     Add {
         /// Name of the user; also the common name of the user's certificates
         name: String,
-        /// Role to grant; can be repeated. The role root permits everything
+        /// Role to grant; can be repeated. The role root permits everything, and raftkv:backup only backups
         #[arg(long = "role", value_name = "ROLE")]
         roles: Vec<String>,
         #[command(flatten)]
@@ -56,7 +57,7 @@ enum Action {
     Grant {
         /// Name of the user
         name: String,
-        /// Name of the role. The role root permits everything
+        /// Name of the role. The role root permits everything, and raftkv:backup only backups
         role: String,
     },
     /// Take a role from a user
@@ -87,7 +88,7 @@ impl UserArguments {
                 lockout.check(&auth, Change::Dismiss(name)).await?;
                 auth.delete_user(name).await?
             }
-            Action::Grant { name, role } => auth.grant_role(name, role).await?,
+            Action::Grant { name, role } => grant(&auth, name, role).await?,
             Action::Revoke { name, role, lockout } => {
                 if role == ROOT {
                     lockout.check(&auth, Change::Dismiss(name)).await?;
@@ -107,17 +108,25 @@ async fn add(auth: &Auth, name: &str, roles: &[String], password: &NewPassword) 
     }
     let password = password.read(name)?;
     // A mistyped role must not leave a user behind.
-    for role in roles.iter().filter(|role| *role != ROOT) {
+    for role in roles.iter().filter(|role| *role != ROOT && *role != BACKUP_ROLE) {
         auth.role(role).await?;
     }
     let mut revision = auth.add_user(name, password.as_deref()).await?;
     for role in roles {
-        revision = auth
-            .grant_role(name, role)
-            .await
-            .map_err(Trouble::UserWithoutRoles)?;
+        revision = grant(auth, name, role).await.map_err(Trouble::UserWithoutRoles)?;
     }
     Ok(revision)
+}
+
+/// Gives a role to a user. The role for backups is created at its first use.
+pub(super) async fn grant(auth: &Auth, name: &str, role: &str) -> Result<u64, AuthFailure> {
+    if role == BACKUP_ROLE {
+        match auth.add_role(role).await {
+            Ok(_) | Err(AuthFailure::Refused(AuthError::RoleExists)) => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    auth.grant_role(name, role).await
 }
 
 fn print(format: Format, users: &[UserInfo]) -> Result<Outcome, Trouble> {
