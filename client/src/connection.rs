@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use raftkv_protocol::internal::HOLDINGS;
 use raftkv_protocol::{
     Address, AuthRequest, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FOLDERS, FRAME_HEADER_BYTES,
     Failure, FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, HistorySubject,
@@ -283,6 +284,11 @@ impl Connection {
                     && self.features & OWN_PASSWORD == 0 =>
             {
                 return Err(self.too_old_to("let users change their own password"));
+            }
+            Request::Auth(auth)
+                if matches!(**auth, AuthRequest::Holdings(_)) && self.features & HOLDINGS == 0 =>
+            {
+                return Err(self.too_old_to("show the quotas of clients"));
             }
             Request::Auth(_) if self.features & USERS == 0 => return Err(self.too_old_to("have users")),
             Request::Roster(_) if self.features & ROSTER == 0 => {

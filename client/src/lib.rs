@@ -95,6 +95,7 @@ mod error;
 #[path = "../tests/client/fake_server/mod.rs"]
 mod fake_server;
 mod history;
+mod holdings;
 mod in_flight;
 mod into_bytes;
 mod lane;

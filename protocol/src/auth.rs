@@ -21,6 +21,7 @@ pub use rate_limit::{
     LimitScope, MAX_LIMITED_PREFIX_BYTES, MAX_RATE_LIMITS, Network, NetworkError, RateLimit,
 };
 
+use crate::internal::{Holdings, HoldingsQuestion};
 use crate::{Grouping, KeySpan, Top};
 
 /// Name of the user that must exist while authentication is enabled, and of the role that may do everything.
@@ -103,6 +104,9 @@ pub enum AuthRequest {
         /// The new password; not empty.
         new: Secret,
     },
+    /// Returns `AuthAnswer::Holdings`. The variant is unstable.
+    #[doc(hidden)]
+    Holdings(HoldingsQuestion),
 }
 
 impl AuthRequest {
@@ -119,6 +123,7 @@ impl AuthRequest {
             | AuthRequest::Roles
             | AuthRequest::Role(_)
             | AuthRequest::Tokens
+            | AuthRequest::Holdings(_)
             | AuthRequest::Limits => false,
             AuthRequest::Enable
             | AuthRequest::AddUser { .. }
@@ -166,6 +171,9 @@ pub enum AuthAnswer {
     Top(Box<Top>),
     /// All rate limits, with their remaining times.
     Limits(Vec<RateLimit>),
+    /// What is charged to clients. The variant is unstable.
+    #[doc(hidden)]
+    Holdings(Holdings),
 }
 
 /// The rules that decide about the clients of a node.

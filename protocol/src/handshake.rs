@@ -83,6 +83,7 @@ pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | OWN_PASSWORD
     | RATE_LIMITS
     | crate::internal::NODE_MESSAGES
+    | crate::internal::HOLDINGS
     | FAIR_SHARES;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.

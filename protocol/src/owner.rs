@@ -10,11 +10,15 @@
 //! the id. A client cannot renew, end or use another owner's lease or session by guessing its id, and cannot
 //! exhaust the ids that all clients share. Ids chosen by the store never have this form: lease ids start at
 //! 2^62, session ids are below 2^61. The random session id of an unrestricted client has it, with a random owner.
+//!
+//! From cluster version 4 on, a lease records the user that has granted it, so its id needs no owner.
+
+use serde::{Deserialize, Serialize};
 
 use crate::{LeaseId, SessionId};
 
 /// Hash of a client name, the common part of all ids of this client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Owner(u32);
 
 const MARK_BITS: u32 = 29;

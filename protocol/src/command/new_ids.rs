@@ -3,7 +3,7 @@
 //!
 //! | id of | range | random bits |
 //! |---|---|---|
-//! | a lease or session with an [`Owner`] | that of the owner | 32 |
+//! | a session, or a lease that is charged by its id, with an [`Owner`] | that of the owner | 32 |
 //! | another lease | from 2^60 on, where ids have 16 hexadecimal digits and no owner | 60 |
 //! | another session | [`SessionId::CHOSEN`] | 61 |
 //!

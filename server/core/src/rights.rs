@@ -241,6 +241,8 @@ impl Default for Freshness {
 pub struct Edition {
     number: u64,
     users: AuthState,
+    /// True if the leases of users are charged to their callers, so that their ids need no owner.
+    charges_callers: bool,
     freshness: Freshness,
 }
 
@@ -271,12 +273,14 @@ impl Edition {
             may_lag: users.is_enabled() || (is_follower && (can_have_users || !has_caught_up)),
         };
         let identity = |users: &AuthState| (users.revision(), users.is_enabled());
-        let is_new = identity(users) != identity(&self.users);
+        let charges_callers = users.is_enabled() && store.charges_callers();
+        let is_new = identity(users) != identity(&self.users) || charges_callers != self.charges_callers;
         let number = self.number + u64::from(is_new);
         planted!("streams_miss_the_start_of_authentication" if self.is_enabled_by(users) => let number = self.number);
         (is_new || freshness != self.freshness).then(|| Edition {
             number,
             users: users.clone(),
+            charges_callers,
             freshness,
         })
     }
@@ -291,6 +295,13 @@ impl Edition {
     #[must_use]
     pub fn users(&self) -> &AuthState {
         &self.users
+    }
+
+    /// Returns whether the lease of a user is charged to that user, whatever its id is. The method is unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn charges_callers(&self) -> bool {
+        self.charges_callers
     }
 
     /// Returns whether the node has caught up with a leader since its start. Until then it can find that

@@ -36,7 +36,10 @@ impl Grants {
         let mut request = self.permitted(request, limits)?;
         if let Request::Write(command) = &mut request {
             if lacks_id {
-                new_ids::draw(command, self.owner.filter(|_| !self.is_administrator()))?;
+                // An id with an owner has only 32 random bits, so a lease gets one only if its quota depends on it.
+                let needs_none = self.is_administrator()
+                    || (self.is_charged_by_guard && granted_lease(&decoded(command.encoded())?).is_some());
+                new_ids::draw(command, self.owner.filter(|_| !needs_none))?;
             }
             self.attach_guard(command, limits)?;
         }
@@ -340,6 +343,15 @@ fn alternatives(granted: &[KeySpan]) -> String {
     match named.is_empty() {
         true => String::new(),
         false => format!(", only keys that begin with {}", named.join(", ")),
+    }
+}
+
+/// The id of the lease that a command grants. It is 0 if the server chooses it.
+fn granted_lease(command: &Command<'_>) -> Option<LeaseId> {
+    match command {
+        Command::GrantLease { id, .. } => Some(id.unwrap_or(LeaseId(0))),
+        Command::Once { command, .. } => granted_lease(&decoded(command).ok()?),
+        _ => None,
     }
 }
 

@@ -19,6 +19,7 @@ use crate::rate_limits::{Call, Counters, Demand, LimitSet, answer_bytes};
 use crate::rights::Needs;
 use crate::store::StoredLimit;
 use crate::sync::{Mutex, MutexGuard};
+pub(super) use stops::is_stop;
 
 static REFUSED: BoundedLines = BoundedLines::new("calls above a rate limit");
 
@@ -63,7 +64,7 @@ impl Limiter {
     }
 
     fn stops(&self) -> impl Iterator<Item = &RateLimit> {
-        self.limits.iter().filter(|limit| stops::is_stop(limit))
+        self.limits.iter().filter(|limit| is_stop(limit))
     }
 
     /// The limit with the rate 0 that ends a stream of this client.

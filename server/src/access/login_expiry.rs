@@ -15,7 +15,8 @@ use raftkv_protocol::Owner;
 
 use crate::sync::{Mutex, MutexGuard};
 
-/// Maximum number of tokens whose last use a node remembers. The idle time of further ones counts from their login.
+/// Maximum number of tokens whose last use a node remembers. Beyond it, the user with the most gives way. The idle
+/// time of a token that is not remembered counts from its login.
 const MAX_REMEMBERED: usize = 100_000;
 
 /// The times after which a token expires, in seconds.
@@ -99,6 +100,8 @@ struct Ledger {
     is_suspended: bool,
     /// The last use of each token that was used after the second of its login, rounded up.
     last_uses: BTreeMap<Stamp, u64>,
+    /// Number of the tokens of each user in `last_uses`.
+    counts: BTreeMap<Owner, usize>,
     /// Time of the last removal of idle tokens.
     swept_at: u64,
 }
@@ -109,6 +112,7 @@ impl Ledger {
             periods,
             is_suspended: false,
             last_uses: BTreeMap::new(),
+            counts: BTreeMap::new(),
             swept_at: 0,
         }
     }
@@ -134,11 +138,34 @@ impl Ledger {
             if now.abs_diff(self.swept_at) >= idle {
                 self.swept_at = now;
                 self.last_uses.retain(|_, used| used.saturating_add(idle) > now);
+                self.counts.clear();
+                for remembered in self.last_uses.keys() {
+                    *self.counts.entry(remembered.owner).or_default() += 1;
+                }
             }
-            if self.last_uses.len() < MAX_REMEMBERED || self.last_uses.contains_key(&token) {
+            if self.last_uses.contains_key(&token) || self.take_place(token.owner) {
                 self.last_uses.insert(token, now + 1);
             }
         }
+        true
+    }
+
+    /// Returns whether the user gets a place for a further token. It can be that of the newest token of a user who
+    /// has at least two more.
+    fn take_place(&mut self, user: Owner) -> bool {
+        if self.last_uses.len() >= MAX_REMEMBERED {
+            let own = self.counts.get(&user).copied().unwrap_or(0);
+            let largest = self.counts.iter_mut().max_by_key(|(_, count)| **count);
+            let Some((&owner, count)) = largest.filter(|(_, count)| **count > own + 1) else {
+                return false;
+            };
+            *count -= 1;
+            let issued = u64::MAX;
+            if let Some((&newest, _)) = self.last_uses.range(..=Stamp { owner, issued }).next_back() {
+                self.last_uses.remove(&newest);
+            }
+        }
+        *self.counts.entry(user).or_default() += 1;
         true
     }
 }
@@ -210,6 +237,15 @@ mod tests {
         assert!((1..=beyond).all(|issued| ledger.admit(token(issued), now)));
         assert_eq!(ledger.end(token(beyond - 1)), Some(now + 1 + idle));
         assert_eq!(ledger.end(token(beyond)), Some(beyond + idle));
+        // Another user takes the place of the newest token.
+        let other = Some(Stamp {
+            owner: Owner::of("bob"),
+            issued: 1,
+        });
+        assert!(ledger.admit(other, now));
+        assert_eq!(ledger.end(other), Some(now + 1 + idle));
+        assert_eq!(ledger.end(token(beyond - 1)), Some(beyond - 1 + idle));
+        assert_eq!(ledger.last_uses.len(), MAX_REMEMBERED);
         assert!(ledger.admit(token(2 * idle), 2 * idle));
         assert_eq!(ledger.last_uses.len(), 1);
         assert!(!ledger.admit(token(1), 2 * idle));

@@ -4,6 +4,7 @@ mod own_password;
 
 use std::time::SystemTime;
 
+use raftkv_protocol::internal::Holdings;
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthCommand, AuthError, AuthRequest, AuthStatus, CheckedCommand, ErrorCode, Failure,
     Header, Identity, KeySpan, Limits, LoginMethod, MAX_PASSWORD_BYTES, Password, Permission, Request, Role,
@@ -67,6 +68,7 @@ impl Login {
                     AuthRequest::ChangePassword { current, new } => {
                         login.change_own_password(node, header, &current, new).await
                     }
+                    request @ AuthRequest::Holdings(_) => login.holdings(node, request).await,
                     request if request.is_change() => login.change(node, header, request).await,
                     request => Ok((header, login.query(users.applied().state(), request)?)),
                 };
@@ -150,6 +152,26 @@ impl Login {
             AuthRequest::Limits => AuthAnswer::Limits(self.caller().users.limits_in(state)),
             _ => return Err(unknown()),
         })
+    }
+
+    async fn holdings(&self, node: &impl NodeAccess, request: AuthRequest) -> Served {
+        self.check_administrator()?;
+        let response = node.call(Request::Auth(Box::new(request)).into()).await?;
+        let Answer::Auth(mut answer) = response.outcome? else {
+            return Err(unknown());
+        };
+        if let (AuthAnswer::Holdings(Holdings::Totals(rows)), Some(file)) =
+            (&mut *answer, &self.credentials().rules)
+        {
+            let access = file.access();
+            for row in rows.iter_mut().filter(|row| row.name.is_none()) {
+                row.name = row
+                    .owner
+                    .and_then(|owner| access.name_of(owner))
+                    .map(str::to_owned);
+            }
+        }
+        Ok((response.header, *answer))
     }
 
     async fn change(&self, node: &impl NodeAccess, header: Header, request: AuthRequest) -> Served {

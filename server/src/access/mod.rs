@@ -85,6 +85,8 @@ pub struct Grants {
     rights: Rights,
     /// Owner of the client's leases and sessions; `None`: it can have none.
     owner: Option<Owner>,
+    /// True if the store charges a lease to this client also if its id has no owner.
+    is_charged_by_guard: bool,
     basis: Basis,
 }
 
@@ -103,6 +105,13 @@ impl Access {
         name.is_some_and(|name| {
             self.by_name.contains_key(name) || self.tokens.values().any(|holder| holder.name == name)
         })
+    }
+
+    /// The name in the file that is this owner.
+    fn name_of(&self, owner: Owner) -> Option<&str> {
+        let mut names = self.by_name.iter();
+        let (name, _) = names.find(|(_, grants)| grants.owner == Some(owner))?;
+        Some(name)
     }
 
     /// The entry of a certificate's name in the file.
@@ -141,6 +150,7 @@ impl Grants {
             name: String::new(),
             rights: Rights::default(),
             owner: None,
+            is_charged_by_guard: false,
             basis: Basis::File(None),
         }
     }

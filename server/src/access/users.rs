@@ -10,14 +10,14 @@ use tokio::sync::watch;
 
 use super::audit::{self, KnownLogins, MemberRequests};
 use super::key_renewal::KeyRenewal;
-use super::limiter::Limiter;
+use super::limiter::{Limiter, is_stop};
 use super::login_expiry::LoginExpiry;
 use super::passwords::Passwords;
 use super::{ANONYMOUS, Admitted, Basis, Grants, Listing};
 use crate::internal::Replica;
 use crate::load::LoadMeter;
 use crate::rights::{Edition, Need, Rights};
-use crate::store::{AuthState, StoredLimit};
+use crate::store::{AuthState, LeaseCallers, Store, StoredLimit};
 
 /// A way to send requests to this node.
 pub(crate) trait NodeAccess {
@@ -49,6 +49,8 @@ pub(crate) struct Users {
     pub(super) known_logins: KnownLogins,
     /// Log time of the last batch in which there were rate limits, in microseconds.
     log_time_us: AtomicU64,
+    /// The leases as of the last batch, while a limit has the rate 0. A copy makes their next changes dearer.
+    lease_callers: Mutex<LeaseCallers>,
 }
 
 /// A user's name, and the hash of the named token with which the user has logged in.
@@ -66,11 +68,32 @@ pub(crate) struct Applied {
 impl Users {
     /// Publishes the state of the node, and returns whether its users are new. Only that wakes the subscribers.
     pub(crate) fn publish(&self, node: &Replica, now: Time) -> bool {
+        if let Some(store) = node.store() {
+            self.publish_leases(store);
+        }
         let is_new = self.publish_edition(node, now);
         if let Some(store) = node.store() {
             self.key_renewal.publish(store);
         }
         is_new
+    }
+
+    fn publish_leases(&self, store: &Store) {
+        let has_stop = |state: &AuthState| state.limits().iter().any(|stored| is_stop(&stored.limit));
+        let callers = match has_stop(store.auth()) {
+            true => store.lease_callers(),
+            false if has_stop(self.applied.borrow().state()) => LeaseCallers::default(),
+            false => return,
+        };
+        *self.lease_callers.lock().unwrap_or_else(PoisonError::into_inner) = callers;
+    }
+
+    /// The clients that have granted the leases. They are known only while a limit has the rate 0.
+    pub(super) fn lease_callers(&self) -> LeaseCallers {
+        self.lease_callers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     fn publish_edition(&self, node: &Replica, now: Time) -> bool {
@@ -215,7 +238,12 @@ impl Applied {
 
     /// Permissions of the client with this name, which has logged in with the token of this hash, if any.
     pub(super) fn grants(&self, name: Option<&str>, token: Option<[u8; 32]>) -> Arc<Grants> {
-        let compile = || Grants::among(self.state(), name, token.as_ref());
+        let compile = || {
+            Arc::new(Grants {
+                is_charged_by_guard: self.edition.charges_callers(),
+                ..Grants::among(self.state(), name, token.as_ref())
+            })
+        };
         let Some(name) = name.filter(|name| self.state().user(name).is_some()) else {
             return compile();
         };
@@ -227,16 +255,17 @@ impl Applied {
 impl Grants {
     /// Permissions of a user in this state.
     pub(crate) fn of_user(state: &AuthState, name: &str) -> Arc<Grants> {
-        Grants::among(state, Some(name), None)
+        Arc::new(Grants::among(state, Some(name), None))
     }
 
-    fn among(state: &AuthState, name: Option<&str>, token: Option<&[u8; 32]>) -> Arc<Grants> {
+    fn among(state: &AuthState, name: Option<&str>, token: Option<&[u8; 32]>) -> Grants {
         let rights = Rights::among(state, name);
-        Arc::new(Grants {
+        Grants {
             name: name.unwrap_or(ANONYMOUS).to_owned(),
             owner: name.filter(|_| rights.is_listed).map(Owner::of),
+            is_charged_by_guard: false,
             rights,
             basis: Basis::Users(state.guard(name, token)),
-        })
+        }
     }
 }

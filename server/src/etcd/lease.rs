@@ -8,9 +8,10 @@ use raftkv_etcd::messages::{
     Done, Empty, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
+use raftkv_protocol::internal::{Holdings, HoldingsQuestion};
 use raftkv_protocol::{
-    Answer, Command, Consistency, Header, LeaseId, LeaseQuery, LeaseState, MAX_PAGE_LEASES, MAX_TTL_MS,
-    Request, key_after,
+    Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, Header, LeaseId, LeaseQuery,
+    LeaseState, MAX_PAGE_LEASES, MAX_TTL_MS, Owner, Request, key_after,
 };
 use tokio::time::Instant;
 
@@ -89,7 +90,11 @@ pub(super) fn keep_alive(
         session.use_token()?;
         session.depend_on(|| Some(Need::Listed));
         let responses = match renew(&session, &leases).await {
-            Err(status) if status == errors::PERMISSION_DENIED => renew_each(&session, &leases).await?,
+            Err(status)
+                if status == errors::PERMISSION_DENIED || errors::rate_limit_in(&status).is_some() =>
+            {
+                renew_each(&session, &leases).await?
+            }
             responses => responses?.into_iter().map(Ok).collect(),
         };
         Ok(Some((stream::iter(responses), (session, requests))))
@@ -97,8 +102,9 @@ pub(super) fn keep_alive(
     batches.try_flatten()
 }
 
-/// Renews leases one by one, because the client may not write all keys of some. With users, such a lease ends
-/// the stream as in etcd, after the others were renewed. Under the access file it is reported as ended.
+/// Renews leases one by one, because the client may not write all keys of some, or has the rate 0 and they are not
+/// its own. Such a lease ends the stream as in etcd, after the others were renewed. Under the access file a denied
+/// one is reported as ended.
 async fn renew_each(session: &Session, leases: &[Lease]) -> Result<Vec<Result<LeaseResponse>>> {
     let header = records::header(&session.service.status().await?.0);
     let renewals = leases
@@ -146,6 +152,9 @@ async fn renew(session: &Session, leases: &[Lease]) -> Result<Vec<LeaseResponse>
 /// Writes a renewal. A short lease cannot wait for the timeout of a leader that is cut off, so the renewal is
 /// repeated at each new leader. Without one it fails early, and the client continues at another node.
 async fn write_renewal(session: &Session, renewal: &Command<'_>) -> Result<(Header, Answer)> {
+    // The meter of a stream has the limits of its start.
+    let counted = CheckedCommand::new(renewal, session.limits()).map_err(errors::of_write)?;
+    session.count(&Request::Write(counted))?;
     let service = &session.service;
     let state = service.node.state();
     let deadline = Instant::now() + service.settings.request_timeout;
@@ -265,10 +274,9 @@ pub(super) async fn list(session: &Session, _: Empty) -> Result<LeaseLeasesRespo
     if !is_partial {
         session.admit(Request::Lease(LeaseQuery::After(LeaseId(0))))?;
     }
-    let mut leases: Vec<Lease> = Vec::new();
+    let (mut leases, mut after) = (Vec::new(), LeaseId(0));
     loop {
-        let after = LeaseId(leases.last().map_or(0, |last| last.id.cast_unsigned()));
-        let (header, page) = match session
+        let (header, mut page) = match session
             .service
             .ask(Request::Lease(LeaseQuery::After(after)))
             .await?
@@ -279,14 +287,43 @@ pub(super) async fn list(session: &Session, _: Empty) -> Result<LeaseLeasesRespo
         for listed in page.iter().filter(|listed| is_partial && listed.key_count > 0) {
             look_up_with_keys(session, listed.id, |key| check_read(session, key)).await?;
         }
+        let last = page
+            .last()
+            .filter(|_| page.len() == MAX_PAGE_LEASES)
+            .map(|last| last.id);
+        if is_partial {
+            hide_foreign(session, &mut page).await?;
+        }
         leases.extend(page.iter().map(|state| Lease {
             id: state.id.0.cast_signed(),
         }));
-        if page.len() < MAX_PAGE_LEASES {
+        let Some(last) = last else {
             return Ok(LeaseLeasesResponse {
                 header: records::header(&header),
                 leases,
             });
-        }
+        };
+        after = last;
     }
+}
+
+/// Removes the leases of other users that have no keys. Only their ids protect them.
+async fn hide_foreign(session: &Session, page: &mut Vec<LeaseState>) -> Result<()> {
+    let question = HoldingsQuestion::HoldersOf(page.iter().map(|lease| lease.id).collect());
+    let request = Request::Auth(Box::new(AuthRequest::Holdings(question)));
+    let (_, answer) = session.service.ask(request).await?;
+    let Answer::Auth(auth) = &answer else {
+        return Err(errors::unexpected(&answer));
+    };
+    let AuthAnswer::Holdings(Holdings::Holders(holders)) = &**auth else {
+        return Err(errors::unexpected(&answer));
+    };
+    let mut holders = holders.iter();
+    let own = session.login.name().map(Owner::of);
+    page.retain(|lease| {
+        holders
+            .next()
+            .is_some_and(|holder| lease.key_count > 0 || holder.is_none() || *holder == own)
+    });
+    Ok(())
 }

@@ -128,6 +128,9 @@ class Run(ExitStack):
         if exclusions.status_reserved_for_root(request, answers[ETCD]):
             self.rewritten("status_reserved_for_root")
             answers = [self.send(ETCD, request), answers[RAFTKV]]
+        if self.users.is_enabled and caller != self.users.observer:
+            if exclusions.drop_hidden_leases(request, answers[ETCD], answers[RAFTKV], partial(self.send, ETCD)):
+                self.excluded("hidden_leases")
         differed = any(differences(*map(exclusions.comparable, answers)))
         if differed:
             rule, equivalent = exclusions.equivalent(request, answers[ETCD])

@@ -105,6 +105,19 @@ def drop_keys_limited_before_sorting(request, answer):
             answer["kvs"] = len(answer["kvs"])
 
 
+def drop_hidden_leases(request, etcd, raftkv, ask_etcd):
+    """raftkv does not list the leases of other users that have no keys. Returns whether etcd's answer had one."""
+    if not isinstance(request, pb.LeaseLeasesRequest) or "error" in raftkv:
+        return False
+    missing = [lease for lease in etcd.get("leases", []) if lease not in raftkv.get("leases", [])]
+    hidden = [one for one in missing if "keys" not in ask_etcd(pb.LeaseTimeToLiveRequest(ID=int(one["ID"]), keys=True))]
+    for lease in hidden:
+        etcd["leases"].remove(lease)
+    if hidden and not etcd["leases"]:
+        del etcd["leases"]
+    return bool(hidden)
+
+
 def grant_that_etcd_would_store_twice(request, ask_etcd):
     """etcd replaces a permission only if it is the first with its key. Otherwise the old rights stay in force."""
     if not isinstance(request, pb.AuthRoleGrantPermissionRequest):

@@ -27,7 +27,10 @@ impl Trims {
 
 impl Model {
     pub(super) fn follow_version(&mut self, entry: &Entry) {
-        if entry.kind == EntryKind::Configuration && (self.version_in)(&entry.payload) > ClusterVersion::V1 {
+        if entry.kind == EntryKind::Configuration {
+            self.version = self.version.max((self.version_in)(&entry.payload));
+        }
+        if self.version > ClusterVersion::V1 {
             self.trims.unknown_through.get_or_insert(self.revision);
         }
     }

@@ -23,8 +23,8 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, ClusterVersion, Command, Condition, Dialect, ErrorCode, KeySpan, LeaseId, Record, Revision,
-    SessionId, decode_command, split_guard,
+    Answer, ClusterVersion, Command, Condition, Dialect, ErrorCode, KeySpan, LeaseId, Owner, Record,
+    Revision, SessionId, decode_command, split_guard,
 };
 use raftkv_raft::{Entry, EntryKind, Stamp};
 
@@ -145,6 +145,7 @@ struct After {
 /// Model of the replicated store.
 pub struct Model {
     version_in: fn(&[u8]) -> ClusterVersion,
+    version: ClusterVersion,
     revision: u64,
     log_time_us: u64,
     oldest_kept: u64,
@@ -167,6 +168,8 @@ pub struct Model {
     done: HashMap<ProposalId, Vec<Done>>,
     /// Moment of the entry that is being applied.
     moment: Moment,
+    /// The client that a lease of that entry is charged to.
+    caller: Option<Owner>,
     ended: Vec<Ended>,
 }
 
@@ -175,6 +178,7 @@ impl Model {
     pub fn new(version_in: fn(&[u8]) -> ClusterVersion) -> Model {
         Model {
             version_in,
+            version: ClusterVersion::V1,
             revision: 1,
             log_time_us: 0,
             oldest_kept: 1,
@@ -192,6 +196,7 @@ impl Model {
             replayed: hold::Replayed::default(),
             done: HashMap::new(),
             moment: Moment::default(),
+            caller: None,
             ended: Vec::new(),
         }
     }

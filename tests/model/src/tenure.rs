@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use raftkv_protocol::{
-    Answer, Command, ErrorCode, LeaseId, MAX_TTL_MS, Once, Revision, SESSION_WINDOW, SessionId,
-    decode_command,
+    Answer, ClusterVersion, Command, ErrorCode, Guard, LeaseId, MAX_TTL_MS, Once, Owner, Revision,
+    SESSION_WINDOW, SessionId, decode_command, split_guard,
 };
 use raftkv_raft::Entry;
 use raftkv_raft::simulation::mark;
@@ -61,6 +61,8 @@ pub struct Lease {
     pub ttl_ms: u64,
     /// Log time of the expiry.
     pub deadline_us: u64,
+    /// The client that has granted it, from cluster version 4 on.
+    pub caller: Option<Owner>,
     /// Last grant or renewal.
     pub(super) renewed: Moment,
     granted_in: u64,
@@ -159,6 +161,14 @@ impl Model {
     /// Executes the command of an entry as a write of the session in its stamp.
     pub(super) fn execute_entry(&mut self, entry: &Entry, command: &Command<'_>) -> Option<Outcome> {
         (self.passes_guard(entry, command) && self.passes_hold(command)).then_some(())?;
+        self.caller = match split_guard(&entry.payload) {
+            Ok((Some(Guard::User { name, .. } | Guard::File { name, .. }), _))
+                if self.version >= ClusterVersion::V4 =>
+            {
+                Some(Owner::of(&name))
+            }
+            _ => None,
+        };
         let stamp = &entry.stamp;
         if stamp.session == 0 {
             return self.execute(command);
@@ -227,6 +237,9 @@ impl Model {
             return Err(ErrorCode::LeaseExists);
         }
         self.let_lease_live(id, ttl_ms, self.moment.term);
+        let (index, caller) = (self.index(), self.caller);
+        let granted = self.leases.now(&id).map(|lease| Lease { caller, ..*lease });
+        self.leases.set(index, &id, granted);
         Ok(Answer::LeaseGranted { id, ttl_ms })
     }
 
@@ -246,6 +259,7 @@ impl Model {
         let lease = Lease {
             ttl_ms,
             deadline_us: self.log_time_us + lives_ms * 1000,
+            caller: self.leases.now(&id).and_then(|lease| lease.caller),
             renewed: self.moment,
             granted_in,
         };

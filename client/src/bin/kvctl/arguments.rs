@@ -7,7 +7,8 @@ pub(crate) mod prefix_switch;
 use clap::{Parser, Subcommand};
 
 use crate::commands::access::{
-    AuthArguments, CertificateArguments, LimitArguments, RoleArguments, TokenArguments, UserArguments, WhoAmI,
+    AuthArguments, CertificateArguments, LimitArguments, QuotaArguments, RoleArguments, TokenArguments,
+    UserArguments, WhoAmI,
 };
 use crate::commands::backups::{ArchiveArguments, Backup, Export, Import};
 use crate::commands::cluster::{
@@ -86,6 +87,7 @@ pub(crate) enum Command {
     Token(TokenArguments),
     Auth(AuthArguments),
     Limit(LimitArguments),
+    Quota(QuotaArguments),
     Whoami(WhoAmI),
     Completions(Completions),
     #[command(hide = true)]

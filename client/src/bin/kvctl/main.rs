@@ -88,6 +88,7 @@ fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
         Command::Role(role) => Box::pin(role.run(options)),
         Command::Auth(auth) => Box::pin(auth.run(options)),
         Command::Limit(limit) => Box::pin(limit.run(options)),
+        Command::Quota(quota) => Box::pin(quota.run(options)),
         Command::Whoami(whoami) => Box::pin(whoami.run(options)),
         Command::Completions(completions) => return completions.run(Arguments::command()),
         Command::Man(man) => return man.run(Arguments::command()),

@@ -129,6 +129,8 @@ pub use rules::EXPIRIES_PER_ENTRY;
 pub use snapshot::pointer::{current_store, make_current};
 pub use tables::auth::{AuthState, StoredLimit, User};
 #[doc(hidden)]
+pub use tables::holdings::LeaseCallers;
+#[doc(hidden)]
 pub use tables::once::LOCK_KEY_OWNER;
 #[cfg(any(test, feature = "simulation"))]
 #[doc(hidden)]

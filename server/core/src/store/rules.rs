@@ -73,6 +73,9 @@ pub(super) struct Rules {
     pub(super) max_receipts: u64,
     pub(super) max_receipt_bytes: u64,
     pub(super) receipts_per_batch: u64,
+    /// True if a lease is charged to the client that has granted it, whatever its id is, and the stored results of
+    /// sessions have a quota (`tables/shares.rs`).
+    pub(super) charges_callers: bool,
 }
 
 impl Rules {
@@ -108,6 +111,7 @@ impl Rules {
         max_receipts: 10_000_000,
         max_receipt_bytes: 4 << 30,
         receipts_per_batch: 1000,
+        charges_callers: false,
     };
 
     pub(super) const V2: Rules = Rules {
@@ -141,6 +145,7 @@ impl Rules {
     pub(super) const V4: Rules = Rules {
         version: ClusterVersion::V4,
         has_receipts: true,
+        charges_callers: true,
         ..Rules::V3
     };
 

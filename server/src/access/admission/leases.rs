@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, Command, ErrorCode, Failure, Guard, Keys, LeaseId, LeaseQuery, Limits, Request, Response,
+    Answer, Command, ErrorCode, Failure, Guard, Keys, LeaseId, LeaseQuery, Limits, Owner, Request, Response,
 };
 
 use super::super::audit::Entry;
@@ -52,7 +52,7 @@ enum Purpose {
     Show,
     /// The request runs if the client may delete the keys.
     Revoke(Request),
-    /// `named` runs if its random id is free. Otherwise `unnamed` gets another one.
+    /// `named` runs if its id is free, which has only 32 random bits. Otherwise `unnamed` gets another one.
     Grant {
         named: Request,
         unnamed: Request,
@@ -137,7 +137,8 @@ impl Admitted {
             (Request::Lease(LeaseQuery::One(id)), _) => (*id, Purpose::Show),
             (Request::Write(asked), Request::Write(command)) => match decoded(command.encoded())? {
                 Command::GrantLease { id: Some(id), .. }
-                    if matches!(decoded(asked.encoded())?, Command::GrantLease { id: None, .. }) =>
+                    if Owner::of_lease(id).is_some()
+                        && matches!(decoded(asked.encoded())?, Command::GrantLease { id: None, .. }) =>
                 {
                     let (named, unnamed, limits) = (admitted, request, *limits);
                     (

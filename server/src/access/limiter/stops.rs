@@ -1,13 +1,13 @@
 //! Limits with the rate 0. They also refuse requests that no rate counts, and end open streams.
 
-use raftkv_protocol::{Command, KeySpan, LimitScope, Owner, RateLimit, Request, decode_command};
+use raftkv_protocol::{Command, KeySpan, LeaseId, LimitScope, Owner, RateLimit, Request, decode_command};
 
 use super::super::Users;
 use crate::client::Client;
 use crate::rights::{Needs, Rights};
 
 /// Returns whether a limit has room for no call.
-pub(super) fn is_stop(limit: &RateLimit) -> bool {
+pub(in crate::access) fn is_stop(limit: &RateLimit) -> bool {
     limit.calls_per_second == Some(0) || limit.bytes_per_second == Some(0)
 }
 
@@ -53,14 +53,22 @@ fn changes_data(command: &[u8], client: &Client, users: &Users) -> bool {
     match decode_command(command) {
         Ok(Command::Compact { .. } | Command::KeepHistoryFrom { .. } | Command::Replay(_)) => true,
         Ok(Command::Once { command, .. }) => changes_data(command, client, users),
-        // An id that a client has chosen can have the mark of nobody.
-        Ok(Command::RevokeLease { id }) => Owner::of_lease(id).is_some_and(|owner| {
-            let owns = |name: &str| Owner::of(name) == owner;
-            !client.user.as_deref().is_some_and(owns)
-                && users.applied().state().users().any(|(name, _)| owns(name))
-        }),
+        Ok(Command::RevokeLease { id }) => has_foreign_lease(&[id], client, users),
+        Ok(Command::RenewLeases { ids }) => has_foreign_lease(&ids, client, users),
         _ => false,
     }
+}
+
+/// Returns whether one of the leases is charged to another client.
+fn has_foreign_lease(ids: &[LeaseId], client: &Client, users: &Users) -> bool {
+    let (callers, applied) = (users.lease_callers(), users.applied());
+    let own = client.user.as_deref().map(Owner::of);
+    // An id that a client has chosen can have the mark of nobody.
+    let marked = |id| Owner::of_lease(id).filter(|owner| applied.state().name_of(*owner).is_some());
+    let mut holders = ids
+        .iter()
+        .filter_map(|id| callers.of(*id).or_else(|| marked(*id)));
+    holders.any(|holder| Some(holder) != own)
 }
 
 #[cfg(test)]

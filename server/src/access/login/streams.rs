@@ -76,8 +76,8 @@ impl Login {
         let grants = Grants {
             name: self.name().unwrap_or_default().to_owned(),
             rights: Rights::unlimited(),
-            owner: None,
             basis: Basis::Users(Guard::Node),
+            ..Grants::nothing()
         };
         Login {
             grants: Some(Arc::new(grants)),

@@ -7,6 +7,7 @@ mod lockout;
 mod node_rights;
 mod own_password;
 mod proxies;
+mod quotas;
 mod rate_limits;
 mod rate_zero;
 mod tls;

@@ -11,7 +11,7 @@ pub(crate) const LAYOUT: HelpLayout = HelpLayout {
         ("Cluster", "status top member cluster-version scrub"),
         (
             "Users and security",
-            "auth user role token whoami limit certificate",
+            "auth user role token whoami limit quota certificate",
         ),
         ("Shell", "completions"),
     ],

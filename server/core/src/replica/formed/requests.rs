@@ -2,7 +2,8 @@
 
 use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::{
-    Answer, BackupRequest, ClusterVersion, ErrorCode, Failure, Header, Request, RosterRequest, ScrubCommand,
+    Answer, AuthAnswer, AuthRequest, BackupRequest, ClusterVersion, ErrorCode, Failure, Header, Request,
+    RosterRequest, ScrubCommand,
 };
 use raftkv_raft::Time;
 
@@ -97,9 +98,20 @@ impl Formed {
                 let read = self.backups.take_request(&self.core, now, ticket, &backup, out);
                 read.into_iter().for_each(|read| self.reads.push(read));
             }
-            Request::Auth(_) => {
-                let message = "requests about users are served by the node that the client is connected to";
-                out.answer(ticket, self.core.refusal(ErrorCode::BadRequest, message));
+            Request::Auth(auth) => {
+                let response = match &*auth {
+                    // The sender has waited for the acknowledged writes.
+                    AuthRequest::Holdings(question) => {
+                        let answer = AuthAnswer::Holdings(self.core.store.holdings(question));
+                        self.core.respond(Ok(Answer::Auth(Box::new(answer))))
+                    }
+                    _ => {
+                        let message =
+                            "requests about users are served by the node that the client is connected to";
+                        self.core.refusal(ErrorCode::BadRequest, message)
+                    }
+                };
+                out.answer(ticket, response);
             }
             Request::WatchControl(_) => {
                 let message = "no watch with this id exists on this connection";

@@ -7,7 +7,7 @@ use raftkv_protocol::{
     Answer, Branch, Command, Condition, Dialect, LeaseId, Once, Revision, SessionId, Txn, TxnResult,
 };
 use raftkv_raft::simulation::mark;
-use raftkv_raft::{Entry, Index, Stamp};
+use raftkv_raft::{Entry, Stamp};
 
 use super::lookup::Truth;
 use super::machine::Store;
@@ -33,22 +33,22 @@ impl Store {
             return Some(Err(refusal));
         }
         let Some(once) = once_of(&entry.stamp) else {
-            return self.execute(entry.id.index, command);
+            return self.execute(entry, command);
         };
         let (tables, mut context) = self.tables_in_context();
         if let Some(outcome) = tables.sessions.begin_write(once, &mut context) {
             return Some(outcome);
         }
-        let outcome = self.execute(entry.id.index, command)?;
+        let outcome = self.execute(entry, command)?;
         self.tables
             .sessions
             .applied(once, &outcome, self.revision, self.rules);
         Some(outcome)
     }
 
-    /// Executes the command of the entry at `index`. Returns `None` for commands without an answer.
-    pub(super) fn execute(&mut self, index: Index, command: &Command<'_>) -> Option<Outcome> {
-        let name = self.fresh_name(index);
+    /// Executes the command of an entry. Returns `None` for commands without an answer.
+    pub(super) fn execute(&mut self, entry: &Entry, command: &Command<'_>) -> Option<Outcome> {
+        let name = self.fresh_name(entry.id.index);
         let (tables, mut context) = self.tables_in_context();
         let context = &mut context;
         match *command {
@@ -65,9 +65,12 @@ impl Store {
             Command::Once {
                 idempotency_key,
                 command,
-            } => self.execute_once(index, idempotency_key, command),
+            } => self.execute_once(entry, idempotency_key, command),
             Command::Auth(ref change) => Some(Ok(tables.auth.change_auth(change, context))),
-            Command::GrantLease { id, ttl_ms } => Some(tables.leases.grant_lease(name, id, ttl_ms, context)),
+            Command::GrantLease { id, ttl_ms } => {
+                let caller = tables.auth().caller(entry);
+                Some(tables.leases.grant_lease(name, id, ttl_ms, caller, context))
+            }
             Command::RenewLeases { ref ids } => Some(tables.leases.renew_leases(ids, context)),
             Command::RevokeLease { id } => Some(self.revoke_lease(id)),
             Command::OpenSession { ttl_ms } => {

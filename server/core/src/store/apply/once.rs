@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftkv_protocol::{Command, decode_command};
-use raftkv_raft::Index;
+use raftkv_raft::Entry;
 use raftkv_raft::simulation::{mark, mutant};
 
 use super::machine::Store;
@@ -14,14 +14,14 @@ use crate::store::tables::outcome::Outcome;
 
 impl Store {
     /// Executes an encoded command, unless one was executed recently under the same idempotency key.
-    pub(super) fn execute_once(&mut self, index: Index, key: &[u8], command: &[u8]) -> Option<Outcome> {
+    pub(super) fn execute_once(&mut self, entry: &Entry, key: &[u8], command: &[u8]) -> Option<Outcome> {
         let fingerprint = fingerprint(Command::without_drawn_id(command));
         let earlier = self.tables.once.find(key, fingerprint);
         if let Some(outcome) = earlier.or_else(|| self.answer_of_receipt(key, fingerprint)) {
             return Some(outcome);
         }
         let decoded = decode_command(command).expect("a command with an idempotency key was checked");
-        let outcome = self.execute(index, &decoded)?;
+        let outcome = self.execute(entry, &decoded)?;
         self.effects.add(kind::REMEMBERED, fingerprint);
         let (command, result) = ((key, fingerprint), (&outcome, self.revision));
         let (tables, mut context) = self.tables_in_context();
@@ -29,7 +29,9 @@ impl Store {
             tables.batches.remember(command, result, &mut context);
         } else {
             let (log_time_us, rules) = (context.log_time_us, context.rules);
-            tables.once.remember(index, command, log_time_us, result, rules);
+            tables
+                .once
+                .remember(entry.id.index, command, log_time_us, result, rules);
         }
         Some(outcome)
     }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use raftkv_protocol::archive::{ChangeCursor, Digests, Moment, Source};
+use raftkv_protocol::internal::{Holdings, HoldingsQuestion};
 use raftkv_protocol::{Hold, LeaseId, LeaseState, Revision};
 use raftkv_raft::Entry;
 
@@ -12,6 +13,7 @@ use crate::store::reads::empty_ranges::EmptyRange;
 use crate::store::reads::scrub::{ScrubJob, ScrubNumber, ScrubWanted};
 use crate::store::reads::state::MemoryView;
 use crate::store::tables::auth::AuthState;
+use crate::store::tables::holdings::LeaseCallers;
 
 impl Store {
     /// Takes a snapshot of the memtables.
@@ -133,6 +135,22 @@ impl Store {
     #[must_use]
     pub fn auth(&self) -> &AuthState {
         self.tables.auth()
+    }
+
+    /// The clients that have granted the leases. The method is unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lease_callers(&self) -> LeaseCallers {
+        self.tables.lease_callers()
+    }
+
+    /// Returns whether a new lease is charged to the client that grants it, whatever its id is.
+    pub(crate) fn charges_callers(&self) -> bool {
+        self.rules.charges_callers
+    }
+
+    pub(crate) fn holdings(&self, question: &HoldingsQuestion) -> Holdings {
+        self.tables.holdings(question)
     }
 
     /// The revision below which no watch can begin, because a client or an import has compacted it. At cluster

@@ -57,7 +57,11 @@ pub fn load_state<B: Base, D: Disk>(
     }
     for (id, ttl_ms) in leases {
         let deadline_us = summary.log_time_us.saturating_add(ttl_ms.saturating_mul(1000));
-        let lease = StoredLease { ttl_ms, deadline_us };
+        let lease = StoredLease {
+            ttl_ms,
+            deadline_us,
+            caller: None,
+        };
         builder.set(&rows::lease_row(id), Some(&lease.encode()))?;
     }
     builder.commit(&flush_metadata_of(&summary, member, file.time_us()))?;

@@ -18,6 +18,8 @@ use crate::store::records::key::Key;
 use crate::store::records::rows;
 
 const FORMAT_VERSION: u8 = 1;
+/// The format of a lease with a caller, from cluster version 4 on.
+const WITH_CALLER: u8 = 2;
 
 /// Approximate memory use of a lease changed since the last freeze, in bytes: its id, and the nodes that the
 /// table no longer shares with the previous memtable's copy.
@@ -30,15 +32,26 @@ pub(in crate::store) struct StoredLease {
     pub(in crate::store) ttl_ms: u64,
     /// Log time at which the lease expires, in microseconds.
     pub(in crate::store) deadline_us: u64,
+    /// The client that has granted the lease, if its entry named one.
+    pub(in crate::store) caller: Option<Owner>,
 }
 
 impl StoredLease {
-    /// Encodes the value of the lease's row: version, time to live, deadline; little-endian.
+    /// The client that the lease with this id is charged to.
+    pub(super) fn holder(self, id: LeaseId) -> Option<Owner> {
+        self.caller.or(Owner::of_lease(id))
+    }
+
+    /// Encodes the value of the lease's row: version, time to live, deadline, and the first id of the caller, if
+    /// there is one; little-endian.
     pub(in crate::store) fn encode(self) -> Bytes {
-        let mut out = BytesMut::with_capacity(17);
-        out.put_u8(FORMAT_VERSION);
+        let mut out = BytesMut::with_capacity(25);
+        out.put_u8(self.caller.map_or(FORMAT_VERSION, |_| WITH_CALLER));
         out.put_u64_le(self.ttl_ms);
         out.put_u64_le(self.deadline_us);
+        if let Some(caller) = self.caller {
+            out.put_u64_le(caller.id(0));
+        }
         out.freeze()
     }
 
@@ -47,15 +60,19 @@ impl StoredLease {
     /// # Errors
     /// A description of the problem, if the bytes are invalid or of an unknown version.
     pub(in crate::store) fn decode(mut bytes: &[u8]) -> Result<StoredLease, &'static str> {
-        if bytes.len() != 17 {
-            return Err("a lease does not have 17 bytes");
-        }
-        if bytes.get_u8() != FORMAT_VERSION {
-            return Err("a lease has an unknown format version");
-        }
+        let has_caller = match (bytes.try_get_u8().ok(), bytes.len()) {
+            (Some(FORMAT_VERSION), 16) => false,
+            (Some(WITH_CALLER), 24) => true,
+            (None | Some(FORMAT_VERSION | WITH_CALLER), _) => return Err("a lease has a wrong length"),
+            _ => return Err("a lease has an unknown format version"),
+        };
+        let (ttl_ms, deadline_us) = (bytes.get_u64_le(), bytes.get_u64_le());
+        let caller = has_caller
+            .then(|| Owner::of_lease(LeaseId(bytes.get_u64_le())).ok_or("a lease has an invalid caller"));
         Ok(StoredLease {
-            ttl_ms: bytes.get_u64_le(),
-            deadline_us: bytes.get_u64_le(),
+            ttl_ms,
+            deadline_us,
+            caller: caller.transpose()?,
         })
     }
 }
@@ -66,13 +83,13 @@ pub(in crate::store) type LeaseMap = imbl::OrdMap<LeaseId, StoredLease>;
 /// All leases and their keys.
 ///
 /// # Invariants
-/// * `due` has each lease of `table` once, by its deadline; `owned` counts the leases of each owner.
+/// * `due` has each lease of `table` once, by its deadline; `owned` counts the leases of each holder.
 /// * `attached` and `keys` contain the same pairs, only with leases in `table`; no set in `keys` is empty. The
 ///   keys of an ended lease stay in `attached` until the same entry deletes them.
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Leases {
     table: LeaseMap,
-    owned: Shares,
+    pub(super) owned: Shares,
     due: BTreeSet<(u64, LeaseId)>,
     keys: BTreeMap<LeaseId, KeySet>,
     attached: BTreeMap<Key, LeaseId>,
@@ -163,7 +180,7 @@ impl Leases {
         self.attached.get(key).copied()
     }
 
-    /// Grants a lease, or changes the deadline of an existing one.
+    /// Grants a lease, or changes the times of an existing one. Its caller must stay the same.
     pub(super) fn set(&mut self, id: LeaseId, lease: StoredLease) {
         looks::at_one();
         if let Some(old) = self.table.insert(id, lease) {
@@ -171,7 +188,7 @@ impl Leases {
             mark("lease renewed");
             planted!("X19_renewal_of_a_lease_not_stored" => { self.due.insert((lease.deadline_us, id)); return });
         } else {
-            self.owned.add(Owner::of_lease(id));
+            self.owned.add(lease.holder(id), 1);
         }
         self.due.insert((lease.deadline_us, id));
         self.changed.insert(id);
@@ -182,7 +199,7 @@ impl Leases {
         looks::at_one();
         if let Some(lease) = self.table.remove(&id) {
             self.due.remove(&(lease.deadline_us, id));
-            self.owned.remove(Owner::of_lease(id));
+            self.owned.remove(lease.holder(id), 1);
         }
         self.changed.insert(id);
         self.keys.remove(&id).unwrap_or_default().keys
@@ -233,7 +250,7 @@ impl Table for Leases {
             let id = LeaseId(rows::number_of_row(key).ok_or(SHORT_KEY)?);
             let lease = StoredLease::decode(value)?;
             self.due.insert((lease.deadline_us, id));
-            self.owned.add(Owner::of_lease(id));
+            self.owned.add(lease.holder(id), 1);
             self.table.insert(id, lease);
         } else {
             planted!("lease_comes_back_without_its_keys" => return Ok(()));
@@ -289,6 +306,7 @@ mod tests {
         let lease = StoredLease {
             ttl_ms: 0x0102,
             deadline_us: 7,
+            caller: None,
         };
         let golden = [1, 2, 1, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0];
         assert_eq!(lease.encode()[..], golden);
@@ -298,11 +316,26 @@ mod tests {
     }
 
     #[test]
+    fn the_bytes_of_a_lease_with_a_caller_never_change() {
+        let lease = StoredLease {
+            ttl_ms: 1,
+            deadline_us: 7,
+            caller: Owner::of_lease(LeaseId(0x2102_0304 << 32)),
+        };
+        let times = [1, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0];
+        let golden = [&[2], &times[..], &[0, 0, 0, 0, 4, 3, 2, 0x21]].concat();
+        assert_eq!(lease.encode(), golden);
+        assert_eq!(StoredLease::decode(&golden), Ok(lease));
+        assert!(StoredLease::decode(&[2; 25]).is_err() && StoredLease::decode(&[]).is_err());
+    }
+
+    #[test]
     fn a_key_hangs_on_one_lease_at_a_time() {
         let (mut leases, key) = (Leases::default(), Key::from(&b"k"[..]));
         let lease = StoredLease {
             ttl_ms: 1,
             deadline_us: 1,
+            caller: None,
         };
         leases.set(LeaseId(1), lease);
         leases.set(LeaseId(2), lease);

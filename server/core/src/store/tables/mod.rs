@@ -15,6 +15,7 @@
 //! hold.rs         table of the hold that keeps clients from writing
 //! deadlines.rs    index of keys that can expire
 //! shares.rs       quotas: the part of these tables that one client can use
+//! holdings.rs     the part that each client uses
 //! outcome.rs      results of commands, stored for retries
 //! planted.rs      wrong logic of planted bugs
 //! ```
@@ -40,6 +41,7 @@ pub(super) mod compactions;
 pub(super) mod context;
 mod deadlines;
 pub(super) mod hold;
+pub(super) mod holdings;
 pub(super) mod leases;
 pub(super) mod once;
 pub(super) mod outcome;

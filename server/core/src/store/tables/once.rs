@@ -165,6 +165,12 @@ struct Share {
 }
 
 impl OnceTable {
+    /// Number of the keys of each owner.
+    pub(super) fn counts_by_owner(&self) -> impl Iterator<Item = (Option<Owner>, u64)> {
+        let shares = self.by_owner.iter();
+        shares.map(|(owner, share)| (*owner, share.indexes.len() as u64))
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Index, &Remembered)> {
         self.by_index.iter()
     }

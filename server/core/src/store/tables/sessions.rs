@@ -11,12 +11,12 @@ mod planted;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use raftkv_protocol::{ErrorCode, Failure, Once, Owner, Revision, SESSION_WINDOW, SessionId};
+use raftkv_protocol::{Answer, ErrorCode, Failure, Once, Owner, Revision, SESSION_WINDOW, SessionId};
 use raftkv_raft::simulation::{mark, planted};
 use serde::{Deserialize, Serialize};
 
 use super::outcome::{Kept, Outcome};
-use super::shares::Shares;
+use super::shares::{Shares, share_of};
 use super::{ChangedRows, SHORT_KEY, Table};
 use crate::store::base::Row;
 use crate::store::records::rows;
@@ -157,11 +157,13 @@ pub(super) enum MembershipStatus {
 /// # Invariants
 /// * `hints` contains each session once, at its `hint_us`, which is never later than its deadline: a write
 ///   moves only the deadline.
-/// * `kept_bytes` is the sum over all sessions; `owned` counts the sessions of each owner.
+/// * `kept_bytes` is the sum over all sessions; `owned` counts the sessions of each owner, and `owned_bytes` their
+///   `kept_bytes`.
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Sessions {
     by_id: BTreeMap<SessionId, Session>,
-    owned: Shares,
+    pub(super) owned: Shares,
+    owned_bytes: Shares,
     hints: BTreeSet<(u64, SessionId)>,
     /// Sessions opened, used or ended since the last freeze; can contain duplicates.
     changed: Vec<SessionId>,
@@ -183,12 +185,18 @@ impl Sessions {
         self.owned.of(owner)
     }
 
+    /// The sessions of an owner, ascending.
+    pub(super) fn ids_of(&self, owner: Owner) -> impl Iterator<Item = SessionId> {
+        let own = SessionId(owner.id(0))..=SessionId(owner.id(u32::MAX));
+        self.by_id.range(own).map(|(id, _)| *id)
+    }
+
     /// Opens a new session.
     pub(super) fn open(&mut self, id: SessionId, ttl_ms: u64, deadline_us: u64) {
         let session = Session::new(ttl_ms, deadline_us);
         self.hints.insert((session.hint_us, id));
         self.by_id.insert(id, session);
-        self.owned.add(Owner::of_session(id));
+        self.owned.add(Owner::of_session(id), 1);
         self.changed.push(id);
         self.changed_bytes += ROW_BYTES;
     }
@@ -216,7 +224,8 @@ impl Sessions {
             return false;
         };
         self.hints.remove(&(session.hint_us, id));
-        self.owned.remove(Owner::of_session(id));
+        self.owned.remove(Owner::of_session(id), 1);
+        self.owned_bytes.remove(Owner::of_session(id), session.kept_bytes);
         self.kept_bytes -= session.kept_bytes;
         self.changed.push(id);
         self.changed_bytes += ROW_BYTES;
@@ -227,7 +236,9 @@ impl Sessions {
     pub(super) fn membership_status(&mut self, once: Once) -> MembershipStatus {
         let session = self.by_id.get_mut(&once.session);
         let session = session.expect("the caller has checked that it exists");
-        self.kept_bytes -= session.acknowledge(once.first_unacknowledged);
+        let freed = session.acknowledge(once.first_unacknowledged);
+        self.kept_bytes -= freed;
+        self.owned_bytes.remove(Owner::of_session(once.session), freed);
         let Some(at) = once.sequence.checked_sub(session.first_unacknowledged) else {
             mark("session: copy after its acknowledgement refused");
             return MembershipStatus::Answered(Err(forgotten(once, session.first_unacknowledged)));
@@ -257,9 +268,15 @@ impl Sessions {
         let Some(session) = self.by_id.get_mut(&once.session) else {
             return;
         };
-        let room =
+        let owner = Owner::of_session(once.session);
+        let mut room =
             (MAX_BYTES_PER_SESSION - session.kept_bytes).min(MAX_BYTES.saturating_sub(self.kept_bytes));
+        // The result of a put takes no room, and is too frequent for a needless search.
+        if rules.charges_callers && !matches!(outcome, Ok(Answer::Put { .. })) {
+            room = room.min(share_of(MAX_BYTES).saturating_sub(self.owned_bytes.of(owner)));
+        }
         let kept = Kept::of(outcome, revision, room, rules);
+        self.owned_bytes.add(owner, kept.size_bytes());
         self.kept_bytes += kept.size_bytes();
         self.changed_bytes += kept.size_bytes() as u64;
         let at = once.sequence - session.first_unacknowledged;
@@ -300,8 +317,9 @@ impl Table for Sessions {
         let session = Session::decode(value)?;
         planted!("X19_answers_of_sessions_lost_at_a_restart" => let session = session.without_answers());
         self.kept_bytes += session.kept_bytes;
+        self.owned_bytes.add(Owner::of_session(id), session.kept_bytes);
         self.hints.insert((session.hint_us, id));
-        self.owned.add(Owner::of_session(id));
+        self.owned.add(Owner::of_session(id), 1);
         self.by_id.insert(id, session);
         Ok(())
     }
@@ -358,7 +376,6 @@ fn too_far_ahead(once: Once) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raftkv_protocol::Answer;
 
     const ID: SessionId = SessionId(7);
 
@@ -457,5 +474,49 @@ mod tests {
         assert_eq!(sessions.first_due(500), Some((500, ID)));
         assert!(sessions.end(ID) && !sessions.end(ID));
         assert_eq!(sessions.next_us(), None);
+    }
+
+    #[test]
+    fn from_version_4_on_one_client_cannot_take_the_room_for_all_results() {
+        let [alice, bob] = ["alice", "bob"].map(Owner::of);
+        let large = |length| {
+            let message = "x".repeat(length);
+            Err(Failure::new(ErrorCode::BadRequest, message))
+        };
+        for (rules, has_quota) in [(Rules::V3, false), (Rules::V4, true)] {
+            // Refusals with their full size are the cheapest large results.
+            let rules = Rules {
+                has_fixed_size_refusals: false,
+                ..rules
+            };
+            let mut sessions = Sessions::default();
+            let write = |sessions: &mut Sessions, owner: Owner, number| {
+                let session = SessionId(owner.id(number));
+                let once = Once {
+                    session,
+                    ..once(1, 1)
+                };
+                sessions.open(session, 10, 100);
+                sessions.applied(once, &large(60_000), Revision(1), &rules);
+                sessions.by_id[&session].kept_bytes > 0
+            };
+            let kept = (0..600)
+                .filter(|number| write(&mut sessions, alice, *number))
+                .count();
+            assert_eq!(kept, if has_quota { 559 } else { 600 });
+            assert!(write(&mut sessions, bob, 0));
+            // An acknowledgement and the end of a session each free their room.
+            let session = SessionId(alice.id(0));
+            assert!(is_fresh(
+                &mut sessions,
+                Once {
+                    session,
+                    ..once(2, 2)
+                }
+            ));
+            assert!(sessions.end(SessionId(alice.id(1))));
+            let again = [600, 601, 602].map(|number| write(&mut sessions, alice, number));
+            assert_eq!(again, [true, true, !has_quota]);
+        }
     }
 }

@@ -1,9 +1,17 @@
 //! Quotas: the number of leases or sessions that each client uses, so that one client cannot use up the total
-//! limit. Clients with unrestricted permissions are not counted, because their ids contain no owner.
+//! limit. The id of a session names its client. A lease records its [`Caller`], or else its id names the client too.
+//! Administrators have no quota.
 
 use std::collections::BTreeMap;
 
 use raftkv_protocol::{ErrorCode, Failure, Owner};
+
+/// The client that the guard of an entry names.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Caller {
+    pub(super) owner: Owner,
+    pub(super) has_quota: bool,
+}
 
 /// Quota of one client, given the total limit.
 pub(super) const fn share_of(most: usize) -> usize {
@@ -27,26 +35,32 @@ pub(super) fn check_room(
     Err(Failure::new(ErrorCode::Overloaded, message))
 }
 
-/// Number of leases or sessions of each owner.
+/// Number of leases, sessions or bytes of each owner.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shares(BTreeMap<Owner, usize>);
 
 impl Shares {
-    pub(super) fn add(&mut self, owner: Option<Owner>) {
-        if let Some(owner) = owner {
-            *self.0.entry(owner).or_default() += 1;
+    pub(super) fn add(&mut self, owner: Option<Owner>, amount: usize) {
+        if let Some(owner) = owner.filter(|_| amount > 0) {
+            *self.0.entry(owner).or_default() += amount;
         }
     }
 
-    pub(super) fn remove(&mut self, owner: Option<Owner>) {
-        let Some(owner) = owner else { return };
+    pub(super) fn remove(&mut self, owner: Option<Owner>, amount: usize) {
+        let Some(owner) = owner.filter(|_| amount > 0) else {
+            return;
+        };
         let left = self.0.get_mut(&owner).map(|count| {
-            *count -= 1;
+            *count -= amount;
             *count
         });
         if left == Some(0) {
             self.0.remove(&owner);
         }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Owner, u64)> {
+        self.0.iter().map(|(owner, count)| (*owner, *count as u64))
     }
 
     /// Number of an owner; 0 for `None`.
@@ -64,11 +78,11 @@ mod tests {
         let (alice, bob) = (Owner::of("alice"), Owner::of("bob"));
         let mut shares = Shares::default();
         for owner in [Some(alice), None, Some(alice), Some(bob)] {
-            shares.add(owner);
+            shares.add(owner, 1);
         }
-        shares.remove(Some(alice));
-        shares.remove(Some(bob));
-        shares.remove(None);
+        shares.remove(Some(alice), 1);
+        shares.remove(Some(bob), 1);
+        shares.remove(None, 1);
         assert_eq!((shares.of(Some(alice)), shares.of(Some(bob))), (1, 0));
         assert_eq!(shares.0.len(), 1);
     }

@@ -288,8 +288,10 @@ impl Observer {
     /// Checks leases with their attached keys, sessions with their answers, and users, as of one entry.
     fn check_tenure(&self, index: u64, revision: u64, tables: &Tables) -> Result<(), String> {
         let leases = self.model.leases_at(index);
-        let leases = leases.map(|(id, lease)| (*id, lease.ttl_ms, lease.deadline_us));
-        are_same("the leases in the LSM store", tables.leases(), leases)?;
+        let leases = leases.map(|(id, lease)| ((*id, lease.ttl_ms, lease.deadline_us), lease.caller));
+        let callers = tables.lease_callers();
+        let stored = tables.leases().map(|lease| (lease, callers.of(lease.0)));
+        are_same("the leases in the LSM store", stored, leases)?;
         let on = |id: LeaseId| {
             let keys = self.model.keys_on(id, revision).into_iter();
             keys.map(move |key| (id, key))

@@ -9,6 +9,7 @@ use raftkv_raft::Entry;
 
 use super::{AuthState, User};
 use crate::store::tables::leases::Leases;
+use crate::store::tables::shares::Caller;
 
 impl AuthState {
     /// The guard for the present rights of a user, who has logged in with the token of this hash, if any.
@@ -62,6 +63,20 @@ impl AuthState {
             Some(token) => stored(token).is_some_and(|stored| stored.since == *token_since),
             None => self.user(name).is_some_and(|user| user.password_since <= *since),
         }
+    }
+
+    /// The client that the guard of an entry names.
+    pub(in crate::store) fn caller(&self, entry: &Entry) -> Option<Caller> {
+        let (guard, _) = split_guard(&entry.payload).expect("the command was decoded");
+        let (owner, has_quota) = match guard? {
+            Guard::User { name, .. } => (
+                Owner::of(&name),
+                !self.user(&name).is_some_and(User::is_administrator),
+            ),
+            Guard::File { name, .. } => (Owner::of(&name), true),
+            Guard::Local | Guard::Public { .. } | Guard::Node => return None,
+        };
+        Some(Caller { owner, has_quota })
     }
 
     /// Checks that the client of an entry still has the rights with which it was admitted, and that it may

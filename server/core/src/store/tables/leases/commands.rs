@@ -9,7 +9,7 @@ use crate::store::effects::kind;
 use crate::store::rules::Rules;
 use crate::store::tables::context::Context;
 use crate::store::tables::outcome::Outcome;
-use crate::store::tables::shares::check_room;
+use crate::store::tables::shares::{Caller, check_room};
 
 /// Distance between the lease ids that the store tries. It is odd, so the search reaches every id. It is large,
 /// so the search leaves a block of used ids at once, and does not take the id of a later entry.
@@ -25,6 +25,7 @@ impl Leases {
         name: u64,
         id: Option<LeaseId>,
         ttl_ms: u64,
+        caller: Option<Caller>,
         context: &mut Context<'_>,
     ) -> Outcome {
         let id = id.unwrap_or_else(|| self.unused_lease_id(name, context.rules));
@@ -32,13 +33,22 @@ impl Leases {
             let message = format!("lease {id} already exists; nothing was changed");
             return Err(Failure::new(ErrorCode::LeaseExists, message));
         }
+        let caller = caller.filter(|_| context.rules.charges_callers);
+        let limited = match caller {
+            Some(Caller { owner, has_quota }) => has_quota.then_some(owner),
+            None => Owner::of_lease(id),
+        };
         check_room(
             "leases",
-            (self.count(), self.count_of(Owner::of_lease(id))),
+            (self.count(), self.count_of(limited)),
             context.rules.max_leases,
             "attach more keys to each lease, and revoke unused ones",
         )?;
-        self.set_lease(id, ttl_ms, context);
+        let caller = caller.map(|caller| caller.owner);
+        self.start(id, ttl_ms, caller, context);
+        if let Some(caller) = caller {
+            context.effects.add(kind::LEASE_CALLER, caller.id(0));
+        }
         Ok(Answer::LeaseGranted { id, ttl_ms })
     }
 
@@ -55,28 +65,40 @@ impl Leases {
     pub(in crate::store) fn renew_leases(&mut self, ids: &[LeaseId], context: &mut Context<'_>) -> Outcome {
         let mut renewed = Vec::with_capacity(ids.len());
         for id in ids {
-            let ttl_ms = self.get(*id).map(|lease| lease.ttl_ms);
-            if let Some(ttl_ms) = ttl_ms {
-                self.set_lease(*id, ttl_ms, context);
+            let lease = self.get(*id).copied();
+            if let Some(lease) = lease {
+                self.start(*id, lease.ttl_ms, lease.caller, context);
             }
-            renewed.push(ttl_ms);
+            renewed.push(lease.map(|lease| lease.ttl_ms));
         }
         Ok(Answer::LeasesRenewed(renewed))
     }
 
-    /// Creates or renews a lease. No lease expires during a hold.
+    /// Creates a lease without a caller, or renews one with this time to live.
     pub(in crate::store) fn set_lease(&mut self, id: LeaseId, ttl_ms: u64, context: &mut Context<'_>) {
+        self.start(id, ttl_ms, self.get(id).and_then(|lease| lease.caller), context);
+    }
+
+    /// Starts the time to live of a lease. No lease expires during a hold.
+    fn start(&mut self, id: LeaseId, ttl_ms: u64, caller: Option<Owner>, context: &mut Context<'_>) {
         let deadline_us = context.deadline_after(if context.is_on_hold { MAX_TTL_MS } else { ttl_ms });
-        self.set(id, StoredLease { ttl_ms, deadline_us });
+        self.set(
+            id,
+            StoredLease {
+                ttl_ms,
+                deadline_us,
+                caller,
+            },
+        );
         context.effects.add(kind::LEASE_SET, id.0);
         context.effects.add(ttl_ms, deadline_us);
     }
 
     /// Lets a lease end after `remaining_ms`, unless it is renewed.
     pub(in crate::store) fn shorten_lease(&mut self, id: LeaseId, remaining_ms: u64, context: &Context<'_>) {
-        if let Some(&StoredLease { ttl_ms, .. }) = self.get(id) {
-            let deadline_us = context.deadline_after(remaining_ms.min(ttl_ms));
-            self.set(id, StoredLease { ttl_ms, deadline_us });
+        if let Some(&lease) = self.get(id) {
+            let deadline_us = context.deadline_after(remaining_ms.min(lease.ttl_ms));
+            self.set(id, StoredLease { deadline_us, ..lease });
         }
     }
 

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use raftkv_protocol::Revision;
+use raftkv_protocol::{Owner, Revision, SessionId};
 use raftkv_raft::simulation::planted;
 use serde::{Deserialize, Serialize};
 
@@ -111,6 +111,12 @@ impl Batches {
     /// Number of receipts in all batches.
     pub(in crate::store) fn key_count(&self) -> u64 {
         self.size.keys
+    }
+
+    /// Number of the receipts of each owner.
+    pub(in crate::store) fn counts_by_owner(&self) -> impl Iterator<Item = (Option<Owner>, u64)> {
+        let shares = self.by_owner.iter();
+        shares.map(|(owner, share)| (Owner::of_session(SessionId(*owner)), share.size.keys))
     }
 
     /// The latest expiry of a receipt that a limit has displaced, in microseconds of log time.
