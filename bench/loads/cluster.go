@@ -57,6 +57,8 @@ type cluster struct {
 	hasNativeKeys bool
 	// The quiet client of a flood also opens new connections.
 	isShortOfConnections bool
+	// The quiet client of a flood also takes a lock with a new lease.
+	isShortOfLeases bool
 }
 
 // The ports lie below those of outgoing connections, of which the loads open thousands.

@@ -3,7 +3,9 @@ package main
 import (
 	"context"
 	"fmt"
+	"hash/crc32"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
@@ -26,6 +28,7 @@ var floods = []flood{
 	{"stalled", largeValues, false, stalledReaders, "50 connections that ask for 10 MB and read nothing"},
 	{"watches", nothing, false, leakedWatches, "up to 150,000 watches on 300 streams, none of which is cancelled"},
 	{"connections", fewConnections, false, manyConnections, "2,000 connections with a watch each, where 500 are free"},
+	{"leases", usersWithLeases, true, chosenLeases, "1,000 grants at once, with ids in the range of the quiet user"},
 	{"logins", users, true, logins, "64 logins at once, with right and wrong passwords"},
 }
 
@@ -71,6 +74,11 @@ func users(c *cluster) {
 		must(c.UserGrantRole(ctx, user, role))
 	}
 	must(c.AuthEnable(ctx))
+}
+
+func usersWithLeases(c *cluster) {
+	c.isShortOfLeases = true
+	users(c)
 }
 
 // A flooder sends calls until its context ends.
@@ -221,6 +229,19 @@ func manyConnections(f *flooder) {
 				_, err = stream.Recv()
 			}
 		}
+	})
+}
+
+// chosenLeases grants leases that outlast the flood. Their ids begin with raftkv's hash of the name "quiet".
+func chosenLeases(f *flooder) {
+	hash := crc32.Checksum([]byte("quiet"), crc32.MakeTable(crc32.Castagnoli))
+	last := int64(hash>>3|1<<29) << 32
+	user := asUser(f, f.node.dialFrom(f, floodAddress), "flood")
+	f.spread(1000, 10, func(connection *grpc.ClientConn, _ int) {
+		f.repeat(func(int) error {
+			grant := &pb.LeaseGrantRequest{ID: atomic.AddInt64(&last, 1), TTL: 3600}
+			return errorOf(pb.NewLeaseClient(connection).LeaseGrant(user, grant))
+		})
 	})
 }
 

@@ -99,6 +99,7 @@ func (f flood) endure(store store) *verdict {
 	if c.isShortOfConnections {
 		quiet.connectsTo = c.leader
 	}
+	quiet.takesLocks = c.isShortOfLeases
 	stopQuiet := quiet.start(&v.quiet)
 
 	flooding, end := context.WithTimeout(ctx, *duration)

@@ -76,6 +76,8 @@ type quiet struct {
 	large      []byte
 	// The node to which it opens a new connection each second, if any.
 	connectsTo *node
+	// It takes a further lock with a new lease each second.
+	takesLocks bool
 }
 
 func newQuiet(ctx context.Context, n *node, hasUsers bool) *quiet {
@@ -99,6 +101,9 @@ func (q *quiet) start(calls *series) (stop func()) {
 	}
 	if q.connectsTo != nil {
 		eachSecond = append(eachSecond, q.connect)
+	}
+	if q.takesLocks {
+		eachSecond = append(eachSecond, q.lockAnew)
 	}
 	var running sync.WaitGroup
 	begin := func(call func(context.Context) error) {
@@ -152,6 +157,19 @@ func (q *quiet) list(ctx context.Context) error {
 func (q *quiet) connect(ctx context.Context) error {
 	kv := pb.NewKVClient(q.connectsTo.dialFrom(ctx, quietAddress))
 	return errorOf(kv.Range(ctx, &pb.RangeRequest{Key: []byte("quiet/small")}))
+}
+
+func (q *quiet) lockAnew(ctx context.Context) error {
+	leases := pb.NewLeaseClient(q.connection)
+	lease, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: leaseSeconds})
+	if err != nil {
+		return err
+	}
+	lock := &lockpb.LockRequest{Name: []byte(fmt.Sprint("quiet/brief", lease.ID)), Lease: lease.ID}
+	if _, err := lockpb.NewLockClient(q.connection).Lock(ctx, lock); err != nil {
+		return err
+	}
+	return errorOf(leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease.ID}))
 }
 
 func (q *quiet) logIn(ctx context.Context) error {
