@@ -58,13 +58,17 @@ pub(super) async fn grant(session: &Session, request: LeaseGrantRequest) -> Resu
     }
 }
 
+/// Refuses the leases of others to a client with the rate 0. Renewals and revocations have no meter that would.
+fn check_rate_0(session: &Session, command: &Command<'_>) -> Result<()> {
+    let command = CheckedCommand::new(command, session.limits()).map_err(errors::of_write)?;
+    session.count(&Request::Write(command))
+}
+
 pub(super) async fn revoke(session: &Session, lease: Lease) -> Result<Done> {
-    match session
-        .write(&Command::RevokeLease {
-            id: LeaseId(lease.id.cast_unsigned()),
-        })
-        .await?
-    {
+    let id = LeaseId(lease.id.cast_unsigned());
+    let revocation = Command::RevokeLease { id };
+    check_rate_0(session, &revocation)?;
+    match session.write(&revocation).await? {
         (header, Answer::LeaseRevoked { revision, .. }) => Ok(Done {
             header: records::header_at(&header, revision),
         }),
@@ -152,9 +156,7 @@ async fn renew(session: &Session, leases: &[Lease]) -> Result<Vec<LeaseResponse>
 /// Writes a renewal. A short lease cannot wait for the timeout of a leader that is cut off, so the renewal is
 /// repeated at each new leader. Without one it fails early, and the client continues at another node.
 async fn write_renewal(session: &Session, renewal: &Command<'_>) -> Result<(Header, Answer)> {
-    // The meter of a stream has the limits of its start.
-    let counted = CheckedCommand::new(renewal, session.limits()).map_err(errors::of_write)?;
-    session.count(&Request::Write(counted))?;
+    check_rate_0(session, renewal)?;
     let service = &session.service;
     let state = service.node.state();
     let deadline = Instant::now() + service.settings.request_timeout;
