@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use raftkv_protocol::{ErrorCode, Failure, Owner};
 
-/// The client that the guard of an entry names.
+/// The client that the guard of an entry names (R105).
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Caller {
     pub(super) owner: Owner,
