@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use raftkv_protocol::{Address, NodeName};
 
-use super::etcd_directory::{Directories, lock};
+use super::etcd_directory::{Directories, former_members, lock};
 use super::etcd_import::Others;
 use super::etcd_member;
 use crate::config::{
@@ -49,17 +49,33 @@ pub fn run_etcd(invocation: &Invocation, etcd: &EtcdSettings, config: Config) ->
     // The data directory is a subdirectory of etcd's, and the node has no peers yet.
     let mut settings = ServerSettings::new(&config, Some(invocation)).map_err(ServerError::from)?;
     open_etcd_data(etcd, &mut settings)?;
-    if !has_log(&config.data_dir) && settings.network.endpoints.join.is_empty() {
-        use_initial_cluster(etcd, &config.name, &mut settings.network)?;
-    } else if !etcd.is_existing && is_restored(&config.data_dir) {
+    let is_empty = !has_log(&config.data_dir);
+    let is_restored = is_restored(&config.data_dir) && !(etcd.is_existing && etcd.forces_new_cluster);
+    let network = &mut settings.network;
+    let listed = etcd.initial_cluster().into_iter().flatten();
+    let others = listed.filter(|(name, _)| *name != config.name);
+    let others: Vec<_> = others
+        .map(|(name, address)| (name, Address::from(&address)))
+        .collect();
+    if is_empty && network.endpoints.join.is_empty() {
+        use_initial_cluster(etcd, &config.name, network)?;
+    } else if is_restored {
         // The other members may have restored the same file. A member starts with any list.
-        if let Err(error) = use_initial_cluster(etcd, &config.name, &mut settings.network) {
-            tracing::warn!("this restored node does not look for other members: {error}");
+        match use_initial_cluster(etcd, &config.name, network) {
+            Ok(()) => network.peers.clone_from(&others),
+            Err(error) => tracing::warn!("this restored node does not use its list of members: {error}"),
         }
     }
-    let listed = etcd.initial_cluster().into_iter().flatten();
-    let others = listed.filter(|(name, _)| *name != config.name && !etcd.forces_new_cluster);
-    settings.network.contacts = others.map(|(_, address)| Address::from(&address)).collect();
+    if !etcd.forces_new_cluster {
+        network.contacts = others.iter().map(|(_, address)| address.clone()).collect();
+        if is_restored || (is_empty && network.endpoints.join.is_empty()) {
+            let is_listed =
+                |name: &NodeName| *name == config.name || others.iter().any(|(other, _)| other == name);
+            let former = former_members(&config.data_dir).into_iter();
+            let unlisted = former.filter(|member| !is_listed(&member.name));
+            network.contacts.extend(unlisted.map(|member| member.address));
+        }
+    }
     etcd_member::identify(&mut settings)?;
     Ok(run_with(&settings)?)
 }

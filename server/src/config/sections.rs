@@ -20,7 +20,7 @@ pub(crate) struct NetworkSettings {
     pub(crate) peers: Vec<(NodeName, Address)>,
     /// The lists of addresses. An embedded server has only that of `join`.
     pub(crate) endpoints: Endpoints,
-    /// Further addresses at which a damaged node looks for its cluster.
+    /// Further addresses at which members of its cluster are or were.
     pub(crate) contacts: Vec<Address>,
     /// Peer URLs for the member list; empty: they follow from the announced address.
     pub(crate) peer_urls: Vec<String>,

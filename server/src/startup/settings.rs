@@ -18,7 +18,7 @@ use crate::config::{
     Config, ConfigError, HostPort, Invocation, LimitFlags, LoginFlags, NetworkSettings, RequestSettings,
     SlowLogFlags,
 };
-use crate::internal::ReplicaSettings;
+use crate::internal::{FOUNDING_WAIT, ReplicaSettings};
 use crate::log::LogConfig;
 use crate::replica::{HistoryDefaults, MemoryDefaults, NodeConfig};
 use crate::store::StoreConfig;
@@ -104,6 +104,11 @@ impl ServerSettings {
             .collect();
         self.replica.node.join = (!join.is_empty()).then(|| Address::from(join.join(",").as_str()));
         self.replica.urls = urls;
+        self.replica.contacts.clone_from(&self.network.contacts);
+        // No cluster lists a port that the system has only just chosen.
+        if self.network.listen.port != 0 {
+            self.replica.founding_wait = FOUNDING_WAIT;
+        }
     }
 }
 
@@ -147,11 +152,10 @@ fn replica(config: &Config, invocation: Option<&Invocation>) -> ReplicaSettings 
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
     ReplicaSettings {
-        node,
         history_defaults: history,
         memory_defaults: memory,
         may_repair: invocation.is_none_or(|given| given.repair.is_on()),
-        urls: Urls::default(),
+        ..node.into()
     }
 }
 

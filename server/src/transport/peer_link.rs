@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::arrival::{Arrival, Stray};
 use super::backoff::Backoff;
 use super::dial::{Dialer, Dialled};
-use super::handshake;
+use super::handshake::{self, HandshakeError};
 use super::peer_queue::PeerQueue;
 use super::socket::{self, Read, ReadBuffer};
 use crate::metrics::PeerTraffic;
@@ -36,6 +36,9 @@ const PROVEN_AFTER: Duration = Duration::from_secs(1);
 /// Interval between the reviews of a connection by its [`Arrival`]. It is also the shortest life of a connection to
 /// another node than the intended one, which therefore needs no further pause.
 const REVIEW_INTERVAL: Duration = PROVEN_AFTER;
+
+/// Longest pause after a closed port. A node that starts there listens only briefly before it founds a cluster.
+const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 
 /// All outgoing connections to peers.
 #[derive(Debug)]
@@ -226,7 +229,13 @@ impl PeerLink {
                         state.queue.clear();
                         state.failure = Some(error.to_string());
                     }
-                    self.pause(backoff.next(random.f64())).await;
+                    let wait = backoff.next(random.f64());
+                    self.pause(if is_refused(&error) {
+                        wait.min(REFUSED_PAUSE)
+                    } else {
+                        wait
+                    })
+                    .await;
                 }
             }
         }
@@ -335,6 +344,10 @@ impl State {
                 .sent(message, self.unsent.len() - before, Instant::now);
         }
     }
+}
+
+fn is_refused(error: &HandshakeError) -> bool {
+    matches!(error, HandshakeError::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// Waits for the end of a connection that carries nothing in this direction: the peer answers on its own

@@ -8,7 +8,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use raftkv_tests::simulation::{
-    Found, Options, Outcome, Scenario, marks, mutants, run, search, search_until, shrink, speed, sweep,
+    Found, Options, Outcome, Scenario, marks, mutants, run, run_founding, search, search_until, shrink,
+    speed, sweep,
 };
 
 /// `--marks` runs at least this number of seeds, and then more until every mark is reached.
@@ -98,7 +99,7 @@ fn main() -> ExitCode {
         },
     };
     let is_fine = if let Some(seed) = arguments.seed {
-        replay(&Scenario::from_seed(seed), &arguments, mutant)
+        replay(&Scenario::from_seed(seed), &arguments, mutant) && replay_founding(seed, &arguments, mutant)
     } else if let Some(file) = &arguments.schedule {
         match Scenario::load(file) {
             Ok(scenario) => replay(&scenario, &arguments, mutant),
@@ -148,6 +149,17 @@ fn replay(scenario: &Scenario, arguments: &Arguments, mutant: Option<&'static st
         save_shrunk(scenario, arguments, mutant);
     }
     outcome.violations.is_empty()
+}
+
+fn replay_founding(seed: u64, arguments: &Arguments, mutant: Option<&'static str>) -> bool {
+    let trace = arguments
+        .trace
+        .then(|| Box::new(std::io::stdout()) as Box<dyn Write>);
+    let violations = run_founding(seed, Options { mutant, trace }).map_or(Vec::new(), |run| run.violations);
+    for violation in &violations {
+        println!("{violation}");
+    }
+    violations.is_empty()
 }
 
 fn save_shrunk(scenario: &Scenario, arguments: &Arguments, mutant: Option<&'static str>) {

@@ -47,6 +47,7 @@ pub use directory::{Directory, RealDirectory};
 pub use fault::Fault;
 pub use files::{base_directory, move_aside, release_aside, remove_files, store_of_base};
 pub use open::{Opened, Recheck};
+pub use survey::members_in;
 
 /// Planted bugs of this module with their effects. See [`raftkv_raft::simulation`].
 #[cfg(any(test, feature = "simulation"))]

@@ -295,7 +295,7 @@ fn cluster_of(flushed: &FlushMetadata) -> Option<ClusterId> {
 }
 
 /// The latest list of members that is readable in the log, the state, or the copies of its metadata.
-pub(super) fn members_in(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> Vec<Member> {
+pub fn members_in(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> Vec<Member> {
     let log = ReadableLog::survey(disk).ok();
     let in_log = log.iter().filter_map(|log| log.configurations.last());
     let copies = metadata_copies(disk).unwrap_or_default();

@@ -456,6 +456,7 @@ impl Formed {
         let mut has_moved = false;
         self.follow_waits(now, out);
         self.peers.end_silent_accusation(&mut self.core, now, out);
+        self.peers.decide_part(&mut self.core, now, out);
         if self.core.mode().votes && now >= self.core.raft.next_deadline() {
             self.core.raft.tick(now);
         }

@@ -71,6 +71,7 @@ pub(crate) mod unstable {
     pub use crate::replica::interface::{Found, Handled, Input, Replica, Start};
     pub use crate::replica::shared::mode::{Mode, Outage};
     pub use crate::replica::shared::outbox::ReadOptions;
+    pub use crate::replica::shared::witnesses::FOUNDING_WAIT;
     pub use crate::replica::types::config::ReplicaSettings;
     pub use crate::replica::types::output::Output;
     pub use crate::replica::types::restart::Restart;

@@ -28,6 +28,14 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a write whose forwarding connection broke is sent again (R76)",
     ),
     (
+        "founded_beside_known_members",
+        "a cluster is founded although former members or callers have one (R102)",
+    ),
+    (
+        "second_cluster_of_several_serves_on",
+        "only a cluster of one gives way to an older cluster that lists its node (R102)",
+    ),
+    (
         "forming_without_every_peer",
         "a cluster is bootstrapped when half of the listed peers agree",
     ),

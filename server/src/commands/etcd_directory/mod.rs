@@ -16,11 +16,13 @@
 //! member.rs    link, mark and the files of etcd
 //! tie.rs       the tie
 //! force.rs     --force-new-cluster
+//! former.rs    the members in raftkv.old.NUMBER
 //! steps.rs     durable file operations
 //! ```
 
 mod decision;
 mod force;
+mod former;
 mod member;
 mod steps;
 #[cfg(test)]
@@ -40,6 +42,7 @@ use crate::life::recovery_mark::{self, Stage};
 use crate::startup::{StorageSettings, etcd_data};
 use crate::workers::LogListener;
 use decision::{Database, Facts, Own, Plan, Refusal, Seen, Tie};
+pub(super) use former::former_members;
 use member::{Kind, Member};
 
 /// The directories of one node.

@@ -100,8 +100,10 @@ impl Asking {
                 self.timeout,
             ));
             let (mut logged, mut doubts) = (None::<(Instant, Obstacle)>, Vec::new());
+            let mut last_round = Instant::now();
             loop {
                 let answers = self.ask_all(&meeting).await;
+                meeting.waited(std::mem::replace(&mut last_round, Instant::now()).elapsed());
                 let step = meeting.step(&answers);
                 if meeting.ballot() != stored {
                     stored = meeting.ballot();
@@ -152,6 +154,7 @@ fn answer_of(greeting: io::Result<Greeting>) -> Answer {
         Ok(Greeting::Status(status)) if status.cluster.is_some() && status.ready => {
             Answer::Cluster(status.revision)
         }
+        Ok(Greeting::Status(status)) if status.cluster.is_some() => Answer::Unready,
         Ok(Greeting::Status(_)) => Answer::Nothing("it runs raftkv, but has no data yet".to_owned()),
         Ok(Greeting::Importing(bytes)) => match Statement::decode(&bytes) {
             Some(statement) => Answer::Waiting(statement),
@@ -182,6 +185,7 @@ fn log_wait(obstacle: &Obstacle, answers: &[(Address, Answer)]) {
             .find(|(address, _)| urls_contain(&member.urls, address));
         match answer {
             Some((_, Answer::Nothing(cause))) => format!("{member}: {cause}"),
+            Some((_, Answer::Unready)) => format!("{member}: it runs raftkv, but is not ready"),
             Some(_) => format!("{member}: it has the data directory of another member or cluster"),
             None => member.to_string(),
         }
@@ -191,6 +195,11 @@ fn log_wait(obstacle: &Obstacle, answers: &[(Address, Answer)]) {
             %address,
             "waiting for all members of the etcd cluster, because etcd still runs on one: stop it, and start raftkv \
              there. If another program has that address, name the member in --lost-members"
+        ),
+        Obstacle::NotLost(address) => tracing::error!(
+            %address,
+            "--lost-members names a member that runs, and that has imported the data or may do so: remove it from that \
+             setting, or stop it for ever"
         ),
         Obstacle::Missing(members) => tracing::warn!(
             missing = Vec::from_iter(members.iter().map(described)).join("; "),

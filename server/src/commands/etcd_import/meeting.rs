@@ -6,9 +6,11 @@
 //! - The best member has the newest log among the voters whose data is not in doubt. It stands as a candidate when
 //!   all voters have answered, except for those that never started or that `--lost-members` names.
 //! - A member votes for one candidate whose log is at least as new as its own. The vote is durable, and ends only
-//!   when the candidate has withdrawn or is given up.
+//!   when the candidate has withdrawn, or is given up and has been silent for [`SILENCE`].
+//! - Members that are given up are still asked. Nobody imports while one of them runs a cluster (R102).
 //! - The source needs a majority in each configuration that may be in force. As in an election of Raft, it then has
-//!   all acknowledged writes, there is no second one, and too few members are left for etcd to commit.
+//!   all acknowledged writes, there is no second one, and too few members are left for etcd to commit. The one
+//!   exception is a source that is given up while its voters cannot hear it.
 //!
 //! A node of version 0.3 sends only a [`Report`], and never votes. It imports when it has the reports of all voters
 //! and its own is the highest. So a member lets such nodes read its report only as a vote for one of them.
@@ -21,12 +23,16 @@ mod tests;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use raftkv_etcd_data::LogPosition;
 use raftkv_protocol::{Address, Revision, address_in_url};
 #[cfg(test)]
 use search::planted;
 use serde::{Deserialize, Serialize};
+
+/// Time after which a vote for a silent candidate that is given up ends. It covers the start of a source.
+const SILENCE: Duration = Duration::from_secs(10);
 
 /// Returns whether the search has switched this fault on.
 #[cfg(not(test))]
@@ -232,6 +238,8 @@ impl Statement {
 pub(super) enum Answer {
     /// A node runs a cluster, which has this revision.
     Cluster(Revision),
+    /// A node belongs to a cluster, and is not ready.
+    Unready,
     Waiting(Statement),
     /// A server of HTTP, as etcd is.
     Etcd,
@@ -254,6 +262,8 @@ pub(super) enum Step {
 pub(super) enum Obstacle {
     /// etcd runs at this address.
     Etcd(Address),
+    /// A member that is given up runs at this address. It has a cluster, or the vote of this one.
+    NotLost(Address),
     /// These members have not answered.
     Missing(Vec<Peer>),
     /// No member can be the source.
@@ -313,6 +323,8 @@ pub(super) struct Meeting {
     /// The members of its own view and of newer logs. One that lags does not know the newest ones.
     known: BTreeSet<Peer>,
     doubts: Vec<(u64, Doubt)>,
+    /// Time for which a candidate that has the vote of this member, and is given up, has not answered.
+    silence: Duration,
 }
 
 impl Meeting {
@@ -328,6 +340,7 @@ impl Meeting {
                 ballot
             },
             doubts: Vec::new(),
+            silence: Duration::ZERO,
         }
     }
 
@@ -366,19 +379,40 @@ impl Meeting {
             .known
             .iter()
             .filter(|member| member.id != self.view.own.member);
-        let others = others.filter(|member| !self.view.is_lost(member) && !self.is_lost(member.id));
         others.flat_map(Peer::addresses).collect()
+    }
+
+    /// Notes the time that a round has taken, before its step.
+    pub(super) fn waited(&mut self, time: Duration) {
+        if self.ballot.vote.is_some_and(|vote| self.is_lost(vote.member)) {
+            self.silence += time;
+        }
     }
 
     /// Decides from the answers of one round.
     pub(super) fn step(&mut self, answers: &[(Address, Answer)]) -> Step {
         let own = self.view.own;
         let mut round = Round([(own.member, self.statement())].into());
-        let mut etcd = None;
+        let (mut etcd, mut second, mut standing) = (None, None, None);
         for (address, answer) in answers {
             match answer {
+                Answer::Cluster(_) | Answer::Unready if self.is_lost_at(address) => second = Some(address),
                 Answer::Cluster(revision) => return Step::Join(address.clone(), *revision),
-                Answer::Waiting(statement) if statement.report.cluster == own.cluster => {
+                Answer::Waiting(statement) if statement.report.cluster != own.cluster => {}
+                Answer::Waiting(statement) if self.is_lost(statement.report.member) => {
+                    let Some(vote) = self
+                        .ballot
+                        .vote
+                        .filter(|vote| vote.member == statement.report.member)
+                    else {
+                        continue;
+                    };
+                    match statement.vote() == Some(vote) {
+                        true => standing = Some(address),
+                        false => self.ballot.vote = None,
+                    }
+                }
+                Answer::Waiting(statement) => {
                     let members = statement.details.iter().flat_map(|details| &details.members);
                     if statement.report.position > own.position && !planted("members_not_learned") {
                         self.known.extend(members.cloned());
@@ -388,9 +422,13 @@ impl Meeting {
                         .entry(statement.report.member)
                         .or_insert_with(|| statement.clone());
                 }
-                Answer::Etcd => etcd = Some(address.clone()),
-                Answer::Waiting(_) | Answer::Nothing(_) => {}
+                Answer::Etcd if !self.is_lost_at(address) => etcd = Some(address.clone()),
+                Answer::Etcd | Answer::Unready | Answer::Nothing(_) => {}
             }
+        }
+        if let Some(address) = second.or(standing).filter(|_| !planted("lost_member_not_heard")) {
+            self.silence = Duration::ZERO;
+            return Step::Wait(Obstacle::NotLost(address.clone()));
         }
         round.0.retain(|id, _| *id == own.member || !self.is_lost(*id));
         let doubts = round
@@ -426,6 +464,16 @@ impl Meeting {
                 .any(|member| member.id == id && self.view.is_lost(member))
     }
 
+    /// Returns whether only members that are given up have this address.
+    fn is_lost_at(&self, address: &Address) -> bool {
+        let there = || {
+            self.known
+                .iter()
+                .filter(|member| member.addresses().any(|at| at == *address))
+        };
+        there().next().is_some() && there().all(|member| self.view.is_lost(member) || self.is_lost(member.id))
+    }
+
     fn best(&self, round: &Round) -> Option<u64> {
         // A node of version 0.3 imports only under this condition, and a vote for it cannot be taken back.
         let leads_all = |report: &Report| {
@@ -451,11 +499,14 @@ impl Meeting {
         let has_ended = |vote: Candidacy| match round.0.get(&vote.member) {
             _ if vote.member == own.member => best != Some(own.member) && !planted("never_withdraws"),
             Some(candidate) => candidate.vote() != Some(vote),
-            None => self.is_lost(vote.member) || planted("vote_ends_with_silence"),
+            None => {
+                (self.is_lost(vote.member) && self.silence >= SILENCE) || planted("vote_ends_with_silence")
+            }
         };
         if self.ballot.vote.is_some_and(|vote| !has_ended(vote)) {
             return;
         }
+        self.silence = Duration::ZERO;
         if best == Some(own.member) && is_complete {
             self.ballot.candidacies += 1;
             let (member, number) = (own.member, self.ballot.candidacies);

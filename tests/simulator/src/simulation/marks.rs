@@ -95,12 +95,8 @@ pub const WAITING: &[(&str, &str)] = &[
         "a copied data directory; without one it occurs once in 2500 seeds",
     ),
     (
-        "a cluster of one gave way",
-        "a bootstrapping node that starts on an empty directory without its peers; the tests of the replica cover it",
-    ),
-    (
-        "a cluster of one serves again, nobody lists it any more",
-        "a bootstrapping node that starts on an empty directory without its peers; the tests of the replica cover it",
+        "a second cluster serves again, nobody lists it any more",
+        "the loss of all members of the older cluster, which is rare; the tests of the replica cover it",
     ),
     (
         "called by a member of another cluster",

@@ -41,6 +41,7 @@
 //! network.rs    links between nodes
 //! random.rs     independent random streams of a seed
 //! world/        machines, disks, clients, faults
+//! founding/     a smaller world, in which any number of nodes lose their disks
 //! observer/     invariants I1 to I36
 //! run.rs        one run and its outcome
 //! trace.rs      hash and text of a run's events
@@ -81,6 +82,7 @@ mod clock;
 mod damage;
 mod fault;
 mod floods;
+mod founding;
 mod jobs;
 pub mod marks;
 pub mod mutants;
@@ -104,6 +106,7 @@ mod world;
 
 pub use fault::FaultKind;
 pub use floods::FloodPlan;
+pub use founding::run_founding;
 pub use jobs::JobPlan;
 pub use observer::Violation;
 pub use operators::{Operation, OperatorPlan, RosterCall, SparesCome};

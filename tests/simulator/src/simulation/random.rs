@@ -35,6 +35,7 @@ pub(crate) enum Stream {
     Damage = 48,
     ColdDamage = 47,
     Stalls = 59,
+    Founding = 102,
 }
 
 /// Returns the stream of one component; `which` distinguishes components of a kind.

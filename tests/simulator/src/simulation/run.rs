@@ -107,6 +107,21 @@ pub fn run(scenario: &Scenario, options: Options) -> Outcome {
     outcome(&world)
 }
 
+/// Runs a story with a planted bug. Returns the message of its panic, and its marks.
+pub(super) fn guarded(
+    mutant: Option<&'static str>,
+    story: impl FnOnce(),
+) -> (Option<String>, BTreeMap<&'static str, u64>) {
+    silence_panics();
+    set_mutant(mutant);
+    drop(take_marks());
+    IS_SIMULATING.set(true);
+    let ended = panic::catch_unwind(AssertUnwindSafe(story));
+    IS_SIMULATING.set(false);
+    set_mutant(None);
+    (ended.is_err().then(|| LAST_PANIC.take()), take_marks())
+}
+
 /// Returns whether the general checker can check this history. Its search is exponential in the number of
 /// concurrent operations. Histories with many clients and unknown outcomes are therefore checked only by the
 /// order of the log, as every run is.

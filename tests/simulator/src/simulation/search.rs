@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
+use super::founding::run_founding;
 use super::run::{Options, Outcome, Statistics, run};
 use super::schedule::Scenario;
 use super::speed::thread_cpu_seconds;
@@ -60,7 +61,13 @@ pub fn search_until(
                     if seed >= seeds.end {
                         break;
                     }
-                    let outcome = run(&Scenario::from_seed(seed), Options { mutant, trace: None });
+                    let mut outcome = run(&Scenario::from_seed(seed), Options { mutant, trace: None });
+                    if let Some(founding) = run_founding(seed, Options { mutant, trace: None }) {
+                        outcome.violations.extend(founding.violations);
+                        for (mark, count) in founding.marks {
+                            *outcome.marks.entry(mark).or_default() += count;
+                        }
+                    }
                     progress(&outcome);
                     found
                         .lock()

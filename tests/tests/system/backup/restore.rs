@@ -176,13 +176,13 @@ fn a_restored_node_does_not_serve_beside_another_cluster_and_every_interface_say
 }
 
 #[test]
-fn a_node_that_serves_beside_the_old_cluster_shows_in_status_and_metrics() {
+fn a_node_without_peers_stops_beside_the_old_majority_and_shows_in_status_and_metrics() {
     let mut cluster = start_nodes(3);
     let file = backup(&cluster, "noon");
     cluster.restore(0, &file);
     cluster.node_mut(0).remove_flag("--peers");
     cluster.start_node(0);
-    eventually("it serves alone", || cluster.set(0, "alone", "v").status == 200);
+    wait_for_refusal(&cluster, 0, "both could accept writes");
     for k in 0..3 {
         eventually("a warning", || {
             status(&cluster, k)["warnings"]

@@ -1,5 +1,6 @@
 //! `server etcd` with the command lines of etcd, and the addresses and certificates that those need.
 
+mod founding;
 mod members;
 mod protection;
 mod runbooks;

@@ -16,31 +16,31 @@ use tempfile::TempDir;
 use crate::start_nodes;
 
 /// The members `m0`, `m1`, ... of `server etcd`.
-struct Site {
-    directory: TempDir,
+pub(super) struct Site {
+    pub(super) directory: TempDir,
     ports: PortBlock,
 }
 
 impl Site {
-    fn new() -> Site {
+    pub(super) fn new() -> Site {
         Site {
             directory: tempfile::tempdir().expect("a directory"),
             ports: PortBlock::take().expect("ports"),
         }
     }
 
-    fn peer_url(&self, k: usize) -> String {
+    pub(super) fn peer_url(&self, k: usize) -> String {
         format!("http://127.0.0.1:{}", self.ports.port(2 * k + 1))
     }
 
-    fn start(&self, k: usize, members: usize, flags: &str) -> Node {
+    pub(super) fn start(&self, k: usize, members: usize, flags: &str) -> Node {
         let node = self.spawn(k, members, flags);
         eventually("the node is ready", || node.ready().is_ok());
         node
     }
 
     /// Starts a member with a list of the first `members`, and does not wait for it.
-    fn spawn(&self, k: usize, members: usize, flags: &str) -> Node {
+    pub(super) fn spawn(&self, k: usize, members: usize, flags: &str) -> Node {
         let (http_port, peer) = (self.ports.port(2 * k), self.peer_url(k));
         let list: Vec<_> = (0..members)
             .map(|k| format!("m{k}={}", self.peer_url(k)))
@@ -64,7 +64,7 @@ impl Site {
         node
     }
 
-    fn call(&self, k: usize, path: &str, body: &Value) -> Value {
+    pub(super) fn call(&self, k: usize, path: &str, body: &Value) -> Value {
         let url = format!("http://127.0.0.1:{}/v3/{path}", self.ports.port(2 * k));
         let mut reply = Value::Null;
         eventually(path, || {
@@ -74,7 +74,7 @@ impl Site {
         reply
     }
 
-    fn members(&self) -> Vec<Value> {
+    pub(super) fn members(&self) -> Vec<Value> {
         let list = self.call(0, "cluster/member/list", &json!({"linearizable": true}));
         list["members"].as_array().expect("members").clone()
     }
@@ -89,15 +89,15 @@ impl Site {
         node
     }
 
-    fn delete_member(&self, k: usize) {
+    pub(super) fn delete_member(&self, k: usize) {
         std::fs::remove_dir_all(self.directory.path().join(format!("m{k}/member"))).expect("it exists");
     }
 
-    fn put(&self) {
+    pub(super) fn put(&self) {
         self.call(0, "kv/put", &json!({"key": "aw==", "value": "dg=="}));
     }
 
-    fn has_key(&self, k: usize) -> bool {
+    pub(super) fn has_key(&self, k: usize) -> bool {
         self.call(k, "kv/range", &json!({"key": "aw=="}))["count"] == "1"
     }
 }

@@ -64,13 +64,17 @@ fn member_on_an_empty_directory_serves_no_second_cluster() {
     let ports = PortBlock::take().expect("ports");
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut first = ready(node(1, &ports, &[], directory.path()));
-    let second = joined(&first, &ports, directory.path());
+    let mut second = joined(&first, &ports, directory.path());
     assert_eq!(first.http().set("a", "1").expect("an answer").status, 200);
     assert_eq!(first.stop(), Exit::Code(0));
     let (data, kept) = (directory.path().join("data/n1"), directory.path().join("kept"));
     std::fs::rename(&data, &kept).expect("the data of a node that does not run");
 
+    // A member that runs would be heard before the cluster is founded.
+    assert_eq!(second.stop(), Exit::Code(0));
     first.start();
+    first.wait_until_ready(Deadline::seconds(GENEROUS));
+    second.start();
     let reason = wait_for_reason(&first, "member replace n1");
     assert!(
         reason.contains(&format!("--join 127.0.0.1:{}", second.native_port())),

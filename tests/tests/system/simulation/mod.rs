@@ -2,6 +2,7 @@
 //! coverage marks and complete sweeps run through the binary `sim`.
 
 mod floods;
+mod founding;
 mod outages;
 mod reads;
 mod rejoins;

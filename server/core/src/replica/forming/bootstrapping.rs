@@ -10,9 +10,9 @@
 //! names the identity of the bootstrapping node: each new disk gets a new identity, so such an answer is
 //! younger than the disk. A node that belonged to a cluster before the disk was lost can not give it, and two
 //! bootstraps can never both find a majority. The cluster may also live on with members that are not listed:
-//! see [`elsewhere`]. A node that was a member asks for its place: see [`rejoining`].
+//! see [`others`]. A node that was a member asks for its place: see [`rejoining`].
 
-mod elsewhere;
+mod others;
 mod rejoining;
 
 use std::time::Duration;
@@ -26,12 +26,13 @@ use raftkv_protocol::{
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, planted};
 
-use self::elsewhere::Elsewhere;
+use self::others::Others;
 use self::rejoining::Rejoining;
 use super::bootstrap::Bootstrapped;
 use crate::replica::peers::new_nodes::{NewNodes, send_version};
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::shared::restoring::is_waiting;
+use crate::replica::shared::restoring::{is_waiting, lists};
+use crate::replica::types::config::ReplicaSettings;
 use crate::replica::types::log_event::Repeated;
 use crate::replica::{DataLoss, Effect, LogEvent};
 
@@ -105,8 +106,7 @@ pub(crate) struct Bootstrapping {
     unlisted_peer_said: Repeated,
     unlisted_peer_answered_at: Option<Time>,
     joining: Joining,
-    elsewhere: Elsewhere,
-    elsewhere_said: Repeated,
+    others: Others,
     versions: NewNodes,
     pub(crate) rejoining: Rejoining,
 }
@@ -129,7 +129,8 @@ enum JoinAnswer {
 }
 
 impl Bootstrapping {
-    pub(crate) fn new(mut ours: Introduction, join: Option<Address>, now: Time) -> Bootstrapping {
+    pub(crate) fn new(settings: &ReplicaSettings, now: Time) -> Bootstrapping {
+        let mut ours = settings.introduction.clone();
         ours.formed = None;
         ours.heard = Vec::new();
         let itself = (ours.name.clone(), ours.address.clone());
@@ -147,13 +148,12 @@ impl Bootstrapping {
             unlisted_peer_said: Repeated::default(),
             unlisted_peer_answered_at: None,
             joining: Joining {
-                at: join,
+                at: settings.join.clone(),
                 heard: None,
             },
-            elsewhere: Elsewhere::default(),
-            elsewhere_said: Repeated::default(),
+            others: Others::new(settings, now),
             versions: NewNodes::default(),
-            rejoining: Rejoining::default(),
+            rejoining: Rejoining::new(settings.may_repair),
             ours,
         }
     }
@@ -186,8 +186,12 @@ impl Bootstrapping {
         }
     }
 
-    /// Asks a member that contacts this address for its cluster, if the nodes in the flags do not answer.
-    pub(crate) fn called(&self, now: Time, presence: &Presence, out: &mut Outbox) {
+    /// Asks a member that contacts this address for its cluster, unless a node in the flags has answered with one.
+    pub(crate) fn called(&mut self, now: Time, presence: &Presence, out: &mut Outbox) {
+        if self.may_found() && !self.is_listed(&presence.address) {
+            self.others.witnesses.called(now, &presence.address);
+            return self.request_to_join(&presence.address, out);
+        }
         let is_known = self.rejoining.cause().is_some();
         let is_silent = |peer: &Peer| matches!(peer.heard, Heard::Nothing);
         let is_alone = self.joining.heard.is_none() && self.peers.iter().all(is_silent);
@@ -223,6 +227,7 @@ impl Bootstrapping {
         match &theirs.formed {
             Some(cluster) => {
                 self.rejoining.learn(now, theirs.identity, cluster, &self.ours);
+                self.learn_of(now, theirs, cluster, restore);
                 self.meet_formed(now, theirs, cluster, restore, out);
             }
             None if self.rejoining.loss.is_some() && self.peers.is_empty() => {}
@@ -271,7 +276,7 @@ impl Bootstrapping {
         if now >= self.next_introduction {
             let half_us = INTRODUCTION_INTERVAL.as_micros() as u64 / 2;
             let jittered = Duration::from_micros(half_us + half_us / 2 + rng.u64(0..=half_us));
-            self.next_introduction = now.after(jittered);
+            self.next_introduction = now.after(jittered).min(self.others.end_of_listening(now));
             if let Some((request, members)) = self.rejoining.request(now, &self.ours) {
                 for member in members {
                     self.report_version(member, out);
@@ -287,17 +292,15 @@ impl Bootstrapping {
                 }
                 None => {
                     for peer in &self.peers {
-                        self.introduce(&peer.address, out);
+                        self.introduce(now, &peer.address, out);
                     }
-                    if let Some(member) = self.elsewhere.member() {
-                        self.request_to_join(member, out);
-                    }
+                    self.ask_others(now, out);
                     self.say_who_is_missing(now, out);
                 }
             }
         }
         let members = self.agreed_members(now)?;
-        if self.founds_beside_another(now, out) {
+        if self.objection(now).is_some() {
             return None;
         }
         Some(Bootstrapped::new(
@@ -319,22 +322,6 @@ impl Bootstrapping {
     fn report_version(&self, to: &Address, out: &mut Outbox) {
         let (identity, highest) = (self.ours.identity, ClusterVersion::HIGHEST);
         send_version(to, VersionMessage::NewNode { identity, highest }, out);
-    }
-
-    /// Returns whether the cluster would be a second one beside a cluster that lives on with other members,
-    /// and logs that.
-    fn founds_beside_another(&mut self, now: Time, out: &mut Outbox) -> bool {
-        let Some((cluster, command)) = self.elsewhere.known() else {
-            return false;
-        };
-        let command = command.to_owned();
-        say(
-            now,
-            &mut self.elsewhere_said,
-            LogEvent::NotAMember { cluster, command },
-            out,
-        );
-        true
     }
 
     /// Explains why this node does not serve yet, and what to do about it.
@@ -378,10 +365,20 @@ impl Bootstrapping {
                 peer.name
             );
         }
+        if let Some(objection) = self.objection(now) {
+            return objection;
+        }
         let missing = self.missing(now);
-        if missing.is_empty() {
-            let is_formed_now = || "all peers have answered; the cluster is being formed".to_owned();
-            return self.elsewhere.explanation().unwrap_or_else(is_formed_now);
+        let is_there =
+            |peer: &Peer| matches!(peer.heard, Heard::Agrees { at, .. } if now.since(at) <= FRESHNESS);
+        match missing.first() {
+            None => return "all peers have answered; the cluster is being formed".to_owned(),
+            Some((name, address)) if self.peers.iter().all(is_there) => {
+                return format!(
+                    "the cluster is not formed yet: waiting for {name} ({address}) to agree; its status says why"
+                );
+            }
+            Some(_) => {}
         }
         let missing: Vec<_> = missing
             .iter()
@@ -470,17 +467,14 @@ impl Bootstrapping {
         }
         let command = self.mending_command(cluster);
         let Some(place) = self.peers.iter().position(|peer| peer.address == theirs.address) else {
-            let is_ours =
-                |member: &Member| member.name == self.ours.name && member.address == self.ours.address;
-            if cluster.members.iter().any(is_ours) {
-                self.elsewhere.learn(cluster, &self.ours);
-            }
             let log_event = LogEvent::ForeignPeer {
                 peer: theirs.name.clone(),
                 address: theirs.address.clone(),
                 cluster: cluster.cluster,
             };
-            say(now, &mut self.unlisted_peer_said, log_event, out);
+            if !self.others.is_awaited(&theirs.address) {
+                say(now, &mut self.unlisted_peer_said, log_event, out);
+            }
             // An operator may have given this node's address to that cluster, which then needs to know its
             // name and identity.
             if is_due(self.unlisted_peer_answered_at, now) {
@@ -489,7 +483,6 @@ impl Bootstrapping {
             }
             return;
         };
-        self.elsewhere.learn(cluster, &self.ours);
         // The cluster may have been asked to replace the member that had this node's name.
         if is_due(self.peers[place].answered_at, now) {
             self.peers[place].answered_at = Some(now);
@@ -527,6 +520,7 @@ impl Bootstrapping {
     }
 
     fn meet_unformed(&mut self, now: Time, theirs: &Introduction, out: &mut Outbox) {
+        self.others.witnesses.note_free(now, &theirs.address);
         let mut their_list = theirs.peers.clone();
         their_list.sort();
         let lists_agree = their_list == self.ours.peers;
@@ -545,7 +539,7 @@ impl Bootstrapping {
                 };
                 if is_due(peer.answered_at, now) {
                     peer.answered_at = Some(now);
-                    self.introduce(&theirs.address, out);
+                    self.introduce(now, &theirs.address, out);
                 }
                 return;
             }
@@ -558,7 +552,11 @@ impl Bootstrapping {
                 // wait as if this node were down.
                 if is_due(self.unlisted_peer_answered_at, now) {
                     self.unlisted_peer_answered_at = Some(now);
-                    self.introduce(&theirs.address, out);
+                    self.introduce(now, &theirs.address, out);
+                }
+                // One of the two asks whether the other has a cluster.
+                if self.others.is_awaited(&theirs.address) || !lists(theirs, &self.ours) {
+                    return;
                 }
                 &mut self.unlisted_peer_said
             }
@@ -589,10 +587,16 @@ impl Bootstrapping {
         }
     }
 
-    /// Sends this node's introduction, with the identities that it has heard of.
-    fn introduce(&self, to: &Address, out: &mut Outbox) {
+    /// Sends this node's introduction. It names the identities of the peers only if a cluster may be founded.
+    fn introduce(&self, now: Time, to: &Address, out: &mut Outbox) {
         self.report_version(to, out);
-        let heard = self.peers.iter().filter_map(Peer::identity).collect();
+        let agrees = self.objection(now).is_none();
+        let heard = self
+            .peers
+            .iter()
+            .filter(|_| agrees)
+            .filter_map(Peer::identity)
+            .collect();
         let ours = Introduction {
             heard,
             ..self.ours.clone()

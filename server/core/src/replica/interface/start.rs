@@ -65,9 +65,7 @@ impl Replica {
         let mut out = Outbox::default();
         let phase = match restored {
             None => {
-                let mut bootstrapping =
-                    Bootstrapping::new(settings.introduction.clone(), settings.join.clone(), now);
-                bootstrapping.rejoining.is_off = !settings.may_repair;
+                let bootstrapping = Bootstrapping::new(&settings, now);
                 Phase::Bootstrapping(Box::new(bootstrapping))
             }
             Some(restored) => {

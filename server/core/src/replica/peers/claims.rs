@@ -1,197 +1,143 @@
-//! Detects a cluster of one that was bootstrapped by mistake, in place of a member of another cluster.
-//!
-//! A member that is restarted on an empty data directory, without `--peers` and `--join`, bootstraps a
-//! cluster of its own. The other members still know its name and address and keep contacting it. This node
-//! then asks them for their member list, and stops serving if they list it:
+//! Stops a node whose cluster was founded, restored or recovered in the place of a member of another one (R102).
 //!
 //! ```text
-//! member ──Present────► cluster of one      the message names another cluster
-//! member ◄──Introduce── cluster of one      request for the member list
-//! member ──Introduce──► cluster of one      its name and address are listed: it stops serving
+//! member ──Present────► node      ten times a second, because the member at this address is silent
+//! member ◄──Introduce── node      the announcement has named another cluster
+//! member ──Introduce──► node      its name and address are listed: it gives way
 //! ```
-//! **Clusters that never yield to such a claim**: one that has or had other members, and one that was recovered or
-//! restored. Its configuration marks the members of the old cluster as removed, which may still run and send
-//! messages. `restoring.rs` has the rule for that case.
+//! **A majority of the other cluster's voters is always enough,** because that cluster can accept writes. Fewer must not
+//! stop a store that is in use, or one that was restored because the majority is lost.
 //!
-//! **Older clusters require a majority.** In its first hour a cluster of one stops serving if any single
-//! member lists it: little was written, and the other cluster may have lost its majority together with this
-//! node's disk. Later it may be a production store, which a forgotten node of a former cluster must not stop.
-//! Then a majority of the voters of the other cluster must list it, which proves that the other cluster is
-//! available.
+//! **One member is enough for a founder of an empty cluster, in its first hour.** Little was written, and the other
+//! cluster may have lost its majority together with this node's disk.
 //!
-//! The node serves again when the members report that they no longer list it, or after a restart.
+//! The node serves again when those members answer differently, or after a restart.
 //!
-//! **A cluster without writes rejoins.** If a majority lists the node and no key was ever written, it is superseded:
-//! it continues like a node with damaged files (`rejoins.rs`). Written data needs the decision of an operator.
+//! **A cluster of one without writes rejoins,** like a node with damaged files (`rejoins.rs`), if a majority lists the
+//! node. Written data needs the decision of an operator.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftkv_protocol::{Address, ClusterId, FormedIn, Introduction, NodeId, Presence, Revision};
-use raftkv_raft::Time;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_protocol::{Address, ClusterId, MembershipMessage, PeerMessage, Revision};
+use raftkv_raft::simulation::{mark, mutant, planted};
+use raftkv_raft::{self as raft, Time};
 
 use super::Peers;
-use crate::replica::LogEvent;
+use crate::membership::Membership;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::presences::TELL_INTERVAL;
+use crate::replica::shared::witnesses::{CALL_INTERVAL, Needed, Witnesses};
+use crate::replica::{Effect, LogEvent};
 
-/// Minimum interval between two requests for the member list to one sender.
-const QUESTION_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Time for which a claim counts towards a majority. Members send `Present` every two seconds.
-const FRESHNESS: Duration = Duration::from_secs(10);
-
-/// Age in log time up to which a cluster of one yields to a single member.
+/// Age in log time up to which a new cluster gives way to a single member.
 const YOUNG: Duration = Duration::from_secs(3600);
 
-/// Maximum number of remembered senders, which exceeds the size of any cluster.
-const MAX_CALLERS: usize = 64;
-
-/// Members of other clusters that have contacted this node.
+/// The statements of other clusters, and the calls to silent members of this one.
 #[derive(Debug, Default)]
 pub(super) struct Claims {
-    callers: BTreeMap<NodeId, Caller>,
-    /// Whether a majority of another cluster has listed this node when the last member list arrived.
+    pub(super) witnesses: Witnesses,
+    /// The number of claims to which this node has given way.
+    given_way: Option<Needed>,
+    /// Whether a majority of another cluster has listed this node since then.
     is_confirmed: bool,
-}
-
-#[derive(Debug)]
-struct Caller {
-    address: Address,
-    asked_at: Time,
-    /// `None`: the member does not list this node, or has not answered yet.
-    claim: Option<Claim>,
-}
-
-/// Statement of another cluster's member that it lists this node's name and address.
-#[derive(Debug)]
-struct Claim {
-    cluster: ClusterId,
-    voters: BTreeSet<NodeId>,
-    at: Time,
+    /// `None`: no member is silent.
+    next_call: Option<Time>,
 }
 
 impl Claims {
-    /// Notes a message of another cluster's member. Returns whether to request its member list.
-    fn called(&mut self, now: Time, identity: NodeId, address: &Address) -> bool {
-        if let Some(caller) = self.callers.get_mut(&identity) {
-            let is_due = now.since(caller.asked_at) >= QUESTION_INTERVAL;
-            if is_due {
-                (caller.asked_at, caller.address) = (now, address.clone());
-            }
-            return is_due;
-        }
-        if self.callers.len() >= MAX_CALLERS {
-            self.callers
-                .retain(|_, caller| caller.claim.is_some() || now.since(caller.asked_at) < QUESTION_INTERVAL);
-        }
-        let has_room = self.callers.len() < MAX_CALLERS;
-        if has_room {
-            let caller = Caller {
-                address: address.clone(),
-                asked_at: now,
-                claim: None,
-            };
-            self.callers.insert(identity, caller);
-        }
-        has_room
-    }
-
-    /// Notes a received member list. Lists that were not requested are dropped.
-    fn answered(&mut self, identity: NodeId, claim: Option<Claim>) {
-        if let Some(caller) = self.callers.get_mut(&identity) {
-            caller.claim = claim;
-        }
-    }
-
-    /// Returns the claim that this node has to yield to, with the address of the member that made it.
-    fn decisive(&self, now: Time, age: Duration) -> Option<(&Claim, &Address)> {
-        let claims = self
-            .callers
-            .values()
-            .filter_map(|caller| Some((caller.claim.as_ref()?, &caller.address)));
-        claims
-            .filter(|(claim, _)| now.since(claim.at) < FRESHNESS)
-            .find(|(claim, _)| age < YOUNG || self.is_of_a_majority(now, claim))
-    }
-
-    fn is_of_a_majority(&self, now: Time, claim: &Claim) -> bool {
-        let agrees = |caller: &Caller| {
-            let theirs = caller.claim.as_ref();
-            theirs.is_some_and(|theirs| theirs.cluster == claim.cluster && now.since(theirs.at) < FRESHNESS)
-        };
-        let agreeing = self.callers.iter().filter(|(_, caller)| agrees(caller));
-        let voters = agreeing.filter(|(identity, _)| claim.voters.contains(identity));
-        voters.count() * 2 > claim.voters.len()
-    }
-
-    fn are_withdrawn(&self) -> bool {
-        self.callers.values().all(|caller| caller.claim.is_none())
-    }
-
-    /// Addresses of the members that list this node.
-    fn claimants(&self) -> impl Iterator<Item = &Address> {
-        let claimants = self.callers.values().filter(|caller| caller.claim.is_some());
-        claimants.map(|caller| &caller.address)
+    pub(super) fn next_call(&self) -> Time {
+        self.next_call.unwrap_or(Time::NEVER)
     }
 }
 
+/// Returns whether this node has founded its cluster with an empty directory.
+fn has_founded_empty(core: &Core) -> bool {
+    let bootstrap = core.members.bootstrap_payload();
+    let bootstrap = bootstrap.and_then(|payload| Membership::decode(&payload).ok());
+    bootstrap.is_some_and(|first| first.removed.is_empty() && first.member(core.raft.id()).is_some())
+}
+
+fn why_given_way(core: &Core, cluster: ClusterId, member: &Address) -> String {
+    let name = &core.config.introduction.name;
+    let (cause, keep) = match has_founded_empty(core) {
+        true => (
+            "was started on an empty data directory and created a second cluster",
+            "If the member's data still exists, start the node with it. If it is lost",
+        ),
+        false => (
+            "belongs to another cluster, so both could accept writes",
+            "To keep the data of this node, stop that cluster and restart this node. To keep that cluster",
+        ),
+    };
+    format!(
+        "cluster {cluster} lists {name} as a member at this address, but this node {cause}. {keep}, move this data \
+         directory away, start the node with --join {member} and run: kvctl --endpoints {member} member replace {name}"
+    )
+}
+
 impl Peers {
-    /// Handles a `Present` message that names another cluster.
-    pub(super) fn called_by_another_cluster(
-        &mut self,
-        core: &mut Core,
-        now: Time,
-        presence: &Presence,
-        out: &mut Outbox,
-    ) {
-        mark("called by a member of another cluster");
-        if self.claims.called(now, presence.identity, &presence.address) {
-            self.ask_who_they_are(core, &presence.address, out);
-        }
-    }
-
-    fn ask_who_they_are(&self, core: &Core, to: &Address, out: &mut Outbox) {
-        core.introduce(to, out);
-    }
-
-    /// Handles the member list of another cluster.
-    pub(super) fn judge_claim(
-        &mut self,
-        core: &mut Core,
-        now: Time,
-        theirs: &Introduction,
-        formed: &FormedIn,
-        out: &mut Outbox,
-    ) {
-        if !core.is_bootstrapped_alone() || core.restoring.is_blocked() {
+    /// Announces this node to the silent members. So a node that starts in the place of one hears of this cluster
+    /// before it founds another.
+    pub(super) fn call_silent_members(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+        if self.claims.next_call.is_some_and(|next| now < next) {
             return;
         }
+        self.claims.next_call = None;
         let ours = &core.config.introduction;
-        let mut members = formed.members.iter();
-        let lists_us = members.any(|member| member.name == ours.name && member.address == ours.address);
-        let voters = formed.members.iter().filter(|member| member.voter);
-        let claim = lists_us.then(|| Claim {
-            cluster: formed.cluster,
-            voters: voters.map(|member| member.identity).collect(),
-            at: now,
-        });
-        self.claims.answered(theirs.identity, claim);
-        self.claims.is_confirmed = self.claims.decisive(now, YOUNG).is_some();
-        if core.presences.has_given_way() {
-            if self.claims.are_withdrawn() {
-                mark("a cluster of one serves again, nobody lists it any more");
+        for member in &core.members.current().members {
+            let heard = core.presences.last_heard(member.identity);
+            let is_silent = heard.is_none_or(|at| now.since(at) > TELL_INTERVAL + CALL_INTERVAL * 2);
+            if is_silent
+                && member.identity != ours.identity
+                && core.mode().votes
+                && let Some(to) = core.address_of(raft::NodeId(member.identity.0))
+                && *to != ours.address
+            {
+                self.claims.next_call = Some(now.after(CALL_INTERVAL));
+                out.push(Effect::Send {
+                    to: to.clone(),
+                    message: PeerMessage::Membership(MembershipMessage::Present(core.presence())),
+                });
+            }
+        }
+    }
+
+    /// Sends the member list to a node of another cluster, which answers with its own.
+    pub(super) fn exchange_lists(&mut self, core: &Core, now: Time, with: &Address, out: &mut Outbox) {
+        if self.claims.witnesses.take_turn(now, with) {
+            core.introduce(with, out);
+        }
+    }
+
+    /// Gives way, or serves again.
+    pub(super) fn judge_claims(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
+        planted!("second_cluster_of_several_serves_on" if !core.is_bootstrapped_alone() => return);
+        let claims = &mut self.claims;
+        if let Some(needed) = claims.given_way {
+            claims.is_confirmed = claims.witnesses.rival(Needed::Majority, Some(now)).is_some();
+            if claims.witnesses.rival(needed, None).is_none() {
+                mark("a second cluster serves again, nobody lists it any more");
+                claims.given_way = None;
                 core.presences.serve_again();
                 out.log_event(LogEvent::TakesPart);
             }
             return;
         }
-        let age = Duration::from_micros(core.log_time_now_us(now));
-        if let Some((claim, member)) = self.claims.decisive(now, age) {
-            mark("a cluster of one gave way");
-            let explanation = self.why_given_way(core, claim.cluster, member);
+        if !core.mode().votes || claims.witnesses.rival(Needed::One, Some(now)).is_none() {
+            return;
+        }
+        let is_young = Duration::from_micros(core.log_time_now_us(now)) < YOUNG;
+        let needed = match is_young && has_founded_empty(core) {
+            true => Needed::One,
+            false => Needed::Majority,
+        };
+        if let Some((cluster, member)) = claims.witnesses.rival(needed, Some(now)) {
+            mark("a second cluster gave way");
+            let explanation = why_given_way(core, cluster, member);
             core.presences.give_way(explanation);
+            claims.given_way = Some(needed);
+            claims.is_confirmed = claims.witnesses.rival(Needed::Majority, Some(now)).is_some();
             self.set_aside(core);
         }
     }
@@ -199,27 +145,17 @@ impl Peers {
     /// Returns whether this cluster of one has no data, and has given way to an available cluster.
     pub(in crate::replica) fn is_empty_substitute(&self, core: &Core) -> bool {
         self.claims.is_confirmed
+            && self.claims.given_way.is_some()
             && core.config.may_repair
-            && core.presences.has_given_way()
+            && core.is_bootstrapped_alone()
             && (core.store.revision() == Revision(1) || mutant("written_cluster_of_one_given_up"))
-    }
-
-    fn why_given_way(&self, core: &Core, cluster: ClusterId, member: &Address) -> String {
-        let name = &core.config.introduction.name;
-        format!(
-            "cluster {cluster} lists {name} as a member at this address, but this node was started on an \
-             empty data directory and created a second cluster. If the member's data still exists, start the \
-             node with it. If it is lost, move this data directory away, start the node with --join {member} \
-             and run: kvctl --endpoints {member} member replace {name}"
-        )
     }
 
     /// Asks the members that list this node whether they still do.
     pub(super) fn ask_claimants(&self, core: &Core, out: &mut Outbox) {
-        if core.presences.has_given_way() {
-            self.claims
-                .claimants()
-                .for_each(|claimant| self.ask_who_they_are(core, claimant, out));
+        if self.claims.given_way.is_some() {
+            let claimants = self.claims.witnesses.claimants();
+            claimants.for_each(|claimant| core.introduce(claimant, out));
         }
     }
 }

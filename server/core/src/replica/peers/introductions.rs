@@ -14,15 +14,12 @@ use crate::membership::Membership;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::members::may_grow;
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::shared::restoring::is_waiting;
+use crate::replica::shared::restoring::{is_waiting, others};
 use crate::replica::types::log_event::Repeated;
 use crate::replica::{Effect, LogEvent, Warning, WarningKind};
 
 /// Interval between messages to peers that the flags list and the stored membership does not.
 const JOIN_REQUEST_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Minimum interval between answers to nodes of other clusters.
-const ANSWER_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time for which a node of another cluster causes a warning. It covers several of its messages.
 const FOREIGNER_WARNING: Duration = Duration::from_secs(30);
@@ -39,8 +36,6 @@ pub(super) struct Meeting {
     unlisted_peers: Vec<Address>,
     next_join_request: Time,
     foreign_said: Repeated,
-    /// Time of the last answer to a node of another cluster.
-    foreigner_answered_at: Option<Time>,
     /// Warning about the last such node, and the time of its message.
     foreigner: Option<(Warning, Time)>,
 }
@@ -73,7 +68,6 @@ impl Meeting {
             },
             unlisted_peers,
             foreign_said: Repeated::default(),
-            foreigner_answered_at: None,
             foreigner: None,
         }
     }
@@ -101,7 +95,7 @@ pub(in crate::replica) fn ignored_flags(ours: &Introduction, stored: &Membership
     flags.dedup();
     let mut stored: Vec<NodeName> = stored.members.iter().map(|member| member.name.clone()).collect();
     stored.sort();
-    (!ours.peers.is_empty() && flags != stored).then_some(LogEvent::FlagsIgnored { stored, flags })
+    (others(ours).next().is_some() && flags != stored).then_some(LogEvent::FlagsIgnored { stored, flags })
 }
 
 /// Log event for a node whose log shows its removal. A log that has not reached the admission needs no command.
@@ -146,13 +140,17 @@ impl Peers {
                 }
             }
             // One of the two has never served, so there is no second cluster.
-            Some(_) if is_waiting(restore) || core.restoring.is_superseded() => {}
+            Some(_) if is_waiting(restore) || core.restoring.is_superseded() => {
+                self.claims.witnesses.note_free(now, &theirs.address);
+                self.exchange_lists(core, now, &theirs.address, out);
+            }
             Some(formed) => self.meet_foreigner(core, now, theirs, formed, out),
             None => self.meet_unformed(core, now, theirs, out),
         }
     }
 
     fn meet_unformed(&mut self, core: &mut Core, now: Time, theirs: &Introduction, out: &mut Outbox) {
+        self.claims.witnesses.note_free(now, &theirs.address);
         let identity = raft::NodeId(theirs.identity.0);
         let is_member = core.members.current().member(identity).is_some();
         if !is_member && self.is_wanted_peer(core, theirs) && self.check_version(core, now, theirs).is_ok() {
@@ -218,12 +216,18 @@ impl Peers {
         out: &mut Outbox,
     ) {
         mark("foreign cluster met");
-        self.answer_lone_foreigner(core, now, theirs, formed, out);
-        self.judge_claim(core, now, theirs, formed, out);
+        let ours = &core.config.introduction;
+        let is_listed = ours.peers.iter().any(|(_, address)| *address == theirs.address);
+        self.claims.witnesses.listed(now, theirs, formed, ours);
+        self.judge_claims(core, now, out);
+        self.exchange_lists(core, now, &theirs.address, out);
         let warning = WarningKind::OtherCluster.warning(format!(
             "{} at {} belongs to another cluster ({}), so clients may write to two clusters: stop the nodes of the \
-             wrong one, or correct --peers",
-            theirs.name, theirs.address, formed.cluster
+             wrong one{}",
+            theirs.name,
+            theirs.address,
+            formed.cluster,
+            if is_listed { ", or correct --peers" } else { "" }
         ));
         self.meeting.foreigner = Some((warning, now));
         let log_event = LogEvent::ForeignPeer {
@@ -232,36 +236,10 @@ impl Peers {
             cluster: formed.cluster,
         };
         let ours = &core.config.introduction;
-        let is_listed = ours.peers.iter().any(|(_, address)| *address == theirs.address);
         if self.meeting.foreign_said.is_due_at_all(now, &log_event) {
             out.log_event(log_event);
             let ignored = ignored_flags(ours, core.members.current()).filter(|_| is_listed);
             ignored.into_iter().for_each(|log_event| out.log_event(log_event));
-        }
-    }
-
-    /// Sends the member list to a cluster of one, which may have replaced one of the members by mistake. Only
-    /// a cluster of several members answers, and only a cluster of one is answered, so no two nodes answer
-    /// each other endlessly.
-    fn answer_lone_foreigner(
-        &mut self,
-        core: &mut Core,
-        now: Time,
-        theirs: &Introduction,
-        formed: &FormedIn,
-        out: &mut Outbox,
-    ) {
-        let answered_at = &mut self.meeting.foreigner_answered_at;
-        let is_due = answered_at.is_none_or(|at| now.since(at) >= ANSWER_INTERVAL);
-        let has_others = core.members.current().members.len() > 1;
-        if formed.members.len() == 1 && has_others && is_due {
-            *answered_at = Some(now);
-            let mut ours = core.introduction();
-            if let (Some(formed), false) = (&mut ours.formed, core.mode().votes) {
-                // A suspended node may not know the present members.
-                formed.members.clear();
-            }
-            core.send_introduction(ours, &theirs.address, out);
         }
     }
 

@@ -113,7 +113,8 @@ impl Peers {
             .current()
             .member(raft::NodeId(theirs.identity.0))
             .is_some();
-        if !is_member && core.members.roster().reservation_at(&theirs.address).is_some() {
+        let is_reserved = core.members.roster().reservation_at(&theirs.address).is_some();
+        if !is_member && (is_reserved || self.is_wanted_peer(core, theirs)) {
             self.grow_by(core, now, theirs);
         } else if !is_member {
             self.joining.note(now, theirs);
@@ -183,7 +184,7 @@ impl Peers {
     }
 
     /// Returns whether to admit a new node automatically: this node bootstrapped alone and was restarted with
-    /// `--peers`, and both nodes list each other.
+    /// `--peers`, and both nodes list each other. Or both were restored from one backup.
     pub(super) fn is_wanted_peer(&self, core: &Core, theirs: &Introduction) -> bool {
         let ours = &core.config.introduction;
         let named = |peers: &[(NodeName, Address)], name: &NodeName, address: &Address| {
@@ -191,8 +192,9 @@ impl Peers {
         };
         may_grow(core.members.bootstrap_payload().as_ref())
             && !core.restoring.is_blocked()
-            && named(&ours.peers, &theirs.name, &theirs.address)
-            && named(&theirs.peers, &ours.name, &ours.address)
+            && (core.restoring.had_a_copy(theirs)
+                || named(&ours.peers, &theirs.name, &theirs.address)
+                    && named(&theirs.peers, &ours.name, &ours.address))
     }
 
     /// Admits a new node automatically: it has a reservation, or the flags of both nodes say that they belong

@@ -115,6 +115,17 @@ impl Peers {
 
     pub(super) fn step(&mut self, core: &mut Core, now: Time, message: &MembershipMessage, out: &mut Outbox) {
         match message {
+            MembershipMessage::JoinRequest(request) => {
+                self.claims
+                    .witnesses
+                    .note_free(now, &request.introduction.address);
+            }
+            MembershipMessage::Present(presence) if presence.cluster == core.members.current().cluster => {
+                self.claims.witnesses.note_free(now, &presence.address);
+            }
+            _ => {}
+        }
+        match message {
             MembershipMessage::JoinRequest(join_request) => self.join_requested(core, now, join_request, out),
             MembershipMessage::Present(presence) => self.presence_received(core, now, presence, out),
             MembershipMessage::MembershipStatus(reply) => {
@@ -127,16 +138,22 @@ impl Peers {
         }
     }
 
-    /// Sends and changes what is due. Returns the requests to forward to the leader.
-    pub(super) fn poll(&mut self, core: &mut Core, now: Time, out: &mut Outbox) -> Vec<(Address, ForLeader)> {
+    /// Decides whether this node takes part beside other clusters. It precedes the timers of consensus.
+    pub(super) fn decide_part(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
         self.follow_restored_peers(core);
         core.poll_restoring(now, out);
+        self.judge_claims(core, now, out);
+    }
+
+    /// Sends and changes what is due. Returns the requests to forward to the leader.
+    pub(super) fn poll(&mut self, core: &mut Core, now: Time, out: &mut Outbox) -> Vec<(Address, ForLeader)> {
         self.request_to_join(core, now, out);
         let mut forwarded = self.drive_changes(core, now, out);
         forwarded.extend(self.drive_raises(core, now, out));
         self.report_stuck_work(core, now, out);
         self.seek_relief(core, now, out);
         self.tell_presence(core, now, out);
+        self.call_silent_members(core, now, out);
         self.call_candidates(core, now, out);
         forwarded
     }
@@ -145,6 +162,7 @@ impl Peers {
         core.presences
             .next_telling()
             .min(self.next_call(core))
+            .min(self.claims.next_call())
             .min(self.next_change(core))
             .min(self.raising.next_deadline())
             .min(self.meeting.next_join_request())

@@ -31,7 +31,7 @@ impl Peers {
             ASK_INTERVAL
         };
         core.presences.next_telling = now.after(interval);
-        let presence = own_presence(core);
+        let presence = core.presence();
         let stored = core.members.address(core.raft.id());
         if let Some(stored) = stored.filter(|stored| **stored != presence.address && !core.mode().votes) {
             // If this node is a copy, its original answers there.
@@ -125,7 +125,8 @@ impl Peers {
         }
         let membership = core.members.current();
         if presence.cluster != membership.cluster {
-            return self.called_by_another_cluster(core, now, presence, out);
+            mark("called by a member of another cluster");
+            return self.exchange_lists(core, now, &presence.address, out);
         }
         let ours = &core.config.introduction;
         let stored = membership.member(raft::NodeId(presence.identity.0));
@@ -194,7 +195,7 @@ impl Peers {
             core.presences.hear_copy(presence, now);
             out.push(Effect::Send {
                 to: presence.address.clone(),
-                message: PeerMessage::Membership(MembershipMessage::Present(own_presence(core))),
+                message: PeerMessage::Membership(MembershipMessage::Present(core.presence())),
             });
         }
     }
@@ -288,18 +289,5 @@ impl Peers {
     pub(super) fn set_aside(&mut self, core: &mut Core) {
         let reason = core.presences.explanation().unwrap_or_default();
         core.ending = Some(Ending::SetAside { reason });
-    }
-}
-
-fn own_presence(core: &Core) -> Presence {
-    let ours = &core.config.introduction;
-    Presence {
-        cluster: core.members.current().cluster,
-        identity: ours.identity,
-        name: ours.name.clone(),
-        address: ours.address.clone(),
-        http: ours.http.clone(),
-        incarnation: core.presences.incarnation,
-        lease_drift_ppm: lease_drift_ppm(core.config.raft.leader_leases),
     }
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
-    Address, CheckedCommand, FormedIn, GroupId, Introduction, MemberId, NodeId, PeerMessage, RaftBody,
-    RaftMessage,
+    Address, CheckedCommand, FormedIn, GroupId, Introduction, MemberId, NodeId, PeerMessage, Presence,
+    RaftBody, RaftMessage,
 };
 use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{
@@ -19,7 +19,7 @@ use raftkv_raft::{
 use super::log_clock::LogClock;
 use super::members::{Members, contradiction, may_grow};
 use super::outbox::Outbox;
-use super::presences::Presences;
+use super::presences::{Presences, lease_drift_ppm};
 use super::restoring::Restoring;
 use super::space::Space;
 use super::waits::Waits;
@@ -115,7 +115,7 @@ impl Core {
         Ok(Core {
             // The seed serves as incarnation: it is random, so no two processes share it.
             presences: Presences::new(seed, ours, members.current(), now),
-            restoring: Restoring::new(&members, &config.introduction, now),
+            restoring: Restoring::new(&members, &config, now),
             raft: Raft::new(id, config.raft.clone(), to_raft, seed, now)?,
             store,
             store_number,
@@ -166,23 +166,39 @@ impl Core {
     }
 
     pub(crate) fn introduction(&self) -> Introduction {
-        let membership = self.members.current();
+        let (membership, ours) = (self.members.current(), &self.config.introduction);
+        let mut members = membership.members.clone();
+        // A node that is out of its cluster claims no other node for it.
+        members.retain(|member| !self.presences.is_out() || member.identity == ours.identity);
         Introduction {
             formed: Some(FormedIn {
                 cluster: membership.cluster,
-                members: membership.members.clone(),
+                members,
             }),
-            ..self.config.introduction.clone()
+            ..ours.clone()
         }
     }
 
-    pub(crate) fn introduce(&self, to: &Address, out: &mut Outbox) {
-        self.send_introduction(self.introduction(), to, out);
+    /// The announcement of this node's address and incarnation.
+    pub(crate) fn presence(&self) -> Presence {
+        let ours = &self.config.introduction;
+        Presence {
+            cluster: self.members.current().cluster,
+            identity: ours.identity,
+            name: ours.name.clone(),
+            address: ours.address.clone(),
+            http: ours.http.clone(),
+            incarnation: self.presences.incarnation,
+            lease_drift_ppm: lease_drift_ppm(self.config.raft.leader_leases),
+        }
     }
 
     /// Sends an introduction of this node. A restored node adds its origin and its progress.
-    pub(crate) fn send_introduction(&self, ours: Introduction, to: &Address, out: &mut Outbox) {
-        match self.restoring.report() {
+    pub(crate) fn introduce(&self, to: &Address, out: &mut Outbox) {
+        let ours = self.introduction();
+        // No other node must give up its copy for a cluster that has given way.
+        let may_be_joined = self.restoring.is_blocked() || !self.presences.is_out();
+        match self.restoring.report().filter(|_| may_be_joined) {
             Some(restore) => {
                 let introduction = Box::new(ours);
                 out.send(

@@ -8,6 +8,7 @@
 //! members.rs    configurations in the log
 //! presences.rs  addresses of the members, and whether this node participates
 //! restoring.rs  one cluster from nodes that were restored separately
+//! witnesses.rs  what nodes outside of the cluster say about theirs
 //! log_clock.rs  log time, the clock for leases and expiring keys
 //! space.rs      puts refused before the disk is full
 //! waits.rs      work that makes no progress
@@ -29,3 +30,4 @@ pub(super) mod status;
 pub(super) mod translate;
 pub(super) mod waits;
 pub(super) mod warnings;
+pub(super) mod witnesses;

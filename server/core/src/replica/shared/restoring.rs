@@ -1,7 +1,8 @@
 //! Makes one cluster of nodes that were restored separately, and keeps a restored node from serving beside another
 //! cluster.
 //!
-//! Each restore or recovery creates a cluster of one node. If `--peers` lists other nodes, its first start waits:
+//! Each restore or recovery creates a cluster of one node. Its first start listens for callers like an empty node, and
+//! waits for its peers (R102): the nodes of `--peers` and `--join`, and after a restore those of its contacts.
 //! ```text
 //! Waiting ─(every peer is empty, or waits with the same backup and a later name)─► Starting ─(log grew)─► Begun
 //!    └─────(a peer with the same backup has begun)─► Superseded: the server empties the directory
@@ -15,11 +16,15 @@
 //! the restore. That peer knows of a smaller name, and does not begin. A majority would not be enough, because an
 //! absent peer may run the old cluster.
 //!
+//! **Different lists elect nobody.** A node with `--join` waits until its peer has begun. That peer then admits it, because
+//! it has seen the same backup there.
+//!
 //! **Later starts do not wait.** But until a second node votes, the node stops serving when a peer answers as a node
 //! of another cluster. It serves again when that peer answers differently, or after a restart.
 //!
 //! A restored node sends a [`Restore`] with each introduction.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raftkv_protocol::internal::Restore;
@@ -30,15 +35,19 @@ use super::core::{Core, Ending};
 use super::members::Members;
 use super::outbox::Outbox;
 use super::presences::is_only_voter;
+use super::witnesses::LISTENING;
 use crate::membership::Membership;
-use crate::replica::LogEvent;
 use crate::replica::types::log_event::Repeated;
+use crate::replica::{LogEvent, NodeConfig};
 
 /// Time for which an answer counts at the first start. Peers repeat it at least once a second.
 const FRESHNESS: Duration = Duration::from_secs(3);
 
 /// Time after which the log names the missing peers.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Maximum number of peers and of remembered copies, which exceeds the size of any cluster.
+const MAX_NODES: usize = 64;
 
 /// The restore or recovery that has created a data directory; see [`crate::data_directory::origin`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +81,7 @@ enum Stage {
 /// Last answer of a listed peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Answer {
-    /// It has no log, or belongs to this cluster.
+    /// It has no log, belongs to this cluster, or waits for this node.
     Free,
     /// It has no log, and was started with `--join`. Only an operator can admit it.
     Joins,
@@ -82,6 +91,8 @@ enum Answer {
     Waits {
         names_us: bool,
     },
+    /// It waits with the same data and another list, and this node is to join it.
+    Ahead,
     /// It has begun with the same data, and would admit this node.
     Began(ClusterId),
     Foreign(ClusterId),
@@ -91,6 +102,8 @@ enum Answer {
 struct Peer {
     name: NodeName,
     address: Address,
+    /// Whether `--peers` has it. The name of any other one is known only from its answer.
+    is_listed: bool,
     answer: Option<(Answer, Time)>,
     identity: Option<NodeId>,
     /// Identity of its previous directory, whose messages may still arrive, and the time of the change.
@@ -111,8 +124,11 @@ enum Obstacle {
 pub(crate) struct Restoring {
     origin: Option<Origin>,
     stage: Stage,
-    /// The other nodes of `--peers`; empty unless this node is the only voter that its restored cluster ever had.
+    /// The nodes that it knows of; empty unless this node is the only voter that its restored cluster ever had.
     peers: Vec<Peer>,
+    /// The nodes that have waited with the same data, and are no members yet.
+    copies: BTreeSet<(NodeName, Address)>,
+    listening_until: Time,
     obstacle: Option<Obstacle>,
     /// Whether requests wait for a second voter.
     is_forming: bool,
@@ -130,7 +146,8 @@ pub(crate) fn others(node: &Introduction) -> impl Iterator<Item = &(NodeName, Ad
     node.peers.iter().filter(|(name, _)| *name != node.name)
 }
 
-fn lists(node: &Introduction, other: &Introduction) -> bool {
+/// Returns whether `--peers` of a node has the other one.
+pub(crate) fn lists(node: &Introduction, other: &Introduction) -> bool {
     others(node).any(|(name, address)| *name == other.name && *address == other.address)
 }
 
@@ -145,37 +162,51 @@ fn lists_agree(ours: &Introduction, theirs: &Introduction) -> bool {
 impl Restoring {
     /// The state without an [`Origin`]. Released builds store none, but their restores mark the old members as
     /// removed in the bootstrap entry.
-    pub(crate) fn new(members: &Members, ours: &Introduction, now: Time) -> Restoring {
+    pub(crate) fn new(members: &Members, config: &NodeConfig, now: Time) -> Restoring {
         let mut restoring = Restoring {
             origin: None,
             stage: Stage::Begun,
             peers: Vec::new(),
+            copies: BTreeSet::new(),
+            listening_until: now,
             obstacle: None,
             is_forming: false,
             patient_until: now.after(PATIENCE),
             missing_said: Repeated::default(),
         };
         if !members.current().removed.is_empty() {
-            restoring.watch_peers(members, ours);
+            restoring.watch_peers(members, config);
         }
         restoring
     }
 
-    fn watch_peers(&mut self, members: &Members, ours: &Introduction) {
-        let current = members.current();
+    fn watch_peers(&mut self, members: &Members, config: &NodeConfig) {
+        let (current, ours) = (members.current(), &config.introduction);
         let bootstrap = members.bootstrap_payload();
         let bootstrap = bootstrap.and_then(|payload| Membership::decode(&payload).ok());
         let has_lost_nobody = bootstrap.is_some_and(|bootstrap| bootstrap.removed == current.removed);
         if has_lost_nobody && is_only_voter(current, ours.identity) {
-            let peer = |(name, address): &(NodeName, Address)| Peer {
-                name: name.clone(),
-                address: address.clone(),
-                answer: None,
-                identity: None,
-                former: None,
-            };
+            let peer = |(name, address): &(NodeName, Address)| Peer::new(Some(name), address);
             self.peers = others(ours).map(peer).collect();
+            for address in config.join.iter().flat_map(|at| at.0.split(',')) {
+                self.watch(&Address::from(address), ours);
+            }
         }
+    }
+
+    /// Adds a peer of which only the address is known.
+    fn watch(&mut self, address: &Address, ours: &Introduction) {
+        let is_new = *address != ours.address && self.peers.iter().all(|peer| peer.address != *address);
+        if is_new && self.peers.len() < MAX_NODES {
+            self.peers.push(Peer::new(None, address));
+        }
+    }
+
+    /// Returns whether a node with this name and address has waited with the same data.
+    pub(crate) fn had_a_copy(&self, node: &Introduction) -> bool {
+        self.copies
+            .iter()
+            .any(|(name, address)| *name == node.name && *address == node.address)
     }
 
     pub(crate) fn is_superseded(&self) -> bool {
@@ -212,7 +243,7 @@ impl Restoring {
     /// The answer of a node of another cluster.
     fn judge(
         &self,
-        ours: &Introduction,
+        config: &NodeConfig,
         theirs: &Introduction,
         formed: &FormedIn,
         restore: Option<&Restore>,
@@ -221,13 +252,16 @@ impl Restoring {
         else {
             return Answer::Foreign(formed.cluster);
         };
+        let (ours, joins) = (&config.introduction, config.join.is_some());
         let has_our_name = formed.members.iter().any(|member| member.name == ours.name);
         match restore.has_begun {
             false if lists_agree(ours, theirs) => Answer::Waits {
                 names_us: restore.waiting.contains(&ours.identity),
             },
+            false if lists(theirs, ours) && !lists(ours, theirs) => Answer::Free,
+            false if joins => Answer::Ahead,
             false => Answer::OtherList,
-            true if lists(theirs, ours) && !has_our_name => Answer::Began(formed.cluster),
+            true if (joins || lists(theirs, ours)) && !has_our_name => Answer::Began(formed.cluster),
             true => Answer::Foreign(formed.cluster),
         }
     }
@@ -272,18 +306,34 @@ impl Restoring {
             .collect();
         let waiting = answers().filter(|(_, answer)| matches!(answer, Answer::Waits { .. }));
         let first = waiting.map(|(peer, _)| &peer.name).min();
-        let first = first.filter(|first| **first < ours.name).map(|first| {
+        let ahead = answers().find(|(_, answer)| *answer == Answer::Ahead);
+        let first = first.filter(|first| **first < ours.name);
+        let first = first.or(ahead.map(|(peer, _)| &peer.name)).map(|first| {
             Obstacle::Passing(format!(
-                "this node was restored from the same backup as {first}, and waits until that node has started the cluster"
+                "this node was restored from the same backup as {first}, and waits until that node has started the cluster. \
+                 If it waits for this node too, give both the same --peers list"
             ))
         });
+        let listening = (now < self.listening_until).then(|| Obstacle::Passing(LISTENING.to_owned()));
         conflict
             .or_else(|| (!missing.is_empty()).then_some(Obstacle::Missing(missing)))
             .or(first)
+            .or(listening)
     }
 }
 
 impl Peer {
+    fn new(name: Option<&NodeName>, address: &Address) -> Peer {
+        Peer {
+            name: name.cloned().unwrap_or_else(|| NodeName::from("a node")),
+            address: address.clone(),
+            is_listed: name.is_some(),
+            answer: None,
+            identity: None,
+            former: None,
+        }
+    }
+
     /// Returns whether the peer has just given up this identity. Later an operator may have brought it back.
     fn was(&self, identity: NodeId, now: Time) -> bool {
         self.former
@@ -297,8 +347,9 @@ impl Peer {
 
     fn conflict(&self, cluster: ClusterId) -> Obstacle {
         let Peer { name, address, .. } = self;
+        let source = if self.is_listed { " of --peers" } else { "" };
         Obstacle::Conflict(format!(
-            "this node was restored or recovered, but {name} ({address}) of --peers belongs to another cluster \
+            "this node was restored or recovered, but {name} ({address}){source} belongs to another cluster \
              ({cluster}), so both could accept writes. To keep the data of this node, stop {name}, move its data \
              directory away and start it again; to keep the data of {name}, do that with this node"
         ))
@@ -316,8 +367,8 @@ impl Obstacle {
                     .collect();
                 format!(
                     "this node was restored or recovered, and waits for {}, because an absent node may run another \
-                     cluster. Start them with the same --peers list, and with the same backup restored or an empty \
-                     data directory; remove a lost node from --peers of all others",
+                     cluster. Start them with the same backup restored, or with an empty data directory. If one is lost, \
+                     remove it from the settings of all others, and move away their directories raftkv.old.N, if any",
                     peers.join(", ")
                 )
             }
@@ -332,9 +383,13 @@ impl Core {
             return;
         }
         self.restoring.origin = Some(origin);
-        self.restoring
-            .watch_peers(&self.members, &self.config.introduction);
-        if self.raft.last().index == origin.last && !self.restoring.peers.is_empty() {
+        self.restoring.watch_peers(&self.members, &self.config);
+        if self.raft.last().index == origin.last {
+            // The others wait for an import, and a recovery has given them up.
+            for address in self.config.contacts.iter().filter(|_| origin.backup.is_some()) {
+                self.restoring.watch(address, &self.config.introduction);
+            }
+            self.restoring.listening_until = now.after(self.config.founding_wait);
             self.restoring.stage = Stage::Waiting;
             self.decide_restoring(now);
         }
@@ -351,17 +406,34 @@ impl Core {
         let ours = &self.config.introduction;
         let answer = match &theirs.formed {
             Some(formed) if formed.cluster == self.members.current().cluster => Answer::Free,
-            Some(formed) => self.restoring.judge(ours, theirs, formed, restore),
+            Some(formed) => self.restoring.judge(&self.config, theirs, formed, restore),
             None if lists_agree(ours, theirs) => Answer::Free,
+            None if !others(ours).any(|(_, address)| *address == theirs.address) => Answer::Joins,
             None if asks_to_join && others(theirs).next().is_none() => Answer::Joins,
             None => Answer::OtherList,
         };
+        let restoring = &mut self.restoring;
+        let origin = restoring.origin.map(Origin::id);
+        let has_copy = restore.is_some_and(|restore| !restore.has_begun && Some(restore.origin) == origin);
+        if has_copy && restoring.copies.len() < MAX_NODES {
+            restoring
+                .copies
+                .insert((theirs.name.clone(), theirs.address.clone()));
+        }
+        // `--join` can have another name for the address.
+        let has_cluster = matches!(answer, Answer::Began(_) | Answer::Foreign(_));
+        if has_cluster && restoring.stage == Stage::Waiting && self.config.join.is_some() {
+            restoring.watch(&theirs.address, ours);
+        }
         let is_theirs = |peer: &&mut Peer| peer.address == theirs.address && !peer.was(theirs.identity, now);
         let Some(peer) = self.restoring.peers.iter_mut().find(is_theirs) else {
             return;
         };
         if peer.identity != Some(theirs.identity) {
             peer.former = peer.identity.replace(theirs.identity).map(|former| (former, now));
+        }
+        if !peer.is_listed {
+            peer.name = theirs.name.clone();
         }
         peer.answer = Some((answer, now));
         self.decide_restoring(now);
@@ -370,7 +442,9 @@ impl Core {
     /// Follows the log, the members and the age of the answers.
     pub(crate) fn poll_restoring(&mut self, now: Time, out: &mut Outbox) {
         let restoring = &mut self.restoring;
-        if restoring.peers.is_empty() {
+        let members = self.members.current();
+        restoring.copies.retain(|(name, _)| members.named(name).is_none());
+        if restoring.peers.is_empty() && restoring.stage == Stage::Begun {
             return;
         }
         let has_grown = |origin: Origin| self.raft.persisted_index() > origin.last;
@@ -403,7 +477,7 @@ impl Core {
             Stage::Starting | Stage::Begun => restoring.rival(),
         };
         if restoring.stage == Stage::Waiting && obstacle.is_none() {
-            (restoring.stage, restoring.is_forming) = (Stage::Starting, true);
+            (restoring.stage, restoring.is_forming) = (Stage::Starting, !restoring.peers.is_empty());
         }
         let joins = |peer: &Peer| matches!(peer.answer, Some((Answer::Joins, _)));
         restoring.is_forming &= !restoring.peers.iter().any(joins);

@@ -110,15 +110,13 @@ impl Core {
         if !self.mode().votes || !is_only_voter(self.members.current(), ours.identity) {
             return None;
         }
-        let cure = match &self.config.join {
-            Some(at) => format!(
-                "--join {at} has no effect on it. To join that cluster, start this node with an empty data \
-                 directory; otherwise remove the flag"
+        let cure = match others(ours).next() {
+            Some(_) => "start the other nodes of --peers, or remove the flag".to_owned(),
+            None => format!(
+                "--join {} has no effect on it. To join that cluster, start this node with an empty data \
+                 directory; otherwise remove the flag",
+                self.config.join.as_ref()?
             ),
-            None => {
-                others(ours).next()?;
-                "start the other nodes of --peers, or remove the flag".to_owned()
-            }
         };
         Some(WarningKind::OnlyVoter.warning(format!(
             "this node is the only voter of its cluster, so each write is on one disk: {cure}"

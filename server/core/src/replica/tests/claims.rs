@@ -79,9 +79,9 @@ fn cluster_of_one_serves_again_once_the_other_cluster_has_removed_its_node() {
     assert!(is_ready(&cluster, 0));
 }
 
-/// The nodes of the old cluster still run, and contact this one as their member.
+/// A node of the old cluster still runs, and contacts this one as its member.
 #[test]
-fn recovered_cluster_serves_on_however_many_nodes_of_the_old_one_call_it() {
+fn recovered_cluster_serves_on_until_a_majority_of_the_old_one_calls_it() {
     let mut cluster = grown_without_its_bootstrapping_node(320);
     let old = cluster.node(1).status(cluster.now);
     let itself = cluster.settings(0).introduction.clone();
@@ -97,11 +97,14 @@ fn recovered_cluster_serves_on_however_many_nodes_of_the_old_one_call_it() {
         ..Membership::of(ClusterId(99), vec![alone])
     };
     cluster.make_log(0, &recovered);
+    cluster.kill(2);
     cluster.start(0);
     cluster.run_until("it is ready", |cluster| is_ready(cluster, 0));
     cluster.run_for(Duration::from_secs(20));
     assert!(is_ready(&cluster, 0));
     write(&mut cluster, 0, "after");
+    cluster.start(2);
+    cluster.run_until("it gives way", |cluster| !is_ready(cluster, 0));
 }
 
 #[test]

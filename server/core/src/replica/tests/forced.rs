@@ -38,7 +38,10 @@ pub(super) fn r64_forced_removal_is_proposed_and_completes_once_the_nodes_it_nee
         removed.outcome
     );
     cluster.start(dead);
-    cluster.run_until("two vote", |cluster| voters(cluster).len() == 2);
+    // The node that leaves may lead the change. It never learns the outcome of a write that it takes meanwhile.
+    cluster.run_until("two vote", |cluster| {
+        voters(cluster).len() == 2 && cluster.leader() != Some(leaves)
+    });
     assert!(!voters(&cluster).contains(&name(leaves + 1).to_string()));
     write(&mut cluster, dead, "after");
 }

@@ -12,6 +12,7 @@ mod consistency;
 mod divergence;
 mod flushes;
 mod forced;
+mod founding;
 mod histories;
 mod joining;
 mod local_watches;

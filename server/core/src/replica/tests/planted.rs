@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use raftkv_raft::simulation::set_mutant;
 
 use super::{
-    backups, bootstrapping, cluster_version, flushes, forced, members, read_round_trips, reads, rejoins,
-    relief, scrub, space, starting, ttl, writes,
+    backups, bootstrapping, cluster_version, flushes, forced, founding, members, read_round_trips, reads,
+    rejoins, relief, scrub, space, starting, ttl, writes,
 };
 use crate::replica::planted::MUTANTS;
 
@@ -24,6 +24,10 @@ fn catcher(mutant: &str) -> fn() {
             writes::forwarded_write_lost_on_the_way_is_unknown_and_never_sent_again
         }
         "forming_without_every_peer" => bootstrapping::two_of_three_do_not_form_and_say_who_is_missing,
+        "founded_beside_known_members" => founding::wiped_founders_hear_their_cluster_and_rejoin_it,
+        "second_cluster_of_several_serves_on" => {
+            founding::a_second_cluster_of_two_stops_when_it_hears_the_first
+        }
         "older_build_admitted" => cluster_version::an_old_build_is_admitted_only_after_its_upgrade,
         "exchanged_address_not_tried" => members::two_nodes_that_exchanged_their_addresses_find_each_other,
         "stuck_leader_stays" => relief::leader_whose_flush_hangs_hands_over_when_writes_need_it,

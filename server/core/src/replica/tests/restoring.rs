@@ -287,8 +287,9 @@ fn a_cluster_with_several_voters_only_warns_of_another_one() {
     cluster.start(2);
     cluster.run_for(A_WHILE);
     assert_refuses(&mut cluster, 2, "belongs to another cluster");
-    serve_alone(&mut cluster, 2);
+    restart_with(&mut cluster, 2, config(3, &[]));
     cluster.run_for(A_WHILE);
+    assert_refuses(&mut cluster, 2, "both could accept writes");
     write(&mut cluster, 0, "a");
     assert!((0..3).all(|machine| warnings(&cluster, machine) == [WarningKind::OtherCluster]));
     cluster.kill(2);
@@ -311,10 +312,14 @@ fn empty_peers_may_use_join_but_not_another_list() {
 }
 
 #[test]
-fn a_restored_node_warns_that_join_has_no_effect() {
+fn a_restored_node_waits_for_join_and_later_warns_that_it_has_no_effect() {
     let mut cluster = Cluster::new(vec![joiner(1, 2)], 9);
     cluster.restore(0, BACKUP);
     cluster.start(0);
+    cluster.run_for(A_WHILE);
+    assert_refuses(&mut cluster, 0, "waits for a node (127.0.0.1:7002)");
+    serve_alone(&mut cluster, 0);
+    restart_with(&mut cluster, 0, joiner(1, 2));
     write(&mut cluster, 0, "a");
     let warnings = cluster.node(0).warnings(cluster.now);
     assert!(warnings[0].text.contains("--join 127.0.0.1:7002 has no effect"));

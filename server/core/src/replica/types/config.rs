@@ -57,6 +57,10 @@ pub struct ReplicaSettings {
     /// The URLs that the member list shows for this node from cluster version 2 on. Peer URLs count only if they
     /// contain the node's address, and none were set by a reservation or an update.
     pub urls: Urls,
+    /// Addresses beside those of `peers` and `join` at which members of its cluster are or were.
+    pub contacts: Vec<Address>,
+    /// Time for which it listens for a cluster that lists it, before it founds one or starts a restored one.
+    pub founding_wait: Duration,
 }
 
 impl From<NodeConfig> for ReplicaSettings {
@@ -67,6 +71,8 @@ impl From<NodeConfig> for ReplicaSettings {
             memory_defaults: MemoryDefaults::default(),
             may_repair: true,
             urls: Urls::default(),
+            contacts: Vec::new(),
+            founding_wait: Duration::ZERO,
         }
     }
 }

@@ -135,6 +135,37 @@ fn a_running_etcd_stops_even_an_elected_member() {
 }
 
 #[test]
+fn nobody_imports_beside_a_source_that_is_given_up_and_answers() {
+    let mut meetings = [meeting(1, 5, &[]), meeting(2, 5, &[]), meeting(3, 5, &[])];
+    assert_eq!(steps(&mut meetings, &[])[0], Step::Import);
+    let [source, others @ ..] = &mut meetings;
+    let mut round = |of_source: Answer, time: Duration| {
+        let statements = others
+            .iter()
+            .map(|other| ("host:2".into(), Answer::Waiting(other.statement())));
+        let answers: Vec<_> = statements.chain([("host:1".into(), of_source)]).collect();
+        others.each_mut().map(|meeting| {
+            meeting.view.lost = vec!["m1".to_owned()];
+            meeting.waited(time);
+            meeting.step(&answers)
+        })
+    };
+    let answers = [
+        Answer::Waiting(source.statement()),
+        Answer::Unready,
+        Answer::Cluster(Revision(5)),
+    ];
+    for answer in answers {
+        let waits = Step::Wait(Obstacle::NotLost("host:1".into()));
+        assert_eq!(round(answer, SILENCE), [waits.clone(), waits]);
+    }
+    let mut imports =
+        |time| (0..4).any(|_| round(Answer::Nothing(String::new()), time).contains(&Step::Import));
+    assert!(!imports(SILENCE / 5));
+    assert!(imports(SILENCE / 5));
+}
+
+#[test]
 fn a_member_is_called_by_its_name_id_or_url() {
     let peer = Peer {
         id: 0xab,

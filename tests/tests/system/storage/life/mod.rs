@@ -40,11 +40,11 @@ fn variable(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is a number")))
 }
 
-fn run(default_rounds: u64, draw: fn(&mut Rng) -> Round, play: fn(&mut Round, &mut Scene, &mut Rng)) {
+fn run(default_rounds: u64, draw: fn(&mut Rng) -> Round, play: fn(&mut Round, &mut Scene<'_>, &mut Rng)) {
     let first = variable("LIFE_SEED").unwrap_or(0);
     let rounds = variable("LIFE_ROUNDS").unwrap_or(default_rounds);
     let tools = Tools::make();
-    let mut kept: Option<Scene> = None;
+    let mut kept: Option<Scene<'_>> = None;
     let mut failures: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for seed in first..first + rounds {
         let (mut rng, began) = (Rng::with_seed(seed), Instant::now());

@@ -40,6 +40,13 @@ pub(in crate::replica) struct Rejoining {
 }
 
 impl Rejoining {
+    pub(super) fn new(may_repair: bool) -> Rejoining {
+        Rejoining {
+            is_off: !may_repair,
+            ..Rejoining::default()
+        }
+    }
+
     /// Notes the members of a cluster.
     pub(super) fn learn(&mut self, now: Time, from: NodeId, cluster: &FormedIn, ours: &Introduction) {
         if !self.is_off {

@@ -5,6 +5,7 @@ use raftkv_raft::{Entry, EntryId, EntryKind, HardState};
 
 use super::{Cluster, address, name, put};
 use crate::data_directory::origin;
+use crate::internal::{Found, Replica, ReplicaSettings, Start};
 use crate::log::LogConfig;
 use crate::membership::{Membership, Roster};
 use crate::recovery::{Loader, StateFiles, Successor, begin_anew, configuration_at};
@@ -64,6 +65,22 @@ impl Cluster {
             commit: first.id.index,
         };
         disk.log = Some((hard_state, vec![base, first]));
+    }
+
+    /// Starts a machine with settings that the released interface lacks.
+    pub(in crate::replica::tests) fn start_as_server(&mut self, machine: usize, settings: ReplicaSettings) {
+        let disk = &mut self.machines[machine].disk;
+        let replica = Replica::new(Start {
+            settings,
+            restored: disk.restored(),
+            found: Found {
+                origin: origin::load(&disk.files).unwrap(),
+                ..Found::default()
+            },
+            seed: self.rng.u64(..),
+            now: self.now,
+        });
+        self.start_with(machine, |node| node.replica = replica.unwrap());
     }
 
     /// Makes a restored directory like those of released builds.

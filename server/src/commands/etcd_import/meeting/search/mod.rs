@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 
-use super::{Ballot, Meeting, Step, View};
+use super::{Ballot, Meeting, SILENCE, Step, View};
 use etcd::{Etcd, MOST, Request, has, members_after, voters_after};
 use node::{Logic, Process, Reply};
 
@@ -63,8 +63,8 @@ struct World {
     etcd: Etcd,
     machines: BTreeMap<u64, Machine>,
     sources: Vec<u64>,
-    /// Members that were given up by one that relied on them. Such a member can be a source beside another one.
-    abandoned: BTreeSet<u64>,
+    /// Candidates that a voter has given up and could not hear. No rule can keep such a source from being a second one.
+    unheard: BTreeSet<u64>,
     /// Share of the messages that are lost, in percent.
     loss: u8,
     /// A bit for each member on one side of a partition.
@@ -106,7 +106,7 @@ impl World {
             etcd,
             machines,
             sources: Vec::new(),
-            abandoned: BTreeSet::new(),
+            unheard: BTreeSet::new(),
         };
         // A restored cluster has no past.
         for _ in 0..world.random.choice([0, 0, 40, 100, 200]).unwrap() {
@@ -183,9 +183,6 @@ impl World {
                 && !machine.lost.contains(&id)
                 && view.can_be_enough();
             let hash = u64::from(self.etcd.damaged == Some(id));
-            let relied_on = machine.ballot.vote.map(|vote| vote.member);
-            self.abandoned
-                .extend(relied_on.filter(|id| machine.lost.contains(id)));
             may_meet.then(|| Logic::Present(Box::new(Meeting::new(view, Some(hash), machine.ballot))))
         };
         self.machine(id).phase = logic.map_or(Phase::Down, |logic| Phase::Meeting(Process::new(logic)));
@@ -229,6 +226,10 @@ impl World {
             return Ok(());
         }
         let (step, ballot) = process.step();
+        let is_silent = |id: &u64| process.silences.get(id).is_some_and(|time| *time >= SILENCE);
+        let candidate = machine.ballot.vote.map(|vote| vote.member);
+        self.unheard
+            .extend(candidate.filter(|id| machine.lost.contains(id) && is_silent(id)));
         machine.ballot = ballot.unwrap_or(machine.ballot);
         match step {
             Some(Step::Import) => machine.phase = Phase::Finishing,
@@ -274,7 +275,7 @@ impl World {
         match self
             .sources
             .iter()
-            .filter(|id| !self.abandoned.contains(id))
+            .filter(|id| !self.unheard.contains(id))
             .count()
         {
             0 | 1 => Ok(()),
@@ -358,7 +359,7 @@ impl World {
         (1..=MOST).for_each(|id| self.start(id));
         let is_due = self.is_due();
         let mut order: Vec<u64> = (1..=MOST).collect();
-        for _ in 0..12 * MOST {
+        for _ in 0..14 * MOST {
             self.random.shuffle(&mut order);
             order.iter().try_for_each(|id| self.advance(*id))?;
         }
@@ -454,6 +455,7 @@ fn the_search_finds_each_planted_fault() {
         ("half_is_enough", TwoSources, 1),
         ("vote_forgotten", TwoSources, 317),
         ("vote_ends_with_silence", TwoSources, 317),
+        ("lost_member_not_heard", TwoSources, 0),
         ("report_always_shown", TwoSources, 697),
         ("vote_for_older_log", LostWrite, 68),
         ("alarm_ignored", WrongData, 3),

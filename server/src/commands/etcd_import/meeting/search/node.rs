@@ -1,6 +1,7 @@
 //! The process of raftkv on a member: the real [`Meeting`], or a model of the meeting of version 0.3.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raftkv_protocol::Address;
 
@@ -8,6 +9,9 @@ use super::super::{Answer, Ballot, Meeting, Peer, Report, Step, View};
 use super::etcd::{Member, Request, has, members_after, voters_after};
 
 const CLUSTER: u64 = 7;
+
+/// The time that each round takes.
+pub(super) const ROUND: Duration = Duration::from_secs(5);
 
 pub(super) fn name(id: u64) -> String {
     format!("m{id}")
@@ -85,6 +89,8 @@ pub(super) struct Process {
     pub(super) statement: Vec<u8>,
     pub(super) unasked: Vec<u64>,
     pub(super) replies: Vec<(u64, Reply)>,
+    /// For each member, the time for which it was asked in vain.
+    pub(super) silences: BTreeMap<u64, Duration>,
 }
 
 impl Process {
@@ -94,6 +100,7 @@ impl Process {
             statement: Vec::new(),
             unasked: Vec::new(),
             replies: Vec::new(),
+            silences: BTreeMap::new(),
         };
         process.begin_round();
         process
@@ -115,6 +122,13 @@ impl Process {
     /// Ends a round. Also returns the ballot to store.
     pub(super) fn step(&mut self) -> (Option<Step>, Option<Ballot>) {
         let replies = std::mem::take(&mut self.replies);
+        for (id, reply) in &replies {
+            let silence = self.silences.entry(*id).or_default();
+            *silence = match reply {
+                Reply::Cluster | Reply::Waiting(_) => Duration::ZERO,
+                Reply::Etcd | Reply::Nothing => *silence + ROUND,
+            };
+        }
         let revision = raftkv_protocol::Revision(1);
         match &mut self.logic {
             Logic::Present(meeting) => {
@@ -129,6 +143,7 @@ impl Process {
                     };
                     (address(id), answer)
                 };
+                meeting.waited(ROUND);
                 let step = meeting.step(&Vec::from_iter(replies.into_iter().map(answer)));
                 (Some(step), Some(meeting.ballot()))
             }
