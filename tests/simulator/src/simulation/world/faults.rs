@@ -463,7 +463,7 @@ impl World {
         if self.settling.is_some() || !self.may_expend(slot) {
             return;
         }
-        let machine = &mut self.machines[slot];
+        let machine = &self.machines[slot];
         let is_proven = machine.process.as_ref().is_some_and(Process::is_at_rest);
         if !is_proven {
             if tries < ROT_TRIES {
@@ -477,6 +477,10 @@ impl World {
             }
             return;
         }
+        if self.lose_files(slot) {
+            return;
+        }
+        let machine = &mut self.machines[slot];
         let Some(place) = flip_written_bit(machine) else {
             return;
         };

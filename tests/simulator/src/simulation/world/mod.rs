@@ -56,6 +56,7 @@ mod floods;
 mod forwarding;
 mod hangs;
 mod jobs;
+mod losses;
 mod machine;
 mod operators;
 mod pages;
