@@ -85,16 +85,6 @@ pub const ELSEWHERE: &[(&str, &str, &str)] = &[
         "a bit must flip in a synced batch of the newest segment: not reached in 600 seeds",
     ),
     (
-        "cut_log_file_accepted",
-        "log::tests::crashes::every_planted_bug_of_the_log_is_seen in the server",
-        "no run cuts a log file",
-    ),
-    (
-        "identity_forgets_its_log",
-        "log::tests::crashes::every_planted_bug_of_the_log_is_seen in the server",
-        "no run keeps only the identity",
-    ),
-    (
         "damaged_log_cut_above_the_flush",
         "log::tests::crashes::every_planted_bug_of_the_log_is_seen in the server",
         "few runs damage a sealed segment that is not flushed",

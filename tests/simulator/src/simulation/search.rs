@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
-use super::founding::run_founding;
+use super::founding::{self, run_founding};
 use super::run::{Options, Outcome, Statistics, run};
 use super::schedule::Scenario;
 use super::speed::thread_cpu_seconds;
@@ -61,13 +61,9 @@ pub fn search_until(
                     if seed >= seeds.end {
                         break;
                     }
-                    let mut outcome = run(&Scenario::from_seed(seed), Options { mutant, trace: None });
-                    if let Some(founding) = run_founding(seed, Options { mutant, trace: None }) {
-                        outcome.violations.extend(founding.violations);
-                        for (mark, count) in founding.marks {
-                            *outcome.marks.entry(mark).or_default() += count;
-                        }
-                    }
+                    let Some(outcome) = run_worlds(seed, mutant) else {
+                        continue;
+                    };
                     progress(&outcome);
                     found
                         .lock()
@@ -82,6 +78,22 @@ pub fn search_until(
     let mut found = found.into_inner().unwrap_or_else(PoisonError::into_inner);
     found.failures.sort_by_key(|(seed, _)| *seed);
     found
+}
+
+/// Runs the worlds of a seed in which the planted bug can show.
+fn run_worlds(seed: u64, mutant: Option<&'static str>) -> Option<Outcome> {
+    let founding = run_founding(seed, Options { mutant, trace: None });
+    if mutant.is_some_and(|name| founding::MUTANTS.contains(&name)) {
+        return founding;
+    }
+    let mut outcome = run(&Scenario::from_seed(seed), Options { mutant, trace: None });
+    if let Some(founding) = founding {
+        outcome.violations.extend(founding.violations);
+        for (mark, count) in founding.marks {
+            *outcome.marks.entry(mark).or_default() += count;
+        }
+    }
+    Some(outcome)
 }
 
 impl Found {

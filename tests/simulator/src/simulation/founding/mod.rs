@@ -21,7 +21,7 @@ use super::random::{Stream, stream};
 use super::run::{Options, Outcome, Statistics, guarded};
 
 /// The planted bugs that only this world can find.
-const MUTANTS: [&str; 2] = [
+pub(super) const MUTANTS: [&str; 2] = [
     "founded_beside_known_members",
     "second_cluster_of_several_serves_on",
 ];
@@ -38,7 +38,8 @@ pub fn run_founding(seed: u64, options: Options) -> Option<Outcome> {
         return None;
     }
     let mut rng = stream(seed, Stream::Founding, 0);
-    let size = rng.usize(2..=5);
+    // Only five nodes can have two founders beside a majority of others.
+    let size = rng.usize(2..=6).min(5);
     let flags = match rng.u8(..5) {
         0 | 1 => Flags::Manual(rng.usize(1..=size.div_ceil(2))),
         2 | 3 => Flags::Kubeadm,
@@ -80,6 +81,10 @@ fn story(site: &mut Site, rng: &mut Rng) {
             _ => {
                 let keeps_directory = rng.u8(..3) == 0;
                 struck.iter().for_each(|slot| site.wipe(*slot, keeps_directory));
+                // Otherwise the survivors mostly call in time, and no second cluster begins.
+                if rng.bool() {
+                    site.cut_off(&struck);
+                }
             }
         }
         let mut order: Vec<usize> = all.clone().collect();

@@ -88,6 +88,12 @@ pub(super) enum RepairStep {
 }
 
 impl Machine {
+    /// Returns whether no fault has changed its files or failed a read.
+    pub(super) fn has_always_been_intact(&self) -> bool {
+        let has_had_damage = self.damage.faults > 0 || self.damage.outage_until.is_some();
+        !(has_had_damage || self.is_rotten || self.has_cold_damage || self.may_fail)
+    }
+
     /// Returns whether the current store is damaged or stands in for a damaged one.
     fn is_damaged(&self) -> bool {
         self.process.as_ref().is_some_and(|process| {

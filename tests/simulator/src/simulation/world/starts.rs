@@ -62,6 +62,12 @@ impl World {
         if is_waiting(&opened) && !self.may_wait(slot, &opened) {
             return;
         }
+        if let Some(damage) = &opened.damage
+            && self.machines[slot].has_always_been_intact()
+        {
+            let what = format!("its start gives up the state on an intact disk: {damage}");
+            self.observer.violate("I20", Some(slot), what);
+        }
         if opened.damage.is_some() && mutant(LOG_DROPPED_BY_THE_REPAIR) {
             drop_log(&mut opened);
         }
