@@ -5,7 +5,8 @@
 //! receiver. A connection stays only while both agree.
 //!
 //! A connection to another node is not refused at once. It carries the announcements from which a moved member, a node
-//! with an empty disk, or a second cluster at a member's address learns of its situation.
+//! with an empty disk, or a second cluster at a member's address learns of its situation. A connection to a
+//! node with this node's own identity carries only those from which a copy and its original learn of each other.
 
 use raftkv_protocol::internal::{Message, NodeMessage};
 use raftkv_protocol::{MembershipMessage, NodeId, PeerMessage, RejoinMessage};
@@ -23,12 +24,18 @@ pub(crate) enum Stray {
     /// This is normal before a node has joined: it knows only addresses.
     #[error("no message has named the node at this address")]
     Unproven,
+    #[error(
+        "the other side has the same identity as this node: either this node has dialled its own address, or one data \
+         directory is a copy of the other; never run a copy together with its original"
+    )]
+    SameIdentity,
 }
 
 /// The receivers of the messages of one connection.
 #[derive(Debug)]
 pub(super) struct Arrival {
     reached: NodeId,
+    is_own_identity: bool,
     /// The receiver since the last review. The reached node takes precedence, because a member and its successor share
     /// an address during a replacement.
     intended: Option<NodeId>,
@@ -37,9 +44,10 @@ pub(super) struct Arrival {
 }
 
 impl Arrival {
-    pub(super) fn at(reached: NodeId) -> Arrival {
+    pub(super) fn at(reached: NodeId, ours: NodeId) -> Arrival {
         Arrival {
             reached,
+            is_own_identity: reached == ours,
             intended: None,
             is_proven: false,
             reviews: 0,
@@ -48,6 +56,15 @@ impl Arrival {
 
     /// Notes the receiver of a message. Returns whether to send it: a message for another node is not sent.
     pub(super) fn admits(&mut self, message: &Message) -> bool {
+        if self.is_own_identity {
+            return match message {
+                Message::Peer(PeerMessage::Membership(MembershipMessage::Present(_))) => true,
+                Message::Peer(PeerMessage::Membership(MembershipMessage::MembershipStatus(reply))) => {
+                    reply.to == self.reached
+                }
+                _ => false,
+            };
+        }
         let Some(to) = receiver(message) else { return true };
         if self.intended != Some(self.reached) {
             self.intended = Some(to);
@@ -66,6 +83,7 @@ impl Arrival {
         self.reviews = self.reviews.saturating_add(1);
         let reached = self.reached;
         match self.intended.take() {
+            _ if self.is_own_identity => Err(Stray::SameIdentity),
             Some(intended) if intended != reached => Err(Stray::OtherNode { intended, reached }),
             None if !self.is_proven && self.reviews >= REVIEWS_FOR_PROOF => Err(Stray::Unproven),
             Some(_) | None => Ok(()),
@@ -123,7 +141,7 @@ mod tests {
 
     #[test]
     fn another_node_gets_only_announcements_and_loses_the_connection() {
-        let mut arrival = Arrival::at(REACHED);
+        let mut arrival = Arrival::at(REACHED, NodeId(1));
         assert!(arrival.admits(&announcement()));
         assert!(!arrival.admits(&message_for(OTHER)));
         assert_eq!(arrival.review(), Err(OTHER_NODE));
@@ -131,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_proven_connection_stays_until_its_address_belongs_to_another_node() {
-        let mut arrival = Arrival::at(REACHED);
+        let mut arrival = Arrival::at(REACHED, NodeId(1));
         assert!(arrival.admits(&message_for(REACHED)));
         (0..100).for_each(|_| assert_eq!(arrival.review(), Ok(())));
         arrival.admits(&message_for(OTHER));
@@ -140,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_successor_keeps_the_connection_while_its_predecessor_gets_messages() {
-        let mut arrival = Arrival::at(REACHED);
+        let mut arrival = Arrival::at(REACHED, NodeId(1));
         for receivers in [[OTHER, REACHED], [REACHED, OTHER]] {
             let sent = receivers.map(|to| arrival.admits(&message_for(to)));
             assert_eq!(sent, receivers.map(|to| to == REACHED));
@@ -149,8 +167,16 @@ mod tests {
     }
 
     #[test]
+    fn a_node_sends_no_consensus_message_to_its_own_identity() {
+        let mut arrival = Arrival::at(REACHED, REACHED);
+        assert!(!arrival.admits(&message_for(REACHED)));
+        assert!(!arrival.admits(&announcement()));
+        assert_eq!(arrival.review(), Err(Stray::SameIdentity));
+    }
+
+    #[test]
     fn announcements_alone_do_not_keep_a_connection() {
-        let mut arrival = Arrival::at(REACHED);
+        let mut arrival = Arrival::at(REACHED, NodeId(1));
         let reviews = [(); 3].map(|()| {
             arrival.admits(&announcement());
             arrival.review()

@@ -59,6 +59,10 @@ impl Dialer {
         }
     }
 
+    pub(super) fn identity(&self) -> NodeId {
+        self.context.identity
+    }
+
     /// Connects to any node at the address. `arrival.rs` decides whether the connection stays.
     pub(super) async fn dial_peer(&self, address: &Address) -> Result<Dialled, HandshakeError> {
         self.dial(address, None, Speaker::Peer, RESOLUTION_TIMEOUT).await
@@ -141,6 +145,10 @@ impl Dialer {
                     stray,
                     "another node answers at the address of a member; resolving its name again",
                 );
+            }
+            // A successor calls its predecessor, whose address is its own.
+            HandshakeError::Stray(stray @ Stray::SameIdentity) if *address != self.context.address => {
+                self.warn(address, stray, "no other node answers at the address of a peer");
             }
             HandshakeError::Name(error) => {
                 self.warn(address, error, "failed to resolve the host name of another node");

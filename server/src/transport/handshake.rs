@@ -119,6 +119,8 @@ pub(crate) async fn receive(
     let mut incoming = Incoming::new(context.limits.announced().request_bytes + FRAME_SLACK_BYTES);
     let mut hello = decode_hello(&incoming.first_frame(stream).await?)?;
     let login = log_in(caller, &mut hello, node).await;
+    // A copy and its original must hear each other. `arrival.rs` limits what they send.
+    let peer = hello.node.take_if(|_| hello.speaker == Speaker::Peer);
     let negotiated = |open| {
         let availability = context.availability(open, hello.speaker);
         negotiate(
@@ -150,7 +152,7 @@ pub(crate) async fn receive(
     let speaks = match hello.speaker {
         Speaker::Client => Speaks::Client(login?),
         Speaker::Forwarder => Speaks::Forwarder,
-        Speaker::Peer => Speaks::Peer(hello.node.ok_or(HandshakeError::Anonymous)?),
+        Speaker::Peer => Speaks::Peer(peer.ok_or(HandshakeError::Anonymous)?),
     };
     Ok((speaks, incoming))
 }

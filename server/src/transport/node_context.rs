@@ -29,6 +29,8 @@ const PORT_UNPROTECTED: &str = "authentication is enabled without TLS: passwords
 #[derive(Debug)]
 pub(crate) struct NodeContext {
     pub(crate) identity: NodeId,
+    /// Address of the native port as announced to others.
+    pub(super) address: Address,
     /// Address of the HTTP API as announced to others.
     pub(crate) http: Option<Address>,
     pub(crate) limits: Limits,
@@ -78,6 +80,7 @@ impl NodeContext {
     ) -> NodeContext {
         NodeContext {
             identity: identity.identity,
+            address: identity.address,
             http: identity.http,
             limits: requests.limits,
             sizes: AdmittedSizes::new(&requests.limits, requests.flags.max_request_bytes),

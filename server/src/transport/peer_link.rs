@@ -256,7 +256,7 @@ impl PeerLink {
         {
             let state = &mut *self.state.borrow_mut();
             (state.stream, state.features) = (Some(stream.clone()), dialled.features);
-            state.arrival = Some(Arrival::at(dialled.node));
+            state.arrival = Some(Arrival::at(dialled.node, dialer.identity()));
             state.failure = None;
         }
         self.flush();
