@@ -40,7 +40,10 @@ pub(super) fn tables_in(directory: &Path, damaged: &mut BTreeSet<String>) -> Res
         if list::naming(*version, list) != current {
             damaged.insert(directory.join(CURRENT).display().to_string());
         }
-        return list::entries_of(directory, *version);
+        // If `current` is an older copy, only the next list has the last flush.
+        let next = lists.iter().find(|(next, _)| *next == version + 1);
+        let next = next.and_then(|(next, list)| proven_entries(directory, *next, list));
+        return next.map_or_else(|| list::entries_of(directory, *version), Ok);
     }
     // A complete list that `current` does not name yet is a valid state too.
     let named = |(version, _): &&(u64, Vec<u8>)| current.starts_with(&version.to_le_bytes());
@@ -70,6 +73,18 @@ pub(super) fn tables_in(directory: &Path, damaged: &mut BTreeSet<String>) -> Res
         ingestion: None,
     };
     Ok(order.into_iter().enumerate().map(listed).collect())
+}
+
+/// The entries of a list without a checksum, if each has the checksum of an existing table.
+fn proven_entries(directory: &Path, version: u64, list: &[u8]) -> Option<Vec<Listed>> {
+    let entries = list::entries_of(directory, version).ok()?;
+    let is_proven = |listed: &Listed| {
+        listed.number.is_some_and(|number| {
+            let entry = entry_of(&directory.join(TABLES), number);
+            list.windows(entry.len()).any(|found| found == entry)
+        })
+    };
+    (!entries.is_empty() && entries.iter().all(is_proven)).then_some(entries)
 }
 
 /// Returns whether the list has one of the two marks that show its full length.
