@@ -64,17 +64,26 @@ fn a_survivor_becomes_a_new_cluster_with_all_that_was_acknowledged() {
     let members = get(&cluster.url(0, "/v1/members"));
     assert_eq!(members.body["members"].as_array().map(Vec::len), Some(1));
 
-    // The recovered node restarts like any other, and the old nodes never join it.
+    // The recovered node stops while the old majority runs, and never joins it.
     cluster.stop(0);
     cluster.start_node(0);
     cluster.start_node(1);
     cluster.start_node(2);
-    eventually("the survivor serves", || cluster.get(0, "after").status == 200);
+    eventually("the survivor gives way", || {
+        let reason = get(&cluster.url(0, "/readyz")).body["error"].clone();
+        reason
+            .as_str()
+            .is_some_and(|reason| reason.contains("stop that cluster and restart this node"))
+    });
+    assert_eq!(cluster.set(0, "beside", "v").status, 503);
     eventually("the old two serve what they had", || {
         cluster.get(1, "k1").status == 200
     });
     assert_eq!(cluster.get(1, "after").status, 404);
     assert_eq!(cluster_id(&cluster, 1), old);
+    (0..3).for_each(|k| cluster.stop(k));
+    cluster.start_node(0);
+    eventually("the survivor serves", || cluster.get(0, "after").status == 200);
     let members = get(&cluster.url(0, "/v1/members"));
     assert_eq!(members.body["members"].as_array().map(Vec::len), Some(1));
 
