@@ -267,6 +267,12 @@ impl Auth {
         self.command(AuthCommand::RemoveLimit(scope)).await
     }
 
+    /// Tells the cluster that it has no archive any more. It needs cluster version 4.
+    #[doc(hidden)]
+    pub async fn forget_archive(&self) -> Result<u64, AuthFailure> {
+        self.command(AuthCommand::ExpectArchive(false)).await
+    }
+
     /// Gives a permission the form in which the role has the same keys. etcd's clients can name one key in two ways.
     async fn as_stored(&self, role: &str, wanted: Permission) -> Result<Permission, AuthFailure> {
         let stored = self.role(role).await?.permissions.into_iter();

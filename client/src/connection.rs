@@ -12,11 +12,11 @@ use std::time::Duration;
 use bytes::BytesMut;
 use raftkv_protocol::internal::HOLDINGS;
 use raftkv_protocol::{
-    Address, AuthRequest, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FOLDERS, FRAME_HEADER_BYTES,
-    Failure, FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello, HistorySubject,
-    LIFETIMES, LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, OWN_PASSWORD, ProtocolError, RATE_LIMITS, ROSTER,
-    RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker, TOP, USERS,
-    decode_handshake_reply, decode_response, encode_hello_line, encode_request,
+    Address, AuthCommand, AuthRequest, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FOLDERS,
+    FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello,
+    HistorySubject, LIFETIMES, LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, OWN_PASSWORD, ProtocolError,
+    RATE_LIMITS, ROSTER, RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker, TOP,
+    USERS, decode_handshake_reply, decode_response, encode_hello_line, encode_request,
 };
 use raftkv_tls::token::{Token, is_loopback};
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
@@ -289,6 +289,12 @@ impl Connection {
                 if matches!(**auth, AuthRequest::Holdings(_)) && self.features & HOLDINGS == 0 =>
             {
                 return Err(self.too_old_to("show the quotas of clients"));
+            }
+            Request::Auth(auth)
+                if matches!(**auth, AuthRequest::Change(AuthCommand::ExpectArchive(_)))
+                    && self.features & HOLDINGS == 0 =>
+            {
+                return Err(self.too_old_to("remember an archive"));
             }
             Request::Auth(_) if self.features & USERS == 0 => return Err(self.too_old_to("have users")),
             Request::Roster(_) if self.features & ROSTER == 0 => {

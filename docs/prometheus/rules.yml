@@ -49,11 +49,18 @@ groups:
           summary: "The data of {{ $labels.instance }} differs from that of the others: replace it (kvctl member replace)."
 
       - alert: RaftkvDataInDanger
-        expr: raftkv_warnings > 0
+        expr: raftkv_warnings{kind!~"archive_stale|clock"} > 0
         for: 5m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} reports a danger to its data ({{ $labels.kind }}). kvctl status says what to do."
+
+      - alert: RaftkvClockDiffers
+        expr: raftkv_warnings{kind="clock"} > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from that of its leader: synchronise the clocks."
 
       - alert: RaftkvRepair
         expr: raftkv_repair{step!="stopped"} and ignoring (step) (time() - raftkv_repair_timestamp_seconds < 86400) or raftkv_repair{step!~"stopped|done"}

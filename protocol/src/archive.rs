@@ -14,7 +14,7 @@ pub use state::{STATE_MAGIC, StatePart, StateReader, StateRecord, StateSummary};
 /// Maximum number of leases of a cluster that is archived. One answer lists all of them.
 pub const MAX_ARCHIVED_LEASES: usize = 2_000_000;
 
-/// A request of an archiver. None changes the store. Each is answered by a [`BackupPiece`](crate::BackupPiece).
+/// A request of an archiver. None changes a key. Each is answered by a [`BackupPiece`](crate::BackupPiece).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ArchiveRequest {
@@ -24,7 +24,7 @@ pub enum ArchiveRequest {
     SkipHistory(Bytes),
     /// Reads changes. The piece is an encoded [`ChangePage`].
     Changes(ChangesRequest),
-    /// Tells the node how far the archive reaches, for its metrics. The piece is empty.
+    /// Tells the members how far the archive reaches, for their warnings and metrics. The piece is empty.
     Report {
         /// The archived history.
         source: Source,

@@ -197,6 +197,7 @@ impl Command<'_> {
             | Command::OpenSessionAs { .. } => ClusterVersion::V1,
             Command::Auth(change) if change.is_about_limits() => ClusterVersion::V3,
             Command::Auth(change) if matches!(**change, AuthCommand::RenewKey(_)) => ClusterVersion::V3,
+            Command::Auth(change) if matches!(**change, AuthCommand::ExpectArchive(_)) => ClusterVersion::V4,
             Command::Auth(_) | Command::Compact { .. } => ClusterVersion::V2,
             Command::Replay(_) => ClusterVersion::V2,
             Command::Once { command, .. } if new_ids::split(command).0.is_some() => ClusterVersion::V4,

@@ -177,6 +177,9 @@ pub enum AuthCommand {
     /// Replaces a key of login tokens that was set before cluster version 3, because backups may have it. That ends
     /// all login tokens. A newer key stays. Needs cluster version 3.
     RenewKey(SigningKey),
+    /// Sets whether the cluster has an archive, so that its nodes warn when no archiver reports. Needs cluster version 4.
+    #[doc(hidden)]
+    ExpectArchive(bool),
 }
 
 impl AuthCommand {

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::{BETWEEN_NODES, append, expect_end, take};
 use crate::{
-    Introduction, NodeId, PeerMessage, ProtocolError, RejoinMessage, decode_peer, encode_peer, write_frame,
+    ClusterId, Introduction, NodeId, PeerMessage, ProtocolError, RejoinMessage, decode_peer, encode_peer,
+    write_frame,
 };
 
 /// Feature bit: the listener understands [`NodeMessage`].
@@ -55,6 +56,13 @@ pub enum NodeMessage {
         introduction: Box<Introduction>,
         /// Its data and its progress.
         restore: Restore,
+    },
+    /// Report of an archiver, which the receiving member passes on to the others.
+    Archived {
+        /// The archived cluster.
+        cluster: ClusterId,
+        /// Age of the newest state that can be restored, in microseconds.
+        lag_us: u64,
     },
 }
 

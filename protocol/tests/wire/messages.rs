@@ -515,6 +515,10 @@ pub(crate) fn node_message() -> impl Strategy<Value = Message> {
             introduction,
             restore
         }),
+        any::<(u64, u64)>().prop_map(|(cluster, lag_us)| NodeMessage::Archived {
+            cluster: raftkv_protocol::ClusterId(cluster),
+            lag_us
+        }),
     ]
     .prop_map(Message::Node)
 }

@@ -169,6 +169,7 @@ impl Formed {
                 introduction,
                 restore,
             } => peers.meet(core, now, &introduction, Some(&restore), out),
+            NodeMessage::Archived { cluster, lag_us } => core.note_archive(now, cluster, lag_us),
         }
     }
 
@@ -578,8 +579,13 @@ impl Formed {
             self.peers.rejoin_warning(&self.core, now),
         ];
         let of_data = self.integrity.warnings(&self.core);
-        let of_retries = self.core.idempotency_warning(now);
-        of_members.into_iter().flatten().chain(of_data).chain(of_retries)
+        let of_time = [
+            self.core.idempotency_warning(now),
+            self.core.archive_warning(now),
+            self.core.clock_warning(now),
+        ];
+        let of_members = of_members.into_iter().flatten();
+        of_members.chain(of_data).chain(of_time.into_iter().flatten())
     }
 
     /// The reason why the node cannot continue with its data directory.

@@ -123,6 +123,8 @@ fn of_users(change: &AuthCommand) -> Action {
             Action::of_limit("set limit", &limit.scope).with(limit.rates() + &time.unwrap_or_default())
         }
         AuthCommand::RemoveLimit(scope) => Action::of_limit("remove limit", scope),
+        AuthCommand::ExpectArchive(true) => Action::new("expect archive"),
+        AuthCommand::ExpectArchive(false) => Action::new("forget archive"),
         _ => Action::new("change users"),
     }
 }

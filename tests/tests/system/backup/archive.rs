@@ -352,6 +352,11 @@ fn a_deleted_folder_is_repaired_from_a_time_and_each_node_shows_the_lag() -> Out
     let lag = lag_seconds(&cluster, 0).ok_or("no lag")?;
     eventually("the lag grows", || lag_seconds(&cluster, 0) > Some(lag + 0.1));
 
+    // Only a change of the table takes a revision, so the cluster has remembered its archive.
+    let forgotten = ok(kvctl(&["archive", "forget", "--output", "json"]));
+    let forgotten: serde_json::Value = serde_json::from_str(&forgotten)?;
+    assert_eq!(forgotten["auth_revision"], 3);
+
     archive.extract(&["--at", &time, "--prefix", "a/"]);
     ok(kvctl(&["import", &archive.file]));
     assert_eq!(ok(kvctl(&["get", "--prefix", "a/"])), before);

@@ -87,7 +87,7 @@ impl Formed {
                 self.take_page_request(now, ticket, AskedPage::Archive(changes, options.client), out)
             }
             Request::Backup(BackupRequest::Archive(ArchiveRequest::Report { source, time_us })) => {
-                let outcome = self.core.take_archive_report(now, source, time_us);
+                let outcome = self.core.take_archive_report(now, (source, time_us), out);
                 out.answer(ticket, self.core.respond(outcome));
             }
             Request::Backup(BackupRequest::Archive(ArchiveRequest::BeginStale)) => {

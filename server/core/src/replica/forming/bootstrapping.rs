@@ -182,7 +182,7 @@ impl Bootstrapping {
                 introduction,
                 restore,
             } => self.meet(now, &introduction, Some(&restore), out),
-            NodeMessage::Backlog { .. } | NodeMessage::Waits { .. } => {}
+            NodeMessage::Backlog { .. } | NodeMessage::Waits { .. } | NodeMessage::Archived { .. } => {}
         }
     }
 

@@ -1,15 +1,26 @@
-//! Requests of an archiver: pages of changes, and reports of its progress. None of them changes the store.
+//! Requests of an archiver: pages of changes, and reports of its progress.
+//!
+//! The first report makes the leader store that the cluster has an archive. From then on silence counts as lag, also
+//! after a restart or a restore.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::archive::{ChangeCursor, ChangesRequest, MAX_ARCHIVED_LEASES, Moment, Source};
-use raftkv_protocol::{Answer, BackupPiece, ErrorCode, Failure};
-use raftkv_raft::Time;
+use raftkv_protocol::internal::NodeMessage;
+use raftkv_protocol::{
+    Answer, AuthCommand, BackupPiece, CheckedCommand, ClusterId, ClusterVersion, ErrorCode, Failure,
+};
+use raftkv_raft::{self as raft, RoleName, Time};
 
 use super::page_read::future;
 use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::warnings::{Warning, WarningKind};
 use crate::store::{HistoryQuery, HistoryWanted};
+
+/// Lag above which an archive is stale. The console and the alert have the same limit.
+const STALE: Duration = Duration::from_secs(60);
 
 /// The page of changes to read from the present state.
 pub(crate) fn wanted(core: &Core, now: Time, request: &ChangesRequest) -> Result<HistoryWanted, Failure> {
@@ -61,24 +72,63 @@ impl Core {
         }
     }
 
-    /// Notes that an archive can restore the state of this time.
+    /// Notes that an archive can restore the state of this time, and tells the other members.
     pub(crate) fn take_archive_report(
         &mut self,
         now: Time,
-        source: Source,
-        time_us: u64,
+        (source, time_us): (Source, u64),
+        out: &mut Outbox,
     ) -> Result<Answer, Failure> {
         if source != self.source() {
             return Err(other_history());
         }
-        let lag_us = wall_time_us(self, now)?.saturating_sub(time_us);
-        self.archive_report = Some((now, Duration::from_micros(lag_us)));
+        let (cluster, lag_us) = (source.cluster, wall_time_us(self, now)?.saturating_sub(time_us));
+        let members = self.members.current().members.iter();
+        let members = members.map(|member| raft::NodeId(member.identity.0));
+        for member in members.filter(|member| *member != self.raft.id()) {
+            if let Some(address) = self.address_of(member) {
+                out.send(address, NodeMessage::Archived { cluster, lag_us });
+            }
+        }
+        self.note_archive(now, cluster, lag_us);
         Ok(answer(Bytes::new()))
     }
 
-    /// Age of the newest state in the archive. It keeps growing when the reports end.
+    /// Notes the report that this node or another member has received.
+    pub(crate) fn note_archive(&mut self, now: Time, cluster: ClusterId, lag_us: u64) {
+        if cluster != self.members.current().cluster {
+            return;
+        }
+        self.archive_report = Some((now, Duration::from_micros(lag_us)));
+        if self.raft.role() == RoleName::Leader && self.has_forgotten_archive() {
+            // If the proposal is refused or lost, the next report repeats it.
+            let _ = self.propose_own(now, &CheckedCommand::auth(AuthCommand::ExpectArchive(true)));
+        }
+    }
+
+    /// Returns whether the cluster could remember an archive, and does not.
+    fn has_forgotten_archive(&self) -> bool {
+        self.members.version() >= ClusterVersion::V4 && !self.store.auth().expects_archive()
+    }
+
+    /// Age of the newest state in the archive. It keeps growing when the reports end. Without any report, the
+    /// archive is at least as old as this process.
     pub(crate) fn archive_lag(&self, now: Time) -> Option<Duration> {
-        let (at, lag) = self.archive_report?;
-        Some(lag.saturating_add(now.since(at)))
+        let Some((at, lag)) = self.archive_report else {
+            let silence = now.since(self.started_at);
+            return (self.store.auth().expects_archive() && silence > STALE).then_some(silence);
+        };
+        let has_ended = now.since(at) > STALE && self.has_forgotten_archive();
+        (!has_ended).then(|| lag.saturating_add(now.since(at)))
+    }
+
+    /// Warns while the archive lacks recent changes.
+    pub(crate) fn archive_warning(&self, now: Time) -> Option<Warning> {
+        let lag = self.archive_lag(now).filter(|lag| *lag > STALE)?;
+        Some(WarningKind::ArchiveStale.warning(format!(
+            "the archive lacks at least the last {} s: check that `kvctl archive run` runs, and its log. If this \
+             cluster needs no archive, run: kvctl archive forget",
+            lag.as_secs()
+        )))
     }
 }

@@ -51,6 +51,8 @@ pub(crate) struct Core {
     pub(crate) quarantine: Option<Quarantine>,
     /// Latest time for which it is proven that the store contains everything acknowledged before.
     pub(crate) fresh_as_of: Option<Time>,
+    /// Time at which this process began to be a member.
+    pub(crate) started_at: Time,
     /// Arrival of the last report of an archiver, and the lag of its archive then.
     pub(crate) archive_report: Option<(Time, Duration)>,
     next_page: PageNumber,
@@ -127,6 +129,7 @@ impl Core {
             is_damaged: false,
             quarantine,
             fresh_as_of: None,
+            started_at: now,
             archive_report: None,
             next_page: PageNumber(1),
             // A receiver that has outlived this node's former process must not take a new snapshot for the

@@ -1,12 +1,16 @@
 //! Dangers to the data that a node cannot avert itself. They appear in `status`, and by kind in a metric.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raftkv_raft::Time;
 
 use super::core::Core;
-use super::presences::is_only_voter;
+use super::presences::{ALIVE, is_only_voter};
 use super::restoring::others;
+
+/// Largest difference between the clocks of a node and its leader that gets no warning.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(10);
 
 /// Kind of a [`Warning`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +36,10 @@ pub enum WarningKind {
     IdempotencyWindow,
     /// A second process runs on a copy of a member's data directory.
     CopiedDirectory,
+    /// The cluster has an archive, which lacks recent changes.
+    ArchiveStale,
+    /// The time of day of this node differs much from that of the leader.
+    Clock,
 }
 
 impl WarningKind {
@@ -47,6 +55,8 @@ impl WarningKind {
         (WarningKind::RepairStopped, "repair_stopped"),
         (WarningKind::IdempotencyWindow, "idempotency_window"),
         (WarningKind::CopiedDirectory, "copied_directory"),
+        (WarningKind::ArchiveStale, "archive_stale"),
+        (WarningKind::Clock, "clock"),
     ];
 
     /// Creates a warning of this kind. The text names the problem and its cure.
@@ -100,6 +110,27 @@ impl Core {
                 "the idempotency keys have exceeded their limit, so the client with the most keys can retry safely for \
                  only {} s, not for 24 hours. {cure}",
                 keys.window.as_secs()
+            ))
+        })
+    }
+
+    /// Warns if this node's time of day differs much from the one that the leader has recorded.
+    pub(crate) fn clock_warning(&self, now: Time) -> Option<Warning> {
+        // A node that lags, or has just started, does not know the present log time.
+        if now.since(self.started_at) < ALIVE || self.applied() < self.raft.commit() {
+            return None;
+        }
+        let leader = self.raft.leader().filter(|leader| *leader != self.raft.id())?;
+        let leader = self.members.current().member(leader)?;
+        let (own_us, theirs_us) = (self.clock.own_wall_us(now)?, self.wall_time_ago(now, 0)?);
+        let difference = Duration::from_micros(own_us.abs_diff(theirs_us));
+        (difference > CLOCK_TOLERANCE).then(|| {
+            WarningKind::Clock.warning(format!(
+                "the clock of this node is {} s {} that of the leader {}. History and the archive take their times \
+                 from each leader: synchronise the clocks, for example with NTP",
+                difference.as_secs(),
+                if own_us > theirs_us { "ahead of" } else { "behind" },
+                leader.name
             ))
         })
     }

@@ -6,15 +6,15 @@ use raftkv_protocol::archive::{
     ArchiveRequest, ArchivedChange, ChangeCursor, ChangePage, ChangesRequest, Present, Source,
 };
 use raftkv_protocol::{
-    Answer, BackupRequest, ClusterId, Command, ErrorCode, LeaseId, Lifetime, Op, Previous, Request, Revision,
-    Txn,
+    Answer, AuthCommand, BackupRequest, CheckedCommand, ClusterId, Command, ErrorCode, LeaseId, Lifetime, Op,
+    Previous, Request, Revision, Txn,
 };
 
 use super::cluster::{Cluster, code, delete, put};
 use super::flushes::{tiny, write_many};
 use super::past_by_age::{timed, usual};
 use super::tenure::write;
-use crate::replica::NodeConfig;
+use crate::replica::{NodeConfig, WarningKind};
 
 /// A cluster whose leader has recorded the time of day.
 fn ready(configs: Vec<NodeConfig>) -> Cluster {
@@ -157,18 +157,53 @@ fn an_archiver_of_another_cluster_gets_no_data() {
 }
 
 #[test]
-fn no_request_of_an_archiver_adds_a_log_entry() {
+fn only_the_first_report_of_an_archiver_adds_a_log_entry() {
     let mut cluster = ready(usual());
     let source = source(&mut cluster);
     done(&mut cluster, put("k", "v"));
-    cluster.run_for(Duration::from_secs(1));
+    report(&mut cluster);
     let last = cluster.node(0).raft().unwrap().last();
     changes(&mut cluster, changes_after(source, 1));
     done(&mut cluster, request(ArchiveRequest::Begin(source)));
-    done(
-        &mut cluster,
-        request(ArchiveRequest::Report { source, time_us: 0 }),
-    );
-    cluster.run_for(Duration::from_secs(1));
+    report(&mut cluster);
     assert_eq!(cluster.node(0).raft().unwrap().last(), last);
+}
+
+/// Tells a follower that the archive is up to date.
+fn report(cluster: &mut Cluster) {
+    let (source, time_us) = (source(cluster), u64::MAX);
+    let response = cluster.call(
+        cluster.follower(),
+        request(ArchiveRequest::Report { source, time_us }),
+    );
+    assert_eq!(code(&response), None);
+    cluster.run_for(Duration::from_secs(1));
+}
+
+/// The machines that give a warning of this kind after this many seconds.
+pub(super) fn warning_after(cluster: &mut Cluster, seconds: u64, kind: WarningKind) -> Vec<usize> {
+    cluster.run_for(Duration::from_secs(seconds));
+    let warnings = |machine: &usize| cluster.node(*machine).warnings(cluster.now);
+    (0..3)
+        .filter(|machine| warnings(machine).iter().any(|warning| warning.kind == kind))
+        .collect()
+}
+
+#[test]
+fn a_silent_archiver_is_reported_across_restarts_until_it_is_forgotten() {
+    let stale = |cluster: &mut Cluster, seconds| warning_after(cluster, seconds, WarningKind::ArchiveStale);
+    let mut cluster = ready(usual());
+    assert!(stale(&mut cluster, 70).is_empty());
+    report(&mut cluster);
+    assert!(stale(&mut cluster, 50).is_empty());
+    assert_eq!(stale(&mut cluster, 20), [0, 1, 2]);
+    report(&mut cluster);
+    assert!(stale(&mut cluster, 0).is_empty());
+
+    (0..3).for_each(|machine| cluster.kill(machine));
+    (0..3).for_each(|machine| cluster.start(machine));
+    assert_eq!(stale(&mut cluster, 70), [0, 1, 2]);
+    let forget = CheckedCommand::auth(AuthCommand::ExpectArchive(false));
+    done(&mut cluster, Request::Write(forget));
+    assert!(stale(&mut cluster, 1).is_empty());
 }

@@ -158,3 +158,27 @@ fn default_limits_wait_for_a_client_that_compacts_also_at_the_next_leader() {
         assert_eq!(oldest, Revision(if are_defaults { 2 } else { 102 }));
     }
 }
+
+#[test]
+fn a_node_warns_while_its_clock_differs_much_from_that_of_the_leader() {
+    use super::archiving::warning_after;
+    let warning = |cluster: &mut Cluster| warning_after(cluster, 6, crate::replica::WarningKind::Clock);
+    let mut cluster = timed(usual());
+    let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
+    let followers: Vec<usize> = (0..3).filter(|machine| *machine != leader).collect();
+    for (machine, origin_us, expected) in [
+        (follower, NEW_YEAR_US + 9_000_000, &[][..]),
+        (follower, NEW_YEAR_US + 11_000_000, &[follower]),
+        (follower, NEW_YEAR_US - 11_000_000, &[follower]),
+        (follower, NEW_YEAR_US, &[]),
+        (leader, NEW_YEAR_US + 3_600_000_000, &followers),
+        (leader, NEW_YEAR_US, &[]),
+    ] {
+        cluster.tell(machine, Event::WallClock { origin_us });
+        assert_eq!(warning(&mut cluster), expected, "{machine} at {origin_us}");
+    }
+    cluster.kill(follower);
+    cluster.run_for(60 * SECOND);
+    start(&mut cluster, follower);
+    assert!(warning(&mut cluster).is_empty());
+}

@@ -6,6 +6,7 @@
 //! 9 2 name     a role
 //! 9 3 hash     a token
 //! 9 4          all rate limits
+//! 9 5          present if the cluster has an archive
 //! ```
 //! A value is a format version and the item in postcard. `auth/changes.rs` executes the commands,
 //! `auth/guards.rs` refuses requests whose rights have ended, and `auth/login_key.rs` keeps the key out of backups.
@@ -44,6 +45,7 @@ const USER: u8 = 1;
 const ROLE: u8 = 2;
 const TOKEN: u8 = 3;
 const LIMITS: u8 = 4;
+const ARCHIVE: u8 = 5;
 
 /// LSM key of the settings. Each change of the table writes this row.
 pub(in crate::store) const SETTINGS_ROW: &[u8] = &[AUTH, SETTINGS];
@@ -117,6 +119,8 @@ pub struct AuthState {
     limits: Arc<Vec<StoredLimit>>,
     /// The first deadline among `limits`.
     next_deadline_us: Option<u64>,
+    /// Stored here because snapshots, backups and archives all have this table.
+    expects_archive: bool,
     /// Size of the rows of users, roles and tokens, in bytes.
     size_bytes: usize,
 }
@@ -208,8 +212,17 @@ impl AuthState {
             .chain(users)
             .chain(roles)
             .chain(tokens)
-            .chain([self.limits_row()]);
+            .chain([self.limits_row(), self.archive_row()]);
         rows.filter_map(|row| Some((row.key, row.value?))).collect()
+    }
+
+    /// Returns whether an archiver has reported, and no administrator has ended the archive since.
+    pub(crate) fn expects_archive(&self) -> bool {
+        self.expects_archive
+    }
+
+    fn archive_row(&self) -> Row {
+        row(ARCHIVE, &[], self.expects_archive.then_some(&true))
     }
 
     /// Replaces or deletes a user, and returns the row. The next two functions do the same for other items.
@@ -309,6 +322,7 @@ impl Table for AuthTable {
                 self.state.set_token(hash, Some(decode(value)?));
             }
             LIMITS => self.state.set_limits(decode(value)?),
+            ARCHIVE => self.state.expects_archive = decode(value)?,
             _ => return Err("a row of the users has an unknown kind"),
         }
         Ok(())

@@ -61,7 +61,7 @@ use super::encryption::{EncryptTo, KeyFiles};
 use crate::connection::Options;
 use crate::input::times;
 use crate::outcome::{Outcome, Trouble};
-use crate::output;
+use crate::output::{self, Format};
 use crate::running::signals::{Asked, Signals};
 use plan::Target;
 use storage::{Bucket, Directory, Location, Place};
@@ -70,7 +70,7 @@ use storage::{Bucket, Directory, Location, Place};
 ///
 /// URL is a directory or s3://BUCKET/PREFIX. A bucket takes its settings from AWS_ACCESS_KEY_ID,
 /// AWS_SECRET_ACCESS_KEY, AWS_REGION and, for another server than Amazon's, AWS_ENDPOINT_URL. AWS_CA_BUNDLE names a
-/// file with private authorities. Only run needs a cluster. Exit code 4 means that a point cannot be restored, that a
+/// file with private authorities. Only run and forget need a cluster. Exit code 4 means that a point cannot be restored, that a
 /// file is unusable, or that the archive belongs to another cluster.
 ///
 /// Example: kvctl archive run s3://backups/raftkv --keep 30d
@@ -84,8 +84,8 @@ pub(crate) struct ArchiveArguments {
 enum Command {
     /// Copy all changes and regular full backups to an archive, until the program is stopped
     ///
-    /// It continues an existing archive of the same cluster. It needs the rights of an administrator, and writes
-    /// nothing to the cluster.
+    /// It continues an existing archive of the same cluster. It needs the role raftkv:backup or root, and changes
+    /// no key.
     ///
     /// Example: kvctl archive run /mnt/backup/raftkv --keep 30d
     Run(Run),
@@ -117,6 +117,12 @@ enum Command {
     ///
     /// Example: kvctl archive log s3://backups/raftkv --prefix config/ --since 7d
     Log(Log),
+    /// Tell the cluster that it has no archive any more, which ends its warning
+    ///
+    /// Stop the archiver first, because its next report takes this back. No file of the archive changes.
+    ///
+    /// Example: kvctl archive forget
+    Forget,
 }
 
 #[derive(Args, Debug)]
@@ -180,10 +186,19 @@ struct Log {
     key_files: KeyFiles,
 }
 
+async fn forget(options: &Options) -> Result<(), Trouble> {
+    let revision = options.client()?.auth().forget_archive().await?;
+    output::write_change(&match options.output {
+        Format::Text | Format::Table => b"the cluster expects no archive\n".to_vec(),
+        Format::Json => output::document(&serde_json::json!({ "auth_revision": revision })),
+    })?;
+    Ok(())
+}
+
 impl ArchiveArguments {
     /// Reports whether the command connects to a cluster.
     pub(crate) fn needs_cluster(&self) -> bool {
-        matches!(self.command, Command::Run(_))
+        matches!(self.command, Command::Run(_) | Command::Forget)
     }
 
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
@@ -201,7 +216,10 @@ impl ArchiveArguments {
         | Command::Extract(Extract { url, .. })
         | Command::Status { url }
         | Command::Verify { url, .. }
-        | Command::Log(Log { url, .. })) = &self.command;
+        | Command::Log(Log { url, .. })) = &self.command
+        else {
+            return forget(options).await;
+        };
         match Location::parse(url)? {
             Location::Bucket { bucket, prefix } => {
                 let bucket = Bucket::open(&bucket, &prefix)?;
@@ -256,6 +274,7 @@ impl ArchiveArguments {
                 run::Archiver::run((storage, &nodes), settings, stop_requested()).await
             }
             Command::Extract(extract) => extract.run(storage).await,
+            Command::Forget => forget(options).await,
             Command::Status { .. } => {
                 let mut catalog = inspect::status(storage).await?;
                 inspect::print(storage, &catalog, options.output).await?;

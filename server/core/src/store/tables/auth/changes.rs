@@ -120,6 +120,13 @@ impl Draft<'_> {
                 .state
                 .limits_without(scope)
                 .map(|limits| self.put_limits(limits)),
+            AuthCommand::ExpectArchive(expects) => {
+                if std::mem::replace(&mut self.state.expects_archive, *expects) != *expects {
+                    let Row { key, value } = self.state.archive_row();
+                    self.rows.insert(key, value);
+                }
+                Ok(())
+            }
             _ => unreachable!("the state machine knows all commands of its build"),
         }
     }
