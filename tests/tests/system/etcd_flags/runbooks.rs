@@ -177,6 +177,7 @@ fn a_member_without_its_data_rejoins_and_the_runbook_still_works() {
 fn a_member_returns_after_one_start_without_its_volume_unless_it_was_removed() {
     let site = Site::new();
     let mut nodes: Vec<_> = (0..3).map(|k| site.spawn(k, 3, "")).collect();
+    eventually("all are ready", || nodes.iter().all(|node| node.ready().is_ok()));
     site.put();
     let (data, volume) = (
         site.directory.path().join("m2"),
