@@ -1,11 +1,11 @@
 # The manual is docs/kubernetes.md.
 
-# Number of voters. Change it with `helm upgrade`, never with `kubectl scale`.
+# Number of voters. Change it with `helm upgrade --reuse-values`, never with `kubectl scale`.
 replicas: 3
 
 image:
   repository: raftkv
-  # Default: the appVersion of the chart.
+  # Default: the appVersion of the chart. A tag of digits needs quotes.
   tag: ""
   pullPolicy: IfNotPresent
   # Names of Secrets.
@@ -36,7 +36,7 @@ auth:
 
 # The service for clients.
 service:
-  # With None its name resolves to the ready nodes. With "" it gets a virtual address.
+  # With None its name resolves to the ready nodes. With "" it gets a virtual address. To change it, delete the service first.
   clusterIP: None
 
 # The continuous backup. It runs if a place is set: a bucket or a claim.
@@ -54,6 +54,13 @@ archive:
   encryptTo: []
   resources:
     requests: {cpu: 50m, memory: 128Mi}
+  podAnnotations: {}
+  podLabels: {}
+  affinity: {}
+  # Default: those of the nodes.
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
 
 # The archive from which `helm install` takes the first data. Upgrades ignore it.
 restore:
@@ -82,12 +89,25 @@ serviceMonitor:
   # Labels by which Prometheus selects monitors and rules.
   labels: {}
 
+# The pods of the Jobs. That of a restore is placed like a node.
+jobs:
+  # Default: small requests, and the limits of the nodes.
+  resources: {}
+  podAnnotations: {}
+  podLabels: {}
+  affinity: {}
+  # Default: those of the nodes.
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+
+# The pods of the nodes.
 resources:
   requests: {cpu: 250m, memory: 1Gi}
 podAnnotations: {}
 podLabels: {}
 affinity: {}
-# Default: the nodes are spread evenly over the machines.
+# Default: the scheduler prefers machines with fewer nodes.
 topologySpreadConstraints: []
 
 # These values also apply to the Jobs and the archiver.
@@ -96,6 +116,7 @@ tolerations: []
 priorityClassName: ""
 podSecurityContext:
   runAsNonRoot: true
+  # OpenShift needs null here.
   fsGroup: 10001
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}

@@ -9,6 +9,12 @@ render() { helm template raftkv "$chart" --namespace shop --set "$1" "${@:2}"; }
 part() { render "$2" "${operators[@]}" --show-only "templates/$1.yaml"; }
 kinds() { render "$1" "${operators[@]}" | sed -n 's/^kind: //p' | sort -u; }
 pod_template() { part nodes "$1" | sed -n '/^  template:/,$p'; }
+with_file() { render replicas=3 --values <(echo "$1") "${@:2}"; }
+# Each resource with a pod is one line.
+pods() { "$@" | awk -v RS='\n---\n' '/\n  template:/ { gsub(/\n */, " "); print }'; }
+
+# The checks refuse a restore without Kubernetes.
+cp -r "$chart" "$work/unchecked" && rm "$work/unchecked/templates/checks.yaml"
 
 the_chart_is_valid_and_has_the_version_of_the_programs() {
     local version
@@ -55,8 +61,6 @@ the_archiver_gets_public_keys_and_only_the_restore_the_secret_one() {
         part archiver "archive.existingClaim=a,archive.encryptTo={$old,$new}"
     refuses 'only public keys' render "archive.existingClaim=a,archive.encryptTo={$secret}"
     [[ $(render "archive.existingClaim=a,archive.encryptTo={$secret}" 2>&1) != *"$secret"* ]] || fail "Helm prints the key"
-    # The checks refuse a restore without Kubernetes.
-    cp -r "$chart" "$work/unchecked" && rm "$work/unchecked/templates/checks.yaml"
     chart=$work/unchecked prints '*/extract/state, --key-file=/key/key]*mountPath: /key,*name: key, secret: {secretName: "k"*' \
         part restore restore.existingClaim=a,restore.keySecret=k
 }
@@ -70,6 +74,73 @@ the_archiver_has_only_a_user_for_backups() {
     prints '*name: raftkv-root *name: raftkv-archiver *' part secrets $values
     prints '*secretName: "own"*' part members $values,auth.archiverSecret=own
     [[ $(part secrets $values,auth.archiverSecret=own)$(render replicas=3) != *archiver* ]] || fail "a needless user or Secret"
+}
+
+a_wrong_public_key_is_refused() {
+    local key place other
+    key=$(grep -o 'age1.*' client/tests/backup_keys/new.key)
+    for place in 4 30 61; do
+        other=$(tr 'q02-9ac-hj-npr-z' 'pq' <<<"${key:place:1}")
+        refuses 'entry 2 is none, or has a wrong character' \
+            render "archive.existingClaim=a,archive.encryptTo={$key,${key:0:place}$other${key:place+1}}"
+    done
+    # kvctl refuses this key, although its checksum is right.
+    refuses 'entry 1 is none' render "archive.existingClaim=a,archive.encryptTo={age1$(printf 'q%.0s' {1..52})5cu47z}"
+    other=$(cat tests/deployment/post-quantum.pub)
+    prints "*--encrypt-to=$other]*" part archiver "archive.existingClaim=a,archive.encryptTo={$other}"
+    refuses 'use only one kind' render "archive.existingClaim=a,archive.encryptTo={$key,$other}"
+}
+
+numbers_and_booleans_are_taken_as_meant_or_refused() {
+    prints '*"--repair=off","--tls-certificate-users=on"*' with_file 'settings: {repair: off, tls-certificate-users: on}'
+    prints '* image: raftkv:0123456 *' with_file 'image: {tag: "0123456"}'
+    prints '* image: raftkv:0123456 *' render image.tag=0123456
+    refuses 'as the number 42798' with_file 'image: {tag: 0123456}'
+    refuses 'put the tag in quotes' with_file 'image: {tag: 1234e56}'
+    refuses 'tag' with_file 'image: {tag: 1.10}'
+    refuses 'podLabels' with_file 'jobs: {podLabels: {inject: false}}'
+    chart=$work/unchecked prints '*--at, "2026-03-01T12:00:00Z"*' with_file 'restore: {existingClaim: a, at: 2026-03-01T12:00:00Z}'
+}
+
+each_pod_takes_resources_labels_annotations_and_placement() {
+    local chart=$work/unchecked values=archive.existingClaim=a,restore.existingClaim=b prefix field line kind place
+    for prefix in '' archive. jobs.; do
+        for field in podLabels.label podAnnotations.note nodeSelector.pool 'tolerations[0].key' priorityClassName affinity.rule; do
+            values+=,$prefix$field=${prefix:-nodes.}x
+        done
+        values+=,${prefix}resources.limits.cpu=${prefix:-nodes.}x
+    done
+    pods render "$values" >"$work/pods"
+    prints 6 grep -c . "$work/pods"
+    while read -r line; do
+        case $line in
+        *'name: raftkv-restore '*) kind=jobs place=nodes ;;
+        *'kind: StatefulSet'*) kind=nodes place=nodes ;;
+        *'kind: Deployment'*) kind=archive place=archive ;;
+        *) kind=jobs place=jobs ;;
+        esac
+        for field in {label,note,cpu}:$kind {pool,key,priorityClassName,rule}:$place; do
+            [[ ${line//[\" ]/} == *"$field.x"* ]] || fail "no $field in: $line"
+        done
+    done <"$work/pods"
+}
+
+the_jobs_have_the_limits_and_the_machines_of_the_nodes_by_default() {
+    prints '*limits: {"memory":"2Gi"}*' part members resources.limits.memory=2Gi
+    prints '*nodeSelector: {"pool":"a"}*' part members nodeSelector.pool=a
+    [[ $(render podSecurityContext.fsGroup=null,archive.existingClaim=a) != *10001* ]] || fail "a pod keeps its group"
+}
+
+# With --reuse-values, the values of the former chart replace values.yaml.
+the_values_of_the_first_chart_are_enough() {
+    local new=jobs=null,archive.podLabels=null,archive.podAnnotations=null,archive.affinity=null
+    new+=,archive.nodeSelector=null,archive.tolerations=null,archive.priorityClassName=null
+    local values=archive.existingClaim=a,tls.existingSecret=b,auth.existingSecret=c
+    diff <(render "$values") <(render "$values,$new") || fail "the chart needs a new value"
+}
+
+each_advised_upgrade_keeps_the_earlier_values() {
+    prints '' awk '/helm (-n .* )?upgrade .*--set/ && !/--reuse-values/' "$chart"/templates/* "$chart/values.yaml" README.md docs/*.md
 }
 
 a_change_of_replicas_restarts_no_pod() { diff <(pod_template replicas=1) <(pod_template replicas=5); }
@@ -103,11 +174,16 @@ tls.certManager.issuerRef.name=a                            needs the API cert-m
 serviceMonitor.enabled=true                                 needs the API monitoring.coreos.com/v1
 settings.data-dir=/tmp                                      settings.data-dir is decided by the chart
 podLabels.app\.kubernetes\.io/name=a                        by which the chart selects its pods
+jobs.podLabels.app\.kubernetes\.io/component=node           jobs.podLabels has
 END
     refuses 'at most 40 characters' helm template a-release-name-that-is-much-too-long "$chart"
 }
 
 check the_chart_is_valid_and_has_the_version_of_the_programs the_alerts_are_those_of_the_manual \
     each_option_changes_the_resources the_certificate_of_cert_manager_fits_the_nodes \
-    the_archiver_gets_public_keys_and_only_the_restore_the_secret_one the_archiver_has_only_a_user_for_backups \
+    the_archiver_has_only_a_user_for_backups \
+    the_archiver_gets_public_keys_and_only_the_restore_the_secret_one a_wrong_public_key_is_refused \
+    numbers_and_booleans_are_taken_as_meant_or_refused each_pod_takes_resources_labels_annotations_and_placement \
+    the_jobs_have_the_limits_and_the_machines_of_the_nodes_by_default the_values_of_the_first_chart_are_enough \
+    each_advised_upgrade_keeps_the_earlier_values \
     a_change_of_replicas_restarts_no_pod bad_values_are_refused_with_their_cause

@@ -1,7 +1,8 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # Installs Helm. Must be sourced after tests/etcd/lib/common.sh.
 #   HELM   the program. By default micromamba installs Helm 4 from conda-forge.
-chart=deploy/helm
+#   CHART  the chart. By default it is that of this tree.
+chart=${CHART:-deploy/helm}
 helm_program=${HELM:-$cache/helm/env/bin/helm}
 [ -n "${HELM:-}" ] || cached helm from_conda_forge kubernetes-helm=4 || skip "Helm is missing: install micromamba, or set HELM"
 

@@ -1,24 +1,48 @@
-{{/* The fields that all pods share. */}}
+{{/*
+The start of each pod template, up to the shared fields of `spec`. It takes a list: the context, the labels of the chart,
+the values with podLabels and podAnnotations, and the values with the placement. `jobs` is absent after --reuse-values
+from a chart that lacked it.
+*/}}
 {{- define "raftkv.pod" -}}
-automountServiceAccountToken: false
-enableServiceLinks: false
-securityContext: {{ toJson .Values.podSecurityContext }}
-{{- with .Values.image.pullSecrets }}
-imagePullSecrets:
-  {{- range . }}
-  - name: {{ quote . }}
+{{- $values := (index . 0).Values }}{{ $own := index . 2 | default dict }}{{ $place := index . 3 | default dict -}}
+metadata:
+  labels: {{ index . 1 | fromYaml | merge (deepCopy ($own.podLabels | default dict)) | toJson }}
+  {{- with $own.podAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+spec:
+  automountServiceAccountToken: false
+  enableServiceLinks: false
+  securityContext: {{ toJson $values.podSecurityContext }}
+  {{- with $values.image.pullSecrets }}
+  imagePullSecrets:
+    {{- range . }}
+    - name: {{ quote . }}
+    {{- end }}
+  {{- end }}
+  {{- range $field := list "nodeSelector" "tolerations" "priorityClassName" }}
+  {{- with get $place $field | default (get $values $field) }}
+  {{ $field }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
+  {{- with $place.affinity }}
+  affinity: {{ toJson . }}
   {{- end }}
 {{- end }}
-{{- range $field := list "nodeSelector" "tolerations" "priorityClassName" }}
-{{- with get $.Values $field }}
-{{ $field }}: {{ toJson . }}
+
+{{- define "raftkv.jobPod" -}}
+{{ include "raftkv.pod" (list . (include "raftkv.selector" .) .Values.jobs .Values.jobs) }}
+  {{- /* As process 1, kvctl ignores SIGTERM, and would go on with an outdated list of members. */}}
+  terminationGracePeriodSeconds: 1
 {{- end }}
-{{- end }}
+
+{{- define "raftkv.image" -}}
+{{ .Values.image.repository }}:{{ include "raftkv.text" (.Values.image.tag | default .Chart.AppVersion) }}
 {{- end }}
 
 {{/* The fields that all containers share. */}}
 {{- define "raftkv.container" -}}
-image: {{ .Values.image.repository }}:{{ include "raftkv.text" (.Values.image.tag | default .Chart.AppVersion) }}
+image: {{ include "raftkv.image" . }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
@@ -27,10 +51,16 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
+{{/* A quota that requires limits of the nodes also requires them of the Jobs. */}}
 {{- define "raftkv.jobContainer" -}}
 {{ include "raftkv.container" . }}
+{{- with (.Values.jobs).resources }}
+resources: {{ toJson . }}
+{{- else }}
 resources:
   requests: {cpu: 10m, memory: 64Mi}
+  limits: {{ pick ((.Values.resources).limits | default dict) "cpu" "memory" "ephemeral-storage" | toJson }}
+{{- end }}
 {{- end }}
 
 {{/* A string, or a number without an exponent. */}}
@@ -41,6 +71,8 @@ resources:
 {{- define "raftkv.settings" -}}
 {{- $flags := list }}
 {{- range $name, $value := .Values.settings }}
+{{- /* YAML reads on and off as booleans. */}}
+{{- if kindIs "bool" $value }}{{ $value = ternary "on" "off" $value }}{{ end }}
 {{- $flags = append $flags (print "--" $name "=" (include "raftkv.text" $value)) }}
 {{- end }}
 {{- toJson $flags }}

@@ -12,9 +12,18 @@
 {{- fail (printf "settings.%s is decided by the chart: remove it" $flag) }}
 {{- end }}
 {{- end }}
-{{- range $label, $_ := .Values.podLabels }}
+{{- range $prefix, $own := dict "" .Values "archive." .Values.archive "jobs." .Values.jobs }}
+{{- range $label, $_ := ($own).podLabels }}
 {{- if hasKey (include "raftkv.nodeSelector" $ | fromYaml) $label }}
-{{- fail (printf "podLabels has %s, by which the chart selects its pods: remove it" $label) }}
+{{- fail (printf "%spodLabels has %s, by which the chart selects its pods: remove it" $prefix $label) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- /* A number from --set is an int64, and is as it was typed. One from a file or from --reuse-values is a float64. */}}
+{{- if kindIs "float64" .Values.image.tag }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "template" "spec" "containers" (list dict) | first }}
+{{- if ne (toString $running.image) (include "raftkv.image" .) }}
+{{- fail (printf "YAML has read image.tag as the number %s, which may differ from its text: put the tag in quotes, or use --set-string" (toJson .Values.image.tag)) }}
 {{- end }}
 {{- end }}
 
@@ -30,9 +39,11 @@
 {{- end }}
 {{- end }}
 {{- /* The schema would print a secret key in its error. */}}
-{{- range .Values.archive.encryptTo }}
-{{- if not (regexMatch "^age1[a-z0-9]{58,}$" .) }}
-{{- fail "archive.encryptTo takes only public keys age1..., which `age-keygen -y KEY_FILE` prints" }}
+{{- range $index, $key := .Values.archive.encryptTo }}
+{{- if not (include "raftkv.isPublicKey" $key) }}
+{{- fail (printf "archive.encryptTo takes only public keys age1..., which `age-keygen -y KEY_FILE` prints; entry %d is none, or has a wrong character" (add1 $index)) }}
+{{- else if ne (hasPrefix "age1pq1" $key) (hasPrefix "age1pq1" (first $.Values.archive.encryptTo)) }}
+{{- fail "archive.encryptTo has post-quantum keys (age1pq1...) and others: use only one kind" }}
 {{- end }}
 {{- end }}
 {{- if and .Values.restore.at .Values.restore.revision }}
@@ -100,8 +111,7 @@ metadata:
 spec:
   backoffLimit: 0
   template:
-    spec:
-      {{- include "raftkv.pod" . | nindent 6 }}
+    {{- include "raftkv.jobPod" . | nindent 4 }}
       restartPolicy: Never
       containers:
         - name: check

@@ -11,10 +11,7 @@ Three Jobs make the voters follow `replicas`. Each of them can be repeated.
 {{- define "raftkv.setupJob" -}}
 backoffLimit: 6
 template:
-  metadata:
-    labels: {{- include "raftkv.selector" . | nindent 6 }}
-  spec:
-    {{- include "raftkv.pod" . | nindent 4 }}
+  {{- include "raftkv.jobPod" . | nindent 2 }}
     restartPolicy: OnFailure
     initContainers:
       - name: members
@@ -59,10 +56,7 @@ metadata:
 spec:
   backoffLimit: 0
   template:
-    metadata:
-      labels: {{- include "raftkv.selector" . | nindent 8 }}
-    spec:
-      {{- include "raftkv.pod" . | nindent 6 }}
+    {{- include "raftkv.jobPod" . | nindent 4 }}
       restartPolicy: Never
       containers:
         - name: members

@@ -1,3 +1,58 @@
+{{- define "raftkv.nodePod" -}}
+{{- $name := include "raftkv.name" . -}}
+{{ include "raftkv.pod" (list . (include "raftkv.nodeSelector" .) .Values .Values) }}
+  topologySpreadConstraints:
+    {{- with .Values.topologySpreadConstraints }}
+    {{- toYaml . | nindent 4 }}
+    {{- else }}
+    - topologyKey: kubernetes.io/hostname
+      maxSkew: 1
+      # DoNotSchedule would keep a pod from the machine of its volume as soon as another machine has fewer pods.
+      whenUnsatisfiable: ScheduleAnyway
+      nodeTaintsPolicy: Honor
+      labelSelector:
+        matchLabels: {{- include "raftkv.nodeSelector" . | nindent 10 }}
+    {{- end }}
+  containers:
+    - name: raftkv
+      {{- include "raftkv.container" . | nindent 6 }}
+      {{- if .Values.settings }}
+      args: {{ include "raftkv.settings" . }}
+      {{- end }}
+      env:
+        - {name: RAFTKV_ID, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+        - {name: RAFTKV_ADVERTISE, value: "$(RAFTKV_ID).{{ include "raftkv.domain" . }}:7001"}
+        - {name: RAFTKV_PEERS, valueFrom: {configMapKeyRef: {name: {{ $name }}, key: peers}}}
+        - {name: RAFTKV_PROBES, value: "[::]:9090"}
+        # The top directory of the volume belongs to root.
+        - {name: RAFTKV_DATA_DIR, value: /var/lib/raftkv/node}
+        - {name: RAFTKV_ACCESS, value: /config/access}
+        - {name: RAFTKV_TLS_CA, value: /tls/ca.crt}
+        - {name: RAFTKV_TLS_CERT, value: /tls/tls.crt}
+        - {name: RAFTKV_TLS_KEY, value: /tls/tls.key}
+        - {name: RAFTKV_TLS_CLIENT_CERTIFICATES, value: optional}
+        {{- if not .Values.tls.existingSecret }}
+        - {name: RAFTKV_TLS_NODE_NAMES, value: {{ include "raftkv.commonName" . }}}
+        {{- end }}
+        - {name: KVCTL_ENDPOINTS, value: $(RAFTKV_ADVERTISE)}
+        {{- include "raftkv.kvctlCertificate" . | nindent 8 }}
+      ports:
+        - {name: native, containerPort: 7001}
+        - {name: https, containerPort: 8080}
+        - {name: probes, containerPort: 9090}
+      startupProbe: {httpGet: {path: /healthz, port: probes}, failureThreshold: 300, periodSeconds: 2, timeoutSeconds: 5}
+      livenessProbe: {httpGet: {path: /healthz, port: probes}, timeoutSeconds: 5}
+      readinessProbe: {httpGet: {path: /readyz, port: probes}, periodSeconds: 2, timeoutSeconds: 2}
+      resources: {{ toJson .Values.resources }}
+      volumeMounts:
+        - {name: data, mountPath: /var/lib/raftkv}
+        - {name: tls, mountPath: /tls}
+        - {name: config, mountPath: /config}
+  volumes:
+    - {{ include "raftkv.tlsVolume" . }}
+    - {name: config, configMap: {name: {{ $name }}}}
+{{- end }}
+
 {{- $name := include "raftkv.name" . }}
 {{- $domain := include "raftkv.domain" . }}
 apiVersion: v1
@@ -39,66 +94,7 @@ spec:
   minReadySeconds: 5
   selector:
     matchLabels: {{- include "raftkv.nodeSelector" . | nindent 6 }}
-  template:
-    metadata:
-      labels: {{ include "raftkv.nodeSelector" . | fromYaml | merge (deepCopy (.Values.podLabels | default dict)) | toJson }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{ toJson . }}
-      {{- end }}
-    spec:
-      {{- include "raftkv.pod" . | nindent 6 }}
-      {{- with .Values.affinity }}
-      affinity: {{ toJson . }}
-      {{- end }}
-      topologySpreadConstraints:
-        {{- with .Values.topologySpreadConstraints }}
-        {{- toYaml . | nindent 8 }}
-        {{- else }}
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor
-          labelSelector:
-            matchLabels: {{- include "raftkv.nodeSelector" . | nindent 14 }}
-        {{- end }}
-      containers:
-        - name: raftkv
-          {{- include "raftkv.container" . | nindent 10 }}
-          {{- if .Values.settings }}
-          args: {{ include "raftkv.settings" . }}
-          {{- end }}
-          env:
-            - {name: RAFTKV_ID, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: RAFTKV_ADVERTISE, value: "$(RAFTKV_ID).{{ $domain }}:7001"}
-            - {name: RAFTKV_PEERS, valueFrom: {configMapKeyRef: {name: {{ $name }}, key: peers}}}
-            - {name: RAFTKV_PROBES, value: "[::]:9090"}
-            # The top directory of the volume belongs to root.
-            - {name: RAFTKV_DATA_DIR, value: /var/lib/raftkv/node}
-            - {name: RAFTKV_ACCESS, value: /config/access}
-            - {name: RAFTKV_TLS_CA, value: /tls/ca.crt}
-            - {name: RAFTKV_TLS_CERT, value: /tls/tls.crt}
-            - {name: RAFTKV_TLS_KEY, value: /tls/tls.key}
-            - {name: RAFTKV_TLS_CLIENT_CERTIFICATES, value: optional}
-            {{- if not .Values.tls.existingSecret }}
-            - {name: RAFTKV_TLS_NODE_NAMES, value: {{ include "raftkv.commonName" . }}}
-            {{- end }}
-            - {name: KVCTL_ENDPOINTS, value: $(RAFTKV_ADVERTISE)}
-            {{- include "raftkv.kvctlCertificate" . | nindent 12 }}
-          ports:
-            - {name: native, containerPort: 7001}
-            - {name: https, containerPort: 8080}
-            - {name: probes, containerPort: 9090}
-          startupProbe: {httpGet: {path: /healthz, port: probes}, failureThreshold: 300, periodSeconds: 2, timeoutSeconds: 5}
-          livenessProbe: {httpGet: {path: /healthz, port: probes}, timeoutSeconds: 5}
-          readinessProbe: {httpGet: {path: /readyz, port: probes}, periodSeconds: 2, timeoutSeconds: 2}
-          resources: {{ toJson .Values.resources }}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/raftkv}
-            - {name: tls, mountPath: /tls}
-            - {name: config, mountPath: /config}
-      volumes:
-        - {{ include "raftkv.tlsVolume" . }}
-        - {name: config, configMap: {name: {{ $name }}}}
+  template: {{- include "raftkv.nodePod" . | nindent 4 }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

@@ -34,8 +34,8 @@ metadata:
 spec:
   backoffLimit: 0
   template:
-    spec:
-      {{- include "raftkv.pod" . | nindent 6 }}
+    {{- /* The place of this pod decides that of the first volume, so it is placed like a node. */}}
+    {{- include "raftkv.pod" (list . (include "raftkv.selector" .) .Values.jobs .Values) | nindent 4 }}
       {{- with $restore.serviceAccountName }}
       serviceAccountName: {{ quote . }}
       {{- end }}
