@@ -62,7 +62,7 @@ archive:
   tolerations: []
   priorityClassName: ""
 
-# The archive from which `helm install` takes the first data. Upgrades ignore it.
+# The archive from which `helm install` takes the first data. Upgrades of a started cluster ignore it.
 restore:
   url: ""
   existingSecret: ""

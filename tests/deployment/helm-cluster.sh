@@ -4,25 +4,15 @@
 source "$(dirname "$0")/../etcd/lib/common.sh"
 source tests/deployment/helm.sh
 source tests/deployment/kubernetes-node.sh
+source tests/deployment/helm-release.sh
 patience=240
 need_raftkv
 need_etcd
 start_kubernetes "$PWD/tests/deployment/helm-cluster.sh"
 PATH=$RAFTKV_BIN_DIR:$etcd_bin:$PATH
 
-release=raftkv
-image=(--set "image.repository=$image_repository,image.tag=test")
-install_chart() { helm install "$release" "$chart" "${image[@]}" "$@"; }
-upgrade() { prints '*STATUS: deployed*' helm upgrade "$release" "$chart" --reuse-values "$@"; }
-in_pod() { kubectl exec "$release-0" -- kvctl --timeout 60s "$@"; }
-secret() { kubectl get secret "$1" --output "jsonpath={.data.${2//./\\.}}" | base64 -d; }
-pod_id() { kubectl get pod "$1" --output 'jsonpath={.metadata.uid} {.status.containerStatuses[0].restartCount}'; }
 cluster_ids() { in_pod status --output json | grep -oP '"cluster_id": ?"\K\w+' | sort -u; }
 client() { kvctl --endpoints "$release-client.default.svc:7001" --tls-ca "$work/ca.crt" --timeout 60s "$@"; }
-roles() { in_pod member list | awk '{print $1, $2}' | sort; }
-has_voters() { prints "$(seq -s ' ' -f "$release-%g voter" 0 $(($1 - 1)))" roles; }
-node_pods() { kubectl get pods --selector "app.kubernetes.io/instance=$release,app.kubernetes.io/component=node" "$@"; }
-has_ready_pods() { [ "$(node_pods --no-headers | awk '{print $2, $3}' | uniq -c | xargs)" = "$1 1/1 Running" ]; }
 
 # Each line of $work/acknowledged is a key whose write has succeeded.
 write_keys() {
@@ -179,7 +169,10 @@ a_release_starts_from_the_encrypted_archive_with_own_secrets() {
     refuses 'a restore needs empty volumes' install_chart "${restore[@]}"
     release=raftkv-copy
     make_own_certificate
-    prints '*STATUS: deployed*' install_chart "${restore[@]}" --set tls.existingSecret=own-tls --wait
+    # The repetition of a failed install is an upgrade, which must not start an empty cluster.
+    refuses 'raftkv-copy-restore' install_chart "${restore[@]}" --set restore.revision=1000000000
+    prints '*STATUS: deployed*' helm upgrade --install "$release" "$chart" "${image[@]}" "${restore[@]}" \
+        --set tls.existingSecret=own-tls --wait
     has_voters 3
     secret "$release-root" password >"$work/password"
     eventually prints wanted client --user root --password-file "$work/password" get mark

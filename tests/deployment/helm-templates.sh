@@ -111,12 +111,12 @@ each_pod_takes_resources_labels_annotations_and_placement() {
         values+=,${prefix}resources.limits.cpu=${prefix:-nodes.}x
     done
     pods render "$values" >"$work/pods"
-    prints 6 grep -c . "$work/pods"
+    prints 9 grep -c . "$work/pods"
     while read -r line; do
         case $line in
         *'name: raftkv-restore '*) kind=jobs place=nodes ;;
-        *'kind: StatefulSet'*) kind=nodes place=nodes ;;
-        *'kind: Deployment'*) kind=archive place=archive ;;
+        *'kind: StatefulSet'* | *'name: raftkv-valid-nodes '*) kind=nodes place=nodes ;;
+        *'kind: Deployment'* | *'name: raftkv-valid-archiver '*) kind=archive place=archive ;;
         *) kind=jobs place=jobs ;;
         esac
         for field in {label,note,cpu}:$kind {pool,key,priorityClassName,rule}:$place; do

@@ -29,9 +29,26 @@
 {{ include "raftkv.domain" . | trunc 64 }}
 {{- end }}
 
-{{/* Empty without a connection, as in `helm template`. Each namespace has this service account. */}}
-{{- define "raftkv.isConnected" -}}
+{{/* Each namespace has this service account. */}}
+{{- define "raftkv.seesNamespace" -}}
 {{ if lookup "v1" "ServiceAccount" .Release.Namespace "default" }}true{{ end }}
+{{- end }}
+
+{{/* Empty in `helm template`. The second look-up is for `helm install --create-namespace`. */}}
+{{- define "raftkv.isConnected" -}}
+{{ if include "raftkv.seesNamespace" . }}true{{ else if lookup "v1" "Namespace" "" "default" }}true{{ end }}
+{{- end }}
+
+{{/* The number of pods before this command, or 0. The StatefulSet is absent while its volumes are enlarged. */}}
+{{- define "raftkv.formerReplicas" -}}
+{{- $name := include "raftkv.name" . }}
+{{- $peers := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "peers" "" }}
+{{- lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 | max (len (regexFindAll "=" $peers -1)) }}
+{{- end }}
+
+{{/* An install, or the upgrade that repeats an install whose hooks have failed. */}}
+{{- define "raftkv.isFirstStart" -}}
+{{ if or .Release.IsInstall (and (include "raftkv.isConnected" .) (eq (include "raftkv.formerReplicas" .) "0")) }}true{{ end }}
 {{- end }}
 
 {{- define "raftkv.tlsSecret" -}}

@@ -56,7 +56,7 @@
 {{- end }}
 
 {{- /* A tool that applies the output of `helm template` would run the restore at each change, and may delete its claim. */}}
-{{- if and .Release.IsInstall (or .Values.restore.url .Values.restore.existingClaim) (not (include "raftkv.isConnected" .)) }}
+{{- if and .Release.IsInstall (or .Values.restore.url .Values.restore.existingClaim) (not (include "raftkv.seesNamespace" .)) }}
 {{- fail "a restore needs `helm install` with a connection to Kubernetes, in a namespace that exists" }}
 {{- end }}
 
@@ -66,8 +66,8 @@
 {{- end }}
 {{- end }}
 
-{{- if include "raftkv.isConnected" . }}
-{{- $restore := .Release.IsInstall | ternary .Values.restore dict }}
+{{- if include "raftkv.seesNamespace" . }}
+{{- $restore := empty (include "raftkv.isFirstStart" .) | ternary dict .Values.restore }}
 {{- range list
   (list "tls.existingSecret" "Secret" .Values.tls.existingSecret "tls.crt" "tls.key" "ca.crt")
   (list "auth.existingSecret" "Secret" .Values.auth.existingSecret "password")
@@ -94,33 +94,4 @@
 {{- end }}
 {{- end }}
 {{- end }}
-{{- end }}
-
-{{- if .Values.settings }}
-# Only the server knows its flags. This Job fails before a node gets a wrong one.
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ $name }}-settings
-  labels: {{- include "raftkv.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: pre-install,pre-upgrade
-    helm.sh/hook-weight: "-1"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    helm.sh/hook-output-log-policy: hook-failed
-spec:
-  backoffLimit: 0
-  template:
-    {{- include "raftkv.jobPod" . | nindent 4 }}
-      restartPolicy: Never
-      containers:
-        - name: check
-          {{- include "raftkv.jobContainer" . | nindent 10 }}
-          command: [raftkv, config, --check]
-          {{- /* The flags of TLS need the certificate, which may not exist yet. */}}
-          {{- $flags := list }}
-          {{- range include "raftkv.settings" . | fromJsonArray }}
-          {{- if not (regexMatch "^--tls-(crl|node-names|certificate-users|min-version|cipher-suites)=" .) }}{{ $flags = append $flags . }}{{ end }}
-          {{- end }}
-          args: {{ toJson $flags }}
 {{- end }}

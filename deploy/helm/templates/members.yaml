@@ -42,8 +42,7 @@ template:
 {{- end }}
 
 {{- /* An upgrade that removes no pod must also work without a majority. A rollback uses the hooks of an older revision. */}}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- $mayShrink := or (not $running) (gt (int $running.spec.replicas) (int .Values.replicas)) }}
+{{- $mayShrink := or (not (include "raftkv.isConnected" .)) (gt (include "raftkv.formerReplicas" . | int) (int .Values.replicas)) }}
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -1,6 +1,6 @@
 {{- /* Fills the volume of the first node before its pod exists. No later start of a pod reads the archive. */}}
 {{- $restore := .Values.restore }}
-{{- if and .Release.IsInstall (or $restore.url $restore.existingClaim) }}
+{{- if and (include "raftkv.isFirstStart" .) (or $restore.url $restore.existingClaim) }}
 {{- $name := include "raftkv.name" . }}
 {{- range untilStep 1 9 1 }}
 {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $name .) }}
@@ -15,7 +15,7 @@ metadata:
   name: data-{{ $name }}-0
   labels: {{- include "raftkv.nodeSelector" . | nindent 4 }}
   annotations:
-    helm.sh/hook: pre-install
+    helm.sh/hook: pre-install,pre-upgrade
     # The default policy would delete an existing claim.
     helm.sh/hook-delete-policy: never
 spec: {{- include "raftkv.claim" . | nindent 2 }}
@@ -27,7 +27,7 @@ metadata:
   name: {{ $name }}-restore
   labels: {{- include "raftkv.labels" . | nindent 4 }}
   annotations:
-    helm.sh/hook: pre-install
+    helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed

@@ -1,0 +1,54 @@
+{{- /* The first hooks. They fail before anything has changed if Kubernetes or the server refuses the new pods. */}}
+{{- $name := include "raftkv.name" . }}
+{{- $pods := dict "nodes" (include "raftkv.nodePod" .) }}
+{{- if or .Values.archive.url .Values.archive.existingClaim }}
+{{- $_ := set $pods "archiver" (include "raftkv.archiverPod" .) }}
+{{- end }}
+{{- range $kind, $text := $pods }}
+{{- $pod := fromYaml $text }}
+{{- $_ := set $pod.spec "restartPolicy" "Never" }}
+{{- $_ := append $pod.spec.volumes (dict "name" "data" "emptyDir" dict) | set $pod.spec "volumes" }}
+---
+# This Job starts no pod. Kubernetes only validates its template.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-valid-{{ $kind }}
+  labels: {{- include "raftkv.labels" $ | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade
+    helm.sh/hook-weight: "-2"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  completions: 0
+  template: {{ toJson $pod }}
+{{- end }}
+---
+# The image must start, and only the server knows its flags.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-settings
+  labels: {{- include "raftkv.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  # Kubernetes would try to pull an absent image for ever, and not each tool has a time limit.
+  activeDeadlineSeconds: 600
+  template:
+    {{- include "raftkv.jobPod" . | nindent 4 }}
+      restartPolicy: Never
+      containers:
+        - name: check
+          {{- include "raftkv.jobContainer" . | nindent 10 }}
+          command: [raftkv, config, --check]
+          {{- /* The flags of TLS need the certificate, which may not exist yet. */}}
+          {{- $flags := list }}
+          {{- range include "raftkv.settings" . | fromJsonArray }}
+          {{- if not (regexMatch "^--tls-(crl|node-names|certificate-users|min-version|cipher-suites)=" .) }}{{ $flags = append $flags . }}{{ end }}
+          {{- end }}
+          args: {{ toJson $flags }}
