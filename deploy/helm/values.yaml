@@ -11,7 +11,7 @@ image:
   # Names of Secrets.
   pullSecrets: []
 
-# The volume of each node. Kubernetes does not let an upgrade change these values.
+# The volume of each node. An upgrade alone cannot change these values: see docs/kubernetes.md#larger-volumes.
 storage:
   size: 10Gi
   # Default: the default class of the Kubernetes cluster.
@@ -19,6 +19,9 @@ storage:
 
 # Further flags of the nodes, such as `history-seconds: 24h`.
 settings: {}
+
+# With OnDelete an upgrade stops no node, and a pod gets the change when you delete it.
+updateStrategy: RollingUpdate
 
 # By default the chart creates an authority and a certificate, which are valid for ten years.
 tls:

@@ -1,12 +1,15 @@
 #!/usr/bin/env bash
-# Tests what follows an install of the Helm chart, under a real kubelet: refused upgrades and rollbacks.
-# Needs root and jq. Arguments select tests.
+# Tests what follows an install of the Helm chart, under a real kubelet: refused upgrades, repairs, rollbacks, other tools
+# and the rules of a namespace. Needs root, jq and the git history. Arguments select tests.
 # The settings of tests/etcd/README.md, helm.sh and kubernetes-node.sh apply.
+#   RELEASED_BINARIES   directory with the programs of the first chart. By default tests/released/build.sh builds them.
 source "$(dirname "$0")/../etcd/lib/common.sh"
 source tests/deployment/helm.sh
 source tests/deployment/kubernetes-node.sh
 source tests/deployment/helm-release.sh
 patience=300
+first_chart=9ee599e
+too_much=resources.requests.memory=1000Ti
 
 # Each test has a namespace of its own.
 begin() {
@@ -35,8 +38,40 @@ has_replaced_pods() {
 try_upgrade() { helm upgrade "$release" "$chart" --reuse-values "$@"; }
 pod_ids() { node_pods --output 'jsonpath={.items[*].metadata.uid}'; }
 state() { kubectl get {statefulset,configmap}/raftkv --output 'jsonpath={..metadata.generation} {..data.peers}' | cksum && pod_ids; }
+is_unready() { prints False kubectl get pod "$1" --output 'jsonpath={.status.conditions[?(@.type=="Ready")].status}'; }
+is_pending() { prints Pending kubectl get pod "$1" --output 'jsonpath={.status.phase}'; }
 log_in() { in_pod --user "root:$1" whoami; }
 set_password() { prints '*patched' kubectl patch secret raftkv-root --patch "{\"stringData\": {\"password\": \"$1\"}}"; }
+# run_page HEADING NUMBER: runs a block of commands from the manual.
+run_page() {
+    local commands
+    commands=$(from_page kubernetes.md "$@")
+    eval "${commands//deploy\/helm/$chart}" >"$work/page.log"
+}
+add_claim() {
+    prints '*created' kubectl create --filename - <<END
+{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "$1"},
+ "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}
+END
+}
+# A new write must reach the archive.
+archive_grows() {
+    local revision
+    revision=$(in_pod set later "$SECONDS")
+    eventually prints "*restorable * to * ($revision)*" kubectl exec deployment/raftkv-archiver -- kvctl archive status /archive/raftkv
+}
+
+# set_mode POD MODE: changes the mode of the data directory. With 0 the next start of the node fails.
+set_mode() {
+    local volume
+    volume=$(kubectl get persistentvolumeclaim "data-$1" --output 'jsonpath={.spec.volumeName}')
+    chmod "$2" "/var/lib/volumes/${volume#volume-}/node"
+}
+break_node() {
+    set_mode "$1" 0
+    prints '*deleted*' kubectl delete pod "$1"
+    eventually is_unready "$1"
+}
 
 a_refused_upgrade_changes_nothing() {
     local before
@@ -47,7 +82,8 @@ a_refused_upgrade_changes_nothing() {
     refuses 'cannot change the volumes' try_upgrade --set replicas=5,storage.className=fast --no-hooks
     refuses 'keep service.clusterIP=None' try_upgrade --set replicas=1,service.clusterIP=
     refuses 'must be less than or equal to memory limit' try_upgrade --set replicas=1,resources.limits.memory=512Mi
-    refuses 'raftkv-settings' try_upgrade --set image.tag=mistyped --timeout 30s
+    refuses 'must be a valid CIDR' try_upgrade --set 'replicas=1,networkPolicy.enabled=true,networkPolicy.clients[0].ipBlock.cidr=office'
+    refuses 'raftkv-settings' try_upgrade --set replicas=1,image.tag=mistyped --timeout 30s
     has_voters 3
     prints "$(xargs <<<"$before")" state
     # The way back is open.
@@ -56,9 +92,55 @@ a_refused_upgrade_changes_nothing() {
     end
 }
 
+no_pod_stops_while_a_lower_one_is_absent() {
+    local before
+    begin absent
+    start_release
+    upgrade --set settings.history-seconds=2h
+    is_whole 3
+    break_node raftkv-0
+    before=$(pod_ids)
+    refuses 'raftkv-0 is not ready, and this change would also stop' try_upgrade --set settings.history-seconds=3h
+    refuses 'raftkv-prepare' helm rollback "$release" 1
+    prints '*cannot connect to https://raftkv-0.*' kubectl logs job/raftkv-prepare --container raftkv-0-serves
+    # These changes stop no pod. The first one ends the state pending-rollback.
+    prints '*success*' helm rollback "$release" 2
+    upgrade --set networkPolicy.enabled=true
+    upgrade --set updateStrategy=OnDelete,settings.history-seconds=3h
+    refuses 'raftkv-0 is not ready' try_upgrade --set updateStrategy=RollingUpdate
+    prints "$before" pod_ids
+    set_mode raftkv-0 700
+    run_page Repairs 1
+    is_whole 3
+    end
+}
+
+upgrades_and_rollbacks_repair_a_broken_cluster() {
+    begin broken
+    start_release
+    upgrade --set "$too_much"
+    eventually is_pending raftkv-2
+    prints '*success*' helm rollback "$release"
+    is_whole 3
+    upgrade --set "$too_much"
+    eventually is_pending raftkv-2
+    upgrade --set resources.requests.memory=1Gi
+    is_whole 3
+    # No pod starts.
+    upgrade --set "updateStrategy=OnDelete,$too_much"
+    prints '*deleted*' kubectl delete pods raftkv-{0,1,2}
+    eventually is_pending raftkv-0
+    upgrade --set updateStrategy=RollingUpdate --no-hooks
+    run_page Repairs 2
+    is_whole 3
+    end
+}
+
 a_failed_install_can_be_repeated() {
     begin repeated
     refuses "unexpected argument '--cache-size" install_chart --set settings.cache-size=1
+    refuses 'raftkv-finish' helm upgrade --install "$release" "$chart" "${image[@]}" --set "replicas=1,$too_much" --timeout 30s
+    is_pending raftkv-0
     start_release --set replicas=1
     is_whole 1
     end
@@ -88,7 +170,220 @@ a_rollback_keeps_the_secrets() {
     prints '*uninstalled' helm uninstall "$release" --namespace created
 }
 
+the_archiver_follows_a_new_password() {
+    begin archiver
+    add_claim backups
+    start_release --set replicas=1,archive.existingClaim=backups
+    # The first upgrade restarts the archiver in any case, because the install did not see the Secret.
+    upgrade --wait
+    archive_grows
+    prints '*patched' kubectl patch secret raftkv-archiver --patch '{"stringData": {"password": "second"}}'
+    upgrade
+    prints '*raftkv:backup*' in_pod --user raftkv-archiver:second whoami
+    archive_grows
+    end
+}
+
+# The old tag is a number, which --reuse-values turns into a float.
+a_release_of_the_first_chart_is_upgraded() {
+    local secrets=(kubectl get secrets raftkv-root raftkv-tls --output 'jsonpath={..uid} {..data}') before pods
+    begin released
+    git -c "safe.directory=$PWD" archive --prefix first/ "$first_chart:deploy/helm" | tar -xC "$work"
+    import_programs 20260301 "$RELEASED_BINARIES"
+    add_claim backups
+    chart=$work/first start_release --set image.tag=20260301,archive.existingClaim=backups
+    archive_grows
+    before=$("${secrets[@]}") pods=$(pod_ids)
+    refuses "unexpected argument '--backup-user" try_upgrade
+    prints "$pods" pod_ids
+    upgrade --set image.tag=test
+    is_whole 3
+    archive_grows
+    prints '*raftkv:backup*' in_pod --user "raftkv-archiver:$(secret raftkv-archiver password)" whoami
+    prints '*success*' helm rollback "$release" 1
+    is_whole 3
+    archive_grows
+    refuses 'kubectl delete statefulset raftkv --cascade=orphan' try_upgrade --set image.tag=test,updateStrategy=OnDelete
+    prints '*deleted*' kubectl delete statefulset raftkv --cascade=orphan
+    upgrade --set image.tag=test,updateStrategy=OnDelete,replicas=1
+    has_voters 1
+    prints kept in_pod get mark
+    prints "$before" "${secrets[@]}"
+    prints '*root*' log_in "$(secret raftkv-root password)"
+    end
+}
+
+# run_hooks PHASE: runs the hooks of install and upgrade together, by their weight, as Argo CD documents it.
+run_hooks() {
+    local hook name
+    jq --compact-output --arg phase "$1" 'map(select(.metadata.annotations["helm.sh/hook"] // "" | test($phase + "-(install|upgrade)")))
+        | sort_by(.metadata.annotations["helm.sh/hook-weight"] // "0" | tonumber)[]' "$work/rendered" >"$work/hooks"
+    while read -r hook; do
+        kubectl delete --ignore-not-found --filename - <<<"$hook" >/dev/null
+        name=$(kubectl apply --output name --filename - <<<"$hook") || fail "Kubernetes refuses a hook"
+        [[ $name == job* ]] || continue
+        eventually prints '*@(Complete|Failed)*' kubectl get "$name" --output 'jsonpath={.status.conditions[*].type}'
+        prints '*Complete*' kubectl get "$name" --output 'jsonpath={.metadata.name} {.status.conditions[*].type}'
+    done <"$work/hooks"
+}
+# render VALUES [FLAG...]: the Secrets arrive with the first sync, as those of cert-manager do.
+render() {
+    local own=tls.existingSecret=raftkv-tls,auth.existingSecret=raftkv-root
+    helm template "$release" "$chart" "${image[@]}" --set "$own,$1" "${@:2}" |
+        cat - "$work/secrets" | kubectl create --dry-run=client --output json --filename - | jq --slurp . >"$work/rendered"
+}
+make_secrets() { helm template "$release" "$chart" --show-only templates/secrets.yaml >"$work/secrets"; }
+# apply FILTER: applies these rendered resources, prunes the Jobs, and waits until all are healthy.
+apply() {
+    jq ".[] | $1" "$work/rendered" |
+        prints '*' kubectl apply --filename - --prune --prune-allowlist batch/v1/Job --selector app.kubernetes.io/instance=raftkv
+    prints '*' kubectl rollout status statefulset/raftkv --timeout "${patience}s"
+    prints '*' kubectl wait --for condition=Complete jobs --all --timeout "${patience}s"
+}
+argo_sync() {
+    render "$1"
+    run_hooks pre
+    apply 'select(.metadata.annotations["helm.sh/hook"] | not)'
+    run_hooks post
+}
+plain_sync() { render "$1" --no-hooks && apply .; }
+
+a_tool_syncs_the_rendered_chart_with_its_hooks() {
+    local before
+    begin synced
+    make_secrets
+    argo_sync replicas=3
+    prints 'revision*' in_pod set mark kept
+    before=$(state)
+    argo_sync replicas=3
+    prints "$(xargs <<<"$before")" state
+    argo_sync replicas=1
+    has_voters 1
+    argo_sync replicas=3,settings.history-seconds=2h
+    is_whole 3
+    break_node raftkv-1
+    before=$(state)
+    refuses 'raftkv-prepare' argo_sync replicas=3
+    prints "$(xargs <<<"$before")" state
+    # The hooks permit a sync that changes no pod.
+    render replicas=3,settings.history-seconds=2h
+    run_hooks pre
+    end
+}
+
+a_tool_applies_the_rendered_chart_without_hooks() {
+    local before
+    begin applied
+    make_secrets
+    plain_sync replicas=1
+    prints 'revision*' in_pod set mark kept
+    before=$(state)
+    plain_sync replicas=1
+    prints "$(xargs <<<"$before")" state
+    plain_sync replicas=3
+    is_whole 3
+    run_page 'Argo CD and Flux' 1
+    plain_sync replicas=1
+    is_whole 1
+    end
+}
+
+# add_machine NAME LABELS: a machine without a kubelet, which the volumes cannot reach without the label kubernetes.io/os.
+add_machine() {
+    prints '*created' kubectl create --filename - <<END
+apiVersion: v1
+kind: Node
+metadata: {name: $1, labels: {kubernetes.io/hostname: $1, $2}}
+END
+    prints '*untainted' kubectl taint node "$1" node.kubernetes.io/not-ready-
+}
+
+pods_return_to_their_volumes_after_a_machine_is_added() {
+    begin machines
+    start_release
+    add_machine added ''
+    prints '*deleted*' kubectl delete pod raftkv-2
+    eventually prints node kubectl get pod raftkv-2 --output 'jsonpath={.spec.nodeName}'
+    is_whole 3
+    prints '*deleted*' kubectl delete node added
+    end
+}
+
+the_nodes_prefer_separate_machines() {
+    local name
+    begin spread
+    for name in a b c; do
+        add_machine "$name" 'kubernetes.io/os: linux, pool: idle'
+        prints '*patched' kubectl patch node "$name" --subresource status \
+            --patch '{"status": {"allocatable": {"cpu": 64, "memory": "256Gi", "pods": 100}}}'
+    done
+    prints '*STATUS: deployed*' install_chart --set nodeSelector.pool=idle --no-hooks
+    eventually prints 'a b c' node_pods --sort-by .spec.nodeName --output 'jsonpath={.items[*].spec.nodeName}'
+    end
+    prints '*deleted*' kubectl delete nodes a b c
+}
+
+# The policy stands for a service mesh, which each pod must turn off. The user is one that OpenShift could assign.
+the_release_obeys_the_rules_of_a_namespace() {
+    begin strict
+    prints '*labeled' kubectl label namespace strict pod-security.kubernetes.io/enforce=restricted
+    prints '*created' kubectl create quota team --hard limits.memory=20Gi,limits.cpu=10
+    prints '*created' kubectl create --filename - <<END
+apiVersion: v1
+kind: List
+items:
+  - apiVersion: admissionregistration.k8s.io/v1
+    kind: ValidatingAdmissionPolicy
+    metadata: {name: mesh}
+    spec:
+      matchConstraints: {resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}]}
+      validations: [{expression: "object.metadata.labels['inject'] == 'false'"}]
+  - apiVersion: admissionregistration.k8s.io/v1
+    kind: ValidatingAdmissionPolicyBinding
+    metadata: {name: mesh}
+    spec:
+      policyName: mesh
+      validationActions: [Deny]
+      matchResources: {namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: strict}}}
+END
+    add_claim backups
+    start_release --set archive.existingClaim=backups,replicas=2 --set-string={,archive.,jobs.}podLabels.inject=false \
+        --set={,archive.}resources.limits.{memory=1Gi,cpu=1} --set=podSecurityContext.{runAsUser,fsGroup}=1000680000
+    upgrade --set replicas=1
+    is_whole 1
+    archive_grows
+    end
+}
+
+the_steps_of_the_manual_enlarge_the_volumes() {
+    local before
+    begin larger
+    prints '*created' kubectl create --filename - <<END
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: growing}
+provisioner: kubernetes.io/no-provisioner
+allowVolumeExpansion: true
+END
+    add_volumes 3 growing
+    start_release --set storage.className=growing
+    before=$(pod_ids)
+    run_page 'Larger volumes' 1
+    prints '20Gi 20Gi 20Gi 20Gi' kubectl get persistentvolumeclaims,statefulsets --output 'jsonpath={..requests.storage}'
+    is_whole 3
+    prints "$before" pod_ids
+    refuses 'has no 1 version' helm rollback "$release" 1
+    end
+}
+
 need_raftkv
+RELEASED_BINARIES=$(realpath "${RELEASED_BINARIES:-$(tests/released/build.sh "$first_chart")}")
+export RELEASED_BINARIES
 start_kubernetes "$PWD/tests/deployment/helm-changes.sh" "$@"
-(($#)) || set -- a_refused_upgrade_changes_nothing a_failed_install_can_be_repeated a_rollback_keeps_the_secrets
+(($#)) || set -- a_refused_upgrade_changes_nothing no_pod_stops_while_a_lower_one_is_absent \
+    upgrades_and_rollbacks_repair_a_broken_cluster a_failed_install_can_be_repeated a_rollback_keeps_the_secrets \
+    the_archiver_follows_a_new_password a_release_of_the_first_chart_is_upgraded \
+    a_tool_syncs_the_rendered_chart_with_its_hooks a_tool_applies_the_rendered_chart_without_hooks \
+    pods_return_to_their_volumes_after_a_machine_is_added the_nodes_prefer_separate_machines \
+    the_release_obeys_the_rules_of_a_namespace the_steps_of_the_manual_enlarge_the_volumes
 check "$@"

@@ -78,7 +78,7 @@ the_notes_connect_an_application() {
     mkdir "$work/app"
     prints '*secret/app-raftkv created' env --chdir "$work/app" bash -eo pipefail -c "$commands"
     secret app-raftkv password >"$work/app/password"
-    commands=$(sed -n "/^Mount/,\$ {s| /raftkv/| $work/app/|g; s/^  //p}" "$work/notes")
+    commands=$(sed -n "/^Mount/,/^Change/ {s| /raftkv/| $work/app/|g; s/^  //p}" "$work/notes")
     prints 'revision*"blue"*app/colour blue' bash -e -c "${commands/curl/curl -sS}"
 }
 

@@ -76,6 +76,12 @@ the_archiver_has_only_a_user_for_backups() {
     [[ $(part secrets $values,auth.archiverSecret=own)$(render replicas=3) != *archiver* ]] || fail "a needless user or Secret"
 }
 
+the_archiver_restarts_with_each_generated_password() {
+    local values=archive.existingClaim=a
+    [ "$(part archiver $values)" != "$(part archiver $values)" ] || fail "the archiver would keep its old password"
+    diff <(part archiver $values,auth.archiverSecret=own) <(part archiver $values,auth.archiverSecret=own)
+}
+
 a_wrong_public_key_is_refused() {
     local key place other
     key=$(grep -o 'age1.*' client/tests/backup_keys/new.key)
@@ -133,9 +139,9 @@ the_jobs_have_the_limits_and_the_machines_of_the_nodes_by_default() {
 
 # With --reuse-values, the values of the former chart replace values.yaml.
 the_values_of_the_first_chart_are_enough() {
-    local new=jobs=null,archive.podLabels=null,archive.podAnnotations=null,archive.affinity=null
+    local new=jobs=null,updateStrategy=null,archive.podLabels=null,archive.podAnnotations=null,archive.affinity=null
     new+=,archive.nodeSelector=null,archive.tolerations=null,archive.priorityClassName=null
-    local values=archive.existingClaim=a,tls.existingSecret=b,auth.existingSecret=c
+    local values=archive.existingClaim=a,tls.existingSecret=b,auth.existingSecret=c,auth.archiverSecret=d
     diff <(render "$values") <(render "$values,$new") || fail "the chart needs a new value"
 }
 
@@ -175,14 +181,16 @@ serviceMonitor.enabled=true                                 needs the API monito
 settings.data-dir=/tmp                                      settings.data-dir is decided by the chart
 podLabels.app\.kubernetes\.io/name=a                        by which the chart selects its pods
 jobs.podLabels.app\.kubernetes\.io/component=node           jobs.podLabels has
+serviceMonitor.labels.team=a/b                              labels
+updateStrategy=Recreate                                     updateStrategy
 END
     refuses 'at most 40 characters' helm template a-release-name-that-is-much-too-long "$chart"
 }
 
 check the_chart_is_valid_and_has_the_version_of_the_programs the_alerts_are_those_of_the_manual \
     each_option_changes_the_resources the_certificate_of_cert_manager_fits_the_nodes \
-    the_archiver_has_only_a_user_for_backups \
-    the_archiver_gets_public_keys_and_only_the_restore_the_secret_one a_wrong_public_key_is_refused \
+    the_archiver_gets_public_keys_and_only_the_restore_the_secret_one the_archiver_has_only_a_user_for_backups \
+    the_archiver_restarts_with_each_generated_password a_wrong_public_key_is_refused \
     numbers_and_booleans_are_taken_as_meant_or_refused each_pod_takes_resources_labels_annotations_and_placement \
     the_jobs_have_the_limits_and_the_machines_of_the_nodes_by_default the_values_of_the_first_chart_are_enough \
     each_advised_upgrade_keeps_the_earlier_values \

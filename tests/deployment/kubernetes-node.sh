@@ -76,6 +76,13 @@ END
     rm -r "$parts"
 }
 
+# import_programs TAG DIRECTORY: makes the image $image_repository:TAG, with the settings of the Dockerfile.
+import_programs() {
+    packaging/image/root "$2" "$work/root-$1"
+    import_image "$image_repository:$1" "$work/root-$1" \
+        '{"User": "10001:10001", "Entrypoint": ["raftkv"], "Env": ["PATH=/usr/bin", "RAFTKV_CONFIG=/etc/raftkv/raftkv.toml"]}'
+}
+
 start_containerd() {
     mkdir "$work/bin"
     # In this mode runc accepts that it cannot create control groups.
@@ -98,10 +105,7 @@ END
     eventually ctr version
     install -D -t "$work/sandbox" "$cache/containerd/usr/bin/catatonit"
     import_image localhost/sandbox:test "$work/sandbox" '{"Entrypoint": ["/catatonit", "-P"]}'
-    packaging/image/root "$RAFTKV_BIN_DIR" "$work/root"
-    # These settings are those of the Dockerfile.
-    import_image "$image_repository:test" "$work/root" \
-        '{"User": "10001:10001", "Entrypoint": ["raftkv"], "Env": ["PATH=/usr/bin", "RAFTKV_CONFIG=/etc/raftkv/raftkv.toml"]}'
+    import_programs test "$RAFTKV_BIN_DIR"
 }
 
 # All programs use one certificate, as servers and as administrators.
@@ -163,10 +167,10 @@ END
     prints '*untainted' kubectl taint node node node.kubernetes.io/not-ready-
 }
 
-# add_volumes COUNT: each volume is an empty directory, and serves one claim.
+# add_volumes COUNT [CLASS]: each volume is an empty directory, and serves one claim.
 add_volumes() {
     local number
-    for number in $(seq "$1"); do
+    for number in $(seq -f "${2:-plain}-%g" "$1"); do
         mkdir -p "/var/lib/volumes/$number"
         cat <<END
 ---
@@ -176,6 +180,7 @@ metadata: {name: volume-$number}
 spec:
   accessModes: [ReadWriteOnce]
   capacity: {storage: 10Gi}
+  storageClassName: "${2:-}"
   local: {path: /var/lib/volumes/$number}
   nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/os, operator: Exists}]}]}}
 END
@@ -192,6 +197,6 @@ start_kubernetes() {
     start_containerd
     start_control_plane
     start_kubelet
-    add_volumes 24
+    add_volumes 64
     eventually kubectl get serviceaccount default
 }

@@ -1,6 +1,10 @@
 {{- define "raftkv.archiverPod" -}}
-{{- $archive := .Values.archive -}}
-{{ include "raftkv.pod" (list . (print (include "raftkv.selector" .) "\napp.kubernetes.io/component: archiver") $archive $archive) }}
+{{- $archive := .Values.archive }}
+{{- /* kvctl reads its password only at its start, so the pod must change with the Secret. */}}
+{{- $unknown := empty .Values.auth.archiverSecret | ternary (randAlphaNum 8) "" }}
+{{- $version := lookup "v1" "Secret" .Release.Namespace (include "raftkv.archiverSecret" .) | dig "metadata" "resourceVersion" $unknown }}
+{{- $own := dict "podAnnotations" (dict "raftkv/password-version" $version) | merge (deepCopy $archive) -}}
+{{ include "raftkv.pod" (list . (print (include "raftkv.selector" .) "\napp.kubernetes.io/component: archiver") $own $archive) }}
   {{- with $archive.serviceAccountName }}
   serviceAccountName: {{ quote . }}
   {{- end }}

@@ -11,7 +11,7 @@
 {{- $claim := (first .spec.volumeClaimTemplates).spec }}
 {{- $size := $claim.resources.requests.storage }}{{ $class := $claim.storageClassName | default "" }}
 {{- if or (ne (include "raftkv.bytes" $size) (include "raftkv.bytes" $.Values.storage.size)) (ne $class ($.Values.storage.className | default "")) }}
-{{- fail (printf "an upgrade cannot change the volumes: keep storage.size=%s and storage.className=%q" $size $class) }}
+{{- fail (printf "an upgrade cannot change the volumes: keep storage.size=%s and storage.className=%q, or follow \"Larger volumes\" in docs/kubernetes.md" $size $class) }}
 {{- end }}
 {{- end }}
 
@@ -20,4 +20,30 @@
 {{- if and (ne $wanted .spec.clusterIP) (or $wanted (eq .spec.clusterIP "None")) }}
 {{- fail (printf "an upgrade cannot change the address of a service: keep service.clusterIP=%s, or delete the service %s first" .spec.clusterIP .metadata.name) }}
 {{- end }}
+{{- end }}
+
+{{- /*
+Kubernetes replaces the pods from the highest number down, and waits for each. It does not look at lower ones, so no ready
+pod may come before an absent one. Without a majority no pod is ready, and each change is permitted.
+*/}}
+{{- $version := dig "metadata" "annotations" "raftkv/pods-version" "" $nodes }}
+{{- if and (ne $version (include "raftkv.podsVersion" .)) (not (include "raftkv.isOnDelete" .)) }}
+{{- $absent := "" }}
+{{- range $pod := include "raftkv.pods" . | splitList " " }}
+{{- $found := lookup "v1" "Pod" $.Release.Namespace $pod }}
+{{- $isReady := false }}
+{{- range dig "status" "conditions" list $found }}
+{{- if and (eq .type "Ready") (eq .status "True") (not $found.metadata.deletionTimestamp) }}{{ $isReady = true }}{{ end }}
+{{- end }}
+{{- if not $isReady }}
+{{- $absent = $pod }}
+{{- else if $absent }}
+{{- fail (printf "%s is not ready, and this change would also stop %s: wait for it. If it needs the change, follow \"Repairs\" in docs/kubernetes.md" $absent $pod) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Chart 0.4 has left the strategy to Kubernetes, whose default a server-side apply cannot remove. */}}
+{{- if and (include "raftkv.isOnDelete" .) (not $version) (dig "spec" "updateStrategy" "rollingUpdate" nil $nodes) }}
+{{- fail (printf "updateStrategy=OnDelete cannot be set on the StatefulSet of chart 0.4: first run `kubectl delete statefulset %s --cascade=orphan`, which stops no pod" $name) }}
 {{- end }}

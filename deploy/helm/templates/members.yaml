@@ -1,7 +1,7 @@
 {{- /*
 Three Jobs make the voters follow `replicas`. Each of them can be repeated.
 
-  shrink   before the change: removes the surplus members while their pods still run
+  prepare  before the change: removes the surplus members while their pods still run. It is in prepare.yaml
   setup    with the change: admits the new nodes and enables authentication. It is no hook, because `helm --wait` runs
            hooks only after all pods are ready, and a new pod is ready only after its admission
   finish   after the change: the same commands as a hook, so that Helm ends when they have succeeded
@@ -40,33 +40,6 @@ template:
       - {name: archiver, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
       {{- end }}
 {{- end }}
-
-{{- /* An upgrade that removes no pod must also work without a majority. A rollback uses the hooks of an older revision. */}}
-{{- $mayShrink := or (not (include "raftkv.isConnected" .)) (gt (include "raftkv.formerReplicas" . | int) (int .Values.replicas)) }}
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ $name }}-shrink
-  labels: {{- include "raftkv.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: pre-rollback{{ if $mayShrink }},pre-upgrade{{ end }}
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    helm.sh/hook-output-log-policy: hook-failed
-spec:
-  backoffLimit: 0
-  template:
-    {{- include "raftkv.jobPod" . | nindent 4 }}
-      restartPolicy: Never
-      containers:
-        - name: members
-          {{- include "raftkv.jobContainer" . | nindent 10 }}
-          command: [kvctl, member, set, --remove-only, --wait=2m]
-          args: {{ include "raftkv.pods" . | splitList " " | toJson }}
-          env: {{- include "raftkv.kvctlVariables" . | nindent 12 }}
-          volumeMounts: [{name: tls, mountPath: /tls}]
-      volumes:
-        - {{ include "raftkv.tlsVolume" . }}
----
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -1,3 +1,19 @@
+{{- define "raftkv.ingress" -}}
+- ports: [{port: 7001}, {port: 8080}]
+  from:
+    - podSelector:
+        matchLabels: {{- include "raftkv.selector" . | nindent 10 }}
+    - podSelector:
+        matchLabels: { {{- include "raftkv.name" . }}-client: "true"}
+    {{- range .Values.networkPolicy.clients }}
+    - {{ toJson . }}
+    {{- end }}
+{{- with .Values.networkPolicy.monitoring }}
+- ports: [{port: 9090}]
+  from: {{ toJson . }}
+{{- end }}
+{{- end }}
+
 {{- $name := include "raftkv.name" . }}
 # The addresses of the nodes, which must find each other before they are ready.
 apiVersion: v1
@@ -36,18 +52,5 @@ spec:
   podSelector:
     matchLabels: {{- include "raftkv.nodeSelector" . | nindent 6 }}
   policyTypes: [Ingress]
-  ingress:
-    - ports: [{port: 7001}, {port: 8080}]
-      from:
-        - podSelector:
-            matchLabels: {{- include "raftkv.selector" . | nindent 14 }}
-        - podSelector:
-            matchLabels: { {{- $name }}-client: "true"}
-        {{- range .Values.networkPolicy.clients }}
-        - {{ toJson . }}
-        {{- end }}
-    {{- with .Values.networkPolicy.monitoring }}
-    - ports: [{port: 9090}]
-      from: {{ toJson . }}
-    {{- end }}
+  ingress: {{- include "raftkv.ingress" . | nindent 4 }}
 {{- end }}

@@ -53,6 +53,15 @@
     - {name: config, configMap: {name: {{ $name }}}}
 {{- end }}
 
+{{- define "raftkv.isOnDelete" -}}
+{{ if eq (toString .Values.updateStrategy) "OnDelete" }}true{{ end }}
+{{- end }}
+
+{{/* Kubernetes replaces the pods when this value changes, unless the strategy is OnDelete. */}}
+{{- define "raftkv.podsVersion" -}}
+{{ list (include "raftkv.nodePod" . | fromYaml) (include "raftkv.isOnDelete" .) | toJson | sha256sum | trunc 16 }}
+{{- end }}
+
 {{- $name := include "raftkv.name" . }}
 {{- $domain := include "raftkv.domain" . }}
 apiVersion: v1
@@ -70,6 +79,7 @@ data:
   # This file keeps clients out until authentication is enabled.
   access: |
     root admin
+  {{- include "raftkv.conditions" . | nindent 2 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -86,12 +96,18 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "raftkv.labels" . | nindent 4 }}
+  annotations: {raftkv/pods-version: {{ include "raftkv.podsVersion" . | quote }}}
 spec:
   serviceName: {{ $name }}
   replicas: {{ .Values.replicas }}
   # The first pod cannot become ready alone. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   minReadySeconds: 5
+  {{- if include "raftkv.isOnDelete" . }}
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  {{- else }}
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
+  {{- end }}
   selector:
     matchLabels: {{- include "raftkv.nodeSelector" . | nindent 6 }}
   template: {{- include "raftkv.nodePod" . | nindent 4 }}

@@ -1,5 +1,12 @@
-{{- /* The first hooks. They fail before anything has changed if Kubernetes or the server refuses the new pods. */}}
+{{- /* The first hooks. They fail before anything has changed if Kubernetes or the server refuses the new resources. */}}
+{{- define "raftkv.trialAnnotations" -}}
+helm.sh/hook: pre-install,pre-upgrade
+helm.sh/hook-weight: "-2"
+helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- end }}
+
 {{- $name := include "raftkv.name" . }}
+{{- $annotations := include "raftkv.trialAnnotations" . }}
 {{- $pods := dict "nodes" (include "raftkv.nodePod" .) }}
 {{- if or .Values.archive.url .Values.archive.existingClaim }}
 {{- $_ := set $pods "archiver" (include "raftkv.archiverPod" .) }}
@@ -15,13 +22,26 @@ kind: Job
 metadata:
   name: {{ $name }}-valid-{{ $kind }}
   labels: {{- include "raftkv.labels" $ | nindent 4 }}
-  annotations:
-    helm.sh/hook: pre-install,pre-upgrade
-    helm.sh/hook-weight: "-2"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  annotations: {{- $annotations | nindent 4 }}
 spec:
   completions: 0
   template: {{ toJson $pod }}
+{{- end }}
+{{- if .Values.networkPolicy.enabled }}
+---
+# This policy selects no pod.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}-valid-policy
+  labels: {{- include "raftkv.labels" . | nindent 4 }}
+  annotations: {{- $annotations | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "raftkv.selector" . | nindent 6 }}
+      app.kubernetes.io/component: none
+  ingress: {{- include "raftkv.ingress" . | nindent 4 }}
 {{- end }}
 ---
 # The image must start, and only the server knows its flags.
@@ -43,6 +63,12 @@ spec:
     {{- include "raftkv.jobPod" . | nindent 4 }}
       restartPolicy: Never
       containers:
+        {{- if include "raftkv.archiverSecret" . }}
+        # --reuse-values can keep an image of 0.4, which could not create the user of the archiver.
+        - name: archiver-needs-a-newer-image
+          {{- include "raftkv.jobContainer" . | nindent 10 }}
+          command: [kvctl, auth, setup, --backup-user=raftkv-archiver, -h]
+        {{- end }}
         - name: check
           {{- include "raftkv.jobContainer" . | nindent 10 }}
           command: [raftkv, config, --check]
