@@ -136,11 +136,17 @@ upgrades_and_rollbacks_repair_a_broken_cluster() {
     end
 }
 
+start_pending_pods() {
+    refuses 'post-' helm upgrade --install "$release" "$chart" "${image[@]}" --set "replicas=$1,$too_much" --timeout 30s
+    is_pending raftkv-0
+}
+
 a_failed_install_can_be_repeated() {
     begin repeated
     refuses "unexpected argument '--cache-size" install_chart --set settings.cache-size=1
-    refuses 'raftkv-finish' helm upgrade --install "$release" "$chart" "${image[@]}" --set "replicas=1,$too_much" --timeout 30s
-    is_pending raftkv-0
+    start_pending_pods 3
+    prints '*uninstalled' helm uninstall "$release"
+    start_pending_pods 1
     start_release --set replicas=1
     is_whole 1
     end
