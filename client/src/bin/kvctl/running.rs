@@ -59,11 +59,21 @@ pub(crate) async fn run_while_held(
     if let (Some(watchdog), Some(pid)) = (&mut watchdog, running.pid) {
         watchdog.watch(pid, running.has_group);
     }
+    let mut is_stopped = false;
     loop {
         tokio::select! {
-            ended = running.child.wait() => return ended.map(End::Exited).map_err(Trouble::Runtime),
+            ended = running.child.wait() => {
+                if is_stopped {
+                    // A shell ends before its children, which would work on beside the next holder.
+                    running.pass_on(Asked::Kill);
+                }
+                return ended.map(End::Exited).map_err(Trouble::Runtime);
+            }
             () = guard.lost_within(notice) => break,
-            asked = signals.next() => running.pass_on(asked),
+            asked = signals.next() => {
+                is_stopped = true;
+                running.pass_on(asked);
+            }
         }
     }
     running.pass_on(Asked::Terminate);

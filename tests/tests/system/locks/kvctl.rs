@@ -174,6 +174,20 @@ fn a_killed_holder_takes_its_command_and_the_children_of_that_with_it() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_stopped_holder_ends_the_children_that_outlive_its_command() {
+    let cluster = Cluster::start(1);
+    let script = r#"sh -c 'trap "" TERM; echo $$; exec sleep 120'; echo done"#;
+    let holder = cluster.kvctl().start(&["lock", "l", "--", "sh", "-c", script]);
+    let child = holder.line(soon());
+    holder.terminate();
+    wait_for("the end of the child", soon(), || match runs(&child) {
+        true => Err("it runs"),
+        false => Ok(()),
+    });
+}
+
+#[test]
 fn a_process_that_a_command_leaves_behind_outlives_the_release_of_the_lock() {
     let cluster = Cluster::start(1);
     let kvctl = cluster.kvctl();
