@@ -17,6 +17,9 @@ use crate::store::history::{History, store_of};
 use crate::store::snapshot::metadata_copies;
 use crate::store::{FlushMetadata, StoreError, StoreNumber, current_store};
 
+/// A store, and the metadata of its last flush.
+type Surveyed = (StoreNumber, Option<FlushMetadata>);
+
 /// The repairs that this start has made. Each is made once, so that the loop ends.
 #[derive(Debug, Default)]
 pub(super) struct Tried {
@@ -210,7 +213,8 @@ impl<D: Directory> Survey<D> {
         let state = tried
             .state
             .take()
-            .map_or_else(|| state_in(directory, log_base), Err);
+            .map_or_else(|| state_in(directory, log_base), Err)
+            .and_then(|state| self.of_own_cluster(state));
         let Some((store, flushed)) = self.unless_damaged(state)? else {
             return self.find_stand_in(disk);
         };
@@ -242,6 +246,24 @@ impl<D: Directory> Survey<D> {
         Ok(())
     }
 
+    /// Refuses the state of another cluster than that of the log. After a recovery, the log has the change between them.
+    fn of_own_cluster(&self, state: Surveyed) -> Result<Surveyed, Fault> {
+        if let (Some(log), (store, Some(flushed))) = (&self.log, &state)
+            && let Some(theirs) = cluster_of(flushed)
+            && let ours = log.owner().cluster
+            && theirs != ours
+            && (RestoredLog::of_surveyed(log).configurations.iter())
+                .all(|entry| entry.id.index <= flushed.applied.index)
+        {
+            return Err(Fault::from(StoreError::Damaged {
+                file: base_directory(*store),
+                offset: 0,
+                what: format!("it belongs to cluster {theirs}, but the log to cluster {ours}"),
+            }));
+        }
+        Ok(state)
+    }
+
     /// Checks whether the node can run without its damaged state.
     fn find_stand_in(&mut self, disk: &D::Disk) -> Result<(), Fault> {
         self.facts.state = State::Damaged;
@@ -263,10 +285,7 @@ impl<D: Directory> Survey<D> {
 }
 
 /// The current store and its flush metadata. The log must begin at the end of that state, or before.
-pub(super) fn state_in<D: Directory>(
-    directory: &D,
-    log_base: Option<Index>,
-) -> Result<(StoreNumber, Option<FlushMetadata>), Fault> {
+pub(super) fn state_in<D: Directory>(directory: &D, log_base: Option<Index>) -> Result<Surveyed, Fault> {
     let store = current_store(directory.disk())?;
     let flushed = directory.survey_base(store)?;
     let applied = flushed

@@ -141,6 +141,21 @@ fn an_older_list_of_tables_deletes_nothing_and_each_advice_works() {
 }
 
 #[test]
+fn the_state_of_another_cluster_counts_as_damage() {
+    let [mut cluster, other] = [(); 2].map(|()| {
+        let mut cluster = started(1);
+        write_round(&cluster, 0);
+        cluster.stop(0);
+        cluster
+    });
+    let base = cluster.data_directory(0).join("base-0001");
+    fs::remove_dir_all(&base).expect("it exists");
+    fs::rename(other.data_directory(0).join("base-0001"), &base).expect("it exists");
+    let message = refusal(&mut cluster);
+    assert!(message.contains("but the log to cluster"), "{message}");
+}
+
+#[test]
 fn a_node_stops_when_its_volume_arrives_late() {
     let mut cluster = started(1);
     let (data, volume) = (cluster.data_directory(0), cluster.directory().join("volume"));
