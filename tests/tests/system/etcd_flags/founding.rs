@@ -127,7 +127,7 @@ fn two_founders_without_their_disks_serve_no_second_cluster() {
     nodes[2..].iter().for_each(Node::resume);
     nodes[..2]
         .iter()
-        .for_each(|node| wait_for_reason(node, "created a second cluster"));
+        .for_each(|node| wait_for_reason(node, "both could accept writes"));
 
     // Beside the running members they rejoin. On an overloaded machine a call can be late, so they may stop again.
     let has_rejoined = (0..3).any(|_| {

@@ -60,19 +60,12 @@ fn has_founded_empty(core: &Core) -> bool {
 
 fn why_given_way(core: &Core, cluster: ClusterId, member: &Address) -> String {
     let name = &core.config.introduction.name;
-    let (cause, keep) = match has_founded_empty(core) {
-        true => (
-            "was started on an empty data directory and created a second cluster",
-            "If the member's data still exists, start the node with it. If it is lost",
-        ),
-        false => (
-            "belongs to another cluster, so both could accept writes",
-            "To keep the data of this node, stop that cluster and restart this node. To keep that cluster",
-        ),
-    };
     format!(
-        "cluster {cluster} lists {name} as a member at this address, but this node {cause}. {keep}, move this data \
-         directory away, start the node with --join {member} and run: kvctl --endpoints {member} member replace {name}"
+        "cluster {cluster} lists {name} as a member at this address, but this node belongs to another cluster, so both \
+         could accept writes. One of them may have begun on empty data directories. To keep the data of this node, stop \
+         that cluster and restart this node. To keep that cluster, start this node with its data directory from there. \
+         If that is lost, move this one away, start the node with --join {member} and run: kvctl --endpoints {member} \
+         member replace {name}"
     )
 }
 

@@ -26,7 +26,7 @@ fn grown_without_its_bootstrapping_node(seed: u64) -> Cluster {
 }
 
 fn gives_way(cluster: &Cluster) -> bool {
-    why_not_ready(cluster, 0).contains("created a second cluster")
+    why_not_ready(cluster, 0).contains("both could accept writes")
 }
 
 #[test]

@@ -465,7 +465,7 @@ pub(super) fn a_second_cluster_of_one_is_given_up_only_without_keys() {
         }
         cluster.rejoin(0);
         cluster.run_for(LONG);
-        assert!(why_not_ready(&cluster, 0).contains("created a second cluster"));
+        assert!(why_not_ready(&cluster, 0).contains("both could accept writes"));
         assert_eq!(cluster.node(0).is_superseded(), !has_keys);
     }
 }
