@@ -40,10 +40,6 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a cluster is bootstrapped when half of the listed peers agree",
     ),
     (
-        "exchanged_address_not_tried",
-        "two members that have exchanged their addresses find each other only through a third",
-    ),
-    (
         "puts_ignore_the_disks_of_followers",
         "a leader with room accepts puts for which no quorum has room (R104)",
     ),

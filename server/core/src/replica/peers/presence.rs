@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftkv_protocol::{
     MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, PeerMessage, Presence,
 };
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, Time};
 
 use super::Peers;
@@ -64,11 +64,8 @@ impl Peers {
         others.sort_unstable();
         others.dedup();
         for other in others.into_iter().filter(|other| *other != ours.identity) {
-            // A member whose known address is this node's own is no longer there. It may have this node's former one.
-            let mut to = core.address_of(raft::NodeId(other.0));
-            if to == Some(&ours.address) && !mutant("exchanged_address_not_tried") {
-                to = core.members.address(core.raft.id());
-            }
+            // A member whose known address is this node's own may be at the stored one, which was called above.
+            let to = core.address_of(raft::NodeId(other.0));
             if let Some(to) = to.filter(|to| **to != ours.address) {
                 for message in [MembershipMessage::Present(presence.clone()), room.clone()] {
                     out.push(Effect::Send {

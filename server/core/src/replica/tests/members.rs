@@ -476,7 +476,7 @@ fn node_that_moved_is_found_at_its_new_address() {
 }
 
 #[test]
-pub(super) fn two_nodes_that_exchanged_their_addresses_find_each_other() {
+fn two_nodes_that_exchanged_their_addresses_find_each_other() {
     let mut cluster = three_and(Vec::new(), 249);
     (0..3).for_each(|machine| cluster.kill(machine));
     for (machine, other) in [(0, 1), (1, 0)] {

@@ -29,7 +29,6 @@ fn catcher(mutant: &str) -> fn() {
             founding::a_second_cluster_of_two_stops_when_it_hears_the_first
         }
         "older_build_admitted" => cluster_version::an_old_build_is_admitted_only_after_its_upgrade,
-        "exchanged_address_not_tried" => members::two_nodes_that_exchanged_their_addresses_find_each_other,
         "stuck_leader_stays" => relief::leader_whose_flush_hangs_hands_over_when_writes_need_it,
         "puts_ignore_the_disks_of_followers" => space::r104_puts_need_a_majority_with_room_and_deletes_do_not,
         "full_follower_keeps_appending" => space::r104_a_full_follower_stops_and_returns_after_deletes,
