@@ -92,6 +92,7 @@ fn planted_bugs_are_listed_and_the_lists_are_true() {
         crate::store::base::MUTANTS,
         crate::store::history::simulation::MUTANTS,
         crate::recovery::MUTANTS,
+        crate::life::MUTANTS,
     ];
     let listed = lists.into_iter().flatten().map(|(name, _)| (*name).to_owned());
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
