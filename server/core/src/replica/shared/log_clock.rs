@@ -40,6 +40,9 @@ const DUE_TICK_INTERVAL: Duration = Duration::from_millis(20);
 /// Minimum interval between ticks for a backlog of expiries. It limits the repetition of refused proposals.
 const BACKLOG_TICK_INTERVAL: Duration = Duration::from_millis(1);
 
+/// Minimum interval between two comparisons of the arrival of entries with their log times.
+const COMPARISON_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The log time: the highest one in the log, plus the monotonic time that has passed since under a leader.
 ///
 /// Entries that were cut from the log do not count. An isolated leader keeps stamping entries. If it led
@@ -55,6 +58,10 @@ pub(crate) struct LogClock {
     seen_at: Time,
     /// Time since `seen_at` for which there was a leader, as far as this node knows.
     led_us: u64,
+    /// The entry of the last comparison: its log time, from its arrival on.
+    compared: Option<Running>,
+    /// Whether that entry has arrived when the one before it let expect.
+    is_in_step: bool,
     /// Term and time of the last message of a leader.
     heard: Option<(Term, Time)>,
     /// Whether some node cannot extrapolate the present log time from the last stamp.
@@ -106,6 +113,7 @@ impl LogClock {
             }
             if entry.stamp.log_time_us == self.seen_us() {
                 self.saw(now);
+                self.compare(now);
             }
         }
         self.catch_up(now);
@@ -140,7 +148,24 @@ impl LogClock {
     /// Forgets the entries, because a snapshot replaces the log.
     pub(crate) fn log_is_dropped(&mut self, now: Time) {
         self.unapplied.clear();
+        self.is_in_step = false;
         self.saw(now);
+    }
+
+    fn compare(&mut self, now: Time) {
+        let is_due = |last: Running| now.since(last.since) >= COMPARISON_INTERVAL;
+        if self.compared.is_none_or(is_due) {
+            let from_us = self.seen_us();
+            let last = self.compared.replace(Running { from_us, since: now });
+            let error = last.map(|last| Duration::from_micros(last.read_us(now).abs_diff(from_us)));
+            self.is_in_step = error.is_some_and(|error| error < COMPARISON_INTERVAL / 2);
+        }
+    }
+
+    /// Returns whether a follower knows the present log time. After a restart or a late entry it is too low, until
+    /// further entries arrive.
+    pub(crate) fn is_in_step(&self) -> bool {
+        self.is_in_step
     }
 
     fn saw(&mut self, now: Time) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftkv_raft::Time;
 
 use super::core::Core;
-use super::presences::{ALIVE, is_only_voter};
+use super::presences::is_only_voter;
 use super::restoring::others;
 
 /// Largest difference between the clocks of a node and its leader that gets no warning.
@@ -116,8 +116,7 @@ impl Core {
 
     /// Warns if this node's time of day differs much from the one that the leader has recorded.
     pub(crate) fn clock_warning(&self, now: Time) -> Option<Warning> {
-        // A node that lags, or has just started, does not know the present log time.
-        if now.since(self.started_at) < ALIVE || self.applied() < self.raft.commit() {
+        if !self.clock.is_in_step() || self.applied() < self.raft.commit() {
             return None;
         }
         let leader = self.raft.leader().filter(|leader| *leader != self.raft.id())?;

@@ -175,6 +175,8 @@ fn a_node_warns_while_its_clock_differs_much_from_that_of_the_leader() {
         (leader, NEW_YEAR_US, &[]),
     ] {
         cluster.tell(machine, Event::WallClock { origin_us });
+        cluster.run_for(3 * SECOND);
+        cluster.call(leader, put("key", "value"));
         assert_eq!(warning(&mut cluster), expected, "{machine} at {origin_us}");
     }
     cluster.kill(follower);
