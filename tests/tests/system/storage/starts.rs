@@ -65,7 +65,7 @@ fn assert_keys(cluster: &Cluster, node: usize, rounds: usize) {
             let reply = cluster
                 .node(node)
                 .http()
-                .get(&format!("k{number}"))
+                .get(format!("k{number}"))
                 .map_err(|error| error.to_string())?;
             match reply.status {
                 200 | 404 => Ok(reply),

@@ -133,13 +133,16 @@ fn written_twice(nodes: usize) -> Cluster {
 /// Writes the first block of the older table over that of the newer one. Returns the words that name the damage.
 fn misplace_block(cluster: &Cluster) -> &'static str {
     let tables = base(cluster, 0).join("tables");
-    let older = fs::read(tables.join("0")).unwrap();
+    let older = fs::read(tables.join("0")).expect("the table exists");
     let end = 1 + older[1..]
         .windows(4)
         .position(|bytes| bytes == b"LSM\x03")
-        .unwrap();
-    let newer = OpenOptions::new().write(true).open(tables.join("1")).unwrap();
-    newer.write_all_at(&older[..end], 0).unwrap();
+        .expect("it has a second block");
+    let newer = OpenOptions::new()
+        .write(true)
+        .open(tables.join("1"))
+        .expect("the table exists");
+    newer.write_all_at(&older[..end], 0).expect("it is writable");
     "tables/1 is damaged"
 }
 

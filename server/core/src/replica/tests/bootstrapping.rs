@@ -249,8 +249,9 @@ fn bootstrapping_nodes_with_new_disks_found_no_second_cluster_beside_the_one_tha
         because.contains("no majority can admit this node") && because.contains("start node2, node3;"),
         "{because}"
     );
-    let is_reported = |log_event: &(usize, LogEvent)| matches!(log_event, (0, LogEvent::NotAMember { command, .. }) if command.contains("--endpoints 127.0.0.1:7003"));
-    assert!(cluster.log_events.iter().any(is_reported));
+    // No command can succeed without a majority.
+    let advises = |(_, log_event): &(usize, LogEvent)| matches!(log_event, LogEvent::NotAMember { .. });
+    assert!(!cluster.log_events.iter().any(advises));
     // The operator confirms by the restart that the other cluster is gone.
     let mut cluster = cluster;
     cluster.kill(0);

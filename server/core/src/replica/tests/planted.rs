@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use raftkv_raft::simulation::set_mutant;
 
 use super::{
-    backups, bootstrapping, cluster_version, flushes, forced, founding, members, read_round_trips, reads,
-    rejoins, relief, scrub, space, starting, ttl, writes,
+    backups, bootstrapping, cluster_version, flushes, forced, founding, read_round_trips, reads, rejoins,
+    relief, scrub, space, starting, ttl, writes,
 };
 use crate::replica::planted::MUTANTS;
 

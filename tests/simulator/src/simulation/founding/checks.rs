@@ -59,7 +59,12 @@ impl Checks {
 }
 
 impl Site {
-    pub(super) fn violate(&mut self, invariant: &'static str, node: Option<usize>, what: String) {
+    pub(super) fn violate(
+        &mut self,
+        invariant: &'static str,
+        node: Option<usize>,
+        what: impl std::fmt::Display,
+    ) {
         self.checks.violation.get_or_insert(Violation {
             invariant,
             at_us: self.now,
@@ -148,11 +153,7 @@ impl Site {
             .iter()
             .all(|one| one.log.is_none() && one.loss.is_none())
         {
-            self.violate(
-                "I20",
-                None,
-                "all nodes are empty, and found no cluster".to_owned(),
-            );
+            self.violate("I20", None, "all nodes are empty, and found no cluster");
         }
     }
 }
