@@ -77,6 +77,11 @@ impl Peers {
             return;
         }
         self.claims.next_call = None;
+        if core.restoring.is_blocked() {
+            // The listed peers of a restored node are not yet its members.
+            self.claims.next_call = Some(now.after(CALL_INTERVAL));
+            core.introduce_restored(out);
+        }
         let ours = &core.config.introduction;
         for member in &core.members.current().members {
             let heard = core.presences.last_heard(member.identity);

@@ -45,7 +45,6 @@ impl Peers {
             return;
         }
         self.ask_claimants(core, out);
-        core.introduce_restored(out);
         self.report_urls(core, out);
         let ours = &core.config.introduction;
         // Members that moved at the same time as this node may be at the addresses in the flags.

@@ -83,15 +83,14 @@ impl Bootstrapping {
             self.others.witnesses.listed(now, theirs, cluster, ours);
         }
         if is_meant || (is_listed && !is_waiting(restore)) {
-            for member in &cluster.members {
-                // The stored address of a restored node can be that of the backup.
-                let is_sender = member.identity == theirs.identity;
-                let address = if is_sender {
-                    &theirs.address
-                } else {
-                    &member.address
-                };
-                if !self.is_listed(address) && ours.peers.iter().all(|(name, _)| *name != member.name) {
+            // A restored node may send no members while it waits, or have the address of the backup among them.
+            let others = cluster
+                .members
+                .iter()
+                .filter(|member| member.identity != theirs.identity);
+            let others = others.map(|member| (&member.name, &member.address));
+            for (name, address) in others.chain([(&theirs.name, &theirs.address)]) {
+                if !self.is_listed(address) && ours.peers.iter().all(|(listed, _)| listed != name) {
                     self.others.witnesses.await_answer(now, address);
                 }
             }
