@@ -12,6 +12,7 @@ use raftkv_protocol::{
 
 use super::cluster::{Cluster, code, delete, put};
 use super::flushes::{tiny, write_many};
+use super::login_key::enable_users;
 use super::past_by_age::{timed, usual};
 use super::tenure::write;
 use crate::replica::{NodeConfig, WarningKind};
@@ -206,4 +207,15 @@ fn a_silent_archiver_is_reported_across_restarts_until_it_is_forgotten() {
     let forget = CheckedCommand::auth(AuthCommand::ExpectArchive(false));
     done(&mut cluster, Request::Write(forget));
     assert!(stale(&mut cluster, 1).is_empty());
+}
+
+#[test]
+fn a_cluster_with_users_remembers_its_archive() {
+    let mut cluster = ready(usual());
+    enable_users(&mut cluster);
+    report(&mut cluster);
+    (0..3).for_each(|machine| cluster.kill(machine));
+    (0..3).for_each(|machine| cluster.start(machine));
+    let warning = warning_after(&mut cluster, 70, WarningKind::ArchiveStale);
+    assert_eq!(warning, [0, 1, 2]);
 }

@@ -15,15 +15,19 @@ fn change(cluster: &mut Cluster, command: AuthCommand) {
     assert_eq!(code(&cluster.call(0, Request::Write(command))), None);
 }
 
+pub(super) fn enable_users(cluster: &mut Cluster) {
+    let (name, password) = (ROOT.to_owned(), Password::Never);
+    change(cluster, AuthCommand::AddUser { name, password });
+    let (user, role) = (ROOT.to_owned(), ROOT.to_owned());
+    change(cluster, AuthCommand::GrantRole { user, role });
+    change(cluster, AuthCommand::Enable(KEY));
+}
+
 fn with_users(seed: u64) -> Cluster {
     let mut cluster = Cluster::ready(seed);
     assert_eq!(code(&cluster.call(0, Request::RaiseClusterVersion)), None);
     assert_eq!(code(&cluster.call(0, put("k", "v"))), None);
-    let (name, password) = (ROOT.to_owned(), Password::Never);
-    change(&mut cluster, AuthCommand::AddUser { name, password });
-    let (user, role) = (ROOT.to_owned(), ROOT.to_owned());
-    change(&mut cluster, AuthCommand::GrantRole { user, role });
-    change(&mut cluster, AuthCommand::Enable(KEY));
+    enable_users(&mut cluster);
     cluster
 }
 

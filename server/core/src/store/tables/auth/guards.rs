@@ -3,7 +3,8 @@
 
 use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{
-    Command, ErrorCode, Failure, Guard, Hold, KeySpan, LeaseId, Owner, Permission, Replay, split_guard,
+    AuthCommand, Command, ErrorCode, Failure, Guard, Hold, KeySpan, LeaseId, Owner, Permission, Replay,
+    split_guard,
 };
 use raftkv_raft::Entry;
 
@@ -150,6 +151,9 @@ fn has_only_keys_in(table: &Leases, id: LeaseId, spans: &[KeySpan]) -> bool {
 
 /// Returns false for the leader's own commands.
 fn needs_guard(command: &Command<'_>) -> bool {
+    if let Command::Auth(change) = command {
+        return !matches!(**change, AuthCommand::ExpectArchive(true));
+    }
     !matches!(
         command,
         Command::Tick
