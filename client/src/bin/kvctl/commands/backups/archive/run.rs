@@ -21,7 +21,7 @@ use raftkv_tls::encryption::PublicKeys;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::catalog::list;
+use super::catalog::{Problems, list};
 use super::clock::{Clock, Interval};
 use super::cluster::Cluster;
 use super::error::{ArchiveError, failed};
@@ -191,7 +191,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         if let Some(archived) = read_identity(self.storage).await? {
             self.check_claim(archived)?;
         }
-        let mut catalog = self.newest_files().await?;
+        let mut catalog = self.newest_files(Problems::default()).await?;
         let last = match catalog.segments.last() {
             Some(file) if file.number == catalog.newest => {
                 catalog.problems.note(read_header(self.storage, *file).await)?

@@ -1,35 +1,49 @@
-//! The regular check that the files of the newest restorable point still exist.
+//! The regular check that the files of the newest restorable point still exist, and can be read.
 //!
-//! A check costs the same in an archive of any size: it lists the full backup and one window of its segments, and
-//! reads `archive.json`. The windows take turns. After a loss the archiver reports the point that is left, and takes
-//! a full backup.
+//! A check costs the same in an archive of any size. It lists the full backup and one window of its segments, and
+//! reads `archive.json`, the trailer of the backup and a few segments. The segments take turns. After a loss the
+//! archiver reports the point that is left, and takes a full backup.
 
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::time::Duration;
 
+use raftkv_tls::encryption::SecretKeys;
 use tokio::time::sleep;
 
 use super::{Archiver, HEARTBEAT_INTERVALS, say};
 use crate::commands::backups::archive::catalog::{Catalog, Problems, listed};
 use crate::commands::backups::archive::cluster::Cluster;
-use crate::commands::backups::archive::error::{ArchiveError, failed};
-use crate::commands::backups::archive::files::read_identity;
+use crate::commands::backups::archive::error::{ArchiveError, damage_in, failed, lock_in};
+use crate::commands::backups::archive::files::{Segments, read_identity, read_trailer};
 use crate::commands::backups::archive::format::{Folder, Identity, Name, TRAILER_BYTES, Trailer};
 use crate::commands::backups::archive::plan::{Target, first_missing, window};
-use crate::commands::backups::archive::storage::Storage;
+use crate::commands::backups::archive::storage::{Listed, PART_BYTES, Storage};
 use crate::outcome::Trouble;
 
 /// Longest time between two checks.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// Maximum number of segments that one check reads. About ten are written between two checks.
+const SEGMENTS_PER_CHECK: usize = 32;
+
+/// The position of the checks.
+#[derive(Debug, Default)]
+struct Turn {
+    /// The first segment of the next listing.
+    to_list: u64,
+    /// The next segment to read.
+    to_read: u64,
+    /// True if the last reads have found an unusable file.
+    has_met_damage: bool,
+}
 
 impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
     /// Checks the archive until a failure ends this writer.
     pub(super) async fn check_files(&self) -> Trouble {
-        let mut next = 0;
+        let mut turn = Turn::default();
         loop {
             sleep((self.settings.interval * HEARTBEAT_INTERVALS).min(LONGEST_PAUSE)).await;
-            match self.check(&mut next).await {
+            match self.check(&mut turn).await {
                 Err(trouble) if trouble.specific().is_some_and(ArchiveError::ends_writer) => return trouble,
                 Err(trouble) if self.is_checked.replace(false) => {
                     say(&format!(
@@ -42,8 +56,7 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
         }
     }
 
-    /// `next` is the first segment of the next window.
-    async fn check(&self, next: &mut u64) -> Result<(), Trouble> {
+    async fn check(&self, turn: &mut Turn) -> Result<(), Trouble> {
         let Some(last) = self.last_number() else {
             return Ok(());
         };
@@ -52,18 +65,55 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
             .await
             .map_err(failed("create", "the folders"))?;
         if let Some(backup) = self.backup.get() {
-            let numbers = window(backup.number..last + 1, *next);
+            let numbers = window(backup.number..last + 1, turn.to_list);
             let lost = match self.has_backup(&backup).await? {
                 true => self.missing_segment(numbers.clone()).await?,
                 false => Some(Folder::Full.file(backup.number)),
             };
-            if let Some(name) = lost {
-                self.note_loss(name, backup, last).await?;
+            match lost {
+                Some(name) => self.note_loss(name, Problems::default(), backup, last).await?,
+                None => self.check_contents(backup, last, turn).await?,
             }
             // A round ends at the last segment. Otherwise the new ones would keep it from beginning again.
-            *next = if numbers.end > last { 0 } else { numbers.end };
+            turn.to_list = if numbers.end > last { 0 } else { numbers.end };
         }
         self.check_identity().await
+    }
+
+    /// Treats an unusable file as lost. If the next check finds one again, a further backup would not help either.
+    async fn check_contents(&self, backup: Trailer, last: u64, turn: &mut Turn) -> Result<(), Trouble> {
+        let read = self.read_some(&backup, last, &mut turn.to_read).await;
+        let Some((name, reason)) = damage_in(&read).filter(|_| !turn.has_met_damage) else {
+            turn.has_met_damage &= read.is_err();
+            return read;
+        };
+        say(&format!("{name} is unusable: {reason}"));
+        let problems = Problems([(name, reason)].into());
+        self.note_loss(name, problems, backup, last).await?;
+        turn.has_met_damage = true;
+        Ok(())
+    }
+
+    /// Reads the trailer of a backup, and a few of its segments from `next` on.
+    async fn read_some(&self, backup: &Trailer, last: u64, next: &mut u64) -> Result<(), Trouble> {
+        let (number, size_bytes) = (backup.number, backup.size_bytes + TRAILER_BYTES);
+        read_trailer(self.storage, Listed { number, size_bytes }).await?;
+        let files = listed(self.storage, Folder::Changes, window(number..last + 1, *next)).await?;
+        // The checksums of an encrypted segment need no key.
+        let keys = SecretKeys::default();
+        let mut segments = Segments::new(self.storage, &files[..files.len().min(SEGMENTS_PER_CHECK)], &keys);
+        for file in &files {
+            match segments.next().await {
+                Some(read) if lock_in(&read).is_none() => drop(read?),
+                Some(_) => {}
+                None => break,
+            }
+            *next = if file.number < last { file.number + 1 } else { 0 };
+            if segments.read_bytes >= PART_BYTES as u64 {
+                break;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn last_number(&self) -> Option<u64> {
@@ -84,8 +134,14 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
     }
 
     /// Continues with the files that are left. `backup` and the segments through `last` had existed.
-    async fn note_loss(&self, name: Name, backup: Trailer, last: u64) -> Result<(), Trouble> {
-        let catalog = self.newest_files().await?;
+    async fn note_loss(
+        &self,
+        name: Name,
+        known: Problems,
+        backup: Trailer,
+        last: u64,
+    ) -> Result<(), Trouble> {
+        let catalog = self.newest_files(known).await?;
         // One segment can be on its way.
         if self.last_number().is_some_and(|last| catalog.newest > last + 1) {
             return Err(ArchiveError::OtherWriter.into());
@@ -115,10 +171,10 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
     }
 
     /// Reads enough of the catalog to find the newest restorable point.
-    pub(super) async fn newest_files(&self) -> Result<Catalog, Trouble> {
-        let catalog = Catalog::read(self.storage, Some(Target::Newest), Problems::default()).await?;
+    pub(super) async fn newest_files(&self, known: Problems) -> Result<Catalog, Trouble> {
+        let catalog = Catalog::read(self.storage, Some(Target::Newest), known.clone()).await?;
         match catalog.chains.is_empty() && catalog.backups.len() > 1 {
-            true => Catalog::read(self.storage, None, Problems::default()).await,
+            true => Catalog::read(self.storage, None, known).await,
             false => Ok(catalog),
         }
     }

@@ -1,4 +1,4 @@
-//! Files that disappear while the archiver runs.
+//! Files that disappear or become unusable while the archiver runs.
 
 use std::rc::Rc;
 
@@ -106,13 +106,44 @@ pub(super) async fn the_report_follows_each_loss_and_a_full_backup_repairs_it() 
 }
 
 #[tokio::test]
+pub(super) async fn a_damaged_file_of_the_newest_point_causes_one_full_backup() {
+    for folder in [Folder::Changes, Folder::Full] {
+        let (storage, world) = (Memory::new(6), World::new(6));
+        let work = async {
+            caught_up(&storage, &world).await;
+            add_segments(&storage, &world, 3 * PAGE_FILES as usize).await;
+            let first = catalog(&storage).await.backups[0].number;
+            let name = folder.file(first + u64::from(folder == Folder::Changes) * PAGE_FILES);
+            let mut bytes = storage.files.borrow()[&name].to_vec();
+            *bytes.last_mut().expect("content") ^= 1;
+            storage.files.borrow_mut().insert(name, bytes.into());
+            let is_newer =
+                |name: &Name| matches!(name, Name::Numbered(Folder::Full, number) if *number > first);
+            let newer = || {
+                storage
+                    .files
+                    .borrow()
+                    .keys()
+                    .filter(|name| is_newer(name))
+                    .count()
+            };
+            until("a new full backup", async || newer() > 0).await;
+            caught_up(&storage, &world).await;
+            assert_eq!(check(&observed(&storage), &world, Target::Newest).await, None);
+            assert_eq!(newer(), 1);
+        };
+        without_regular_backups(&storage, &world, work).await;
+    }
+}
+
+#[tokio::test]
 pub(super) async fn the_checks_of_a_long_archive_list_single_pages_and_cause_no_backup() {
     let (storage, world) = (Memory::new(1), World::new(1));
     let work = async {
         caught_up(&storage, &world).await;
         add_segments(&storage, &world, 4 * PAGE_FILES as usize).await;
         storage.listings.take();
-        until("twelve checks", async || storage.listings.borrow().len() >= 24).await;
+        until("twelve checks", async || storage.listings.borrow().len() >= 36).await;
     };
     without_regular_backups(&storage, &world, work).await;
     assert_eq!(
