@@ -169,6 +169,7 @@ archive.existingSecret=a                                    archive names no arc
 archive.url=s3://a,archive.existingClaim=b                  archive.url and archive.existingClaim are both set
 archive.encryptTo={age1}                                    archive names no archive
 archive.existingClaim=a,archive.encryptTo=age1              encryptTo
+archive.existingClaim=a,auth.archiverSecret=raftkv-root     the archiver would get the password of root
 restore.keySecret=a                                         restore names no archive
 restore.at=10m                                              restore names no archive
 restore.existingClaim=a,restore.at=10m,restore.revision=7   restore.at and restore.revision are both set

@@ -7,6 +7,10 @@
 {{- fail "tls.existingSecret and tls.certManager.issuerRef are both set: remove one" }}
 {{- end }}
 
+{{- if eq (include "raftkv.rootSecret" .) (include "raftkv.archiverSecret" .) }}
+{{- fail "the archiver would get the password of root: give auth.archiverSecret a Secret of its own" }}
+{{- end }}
+
 {{- range $flag, $_ := .Values.settings }}
 {{- if regexMatch "^(id|config|listen|http|probes|peers|join|data-dir|advertise.*|access|tls-(cert|key|ca|peer.*|client-certificates))$" $flag }}
 {{- fail (printf "settings.%s is decided by the chart: remove it" $flag) }}
