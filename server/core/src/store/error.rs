@@ -26,9 +26,7 @@ pub enum StoreError {
         "the disk is full: the LSM store failed while {action}; free disk space (--disk-reserve-mib sets the reserve) and start this node again"
     )]
     BaseFull { action: &'static str },
-    #[error(
-        "{file} is damaged at byte {offset}: {what}. Replace this node (kvctl member replace NAME) or restore the file"
-    )]
+    #[error("{file} is damaged at byte {offset}: {what}. Replace this node (kvctl member replace NAME)")]
     Damaged { file: String, offset: u64, what: String },
     #[error(
         "{file} does not belong to this node: move it to another place and start the node again. Nothing was changed"

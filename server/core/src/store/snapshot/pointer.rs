@@ -24,7 +24,7 @@ const FILE: SmallFile = SmallFile {
     temporary_name: "store.current.unfinished",
     magic: b"raftkvST",
     version: Some(1),
-    remedy: "replace this node (kvctl member replace NAME) or restore the file",
+    remedy: "replace this node (kvctl member replace NAME)",
 };
 
 #[derive(Serialize, Deserialize)]
