@@ -206,7 +206,8 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// A log that has passed all checks, and whose files are unchanged.
+/// A log that has passed all checks, and whose files are unchanged. The type is unstable.
+#[doc(hidden)]
 pub struct SurveyedLog<D: Disk> {
     disk: D,
     config: LogConfig,

@@ -14,6 +14,7 @@ use super::once::LOCK_KEY_OWNER;
 const MAX_ROWS: usize = 1000;
 
 /// The clients that have granted the leases of one state. A copy takes constant time. The type is unstable.
+#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct LeaseCallers(LeaseMap);
 
