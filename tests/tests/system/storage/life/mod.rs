@@ -86,13 +86,11 @@ fn run(default_rounds: u64, draw: fn(&mut Rng) -> Round, play: fn(&mut Round, &m
 }
 
 #[test]
-#[ignore = "some of these faults are not survived yet"]
 fn faults_of_one_node_at_a_time_need_no_command_and_lose_no_write() {
     run(4, Round::of_one, Round::play_one);
 }
 
 #[test]
-#[ignore = "some of these faults are not survived yet"]
 fn the_cluster_returns_with_all_writes_when_faults_of_several_nodes_are_undone() {
     run(2, Round::of_several, Round::play_several);
 }
