@@ -8,7 +8,8 @@
 //! 3. an idle one of a share that is at least as large as that of the new client.
 //!
 //! If there is none, the client is refused. Other nodes, administrators, and clients that may still log in are
-//! served in the reserve instead. Its clients give way to newer connections, so no client can keep it filled.
+//! served in the reserve instead, and so is a user while a connection without a login has a regular slot. The clients
+//! of the reserve give way to newer connections, so no client can keep it filled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -224,9 +225,20 @@ impl Place {
     /// `login` the client is anonymous.
     pub(crate) fn claim(&self, caller: &Caller, login: Option<&Login>) -> Claim {
         let client = login.map_or_else(|| Client::new(None, caller.address), Login::client);
-        if self.charge(client.share(), Instant::now()) {
+        match self.claim_for(client.share(), Instant::now()) {
+            Claim::Refused if client.is_administrator || (client.user.is_none() && caller.has_tokens()) => {
+                Claim::Reserve
+            }
+            claim => claim,
+        }
+    }
+
+    fn claim_for(&self, owner: ClientKey, now: Instant) -> Claim {
+        let has_login = is_named(&owner);
+        if self.charge(owner, now) {
             Claim::Regular
-        } else if client.is_administrator || (client.user.is_none() && caller.has_tokens()) {
+        } else if has_login && self.limit.table().regular.anonymous.largest().is_some() {
+            // New connections without a login are spared, and a flood of them always has new ones.
             Claim::Reserve
         } else {
             Claim::Refused

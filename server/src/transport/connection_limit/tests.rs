@@ -74,6 +74,20 @@ fn connections_without_a_login_give_way_first_and_displace_no_user() {
 }
 
 #[test]
+fn new_connections_without_a_login_cause_no_refusal_of_a_user() {
+    let (limit, now) = (port(2), Instant::now());
+    let anonymous = [1, 2].map(|from| silent(&limit, from, now).unwrap());
+    let own = [(); 3].map(|()| silent(&limit, 3, now).unwrap());
+    let claim = |slot: &Slot, now| slot.place().claim_for(user("a"), now);
+    own.iter().for_each(|slot| slot.place().stay_in_use());
+    assert_eq!((claim(&own[0], now), open(&anonymous)), (Claim::Reserve, 2));
+    assert_eq!(
+        own.each_ref().map(|slot| claim(slot, now + SECOND)),
+        [Claim::Regular, Claim::Regular, Claim::Refused]
+    );
+}
+
+#[test]
 fn an_idle_connection_gives_way_unless_its_share_is_smaller() {
     let (limit, now) = (port(4), Instant::now());
     let idle = [0, 1].map(|second| silent(&limit, 1 + second, now + SECOND * u32::from(second)).unwrap());
