@@ -85,9 +85,12 @@ pub fn move_aside<D: Directory>(directory: &D, moving: &str, aside: &str) -> Res
         let folder = disk.create_folder(moving)?;
         let keeps_state = folder.list()?.iter().any(|name| name == STATE_STAYS);
         for kind in [Kind::Identity, Kind::State, Kind::LogOrMark] {
-            planted!("rejoin_deletes_the_state" if kind == Kind::State && !keeps_state => for_each(directory, kind, |name| directory.remove_entry(name))?);
-            if kind != Kind::State || !keeps_state {
-                for_each(directory, kind, |name| directory.move_entry(name, moving))?;
+            let is_state = kind == Kind::State;
+            if !(is_state && keeps_state) {
+                for_each(directory, kind, |name| {
+                    planted!("rejoin_deletes_the_state" if is_state => return directory.remove_entry(name));
+                    directory.move_entry(name, moving)
+                })?;
                 folder.sync_directory()?;
                 disk.sync_directory()?;
             }

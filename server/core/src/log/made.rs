@@ -80,9 +80,10 @@ pub(super) fn note_in_identity<D: Disk>(disk: &D, node: NodeId) -> Result<(), Lo
 /// Refuses a directory without a log, if `node` has had one.
 pub(super) fn check_identity<D: Disk>(disk: &D, node: NodeId) -> Result<(), LogError> {
     let file = identity_file::FILE.name;
-    match identity_file::has_had_log(disk, node).map_err(io_error("reading", file))? {
-        true if !mutant("identity_forgets_its_log") => Err(LogError::Lost { file }),
-        true | false => Ok(()),
+    let has_had_log = identity_file::has_had_log(disk, node).map_err(io_error("reading", file))?;
+    match has_had_log && !mutant("identity_forgets_its_log") {
+        true => Err(LogError::Lost { file }),
+        false => Ok(()),
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::key_after;
 use raftkv_raft::EntryId;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 
 use super::PART_BYTES;
 use super::part::{Content, Head, Position, encode, put_row};
@@ -142,6 +142,11 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
         part.or_else(|error| if is_given_up(&error) { Ok(None) } else { Err(error) })
     }
 
+    fn verify_tables(&self, first: &[u8], last: Option<&[u8]>) -> Result<(), StoreError> {
+        planted!("table_not_verified_in_a_snapshot" => return Ok(()));
+        self.view.verify_tables(first, last)
+    }
+
     fn rows(&self, after: &[u8]) -> Result<Bytes, StoreError> {
         let from = match after.is_empty() {
             true => Bytes::new(),
@@ -160,9 +165,7 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
             }
         }
         let is_full = body.len() >= self.part_bytes;
-        if !mutant("table_not_verified_in_a_snapshot") {
-            self.view.verify_tables(&from, is_full.then_some(&highest[..]))?;
-        }
+        self.verify_tables(&from, is_full.then_some(&highest[..]))?;
         let next = match last {
             Some(after) if is_full => Position::Rows { after },
             Some(_) | None => self.file_or_end(0),
