@@ -195,6 +195,20 @@ impl World {
         }
     }
 
+    /// The operator takes this member, or the one that has its vote, for lost. The others restart with that setting,
+    /// and meet for a while.
+    fn give_up_everywhere(&mut self, id: u64) -> Result<(), Violation> {
+        let lost = self.machines[&id].ballot.vote.map_or(id, |vote| vote.member);
+        let others = || (1..=MOST).filter(|id| *id != lost);
+        for id in others() {
+            self.machine(id).lost = vec![lost];
+            if !matches!(self.machines[&id].phase, Phase::Etcd) {
+                self.start(id);
+            }
+        }
+        (0..self.random.u64(..6 * MOST)).try_for_each(|_| others().try_for_each(|id| self.advance(id)))
+    }
+
     fn reply_to(&mut self, asking: u64, id: u64) -> Reply {
         let machine = &self.machines[&id];
         match &machine.phase {
@@ -311,7 +325,8 @@ impl World {
                     self.crash(id);
                     self.machine(id).is_gone = true;
                 }
-                33..=38 if self.has_wrong_settings => {
+                33 if self.has_wrong_settings => self.give_up_everywhere(id)?,
+                34..=38 if self.has_wrong_settings => {
                     self.crash(id);
                     self.machine(id).lost = (1..=MOST).filter(|_| self.random.u8(..4) == 0).collect();
                 }
@@ -453,9 +468,9 @@ fn the_search_finds_each_planted_fault() {
         ("no_votes_needed", TwoSources, 1),
         ("no_votes_needed", EtcdCommits, 419),
         ("half_is_enough", TwoSources, 1),
-        ("vote_forgotten", TwoSources, 317),
-        ("vote_ends_with_silence", TwoSources, 317),
-        ("lost_member_not_heard", TwoSources, 0),
+        ("vote_forgotten", TwoSources, 1387),
+        ("vote_ends_with_silence", TwoSources, 493),
+        ("lost_member_not_heard", TwoSources, 986),
         ("report_always_shown", TwoSources, 697),
         ("vote_for_older_log", LostWrite, 68),
         ("alarm_ignored", WrongData, 3),
