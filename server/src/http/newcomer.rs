@@ -36,19 +36,21 @@ pub(super) async fn admit(
     // Larger reads bypass the buffer.
     let mut stream = BufReader::with_capacity(PREFACE.len(), stream);
     let (mut membership, mut stop) = (membership.guard(), stop.guard());
-    let refusal = || Err(io::Error::other("this node does not know its cluster yet"));
-    let sorted = async {
-        if stream.fill_buf().await? != PREFACE {
-            return Ok(());
-        }
-        tokio::time::sleep(LONGEST_WAIT).await;
-        refusal()
-    };
-    tokio::select! {
+    let is_http2 = tokio::select! {
         biased;
-        () = membership.begun() => {}
-        sorted = sorted => sorted?,
-        () = stop.begun() => refusal()?,
+        () = membership.begun() => false,
+        first = stream.fill_buf() => first? == PREFACE,
+        // A removed node drains its port, and still answers probes. Their request can be on its way.
+        () = stop.begun() => false,
+    };
+    if is_http2 {
+        tokio::select! {
+            biased;
+            () = membership.begun() => {}
+            _ = tokio::time::timeout(LONGEST_WAIT, stop.begun()) => {
+                return Err(io::Error::other("this node does not know its cluster yet"));
+            }
+        }
     }
     Ok(Box::new(stream))
 }

@@ -251,7 +251,10 @@ fn a_removed_node_takes_no_grpc_connection_and_still_answers_probes() {
         ready.is_err_and(|reason| reason.contains("removed") && reason.contains("kvctl member add n2"))
     });
     assert!(!connects());
-    assert_eq!(get(&cluster.url(1, "/healthz")).status, 200);
+    // Some of these requests arrive after their connection was accepted.
+    for _ in 0..10 {
+        assert_eq!(get(&cluster.url(1, "/healthz")).status, 200);
+    }
 }
 
 /// Returns the version and the content of a snapshot, or the text of the error.
