@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, PeerMessage, Presence,
+    Member, MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, PeerMessage, Presence,
 };
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, Time};
@@ -127,6 +127,16 @@ impl Peers {
         let ours = &core.config.introduction;
         let stored = membership.member(raft::NodeId(presence.identity.0));
         let stored = stored.map(|member| member.address.clone());
+        for (identity, address) in [
+            (presence.identity, &presence.address),
+            (ours.identity, &ours.address),
+        ] {
+            let is_displaced = |member: &&Member| member.address == *address && member.identity != identity;
+            if let Some(member) = membership.members.iter().find(is_displaced) {
+                // The original is not at its stored address, so what seemed to come from there was a late message.
+                core.presences.forget_copy(member.identity, ours.identity);
+            }
+        }
         let mut is_own_copy = false;
         let membership_status = if presence.identity == ours.identity {
             if presence.incarnation == core.presences.incarnation {

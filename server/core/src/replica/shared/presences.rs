@@ -259,6 +259,12 @@ impl Presences {
         verdict
     }
 
+    /// Ends the verdict that a process of `member` is a copy. `ours` is the identity of this node.
+    pub(crate) fn forget_copy(&mut self, member: NodeId, ours: NodeId) {
+        self.is_copy &= member != ours;
+        self.rivals.remove(&member);
+    }
+
     /// Notes the announcement of a known copy.
     pub(crate) fn hear_copy(&mut self, presence: &Presence, now: Time) {
         self.copy_heard = Some((presence.clone(), now));
