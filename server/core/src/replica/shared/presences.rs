@@ -84,7 +84,9 @@ struct Rival {
     since: Time,
     /// Incarnation of the process that had the identity then.
     original: Option<u64>,
-    /// Whether that process has announced itself since, so that the rival is a copy.
+    /// The first announcement of that process since then.
+    original_heard: Option<Time>,
+    /// Whether that process has kept announcing itself, so that the rival is a copy.
     is_copy: bool,
 }
 
@@ -233,10 +235,12 @@ impl Presences {
     pub(crate) fn judge(&mut self, presence: &Presence, stored: &Address, now: Time) -> Verdict {
         let (identity, is_elsewhere) = (presence.identity, presence.address != *stored);
         if let Some(rival) = self.rivals.get_mut(&identity) {
-            // The last announcement of a process that has ended can be a little late.
-            let has_lived_on =
-                rival.original == Some(presence.incarnation) && now.since(rival.since) > TELL_INTERVAL;
-            rival.is_copy |= has_lived_on;
+            // A stalled link can deliver the last announcements of a process that has ended, but it does so at once.
+            if rival.original == Some(presence.incarnation) {
+                let first = *rival.original_heard.get_or_insert(now);
+                rival.is_copy |=
+                    now.since(first) > TELL_INTERVAL / 2 && now.since(rival.since) > TELL_INTERVAL;
+            }
             if rival.is_copy && is_elsewhere && rival.address == presence.address {
                 self.hear_copy(presence, now);
                 return Verdict::Duplicate(stored.clone());
@@ -251,6 +255,7 @@ impl Presences {
                     address: presence.address.clone(),
                     since: now,
                     original,
+                    original_heard: None,
                     is_copy: false,
                 };
                 self.rivals.insert(identity, rival);
