@@ -360,7 +360,7 @@ impl Formed {
         self.ranges.release_kept_states(out);
         self.integrity.state_replaced();
         self.discarding.state_replaced();
-        self.flushes = FlushCycle::new(&self.core, self.core.raft.base().index, now);
+        self.flushes.state_replaced(&self.core, now);
         self.repair.state_replaced(&mut self.core, now);
         self.writes.end_replaced(&self.core, last.index, out);
         self.core

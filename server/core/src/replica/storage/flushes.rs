@@ -513,6 +513,14 @@ impl FlushCycle {
         }
     }
 
+    /// Begins anew with another state. A repaired leader keeps its log, and so the trim that it has proposed.
+    pub(crate) fn state_replaced(&mut self, core: &Core, now: Time) {
+        *self = FlushCycle {
+            trim_proposed: self.trim_proposed,
+            ..FlushCycle::new(core, core.raft.base().index, now)
+        };
+    }
+
     /// Time at which there is something to flush or to trim.
     pub(crate) fn next_deadline(&self, core: &Core) -> Time {
         self.next_freeze(core).min(self.age.next_deadline(core))
