@@ -132,6 +132,7 @@ fn the_status_and_each_refusal_name_the_public_keys() -> Outcome {
         .map(|key| key.public.trim_start_matches("--encrypt-to="));
     let status = || archive.read("status", &[]).stdout;
     for (key, public) in keys.iter().zip(public) {
+        ok(cluster.kvctl().run(&["set", "k", public]));
         let _archiver = archive.start(&[&key.public]);
         eventually("the status names the key", || status().contains(public));
     }
@@ -140,6 +141,8 @@ fn the_status_and_each_refusal_name_the_public_keys() -> Outcome {
         document["encryption"][1]["public_keys"],
         Value::from(vec![public[1]])
     );
+    assert_eq!(document["encryption"][1]["both_after"]["revision"], 2);
+    assert!(status().contains("both        after"), "{}", status());
     assert_refused(&archive.read("extract", &["-", &keys[0].secret]), 2, public[1]);
     for command in ["verify", "log"] {
         assert_refused(&archive.read(command, &[&keys[1].secret]), 2, public[0]);

@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 use super::catalog::{Catalog, Problems, WITHHELD};
 use super::clock::{Clock, Interval, Setback};
 use super::error::{ArchiveError, lock_in};
-use super::files::{Records, Segments};
-use super::format::Name;
+use super::files::{Records, Segments, read_header};
+use super::format::{Name, Trailer};
 use super::key_sets;
 use super::plan::{Point, Target, intervals};
 use super::storage::Storage;
@@ -82,6 +82,8 @@ fn unless_locked<T>(
 struct KeyPeriod {
     /// Its first full backup.
     from: Point,
+    /// The last point that the previous set alone opens. Those from there until `from` need both.
+    previous_until: Option<Point>,
     /// The id of the set; `None`: the files are clear.
     set: Option<String>,
     /// `None` if the archive does not list them.
@@ -90,23 +92,53 @@ struct KeyPeriod {
 
 /// Empty if no full backup is encrypted.
 async fn key_periods(storage: &impl Storage, catalog: &Catalog) -> Vec<KeyPeriod> {
-    let backups = catalog.backups.iter();
-    let mut firsts =
-        Vec::from_iter(backups.map(|backup| (backup.seal.map(|seal| seal.keys), backup.point())));
-    firsts.dedup_by_key(|(id, _)| *id);
-    let mut periods = Vec::new();
-    if matches!(firsts[..], [(None, _)]) {
+    let set_of = |backup: &Trailer| backup.seal.map(|seal| seal.keys);
+    let (mut periods, mut previous) = (Vec::new(), None);
+    if catalog.backups.iter().all(|backup| backup.seal.is_none()) {
         return periods;
     }
-    for (id, from) in firsts {
+    for backups in catalog.backups.chunk_by(|one, next| set_of(one) == set_of(next)) {
+        let (id, from) = (set_of(&backups[0]), backups[0].point());
         let keys = match id {
             Some(id) => key_sets::read(storage, id).await,
             None => None,
         };
+        let previous_until = match std::mem::replace(&mut previous, backups.last()) {
+            Some(last) => Some(last_with_its_keys(storage, catalog, last, backups[0].number).await),
+            None => None,
+        };
         let set = id.map(|id| format!("{id:016x}"));
-        periods.push(KeyPeriod { from, set, keys });
+        periods.push(KeyPeriod {
+            from,
+            previous_until,
+            set,
+            keys,
+        });
     }
     periods
+}
+
+/// Searches the last point before the segment `end` that the keys of `backup` open. An unreadable segment counts as one with
+/// other keys.
+async fn last_with_its_keys(storage: &impl Storage, catalog: &Catalog, backup: &Trailer, end: u64) -> Point {
+    let place = |number| catalog.segments.partition_point(|file| file.number < number);
+    let (mut files, mut last) = (
+        &catalog.segments[place(backup.number)..place(end)],
+        backup.point(),
+    );
+    while !files.is_empty() {
+        let middle = files.len() / 2;
+        match read_header(storage, files[middle]).await {
+            Ok(header) if header.seal.map(|seal| seal.keys) == backup.seal.map(|seal| seal.keys) => {
+                if header.time_us > last.time_us {
+                    (last.revision, last.time_us) = (header.through.revision, header.time_us);
+                }
+                files = &files[middle + 1..];
+            }
+            _ => files = &files[..middle],
+        }
+    }
+    last
 }
 
 fn size_bytes(catalog: &Catalog) -> u64 {
@@ -186,17 +218,24 @@ fn text(catalog: &Catalog, periods: &[KeyPeriod]) -> String {
             .iter()
             .map(|setback| format!("clock       {setback}")),
     );
-    lines.extend(
-        periods
-            .iter()
-            .map(|KeyPeriod { from, set, keys }| match (set, keys) {
-                (Some(set), Some(keys)) => {
-                    format!("encrypted   from {from}, key set {set}: {}", key_sets::text(keys))
-                }
-                (Some(set), None) => format!("encrypted   from {from}, key set {set}"),
-                (None, _) => format!("clear       from {from}"),
-            }),
-    );
+    for KeyPeriod {
+        from,
+        previous_until,
+        set,
+        keys,
+    } in periods
+    {
+        lines.extend(
+            previous_until.map(|until| format!("both        after {until}: the keys above and those below")),
+        );
+        lines.push(match (set, keys) {
+            (Some(set), Some(keys)) => {
+                format!("encrypted   from {from}, key set {set}: {}", key_sets::text(keys))
+            }
+            (Some(set), None) => format!("encrypted   from {from}, key set {set}"),
+            (None, _) => format!("clear       from {from}"),
+        });
+    }
     if let Some(last) = catalog.backups.last() {
         lines.push(format!(
             "last full   {}, {}",
@@ -218,7 +257,14 @@ fn document(catalog: &Catalog, periods: &[KeyPeriod]) -> Value {
     let point = |point: Point| json!({ "time": format_utc(point.time_us), "revision": point.revision.0 });
     let restorable = intervals(&catalog.chains).into_iter();
     let problems = catalog.problems.0.iter();
-    let period = |period: &KeyPeriod| json!({ "from": point(period.from), "key_set": period.set, "public_keys": period.keys });
+    let period = |period: &KeyPeriod| {
+        json!({
+            "from": point(period.from),
+            "both_after": period.previous_until.map(point),
+            "key_set": period.set,
+            "public_keys": period.keys,
+        })
+    };
     let setback = |setback: &Setback| {
         let (from, to) = (format_utc(setback.latest_us()), format_utc(setback.0.to.time_us));
         json!({ "from": from, "to": to, "revision": setback.0.revision.0 })
