@@ -103,6 +103,11 @@ fn an_administrator_sees_and_frees_what_a_user_holds() {
     assert_eq!(list(), ["billing 1 0 0"]);
     ok(as_user(&billing, &format!("lease renew {}", LeaseId(kept))));
     assert!(ok(as_root(&cluster, "quota release billing")).starts_with("1 leases revoked"));
+    assert!(
+        as_root(&cluster, "quota release biling")
+            .stderr
+            .contains("nothing is charged to this name")
+    );
 }
 
 #[test]

@@ -110,6 +110,11 @@ async fn release(client: &Client, owner: Owner, format: Format) -> Result<Outcom
             .collect(),
     )
     .await?;
+    if leases + sessions == 0 {
+        eprintln!(
+            "kvctl: nothing is charged to this name; `kvctl quota list` shows the names that hold something"
+        );
+    }
     output::write_change(&match format {
         Format::Text | Format::Table => {
             format!("{leases} leases revoked, {deleted} keys deleted, {sessions} sessions closed\n")
