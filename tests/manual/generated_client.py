@@ -75,7 +75,7 @@ def leases():
 
 def watches():
     # The generated function waits for the end of the answer, so only its request is used.
-    request = get_v1_watch._get_kwargs(key="app/colour", start_revision=7)
+    request = get_v1_watch._get_kwargs(prefix="app/", start_revision=7)
     with client.get_httpx_client().stream(**request) as stream:
         assert put(key="app/colour", value="yellow").revision == 7
         data = (json.loads(line.removeprefix("data: ")) for line in stream.iter_lines() if line.startswith("data: "))

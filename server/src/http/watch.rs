@@ -125,9 +125,21 @@ async fn begin(api: &Api, uri: &Uri, headers: &HeaderMap) -> Outcome {
     Ok((fields, kind, Extension(client), need, Body::new(stream)).into_response())
 }
 
+static KEY: Parameter = Parameter {
+    about: "The key. Instead of it, prefix or from and to can name the keys.",
+    necessity: parameter::Necessity::Optional,
+    ..parameter::KEY
+};
+
+/// The events, for the description of the API.
+pub(super) const EVENTS: &str = "Server-sent events, whose data is JSON. put: key, value, create_revision, mod_revision, \
+    version, and optionally lease and previous. delete: key, mod_revision, and optionally previous. snapshot_end: the \
+    revision of the state that the puts before it have shown. progress: the revision up to which all changes were sent. \
+    gap: no fields; changes were skipped. error: an Error object; the stream ends.";
+
 /// The parameters of `/v1/watch`.
 pub(super) static WATCH: [&Parameter; 11] = [
-    &parameter::KEY,
+    &KEY,
     &parameter::PREFIX,
     &parameter::FROM,
     &parameter::TO,
@@ -216,7 +228,7 @@ fn start(query: &Query<'_>, last: Option<Tag>) -> Result<WatchStart, HttpError> 
 }
 
 fn span(query: &Query<'_>, limits: &Limits) -> Result<KeySpan, HttpError> {
-    match (query.get(&parameter::KEY), list::span(query)?) {
+    match (query.get(&KEY), list::span(query)?) {
         (Some(key), None) => {
             limits.check_key(key)?;
             Ok(KeySpan::one(key))

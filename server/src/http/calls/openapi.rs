@@ -150,7 +150,7 @@ fn contents(content: Content, schemas: &mut Schemas) -> Vec<(&'static str, Optio
         Content::Nothing => Vec::new(),
         Content::Octets => vec![("application/octet-stream", text("Any bytes."))],
         Content::Text => vec![("text/plain", text("One metric per line."))],
-        Content::Events => vec![("text/event-stream", text("Server-sent events."))],
+        Content::Events => vec![("text/event-stream", text(super::super::watch::EVENTS))],
         Content::Json(document) => vec![("application/json", Some(document("", schemas)))],
         Content::JsonOrLines(document) => vec![
             ("application/json", Some(document("", schemas))),
