@@ -4,7 +4,7 @@
 # the tolerance.
 #
 # Usage: bench/instructions.sh             compare
-#        bench/instructions.sh --update    write the baseline, after a change whose cost is accepted
+#        bench/instructions.sh --update    write the baseline; a commit that raises it gives the reason
 #   TOLERANCE   accepted growth in percent (default 3)
 set -euo pipefail
 cd "$(dirname "$0")/.."
