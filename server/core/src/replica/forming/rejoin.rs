@@ -118,7 +118,8 @@ impl Voters {
             return Some(NO_ANSWER_YET.to_owned());
         }
         let (count, needed) = (self.count, self.count / 2 + 1);
-        let recovery = "run `server recover` on a copy of a surviving data directory";
+        let recovery =
+            "run `server recover` on a copy of a surviving data directory, with --salvage if all are damaged";
         let cure = match self.others.len() >= needed {
             true => {
                 let silent: Vec<_> = self.silent(now).collect();

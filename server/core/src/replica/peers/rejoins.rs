@@ -182,7 +182,8 @@ fn obstacle(
     let (current, name) = (core.members.current(), &theirs.name);
     if is_occupied(core, now, theirs) {
         return Some(format!(
-            "another process still answers as {name}; if this one is a second, give it another name and address"
+            "{name} has just answered under its former identity, or runs at another address. If that was this node, it \
+             only waits; if it is another process, give this one another name and address"
         ));
     }
     let runs = |pair: &&Replacement| pair.new != old.identity && !rejoins.has_died(core, now, pair.new);
@@ -323,10 +324,13 @@ impl Peers {
     /// Warns of a node whose repair has stopped.
     pub(in crate::replica) fn rejoin_warning(&self, core: &Core, now: Time) -> Option<Warning> {
         let current = core.members.current();
-        let mut waiting = self.rejoins.applicants.iter().filter(|(identity, applicant)| {
+        let applicants = &self.rejoins.applicants;
+        let mut waiting = applicants.iter().filter(|(identity, applicant)| {
             let is_new =
                 current.member(raft::NodeId(identity.0)).is_none() && !current.was_removed(**identity);
-            is_new && now.since(applicant.at) < FRESHNESS
+            // A node that restarts while it waits asks under another identity.
+            let is_later = |other: &Applicant| other.name == applicant.name && other.at > applicant.at;
+            is_new && now.since(applicant.at) < FRESHNESS && !applicants.values().any(is_later)
         });
         let reason = waiting.find_map(|(_, applicant)| limit_reached(core, now, &applicant.name))?;
         Some(WarningKind::RepairStopped.warning(reason))

@@ -290,6 +290,11 @@ pub(super) fn the_fourth_loss_in_a_day_needs_an_operator() {
     cluster.kill(2);
     cluster.resume_disk(2);
     for _ in 0..2 {
+        // The first identity asks, and never returns.
+        lose_disk(&mut cluster, 2);
+        cluster.run_until("the leader has answered", |cluster| {
+            repair(cluster, 2).is_some_and(|repair| repair.obstacle.is_none())
+        });
         lose_disk(&mut cluster, 2);
         wait_until_done(&mut cluster, 2);
     }
