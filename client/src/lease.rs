@@ -58,7 +58,7 @@ impl Client {
     /// if the lease no longer exists.
     ///
     /// # Errors
-    /// The same as any write.
+    /// The same as any read. The lease may be renewed in spite of an error.
     pub async fn renew_lease(&self, lease: LeaseId) -> Result<Option<Duration>, Error> {
         Ok(self.renew_leases(&[lease]).await?.pop().flatten())
     }
@@ -66,9 +66,13 @@ impl Client {
     /// Renews up to 10,000 leases with one write. Returns the result of [`Client::renew_lease`] for each.
     ///
     /// # Errors
-    /// The same as any write.
+    /// The same as any read. The lease may be renewed in spite of an error.
     pub async fn renew_leases(&self, leases: &[LeaseId]) -> Result<Vec<Option<Duration>>, Error> {
-        match write(self, &Command::RenewLeases { ids: leases.to_vec() }).await? {
+        // A renewal can be repeated like a read. In a session it would have to wait for the disks.
+        match self
+            .execute_read(&Command::RenewLeases { ids: leases.to_vec() })
+            .await?
+        {
             Answer::LeasesRenewed(renewed) => Ok(renewed
                 .into_iter()
                 .map(|ttl_ms| ttl_ms.map(Duration::from_millis))

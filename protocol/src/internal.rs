@@ -7,7 +7,7 @@ mod reason;
 mod released_forms;
 
 pub use holdings::{HOLDINGS, Holding, Holdings, HoldingsQuestion};
-pub use message::{Message, NODE_MESSAGES, NodeMessage, Restore};
+pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore};
 pub use reason::Reason;
 
 /// Name of the role that permits backups and archiving. It is stored like any other role.

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::{BETWEEN_NODES, append, expect_end, take};
 use crate::{
-    ClusterId, Introduction, NodeId, PeerMessage, ProtocolError, RejoinMessage, decode_peer, encode_peer,
-    write_frame,
+    Address, ClusterId, Introduction, LeaseId, NodeId, PeerMessage, Presence, ProtocolError, RejoinMessage,
+    decode_peer, encode_peer, write_frame,
 };
 
 /// Feature bit: the listener understands [`NodeMessage`].
@@ -64,6 +64,41 @@ pub enum NodeMessage {
         /// Age of the newest state that can be restored, in microseconds.
         lag_us: u64,
     },
+    /// Answer of a member to an announcement with its own identity from another address.
+    Original {
+        /// Address of the member.
+        address: Address,
+        /// Incarnation in that announcement.
+        copy: u64,
+    },
+    /// Announcement of a process that its original has answered.
+    Copy(Box<Presence>),
+    /// Renewals that the leader wants to answer before its log has them.
+    Promises(Box<Promises>),
+    /// Answer of a member that has noted them.
+    PromisesNoted {
+        /// Identity of the member.
+        identity: NodeId,
+        /// The term of the promises.
+        term: u64,
+        /// Their round.
+        round: u64,
+    },
+}
+
+/// One round of renewals.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Promises {
+    /// Identity of the leader.
+    pub leader: NodeId,
+    /// Its term.
+    pub term: u64,
+    /// A number that no other round of this term has.
+    pub round: u64,
+    /// The log time of the renewals, in microseconds.
+    pub log_time_us: u64,
+    /// The leases, each with its time to live in milliseconds.
+    pub leases: Vec<(LeaseId, u64)>,
 }
 
 /// What a restored node tells its peers, so that only one of those with equal data begins a cluster.

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `Rejoin`, `Backlog` | a variant of [`VersionMessage`] |
 //! | `Restored` | an introduction: `heard` is the origin and then the waiting peers, and `formed.members` is empty until the node has begun |
-//! | `Waits`, `Archived` | none |
+//! | all others | none |
 
 use super::{Message, NodeMessage, Restore};
 use crate::{Introduction, MembershipMessage, NodeId, PeerMessage, VersionMessage};
@@ -19,7 +19,12 @@ impl NodeMessage {
             NodeMessage::Backlog { identity, delay_ms } => {
                 version(VersionMessage::Backlog { identity, delay_ms })
             }
-            NodeMessage::Waits { .. } | NodeMessage::Archived { .. } => None,
+            NodeMessage::Waits { .. }
+            | NodeMessage::Archived { .. }
+            | NodeMessage::Original { .. }
+            | NodeMessage::Copy(_)
+            | NodeMessage::Promises(_)
+            | NodeMessage::PromisesNoted { .. } => None,
             NodeMessage::Restored {
                 introduction,
                 restore,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use raftkv_protocol::internal::{Message, NodeMessage, Restore};
+use raftkv_protocol::internal::{Message, NodeMessage, Promises, Restore};
 use raftkv_protocol::{
     Address, Admission, Answer, BackupPiece, BackupRequest, Bootstrap, CheckedCommand, CheckedFiles,
     ClusterId, Command, Condition, ConnectionContext, Consistency, DifferingMember, ErrorCode, Failure,
@@ -519,8 +519,51 @@ pub(crate) fn node_message() -> impl Strategy<Value = Message> {
             cluster: raftkv_protocol::ClusterId(cluster),
             lag_us
         }),
+        (address(), number()).prop_map(|(address, copy)| NodeMessage::Original { address, copy }),
+        (
+            node(),
+            any::<[u64; 3]>(),
+            vec((number().prop_map(raftkv_protocol::LeaseId), number()), 0..4)
+        )
+            .prop_map(
+                |(leader, [term, round, log_time_us], leases)| NodeMessage::Promises(Box::new(Promises {
+                    leader,
+                    term,
+                    round,
+                    log_time_us,
+                    leases
+                }))
+            ),
+        (node(), number(), number()).prop_map(|(identity, term, round)| NodeMessage::PromisesNoted {
+            identity,
+            term,
+            round
+        }),
+        presence().prop_map(|presence| NodeMessage::Copy(Box::new(presence))),
     ]
     .prop_map(Message::Node)
+}
+
+fn presence() -> impl Strategy<Value = Presence> {
+    let process = (
+        cluster(),
+        node(),
+        name(),
+        address(),
+        option::of(address()),
+        number(),
+    );
+    (process, option::of(any::<u32>())).prop_map(
+        |((cluster, identity, name, address, http, incarnation), lease_drift_ppm)| Presence {
+            cluster,
+            identity,
+            name,
+            address,
+            http,
+            incarnation,
+            lease_drift_ppm,
+        },
+    )
 }
 
 fn membership_message() -> impl Strategy<Value = MembershipMessage> {
@@ -531,14 +574,6 @@ fn membership_message() -> impl Strategy<Value = MembershipMessage> {
         Just(MembershipStatus::Removed),
         address().prop_map(|address| MembershipStatus::Duplicate { address }),
     ];
-    let presence = (
-        cluster(),
-        node(),
-        name(),
-        address(),
-        option::of(address()),
-        number(),
-    );
     prop_oneof![
         (introduction(), way).prop_map(|(introduction, way)| MembershipMessage::JoinRequest(JoinRequest {
             introduction,
@@ -552,19 +587,7 @@ fn membership_message() -> impl Strategy<Value = MembershipMessage> {
                 configuration,
             })
         }),
-        (presence, option::of(any::<u32>())).prop_map(
-            |((cluster, identity, name, address, http, incarnation), lease_drift_ppm)| {
-                MembershipMessage::Present(Presence {
-                    cluster,
-                    identity,
-                    name,
-                    address,
-                    http,
-                    incarnation,
-                    lease_drift_ppm,
-                })
-            }
-        ),
+        presence().prop_map(MembershipMessage::Present),
         (cluster(), node(), any::<bool>()).prop_map(|(cluster, identity, is_low)| {
             MembershipMessage::Room(RoomReport {
                 cluster,

@@ -62,6 +62,7 @@ impl Arrival {
                 Message::Peer(PeerMessage::Membership(MembershipMessage::MembershipStatus(reply))) => {
                     reply.to == self.reached
                 }
+                Message::Node(NodeMessage::Original { .. } | NodeMessage::Copy(_)) => true,
                 _ => false,
             };
         }

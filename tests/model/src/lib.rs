@@ -96,6 +96,8 @@ pub struct Moment {
 pub struct Ended {
     /// Its kind and id.
     pub what: String,
+    /// Its id, if it is a lease.
+    pub lease: Option<LeaseId>,
     /// Its time to live.
     pub ttl_ms: u64,
     /// Last grant or renewal of the full lifetime.
@@ -325,7 +327,7 @@ impl Model {
     }
 
     /// Returns the index of the entry that is being applied.
-    fn index(&self) -> u64 {
+    pub fn index(&self) -> u64 {
         self.after.len() as u64 + 1
     }
 

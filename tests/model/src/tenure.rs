@@ -106,7 +106,8 @@ impl Model {
             .collect();
         due.sort_unstable_by_key(|(deadline_us, id, _)| (*deadline_us, *id));
         for (_, id, lease) in due {
-            self.reported_end(format!("lease {id}"), lease.ttl_ms, lease.renewed);
+            self.reported_end(format!("lease {id}"), lease.ttl_ms, lease.renewed)
+                .lease = Some(id);
             if lease.granted_in != self.moment.term {
                 mark("tenants: a lease ended under another leader than the one that granted it");
             }
@@ -136,13 +137,15 @@ impl Model {
     }
 
     /// Records an expiry for the check against real time.
-    pub(super) fn reported_end(&mut self, what: String, ttl_ms: u64, renewed: Moment) {
+    pub(super) fn reported_end(&mut self, what: String, ttl_ms: u64, renewed: Moment) -> &mut Ended {
         self.ended.push(Ended {
             what,
+            lease: None,
             ttl_ms,
             renewed,
             at: self.moment,
         });
+        self.ended.last_mut().expect("it was just added")
     }
 
     fn end_lease(&mut self, id: LeaseId) -> u64 {

@@ -170,6 +170,19 @@ impl Formed {
                 restore,
             } => peers.meet(core, now, &introduction, Some(&restore), out),
             NodeMessage::Archived { cluster, lag_us } => core.note_archive(now, cluster, lag_us),
+            NodeMessage::Promises(promises) => core.note_promises(&promises, out),
+            NodeMessage::PromisesNoted {
+                identity,
+                term,
+                round,
+            } => self
+                .writes
+                .promises_noted(core, identity, (raft::Term(term), round), out),
+            NodeMessage::Original { address, copy } => peers.original_answered(core, address, copy),
+            NodeMessage::Copy(presence) if presence.cluster == core.members.current().cluster => {
+                core.presences.hear_copy(&presence, now)
+            }
+            NodeMessage::Copy(_) => {}
         }
     }
 
@@ -494,6 +507,9 @@ impl Formed {
         self.freeze_if_due(now, out);
         self.apply_waiting(now, out);
         loop {
+            if self.core.keep_promises(now) {
+                self.writes.retry_now();
+            }
             self.core.propose_wall_time(now);
             self.flushes.propose(&mut self.core, now);
             self.hold_release.propose(&mut self.core, now);
@@ -512,6 +528,7 @@ impl Formed {
             has_moved = true;
             self.carry_out(now, ready, out);
         }
+        self.writes.answer_renewals(&self.core, out);
         self.serve_reads(now, out);
         self.idle.poll(&mut self.core, now);
         self.release_flushed(out);
@@ -556,6 +573,7 @@ impl Formed {
     fn next_deadline_of_state(&self) -> Time {
         self.core
             .next_tick()
+            .min(self.core.promises_due())
             .min(self.delays.next_deadline())
             .min(self.reads.next_deadline(&self.core))
             .min(self.flushes.next_deadline(&self.core))

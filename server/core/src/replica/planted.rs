@@ -306,6 +306,42 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a damaged node counts as empty for a new cluster",
     ),
     (
+        "copy_inferred_from_announcements",
+        "a member takes a moved node for a copy, because it has heard the former process late (R99)",
+    ),
+    (
+        "copy_ignores_its_original",
+        "a copy that its original has answered takes the place when the original stops (R99)",
+    ),
+    (
+        "copy_forgotten_by_the_members",
+        "a known copy takes the place of its stopped original after a restart (R99)",
+    ),
+    (
+        "new_leader_forgets_promises",
+        "a new leader ignores the renewals that it has noted and its log lacks (R106)",
+    ),
+    (
+        "restarted_leader_trusts_its_log",
+        "a restarted node leads as if it had never noted a renewal (R106)",
+    ),
+    (
+        "renewal_answered_before_all_voters_know",
+        "a renewal is answered when one follower has noted it (R106)",
+    ),
+    (
+        "entries_overtake_promises",
+        "a leader proposes a later log time before the renewals that it has to keep (R106)",
+    ),
+    (
+        "promises_stamped_after_a_pause",
+        "a paused leader proposes answered renewals with a log time that ends their leases (R106)",
+    ),
+    (
+        "takeover_keeps_the_time_since_the_last_entry",
+        "a new leader renews leases at the time of its last entry, and continues at a later one (R106)",
+    ),
+    (
         "two_rejoins_at_once",
         "a member is replaced automatically during another replacement",
     ),

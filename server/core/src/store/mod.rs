@@ -130,6 +130,7 @@ pub use snapshot::pointer::{current_store, make_current};
 pub use tables::auth::{AuthState, StoredLimit, User};
 #[doc(hidden)]
 pub use tables::holdings::LeaseCallers;
+pub(crate) use tables::leases::LeaseTimes;
 #[doc(hidden)]
 pub use tables::once::LOCK_KEY_OWNER;
 #[cfg(any(test, feature = "simulation"))]

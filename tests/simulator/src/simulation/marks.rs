@@ -91,10 +91,6 @@ pub const WAITING: &[(&str, &str)] = &[
         "a change between two events of one poll: not reached in 2500 seeds",
     ),
     (
-        "our own identity spoke to us from another process",
-        "a copied data directory; without one it occurs once in 2500 seeds",
-    ),
-    (
         "a second cluster serves again, nobody lists it any more",
         "the loss of all members of the older cluster, which is rare; the tests of the replica cover it",
     ),

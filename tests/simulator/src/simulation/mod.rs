@@ -41,7 +41,7 @@
 //! network.rs    links between nodes
 //! random.rs     independent random streams of a seed
 //! world/        machines, disks, clients, faults
-//! founding/     a smaller world, in which any number of nodes lose their disks
+//! founding/     a smaller world: lost disks, moved and copied directories, renewals during stalls
 //! observer/     invariants I1 to I36
 //! run.rs        one run and its outcome
 //! trace.rs      hash and text of a run's events
@@ -75,7 +75,7 @@
 //! may be lost in this case.
 //!
 //! Not covered here: the driver (sockets, threads, real disks) and the tables of the LSM engine, which run only in
-//! the tests with real files; a second process on a copy of a data directory; forced changes after which no majority holds
+//! the tests with real files; forced changes after which no majority holds
 //! the data; and crashes within a recovery, which the tests of the recovery code cover.
 
 mod clock;

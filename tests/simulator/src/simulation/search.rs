@@ -82,12 +82,12 @@ pub fn search_until(
 
 /// Runs the worlds of a seed in which the planted bug can show.
 fn run_worlds(seed: u64, mutant: Option<&'static str>) -> Option<Outcome> {
-    let founding = run_founding(seed, Options { mutant, trace: None });
+    let founding = || run_founding(seed, Options { mutant, trace: None });
     if mutant.is_some_and(|name| founding::MUTANTS.contains(&name)) {
-        return founding;
+        return founding();
     }
     let mut outcome = run(&Scenario::from_seed(seed), Options { mutant, trace: None });
-    if let Some(founding) = founding {
+    if let Some(founding) = mutant.is_none().then(founding).flatten() {
         outcome.violations.extend(founding.violations);
         for (mark, count) in founding.marks {
             *outcome.marks.entry(mark).or_default() += count;

@@ -8,7 +8,7 @@
 
 mod catch_up;
 mod distance;
-mod hanging_flush;
+mod hanging_syncs;
 mod kill9;
 mod lateness;
 mod partitions;

@@ -2,7 +2,7 @@
 
 use raftkv_protocol::PeerMessage;
 use raftkv_raft::simulation::mark;
-use raftkv_raft::{Envelope, Ready, Time, Transition};
+use raftkv_raft::{EntryId, Envelope, Ready, Time, Transition};
 
 use super::Formed;
 use crate::replica::shared::outbox::Outbox;
@@ -67,6 +67,7 @@ impl Formed {
             Transition::Elected { term, noop } => {
                 self.writes.end_cut_by(&self.core, term, noop, out);
                 self.core.clock.start(now);
+                self.core.promises.noop = Some(EntryId { term, index: noop });
                 self.leader_changed(now);
             }
             // Proposed writes keep waiting: they may still commit under another leader (R31).

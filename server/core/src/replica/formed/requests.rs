@@ -208,6 +208,7 @@ impl Formed {
             Wanted::LeaseKeys { id, from, limit } => {
                 let now_us = self.core.log_time_now_us(now);
                 let lease = self.core.store.lease_with_keys(id, now_us, &from, limit);
+                let lease = lease.map(|lease| self.core.with_promise(now_us, lease));
                 out.answer(read.ticket, self.core.respond(Ok(Answer::Lease(lease))));
             }
             Wanted::Watch(request) => self.watches.begin(&self.core, read.ticket, *request, out),

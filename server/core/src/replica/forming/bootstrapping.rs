@@ -182,7 +182,13 @@ impl Bootstrapping {
                 introduction,
                 restore,
             } => self.meet(now, &introduction, Some(&restore), out),
-            NodeMessage::Backlog { .. } | NodeMessage::Waits { .. } | NodeMessage::Archived { .. } => {}
+            NodeMessage::Backlog { .. }
+            | NodeMessage::Waits { .. }
+            | NodeMessage::Archived { .. }
+            | NodeMessage::Original { .. }
+            | NodeMessage::Copy(_)
+            | NodeMessage::Promises(_)
+            | NodeMessage::PromisesNoted { .. } => {}
         }
     }
 

@@ -69,7 +69,8 @@ impl Replica {
                 Phase::Bootstrapping(Box::new(bootstrapping))
             }
             Some(restored) => {
-                let formed = Formed::new(settings.clone(), restored, rng.u64(..), now)?;
+                let mut formed = Formed::new(settings.clone(), restored, rng.u64(..), now)?;
+                formed.core.promises.has_restarted = true;
                 log_restart(&formed.core, &mut out);
                 Phase::Formed(Box::new(formed))
             }

@@ -19,9 +19,7 @@ use raftkv_protocol::{
     Response, RosterChange, RosterError, RosterRequest, Urls,
 };
 use raftkv_raft::simulation::mark;
-use raftkv_raft::{
-    self as raft, ChangeChecks, ChangeError, ConfigurationChange, Index, RoleName, Stamp, Time,
-};
+use raftkv_raft::{self as raft, ChangeChecks, ChangeError, ConfigurationChange, Index, RoleName, Time};
 
 use super::ForLeader;
 use super::Peers;
@@ -459,10 +457,9 @@ pub(super) fn propose_with_roster(
         version >= core.members.version(),
         "the cluster version never decreases"
     );
-    let stamp = Stamp {
-        log_time_us: core.clock.stamp_us(now),
-        ..Stamp::default()
-    };
+    core.propose_promises(now)
+        .map_err(|_| ChangeError::NotCommittedInTerm)?;
+    let stamp = core.stamp(now);
     let change = ConfigurationChange {
         configuration: membership.configuration(),
         stamp,

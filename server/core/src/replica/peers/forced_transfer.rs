@@ -3,7 +3,7 @@
 //! | trouble | successor |
 //! |---|---|
 //! | The disk has no space, so puts are refused. | It has reported space. |
-//! | A write to the log hangs. | It has stored more of the log than the leader. |
+//! | A write to the log hangs. | It has stored more of the log than the leader, and so has a majority. |
 //! | Some work is stuck (`waits.rs`). | Its waits are much shorter, and so were the leader's own. |
 //!
 //! A node with stuck work reports that to the voters, and they reply to their leader with their own waits. An older
@@ -88,13 +88,19 @@ impl Relief {
             mark("leader without room hands over");
             return Some((Trouble::NoRoom, successor));
         }
-        let hang = core.config.raft.election_timeout * HANGS_AFTER;
-        if core
+        let (hang, persisted) = (
+            core.config.raft.election_timeout * HANGS_AFTER,
+            core.raft.persisted_index(),
+        );
+        let log_hangs = core
             .raft
             .writes_since()
-            .is_some_and(|since| now.since(since) >= hang)
-            && let Some(successor) = successor(&|peer| peer.matched > Some(core.raft.persisted_index()))
-        {
+            .is_some_and(|since| now.since(since) >= hang);
+        if log_hangs && persisted < core.raft.last().index && core.raft.commit() <= persisted {
+            // The disks of a majority hang, and could store no votes. Until they return, this leader can renew leases.
+            return None;
+        }
+        if log_hangs && let Some(successor) = successor(&|peer| peer.matched > Some(persisted)) {
             mark("leader whose disk hangs hands over");
             return Some((Trouble::DiskHangs, successor));
         }

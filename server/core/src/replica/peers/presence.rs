@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
-    Member, MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, PeerMessage, Presence,
+    Address, MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, PeerMessage, Presence,
 };
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, Time};
 
 use super::Peers;
@@ -32,17 +33,18 @@ impl Peers {
         };
         core.presences.next_telling = now.after(interval);
         let presence = core.presence();
-        let stored = core.members.address(core.raft.id());
-        if let Some(stored) = stored.filter(|stored| **stored != presence.address && !core.mode().votes) {
+        let other_process = match &core.presences.part {
+            Part::Asks => core.members.address(core.raft.id()),
+            Part::Duplicate { address, .. } => Some(address),
+            Part::Copy { original } => return report_copy(core, original, out),
+            _ => None,
+        };
+        if let Some(to) = other_process.filter(|to| **to != presence.address) {
             // If this node is a copy, its original answers there.
             out.push(Effect::Send {
-                to: stored.clone(),
+                to: to.clone(),
                 message: PeerMessage::Membership(MembershipMessage::Present(presence.clone())),
             });
-        }
-        if core.presences.is_copy {
-            // A member that has just started would take an announcement for a move.
-            return;
         }
         self.ask_claimants(core, out);
         self.report_urls(core, out);
@@ -83,7 +85,7 @@ impl Peers {
             return;
         };
         let is_alone = is_only_voter(core.members.current(), core.config.introduction.identity);
-        if is_alone && !core.presences.is_copy && now.since(since) >= ALIVE {
+        if is_alone && now.since(since) >= ALIVE {
             mark("the only voter takes part again, nobody spoke of a rival");
             core.presences.part = Part::Takes;
             out.log_event(LogEvent::TakesPart);
@@ -127,35 +129,15 @@ impl Peers {
         let ours = &core.config.introduction;
         let stored = membership.member(raft::NodeId(presence.identity.0));
         let stored = stored.map(|member| member.address.clone());
-        for (identity, address) in [
-            (presence.identity, &presence.address),
-            (ours.identity, &ours.address),
-        ] {
-            let is_displaced = |member: &&Member| member.address == *address && member.identity != identity;
-            if let Some(member) = membership.members.iter().find(is_displaced) {
-                // The original is not at its stored address, so what seemed to come from there was a late message.
-                core.presences.forget_copy(member.identity, ours.identity);
+        if presence.identity == ours.identity {
+            if presence.address != ours.address && core.mode().votes {
+                mark("our own identity spoke to us from another process");
+                let (address, copy) = (ours.address.clone(), presence.incarnation);
+                out.send(&presence.address, NodeMessage::Original { address, copy });
             }
+            return;
         }
-        let mut is_own_copy = false;
-        let membership_status = if presence.identity == ours.identity {
-            if presence.incarnation == core.presences.incarnation {
-                return;
-            }
-            let is_apart = presence.address != ours.address;
-            if !core.mode().votes {
-                // An announcement can be old, but the verdict before it names this process.
-                let is_accused = matches!(core.presences.part, Part::Duplicate { .. });
-                core.presences.is_copy |=
-                    is_accused && is_apart && stored.as_ref() == Some(&presence.address);
-                return;
-            }
-            is_own_copy = is_apart && stored.as_ref() == Some(&ours.address);
-            mark("our own identity spoke to us from another process");
-            MembershipStatus::Duplicate {
-                address: ours.address.clone(),
-            }
-        } else if core
+        let membership_status = if core
             .members
             .as_of(core.raft.commit())
             .was_removed(presence.identity)
@@ -197,12 +179,19 @@ impl Peers {
             to: presence.address.clone(),
             message: PeerMessage::Membership(message),
         });
-        if is_own_copy {
-            core.presences.hear_copy(presence, now);
-            out.push(Effect::Send {
-                to: presence.address.clone(),
-                message: PeerMessage::Membership(MembershipMessage::Present(core.presence())),
-            });
+    }
+
+    /// Handles the answer of another process with this identity to the incarnation `copy`.
+    pub(in crate::replica) fn original_answered(&mut self, core: &mut Core, original: Address, copy: u64) {
+        // A process that has taken part meanwhile may have more than its original, so the members decide.
+        let is_waiting = matches!(core.presences.part, Part::Asks | Part::Duplicate { .. });
+        if is_waiting && copy == core.presences.incarnation && !mutant("copy_ignores_its_original") {
+            let was_asking = core.presences.part == Part::Asks;
+            core.presences.part = Part::Copy { original };
+            core.presences.tell_now();
+            if was_asking {
+                self.set_aside(core);
+            }
         }
     }
 
@@ -236,8 +225,6 @@ impl Peers {
         if is_moved {
             self.changes
                 .moved(presence.identity, &presence.address, presence.http.as_ref());
-        }
-        if is_moved {
             // The member may not know all present members.
             core.introduce(&presence.address, out);
         }
@@ -263,17 +250,17 @@ impl Peers {
         }
         let next = match (&reply.membership_status, &core.presences.part) {
             (MembershipStatus::Welcome, Part::Takes) => return core.raft.member_appeared(now),
-            (MembershipStatus::Welcome, _) if core.presences.is_copy => return,
             // The member that reported the duplicate may know more than the one that sent `Welcome`.
             (MembershipStatus::Welcome, Part::Duplicate { since, .. }) if now.since(*since) < ALIVE => return,
             // A removal is final, so any other reply is late, or comes from a member that lags.
             (_, Part::Removed | Part::GivenWay { .. }) => return,
             (MembershipStatus::Welcome, Part::Duplicate { .. } | Part::Asks) => Part::Takes,
+            (MembershipStatus::Removed, _) => Part::Removed,
+            (_, Part::Copy { .. }) => return,
             (MembershipStatus::Duplicate { address }, _) => Part::Duplicate {
                 address: address.clone(),
                 since: now,
             },
-            (MembershipStatus::Removed, _) => Part::Removed,
         };
         let (did, does) = (core.mode().votes, next == Part::Takes);
         let is_news = std::mem::discriminant(&next) != std::mem::discriminant(&core.presences.part);
@@ -295,5 +282,16 @@ impl Peers {
     pub(super) fn set_aside(&mut self, core: &mut Core) {
         let reason = core.presences.explanation().unwrap_or_default();
         core.ending = Some(Ending::SetAside { reason });
+    }
+}
+
+/// Tells all members that this process is a copy. It sends no announcement: a member that has just started would take
+/// that for a move.
+fn report_copy(core: &Core, original: &Address, out: &mut Outbox) {
+    let members = core.members.current().everyone();
+    let others = members.filter(|member| member.identity != core.config.introduction.identity);
+    let addresses = others.filter_map(|member| core.address_of(raft::NodeId(member.identity.0)));
+    for to in addresses.chain([original]) {
+        out.send(to, NodeMessage::Copy(Box::new(core.presence())));
     }
 }

@@ -13,13 +13,15 @@ use raftkv_protocol::{
 };
 use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{
-    self as raft, EntryKind, Index, Proposal, ProposeError, Raft, RestoreError, RoleName, Stamp, Time,
+    self as raft, EntryId, EntryKind, Index, Proposal, ProposeError, Raft, RestoreError, RoleName, Stamp,
+    Time,
 };
 
 use super::log_clock::LogClock;
 use super::members::{Members, contradiction, may_grow};
 use super::outbox::Outbox;
 use super::presences::{Presences, lease_drift_ppm};
+use super::promises::Promises;
 use super::restoring::Restoring;
 use super::space::Space;
 use super::waits::Waits;
@@ -43,6 +45,7 @@ pub(crate) struct Core {
     pub(crate) presences: Presences,
     pub(crate) restoring: Restoring,
     pub(crate) clock: LogClock,
+    pub(crate) promises: Promises,
     pub(crate) space: Space,
     pub(crate) waits: Waits,
     /// Whether the store is unusable, until `state_repair.rs` has replaced it.
@@ -124,6 +127,7 @@ impl Core {
             members,
             admitted_as: None,
             clock: LogClock::restored(log.log_times),
+            promises: Promises::default(),
             space: Space::new(config.retention.reserve_bytes),
             waits: Waits::new(config.raft.election_timeout),
             is_damaged: false,
@@ -307,7 +311,17 @@ impl Core {
     /// Those of the core. Nothing was proposed.
     pub(crate) fn propose_own(&mut self, now: Time, command: &CheckedCommand) -> Result<(), ProposeError> {
         let proposal = self.own(now, command);
-        self.raft.propose(now, vec![proposal]).map(drop)
+        self.propose(now, vec![proposal]).map(drop)
+    }
+
+    /// Appends entries after the promises that precede them (R106), and returns the first one.
+    ///
+    /// # Errors
+    /// Those of the core. None of these entries was proposed.
+    pub(crate) fn propose(&mut self, now: Time, proposals: Vec<Proposal>) -> Result<EntryId, ProposeError> {
+        planted!("entries_overtake_promises" => return self.raft.propose(now, proposals));
+        self.propose_promises(now)?;
+        self.raft.propose(now, proposals)
     }
 
     pub(crate) fn own(&mut self, now: Time, command: &CheckedCommand) -> Proposal {

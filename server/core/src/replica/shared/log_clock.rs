@@ -222,6 +222,13 @@ impl LogClock {
         self.running = Some(Running { from_us, since: now });
     }
 
+    /// Starts the clock of a new leader again, without the time that has passed since the last entry.
+    pub(crate) fn start_at_the_last_entry(&mut self, now: Time) {
+        planted!("takeover_keeps_the_time_since_the_last_entry" => return);
+        self.saw(now);
+        self.start(now);
+    }
+
     /// Notes a wall-clock record that was proposed.
     fn record_proposed(&mut self, now: Time, wall_time: WallTime) {
         self.recorded = Some(wall_time);
@@ -357,7 +364,7 @@ impl Core {
         };
         let proposal = wall_time.proposal(self.members.version());
         // If the proposal is refused, the next poll repeats it.
-        if self.raft.propose(now, vec![proposal]).is_ok() {
+        if self.propose(now, vec![proposal]).is_ok() {
             mark("time of day recorded");
             self.clock.record_proposed(now, wall_time);
         }

@@ -10,6 +10,7 @@
 //! restoring.rs  one cluster from nodes that were restored separately
 //! witnesses.rs  what nodes outside of the cluster say about theirs
 //! log_clock.rs  log time, the clock for leases and expiring keys
+//! promises.rs   renewals of leases that the log does not have yet
 //! space.rs      puts refused before the disk is full
 //! waits.rs      work that makes no progress
 //! warnings.rs   dangers to the data, for status and alerts
@@ -24,6 +25,7 @@ pub(super) mod members;
 pub(super) mod mode;
 pub(super) mod outbox;
 pub(super) mod presences;
+pub(super) mod promises;
 pub(super) mod restoring;
 pub(super) mod space;
 pub(super) mod status;

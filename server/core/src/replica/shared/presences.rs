@@ -5,19 +5,22 @@
 //! ```text
 //! start ──(the stored address is this node's)──► participates ──(Duplicate, Removed)──► suspended
 //!   └─────(another address is stored)──────────► asks ──(Welcome)──► participates
+//!                                                  └────(Original)─► suspended until it stops
 //! ```
 //! A node that asks or is suspended neither sends nor accepts consensus messages: it does not vote or
 //! acknowledge entries. If two processes have one identity, the one that is known to be alive wins; the later
 //! one waits until nobody has heard of the other for [`ALIVE`].
 //!
-//! Silence proves a move only if the two were never seen side by side. A node that asks also calls its stored
-//! address. If its original answers there, it is a *known copy*: it stays suspended, and calls no other member. The
-//! members remember such an address too, so that a restart of the copy does not help it.
+//! Silence proves a move only if the two have never run side by side. So a suspended node also calls the address of the
+//! other process. An answer that names its incarnation proves that it is a *known copy*; announcements prove nothing,
+//! because they can be late. A known copy stays suspended, and tells the members. They remember its address, so that a
+//! restart of the copy does not help it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raftkv_protocol::{Address, NodeId, Presence};
+use raftkv_raft::simulation::{mutant, planted};
 use raftkv_raft::{self as raft, LeaderLeases, Time};
 
 use super::warnings::{Warning, WarningKind};
@@ -48,6 +51,10 @@ pub(crate) enum Part {
         address: Address,
         since: Time,
     },
+    /// The process with this identity at `original` has answered this one.
+    Copy {
+        original: Address,
+    },
     Removed,
     /// This cluster of one does not serve because of another cluster; see `peers/claims.rs` and `restoring.rs`.
     GivenWay {
@@ -77,19 +84,6 @@ pub(crate) struct Claim {
     pub(crate) since: Time,
 }
 
-/// A process that has claimed a member's identity at another address than the stored one.
-#[derive(Debug)]
-struct Rival {
-    address: Address,
-    since: Time,
-    /// Incarnation of the process that had the identity then.
-    original: Option<u64>,
-    /// The first announcement of that process since then.
-    original_heard: Option<Time>,
-    /// Whether that process has kept announcing itself, so that the rival is a copy.
-    is_copy: bool,
-}
-
 /// Result of the check of an announcement.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -110,9 +104,8 @@ pub(crate) struct Presences {
     /// Indirectly learned addresses of identities that no local configuration lists yet.
     pub(crate) learned_addresses: BTreeMap<NodeId, Address>,
     pub(crate) leases_said: Repeated,
-    /// Whether this process has heard its original.
-    pub(crate) is_copy: bool,
-    rivals: BTreeMap<NodeId, Rival>,
+    /// The addresses at which known copies have run.
+    copies: BTreeSet<(NodeId, Address)>,
     /// The last announcement of a known copy, with its time.
     copy_heard: Option<(Presence, Time)>,
 }
@@ -139,8 +132,7 @@ impl Presences {
             seen: BTreeMap::new(),
             learned_addresses: BTreeMap::new(),
             leases_said: Repeated::default(),
-            is_copy: false,
-            rivals: BTreeMap::new(),
+            copies: BTreeSet::new(),
             copy_heard: None,
         }
     }
@@ -233,45 +225,23 @@ impl Presences {
 
     /// Checks the announcement of a member whose stored address is `stored`.
     pub(crate) fn judge(&mut self, presence: &Presence, stored: &Address, now: Time) -> Verdict {
-        let (identity, is_elsewhere) = (presence.identity, presence.address != *stored);
-        if let Some(rival) = self.rivals.get_mut(&identity) {
-            // A stalled link can deliver the last announcements of a process that has ended, but it does so at once.
-            if rival.original == Some(presence.incarnation) {
-                let first = *rival.original_heard.get_or_insert(now);
-                rival.is_copy |=
-                    now.since(first) > TELL_INTERVAL / 2 && now.since(rival.since) > TELL_INTERVAL;
-            }
-            if rival.is_copy && is_elsewhere && rival.address == presence.address {
-                self.hear_copy(presence, now);
-                return Verdict::Duplicate(stored.clone());
-            }
+        let is_copy = self
+            .copies
+            .contains(&(presence.identity, presence.address.clone()));
+        if is_copy && presence.address != *stored && !mutant("copy_forgotten_by_the_members") {
+            self.hear_copy(presence, now);
+            return Verdict::Duplicate(stored.clone());
         }
         let verdict = self.judge_by_life(presence, now);
-        if is_elsewhere && matches!(verdict, Verdict::Duplicate(_)) {
-            let original = self.seen.get(&identity).and_then(|seen| seen.incarnation);
-            let is_known = |rival: &Rival| rival.is_copy || rival.original == original;
-            if !self.rivals.get(&identity).is_some_and(is_known) {
-                let rival = Rival {
-                    address: presence.address.clone(),
-                    since: now,
-                    original,
-                    original_heard: None,
-                    is_copy: false,
-                };
-                self.rivals.insert(identity, rival);
-            }
-        }
+        planted!("copy_inferred_from_announcements" if verdict != Verdict::Itself => self.hear_copy(presence, now));
         verdict
-    }
-
-    /// Ends the verdict that a process of `member` is a copy. `ours` is the identity of this node.
-    pub(crate) fn forget_copy(&mut self, member: NodeId, ours: NodeId) {
-        self.is_copy &= member != ours;
-        self.rivals.remove(&member);
     }
 
     /// Notes the announcement of a known copy.
     pub(crate) fn hear_copy(&mut self, presence: &Presence, now: Time) {
+        if self.copies.len() < MAX_CONTACTS {
+            self.copies.insert((presence.identity, presence.address.clone()));
+        }
         self.copy_heard = Some((presence.clone(), now));
     }
 
@@ -345,9 +315,10 @@ impl Presences {
                  to confirm that no other process uses its identity"
                     .to_owned(),
             ),
-            Part::Duplicate { address, .. } => Some(format!(
-                "another server with this node's identity is running at {address}, so one data directory is \
-                 a copy of the other: stop one of the two, and start new nodes with an empty --data-dir"
+            Part::Duplicate { address, .. } | Part::Copy { original: address } => Some(format!(
+                "another server has used this node's identity at {address}, so one data directory is a copy of the \
+                 other: stop one of the two, and start new nodes with an empty --data-dir. If that server is lost, \
+                 empty this directory, and run `kvctl member replace NAME`"
             )),
             Part::Removed => Some(
                 "this node was removed from the cluster; `kvctl member add` adds it again. With --repair off, first \

@@ -37,9 +37,16 @@ impl Core {
     /// Answer to a query about leases, as of the present log time.
     pub(crate) fn leases(&self, now: Time, query: LeaseQuery) -> Response {
         let now_us = self.log_time_now_us(now);
+        let shown = |lease| self.with_promise(now_us, lease);
         self.respond(Ok(match query {
-            LeaseQuery::One(id) => Answer::Lease(self.store.lease(id, now_us)),
-            LeaseQuery::After(id) => Answer::Leases(self.store.leases_after(id, now_us)),
+            LeaseQuery::One(id) => Answer::Lease(self.store.lease(id, now_us).map(shown)),
+            LeaseQuery::After(id) => Answer::Leases(
+                self.store
+                    .leases_after(id, now_us)
+                    .into_iter()
+                    .map(shown)
+                    .collect(),
+            ),
         }))
     }
 

@@ -612,7 +612,7 @@ fn peer_that_does_not_name_a_grown_node_back_is_not_let_in() {
 }
 
 #[test]
-fn copy_of_a_data_directory_is_refused_while_the_original_lives() {
+pub(super) fn copy_of_a_data_directory_is_refused_while_the_original_lives() {
     let mut elsewhere = config(3, &[1, 2, 3]);
     elsewhere.introduction.address = address(9);
     let mut cluster = three_and(vec![elsewhere], 270);
@@ -650,6 +650,25 @@ fn copy_of_a_data_directory_is_refused_while_the_original_lives() {
     cluster.run_for(Duration::from_secs(10));
     assert!(why_not_ready(&cluster, 3).contains("copy"));
     assert!((0..3).all(|machine| is_ready(&cluster, machine)));
+}
+
+#[test]
+pub(super) fn late_announcements_make_no_copy_of_a_moved_node() {
+    let mut cluster = three_and(Vec::new(), 273);
+    cluster.run_for(Duration::from_secs(3));
+    let former = cluster.node(2).replica.formed().expect("formed").core.presence();
+    let mut settings = cluster.settings(2).clone();
+    settings.introduction.address = address(9);
+    cluster.kill(2);
+    cluster.reconfigure(2, settings);
+    cluster.start(2);
+    for _ in 0..4 {
+        let late = PeerMessage::Membership(MembershipMessage::Present(former.clone()));
+        (0..3).for_each(|machine| cluster.inject(machine, late.clone()));
+        cluster.run_for(Duration::from_secs(2));
+    }
+    cluster.run_until("all are ready", Cluster::all_ready);
+    assert_eq!(cluster.node(0).warnings(cluster.now), []);
 }
 
 #[test]

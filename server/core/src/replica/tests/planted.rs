@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use raftkv_raft::simulation::set_mutant;
 
 use super::{
-    backups, bootstrapping, cluster_version, flushes, forced, founding, read_round_trips, reads, rejoins,
-    relief, scrub, space, starting, ttl, writes,
+    backups, bootstrapping, cluster_version, flushes, forced, founding, members, read_round_trips, reads,
+    rejoins, relief, scrub, space, starting, ttl, writes,
 };
 use crate::replica::planted::MUTANTS;
 
@@ -54,6 +54,10 @@ fn catcher(mutant: &str) -> fn() {
         "rejoin_evicts_a_live_member" | "rejoin_without_proof_of_address" => {
             rejoins::a_second_process_takes_no_place
         }
+        "copy_ignores_its_original" | "copy_forgotten_by_the_members" => {
+            members::copy_of_a_data_directory_is_refused_while_the_original_lives
+        }
+        "copy_inferred_from_announcements" => members::late_announcements_make_no_copy_of_a_moved_node,
         "rejoin_changes_the_member_id" => rejoins::each_node_rejoins_in_turn_and_keeps_its_member_id,
         "damaged_files_given_up_before_admission" => {
             rejoins::damaged_files_are_given_up_only_after_a_majority_has_agreed
@@ -118,6 +122,12 @@ fn every_planted_bug_is_caught() {
         "lease_comes_back_without_its_keys",
         "key_stays_on_its_former_lease",
         "leases_end_at_an_election",
+        "entries_overtake_promises",
+        "new_leader_forgets_promises",
+        "promises_stamped_after_a_pause",
+        "renewal_answered_before_all_voters_know",
+        "restarted_leader_trusts_its_log",
+        "takeover_keeps_the_time_since_the_last_entry",
         "log_time_rests_while_leases_run",
         "branch_taken_without_its_compares",
         "increment_done_twice",

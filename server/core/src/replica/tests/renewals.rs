@@ -1,15 +1,17 @@
-//! Renewals of leases share their syncs.
+//! Renewals of leases are answered from memory, and the log gets them later (R106).
 
 use std::time::Duration;
 
 use raftkv_protocol::{Answer, Command, LeaseId, Request};
 
-use super::cluster::{Cluster, put};
+use super::cluster::{Cluster, config, put};
 use super::tenure::{granted, lease, write};
 use crate::replica::Token;
 
-/// Longer than a commit, and shorter than the delay of a renewal.
+/// Longer than a round trip, and shorter than the time for which promises gather.
 const AT_ONCE: Duration = Duration::from_millis(2);
+
+const SECOND: Duration = Duration::from_secs(1);
 
 /// A cluster with one lease, and its leader.
 pub(super) fn with_lease(seed: u64, ttl_ms: u64) -> (Cluster, usize, LeaseId) {
@@ -28,107 +30,147 @@ fn is_renewed(cluster: &Cluster, token: Token) -> bool {
     matches!(outcome, Some(Ok(Answer::LeasesRenewed(times))) if times[0].is_some())
 }
 
-/// Sends two renewals in a row, and returns the second one after the time of a commit.
-fn second_renewal(cluster: &mut Cluster, machine: usize, id: LeaseId) -> Token {
-    cluster.call(machine, renewal(id)).outcome.unwrap();
+fn is_renewed_at_once(cluster: &mut Cluster, machine: usize, id: LeaseId) -> bool {
     let token = cluster.ask(machine, renewal(id));
     cluster.run_for(AT_ONCE);
-    token
+    is_renewed(cluster, token)
+}
+
+/// The remaining time by the next leader, after the log has all renewals.
+fn remaining_ms(cluster: &mut Cluster, id: LeaseId) -> u64 {
+    cluster.run_until("a node leads", |cluster| cluster.leader().is_some());
+    let leader = cluster.leader().unwrap();
+    cluster.call(leader, put("k", "v")).outcome.unwrap();
+    lease(cluster, leader, id).map_or(0, |lease| lease.remaining_ms)
 }
 
 #[test]
-fn two_thousand_renewals_a_second_cause_less_than_a_hundred_syncs() {
-    let (mut cluster, _, id) = with_lease(1, 10_000);
+fn two_thousand_renewals_a_second_wait_for_no_sync_and_cause_few() {
+    let (mut cluster, _, id) = with_lease(1, 600_000);
     cluster.syncs.clear();
-    let mut streams = [None; 200];
+    let mut streams = [None; 6];
     for number in 0..2_000 {
-        let stream = number % streams.len();
-        let previous = streams[stream].replace(cluster.ask(stream % 3, renewal(id)));
+        let previous = streams[number % 6].replace(cluster.ask(number % 3, renewal(id)));
         assert!(previous.is_none_or(|previous| is_renewed(&cluster, previous)));
         cluster.run_for(Duration::from_micros(500));
     }
     assert_eq!(cluster.syncs.len(), 3);
     let most = cluster.syncs.values().max().unwrap();
-    assert!(*most <= 70, "{:?}", cluster.syncs);
+    assert!(*most <= 60, "{:?}", cluster.syncs);
 }
 
 #[test]
-fn a_lone_renewal_is_not_delayed() {
-    let (mut cluster, _, id) = with_lease(2, 10_000);
-    for machine in 0..3 {
-        cluster.call(machine, put("k", "v")).outcome.unwrap();
-        let token = cluster.ask(machine, renewal(id));
-        cluster.run_for(AT_ONCE);
-        assert!(is_renewed(&cluster, token));
-        cluster.run_for(Duration::from_millis(20));
+fn a_lease_outlasts_a_stall_of_all_disks_and_then_ends() {
+    let mut alone = Cluster::new(vec![config(1, &[])], 2);
+    alone.start(0);
+    alone.run_until("it is ready", Cluster::all_ready);
+    for (mut cluster, nodes) in [(alone, 1), (Cluster::ready(2), 3)] {
+        let id = granted(&cluster.call(
+            0,
+            write(&Command::GrantLease {
+                id: None,
+                ttl_ms: 5_000,
+            }),
+        ));
+        (0..nodes).for_each(|machine| cluster.stall_disk(machine));
+        cluster.ask(0, put("under", "way"));
+        for second in 0..12 {
+            cluster.run_for(SECOND);
+            assert!(is_renewed_at_once(&mut cluster, second % nodes, id), "{second}");
+            assert!(
+                lease(&mut cluster, (second + 1) % nodes, id)
+                    .unwrap()
+                    .remaining_ms
+                    > 4_900
+            );
+        }
+        (0..nodes).for_each(|machine| cluster.resume_disk(machine));
+        cluster.run_for(4 * SECOND);
+        assert!((900..1_050).contains(&remaining_ms(&mut cluster, id)));
+        cluster.run_for(SECOND * 11 / 10);
+        assert_eq!(lease(&mut cluster, 0, id), None);
     }
 }
 
 #[test]
-fn a_client_that_renews_one_lease_after_the_other_keeps_its_rate() {
-    let (mut cluster, leader, id) = with_lease(3, 10_000);
-    let mut time_of = |request: Request| {
-        let begun = cluster.now;
-        for _ in 0..2_000 {
-            cluster.call(leader, request.clone()).outcome.unwrap();
-        }
-        cluster.now.since(begun)
-    };
-    let (puts, renewals) = (time_of(put("k", "v")), time_of(renewal(id)));
-    assert!(renewals < puts * 5 / 4, "{renewals:?}, {puts:?}");
+fn a_power_cut_forgets_no_renewal_and_prolongs_no_lease_by_more_than_a_minute() {
+    let (mut cluster, leader, idle) = with_lease(3, 3_600_000);
+    cluster.run_for(100 * SECOND);
+    let id = granted(&cluster.call(
+        0,
+        write(&Command::GrantLease {
+            id: None,
+            ttl_ms: 600_000,
+        }),
+    ));
+    (0..3).for_each(|machine| cluster.stall_disk(machine));
+    cluster.run_for(30 * SECOND);
+    assert!(is_renewed_at_once(&mut cluster, leader, id));
+    assert!(
+        !is_renewed_at_once(&mut cluster, leader, idle),
+        "its last renewal is too old"
+    );
+    (0..3).for_each(|machine| cluster.kill(machine));
+    (0..3).for_each(|machine| cluster.resume_disk(machine));
+    (0..3).for_each(|machine| cluster.start(machine));
+    assert!(remaining_ms(&mut cluster, id) > 599_900);
+    assert!(remaining_ms(&mut cluster, idle) <= 3_500_000);
 }
 
 #[test]
-fn a_hundred_clients_that_wait_for_each_answer_keep_their_rate_and_share_syncs() {
-    const REQUESTS: usize = 2_000;
-    let (mut cluster, leader, id) = with_lease(7, 10_000);
-    // The clients share a processor, so their requests arrive during most of an interval.
-    let mut steps_of = |request: Request| {
-        cluster.run_for(Duration::from_millis(20));
-        cluster.syncs.clear();
-        let (mut clients, mut sent, mut steps) = ([None; 100], 0, 0);
-        while sent < REQUESTS {
-            let client = &mut clients[sent % 100];
-            if client.is_none_or(|token| cluster.answer(token).is_some_and(|last| last.outcome.is_ok())) {
-                *client = Some(cluster.ask(leader, request.clone()));
-                sent += 1;
-            }
-            cluster.run_for(Duration::from_micros(90));
-            steps += 1;
-            assert!(steps < 10 * REQUESTS, "a request has failed");
-        }
-        (steps, cluster.syncs[&leader])
-    };
-    let ((puts, _), (renewals, syncs)) = (steps_of(put("k", "v")), steps_of(renewal(id)));
-    assert!(renewals <= puts * 21 / 20, "{renewals}, {puts}");
-    assert!(syncs <= REQUESTS / 40, "{syncs}");
-}
-
-#[test]
-fn another_write_takes_the_gathered_renewals_along_in_order() {
+fn an_election_renews_only_the_leases_whose_renewals_the_log_lacks() {
     let (mut cluster, leader, id) = with_lease(4, 10_000);
-    let token = second_renewal(&mut cluster, leader, id);
+    let other = granted(&cluster.call(
+        0,
+        write(&Command::GrantLease {
+            id: None,
+            ttl_ms: 10_000,
+        }),
+    ));
+    assert!(is_renewed_at_once(&mut cluster, leader, other));
+    cluster.run_for(6 * SECOND);
+    assert!(is_renewed_at_once(&mut cluster, leader, id));
+    cluster.kill(leader);
+    assert!(remaining_ms(&mut cluster, id) > 9_900);
+    assert!((3_900..4_600).contains(&remaining_ms(&mut cluster, other)));
+}
+
+#[test]
+fn the_log_answers_while_a_voter_is_silent() {
+    let (mut cluster, leader, id) = with_lease(5, 10_000);
+    cluster.isolate((leader + 1) % 3);
+    let token = cluster.ask(leader, renewal(id));
+    cluster.run_for(AT_ONCE);
     assert!(cluster.answer(token).is_none());
-    let revoke = write(&Command::RevokeLease { id });
-    cluster.call(leader, revoke).outcome.unwrap();
+    cluster.run_for(Duration::from_millis(25));
     assert!(is_renewed(&cluster, token));
+    // Later the leader no longer asks it.
+    cluster.run_for(2 * SECOND);
+    assert!(is_renewed_at_once(&mut cluster, leader, id));
 }
 
 #[test]
-fn the_renewal_of_a_lease_that_ends_soon_is_not_delayed() {
-    let (mut cluster, leader, id) = with_lease(5, 10);
-    let token = second_renewal(&mut cluster, leader, id);
-    assert!(is_renewed(&cluster, token));
-}
-
-#[test]
-fn gathered_renewals_follow_the_leadership() {
+fn a_revoked_lease_is_not_renewed() {
     let (mut cluster, leader, id) = with_lease(6, 10_000);
-    let token = second_renewal(&mut cluster, leader, id);
+    assert!(is_renewed_at_once(&mut cluster, leader, id));
+    cluster
+        .call(leader, write(&Command::RevokeLease { id }))
+        .outcome
+        .unwrap();
+    let outcome = cluster.call(leader, renewal(id)).outcome;
+    assert_eq!(outcome, Ok(Answer::LeasesRenewed(vec![None])));
+}
+
+#[test]
+fn waiting_renewals_follow_the_leadership() {
+    let (mut cluster, leader, id) = with_lease(7, 10_000);
+    cluster.run_for(SECOND);
+    let token = cluster.ask(leader, renewal(id));
     cluster.shut_down(leader);
     cluster.wait(token);
     assert!(is_renewed(&cluster, token));
-    let successor = cluster.leader().unwrap();
-    assert_ne!(successor, leader);
-    assert!(lease(&mut cluster, successor, id).unwrap().remaining_ms > 9_990);
+    cluster.run_until("another node leads", |cluster| {
+        cluster.leader().is_some_and(|next| next != leader)
+    });
+    assert!(remaining_ms(&mut cluster, id) > 9_950);
 }

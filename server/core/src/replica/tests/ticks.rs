@@ -81,9 +81,10 @@ fn leader_changes_prolong_a_lease_only_by_the_time_without_a_leader() {
 #[test]
 fn a_restart_of_all_nodes_prolongs_a_lease_by_the_time_since_the_last_tick() {
     let (mut cluster, _, id) = with_lease(6, HOUR_MS);
-    cluster.run_for(Duration::from_secs(39));
+    // A lease that was renewed within the last minute would get its full time.
+    cluster.run_for(Duration::from_secs(99));
     (0..3).for_each(|machine| cluster.kill(machine));
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_until("all are ready", Cluster::all_ready);
-    assert_passed(&mut cluster, id, 20_000..20_600);
+    assert_passed(&mut cluster, id, 80_000..80_600);
 }

@@ -123,7 +123,7 @@ impl Writes {
     /// Forgets the work in the log, and treats the waiting writes like new ones, because this node stopped leading.
     pub(crate) fn stepped_down(&mut self) {
         let waiting = self.admission.reset();
-        self.fresh.splice(..0, waiting);
+        self.fresh.splice(..0, self.renewals.take().chain(waiting));
     }
 
     pub(crate) fn push(&mut self, write: WaitingWrite) {
@@ -148,14 +148,12 @@ impl Writes {
 
     /// Time at which a write can time out, or be tried again.
     pub(crate) fn next_deadline(&self, core: &Core) -> Time {
-        let mut next = self.next_expiry();
+        let mut next = self.next_expiry().min(self.renewals.next_deadline());
         if core.raft.leader().is_some() {
             next = next.min(self.next_retry());
         }
         if core.raft.role() == RoleName::Leader {
-            next = next
-                .min(self.admission.next_deadline())
-                .min(self.renewals.next_deadline());
+            next = next.min(self.admission.next_deadline());
         }
         next
     }
@@ -282,7 +280,6 @@ impl Writes {
         if !self.admission.is_empty() {
             self.stepped_down();
         }
-        self.fresh.splice(..0, self.renewals.take());
         if self.fresh.is_empty() && (self.parked.is_empty() || core.raft.leader().is_none()) {
             return forwarded;
         }
@@ -314,7 +311,7 @@ impl Writes {
     /// Proposes as many writes as the work in the log and the flush rate allow.
     fn admit(&mut self, core: &mut Core, now: Time, flush: Option<FlushRate>, out: &mut Outbox) {
         let mut batch = self.take_batch(now);
-        self.renewals.gather(core, now, &mut batch);
+        self.renewals.promise(core, now, &mut batch, out);
         let version = core.members.version();
         for write in batch.extract_if(.., |write| write.command.cluster_version() > version) {
             out.answer(write.ticket, core.version_too_low(&write.command));
@@ -368,7 +365,7 @@ impl Writes {
         let authors = proposals::of_authors(&batch, apart, stamp, core.members.version());
         let before_first = u64::from(authors.is_some());
         proposals.splice(..0, authors);
-        match core.raft.propose(now, proposals) {
+        match core.propose(now, proposals) {
             Ok(mut first) => {
                 // All nodes admit requests by their applied users.
                 if batch
@@ -506,6 +503,7 @@ impl Writes {
 
     /// Ends the writes that have timed out.
     pub(crate) fn poll(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+        self.renewals.poll(core, now, out);
         for write in self.take_expired_parked(now) {
             out.answer(write.ticket, core.no_leader_in_time());
         }

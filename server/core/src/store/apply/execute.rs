@@ -27,7 +27,7 @@ impl Store {
         // A session must not store this refusal: the retry is admitted anew.
         if let Err(refusal) = self
             .auth()
-            .check_guard(&self.tables.leases, entry, command)
+            .check_guard(&self.tables.leases, &entry.payload, command)
             .and_then(|()| self.tables.hold.check_hold(command))
         {
             return Some(Err(refusal));

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use raftkv_protocol::archive::{ChangeCursor, Digests, Moment, Source};
 use raftkv_protocol::internal::{Holdings, HoldingsQuestion};
-use raftkv_protocol::{Hold, LeaseId, LeaseState, Revision};
+use raftkv_protocol::{Command, Hold, LeaseId, LeaseState, Revision, decode_command};
 use raftkv_raft::Entry;
 
 use super::machine::Store;
@@ -14,6 +14,7 @@ use crate::store::reads::scrub::{ScrubJob, ScrubNumber, ScrubWanted};
 use crate::store::reads::state::MemoryView;
 use crate::store::tables::auth::AuthState;
 use crate::store::tables::holdings::LeaseCallers;
+use crate::store::tables::leases::LeaseTimes;
 
 impl Store {
     /// Takes a snapshot of the memtables.
@@ -124,6 +125,31 @@ impl Store {
     #[must_use]
     pub fn leases_after(&self, id: LeaseId, now_us: u64) -> Vec<LeaseState> {
         self.tables.leases.leases_after(id, self.lease_time(now_us))
+    }
+
+    /// The leases that a renewal names; `None` for one that does not exist. Returns `None` if the command is no plain
+    /// renewal, or would be refused.
+    pub(crate) fn renewed_by(&self, payload: &[u8]) -> Option<Vec<(LeaseId, Option<LeaseTimes>)>> {
+        let (command, leases) = (decode_command(payload).ok()?, &self.tables.leases);
+        let Command::RenewLeases { ids } = &command else {
+            return None;
+        };
+        let is_allowed = self.hold().is_none() && self.auth().check_guard(leases, payload, &command).is_ok();
+        let found = |id: &LeaseId| match leases.get(*id) {
+            Some(lease) => Some((*id, Some(lease.times()?))),
+            None => Some((*id, None)),
+        };
+        is_allowed.then(|| ids.iter().map(found).collect())?
+    }
+
+    /// All leases that can have a promise.
+    pub(crate) fn lease_times(&self) -> impl Iterator<Item = (LeaseId, LeaseTimes)> {
+        let all = self
+            .tables
+            .leases
+            .after(LeaseId(0))
+            .filter(|_| self.hold().is_none());
+        all.filter_map(|(id, lease)| Some((id, lease.times()?)))
     }
 
     /// Log time from which the remaining time of leases counts; `None` during a hold.

@@ -36,7 +36,20 @@ pub(in crate::store) struct StoredLease {
     pub(in crate::store) caller: Option<Owner>,
 }
 
+/// The time to live of a lease, and the log time from which it counts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaseTimes {
+    pub(crate) ttl_ms: u64,
+    pub(crate) renewed_us: u64,
+}
+
 impl StoredLease {
+    /// `None`: an import has shortened the lease, so that it begins before the log.
+    pub(in crate::store) fn times(self) -> Option<LeaseTimes> {
+        let (ttl_ms, renewed_us) = (self.ttl_ms, self.deadline_us.checked_sub(self.ttl_ms * 1000)?);
+        Some(LeaseTimes { ttl_ms, renewed_us })
+    }
+
     /// The client that the lease with this id is charged to.
     pub(super) fn holder(self, id: LeaseId) -> Option<Owner> {
         self.caller.or(Owner::of_lease(id))

@@ -1,9 +1,9 @@
-//! The invariant I42, from what the world knows.
+//! The invariants I42 and I43, from what the world knows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_core::membership::Membership;
-use raftkv_protocol::{Address, ClusterId};
+use raftkv_protocol::{Address, ClusterId, Header, Revision};
 
 use super::SECOND;
 use super::site::{Site, address};
@@ -32,6 +32,11 @@ pub(super) struct Checks {
     whole_since: Option<Micros>,
     /// The nodes that have acknowledged a write in the present calm, with their clusters and members.
     writers: BTreeMap<usize, (Option<ClusterId>, Vec<Address>)>,
+    /// The machine that runs a known copy.
+    pub(super) copy: Option<usize>,
+    pub(super) lease: Option<super::renewals::Watched>,
+    /// The revisions of acknowledged writes; `None`: the faults of this run can lose some.
+    pub(super) revisions: Option<BTreeSet<Revision>>,
 }
 
 impl Checks {
@@ -143,6 +148,29 @@ impl Site {
                 self.violate("I42", Some(slot), what);
             }
             None => drop(checks.writers.insert(slot, (cluster, members))),
+        }
+    }
+
+    /// A known copy takes no part.
+    pub(super) fn check_voter(&mut self, slot: usize) {
+        if self.checks.copy == Some(slot) {
+            self.violate(
+                "I43",
+                Some(slot),
+                "takes part, although it has run beside its original",
+            );
+        }
+    }
+
+    /// A write that is lost leaves its revision to another.
+    pub(super) fn check_revision(&mut self, slot: usize, header: &Header) {
+        let revisions = self.checks.revisions.as_mut();
+        if revisions.is_some_and(|revisions| !revisions.insert(header.revision)) {
+            self.violate(
+                "I43",
+                Some(slot),
+                format!("acknowledges revision {} again", header.revision),
+            );
         }
     }
 

@@ -1,15 +1,18 @@
-//! Can nodes that lose their disks found a second cluster? (R102, I42)
-//!
-//! The main world keeps a majority of one cluster alive. This one has no such limit, and so checks less. A cluster grows
-//! from its founders, with the flags of the manual, of kubeadm or of the chart. Then any of its nodes are wiped, killed
-//! and cut off, while a client writes to every leader. The replicas are real; their logs are in memory.
+//! A smaller world for faults that the main one cannot have, because it keeps a majority of one cluster alive, or that it
+//! meets too rarely. It checks less. The replicas are real; their logs are in memory. A client writes to every leader.
 //!
 //! ```text
-//! site.rs    machines, their flags, and the network
-//! checks.rs  the invariant
+//! losses.rs       Can nodes that lose their disks found a second cluster?
+//! directories.rs  Can a copy of a directory pass for a move, or the reverse?
+//! renewals.rs     Does a lease outlive a renewal that no disk has?
+//! site.rs         machines, their flags, and the network
+//! checks.rs       the invariants of the first two
 //! ```
 
 mod checks;
+mod directories;
+mod losses;
+mod renewals;
 mod site;
 
 use fastrand::Rng;
@@ -21,22 +24,25 @@ use super::random::{Stream, stream};
 use super::run::{Options, Outcome, Statistics, guarded};
 
 /// The planted bugs that only this world can find.
-pub(super) const MUTANTS: [&str; 2] = [
+pub(super) const MUTANTS: [&str; 11] = [
+    "entries_overtake_promises",
+    "new_leader_forgets_promises",
+    "promises_stamped_after_a_pause",
+    "renewal_answered_before_all_voters_know",
+    "restarted_leader_trusts_its_log",
+    "takeover_keeps_the_time_since_the_last_entry",
+    "copy_forgotten_by_the_members",
+    "copy_ignores_its_original",
+    "copy_inferred_from_announcements",
     "founded_beside_known_members",
     "second_cluster_of_several_serves_on",
 ];
-
-/// One of this many seeds has a run of this world.
-const EVERY: u64 = 4;
 
 const SECOND: Micros = 1_000_000;
 
 /// Runs the world of a seed, if it has one.
 #[must_use]
 pub fn run_founding(seed: u64, options: Options) -> Option<Outcome> {
-    if !seed.is_multiple_of(EVERY) || options.mutant.is_some_and(|name| !MUTANTS.contains(&name)) {
-        return None;
-    }
     let mut rng = stream(seed, Stream::Founding, 0);
     // Only five nodes can have two founders beside a majority of others.
     let size = rng.usize(2..=6).min(5);
@@ -44,6 +50,13 @@ pub fn run_founding(seed: u64, options: Options) -> Option<Outcome> {
         0 | 1 => Flags::Manual(rng.usize(1..=size.div_ceil(2))),
         2 | 3 => Flags::Kubeadm,
         _ => Flags::Chart(rng.usize(1..=size)),
+    };
+    let few = [1, 3, 3, 3, 5][(seed / 8 % 5) as usize];
+    let (flags, size, story): (_, _, fn(&mut Site, &mut Rng)) = match seed % 8 {
+        0 | 4 => (flags, size, losses::story),
+        1 => (Flags::Manual(3), 3, directories::story),
+        2 | 6 => (Flags::Manual(few), few, renewals::story),
+        _ => return None,
     };
     let mut site = Site::new(flags, size, rng.fork(), options.trace);
     let (panic, marks) = guarded(options.mutant, || story(&mut site, &mut rng));
@@ -63,43 +76,4 @@ pub fn run_founding(seed: u64, options: Options) -> Option<Outcome> {
         },
         swept_disk_calls: Vec::new(),
     })
-}
-
-fn story(site: &mut Site, rng: &mut Rng) {
-    site.grow();
-    let all = 0..site.machines.len();
-    for _ in 0..rng.usize(1..=6) {
-        let struck: Vec<usize> = match rng.u8(..4) {
-            0 => all.clone().collect(),
-            1 => all.clone().filter(|_| rng.bool()).collect(),
-            _ => (0..site.flags.founders()).collect(),
-        };
-        match rng.u8(..8) {
-            0 => struck.iter().for_each(|slot| site.kill(*slot)),
-            1 | 2 => site.cut_off(&struck),
-            3 => site.cut_off(&[]),
-            _ => {
-                let keeps_directory = rng.u8(..3) == 0;
-                struck.iter().for_each(|slot| site.wipe(*slot, keeps_directory));
-                // Otherwise the survivors mostly call in time, and no second cluster begins.
-                if rng.bool() {
-                    site.cut_off(&struck);
-                }
-            }
-        }
-        let mut order: Vec<usize> = all.clone().collect();
-        rng.shuffle(&mut order);
-        for slot in order {
-            let longest = [1000, SECOND / 2, 3 * SECOND][rng.usize(..3)];
-            if site.machines[slot].node.is_none() && rng.u8(..8) > 0 {
-                site.run_for(rng.u64(..longest));
-                site.start(slot);
-            }
-        }
-        site.run_for(rng.u64(..2 * SECOND));
-    }
-    site.cut_off(&[]);
-    all.for_each(|slot| site.start(slot));
-    site.run_for(checks::GRACE_US + 2 * SECOND);
-    site.check_end();
 }

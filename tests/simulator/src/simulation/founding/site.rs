@@ -17,7 +17,7 @@ use raftkv_protocol::{
     Address, CheckedCommand, ClusterId, Command, Condition, Introduction, Limits, MemberCommand, NodeId,
     NodeName, Promotion, Request,
 };
-use raftkv_raft::{self as raft, Entry, EntryKind, HardState, RoleName, Time};
+use raftkv_raft::{self as raft, Entry, EntryKind, HardState, RoleName, Term, Time};
 
 use super::SECOND;
 use super::checks::Checks;
@@ -50,7 +50,9 @@ impl Flags {
 
 #[derive(Default)]
 pub(super) struct Machine {
-    identity: u64,
+    pub(super) identity: u64,
+    /// The slot at which its directory was made, which gives it its name.
+    pub(super) home: usize,
     /// The first entry is the bootstrap entry.
     pub(super) log: Option<(HardState, Vec<Entry>)>,
     /// The members in the directories that it has moved aside.
@@ -59,6 +61,10 @@ pub(super) struct Machine {
     pub(super) node: Option<Replica>,
     pub(super) killed_at: Micros,
     is_cut_off: bool,
+    /// The writes that wait for its disk; `None`: that does not stall.
+    stalled: Option<Vec<raft::Write>>,
+    /// Each message that it sends is late by up to this time.
+    pub(super) lag_us: Micros,
 }
 
 pub(super) struct Site {
@@ -69,8 +75,8 @@ pub(super) struct Site {
     pub(super) checks: Checks,
     pub(super) trace: Trace,
     rng: Rng,
-    /// All links have it, so they keep the order of messages.
-    delay_us: Micros,
+    /// All links have it, so they keep the order of messages unless their sender lags.
+    pub(super) delay_us: Micros,
     /// Number of nodes that are deployed.
     deployed: usize,
     in_flight: BTreeMap<(Micros, u64), (usize, Input)>,
@@ -90,7 +96,7 @@ fn name(slot: usize) -> NodeName {
 }
 
 impl Machine {
-    fn membership(&self) -> Option<Membership> {
+    pub(super) fn membership(&self) -> Option<Membership> {
         let mut entries = self.log.as_ref()?.1.iter();
         let last = entries.rfind(|entry| entry.kind == EntryKind::Configuration)?;
         Membership::decode(&last.payload).ok()
@@ -135,7 +141,8 @@ impl Machine {
 
 impl Site {
     pub(super) fn new(flags: Flags, size: usize, mut rng: Rng, out: Option<Box<dyn Write>>) -> Site {
-        let machine = |_| Machine {
+        let machine = |home| Machine {
+            home,
             identity: rng.u64(1..),
             ..Machine::default()
         };
@@ -159,7 +166,7 @@ impl Site {
         site
     }
 
-    fn note(&mut self, slot: Option<usize>, what: Traced, text: String) {
+    pub(super) fn note(&mut self, slot: Option<usize>, what: Traced, text: String) {
         let words = [mix_bytes(0, text.as_bytes()), 0];
         self.trace.note(self.now, slot, what, words, || text);
     }
@@ -189,8 +196,10 @@ impl Site {
     }
 
     fn settings(&self, slot: usize) -> ReplicaSettings {
+        let home = self.machines[slot].home;
+        let peer = |other| (name(other), address(if other == home { slot } else { other }));
         let (listed, joined) = match self.flags {
-            Flags::Manual(founders) if slot < founders => (founders, 0),
+            Flags::Manual(founders) if home < founders => (founders, 0),
             Flags::Manual(_) => (0, 1),
             Flags::Kubeadm => (0, slot),
             Flags::Chart(_) => (self.deployed, 0),
@@ -198,11 +207,11 @@ impl Site {
         let join: Vec<_> = (0..joined).map(|other| address(other).to_string()).collect();
         let config = NodeConfig {
             introduction: Introduction {
-                name: name(slot),
+                name: name(home),
                 identity: NodeId(self.machines[slot].identity),
                 address: address(slot),
                 http: None,
-                peers: (0..listed).map(|other| (name(other), address(other))).collect(),
+                peers: (0..listed).map(peer).collect(),
                 heard: Vec::new(),
                 formed: None,
             },
@@ -256,6 +265,7 @@ impl Site {
         }
         self.note(Some(slot), Traced::Stop, "killed".to_owned());
         self.machines[slot].killed_at = self.now;
+        self.machines[slot].stalled.iter_mut().for_each(Vec::clear);
         self.checks.note_fault(self.now);
         self.checks.note_silence(slot, true);
         for other in (0..self.machines.len()).filter(|other| *other != slot) {
@@ -304,18 +314,47 @@ impl Site {
                 self.poll(slot);
             } else if self.next_request <= self.now {
                 self.next_request = self.now + REQUEST_INTERVAL_US;
-                let put = Command::Put {
+                self.write(&Command::Put {
                     key: b"k",
                     value: b"v",
                     condition: Condition::Always,
                     ttl_ms: None,
-                };
-                let put = CheckedCommand::new(&put, &Limits::default()).expect("it is small");
-                self.ask_leaders(&Request::Write(put));
+                });
             } else {
                 return;
             }
         }
+    }
+
+    /// Begins or ends a stall of a disk.
+    pub(super) fn stall(&mut self, slot: usize, stalls: bool) {
+        self.note(Some(slot), Traced::Step, format!("its disk stalls: {stalls}"));
+        for write in
+            std::mem::replace(&mut self.machines[slot].stalled, stalls.then(Vec::new)).unwrap_or_default()
+        {
+            if let Some(result) = self.carry_out(slot, Effect::Write(write)) {
+                self.sequence += 1;
+                self.in_flight
+                    .insert((self.now, self.sequence), (slot, result.into()));
+            }
+        }
+    }
+
+    pub(super) fn leader(&self) -> Option<(usize, Term)> {
+        let leads = |(slot, machine): (usize, &Machine)| {
+            let raft = machine.node.as_ref()?.raft()?;
+            (raft.role() == RoleName::Leader).then(|| (slot, raft.term()))
+        };
+        self.machines
+            .iter()
+            .enumerate()
+            .filter_map(leads)
+            .max_by_key(|(_, term)| *term)
+    }
+
+    pub(super) fn write(&mut self, command: &Command<'_>) {
+        let command = CheckedCommand::new(command, &Limits::default()).expect("it is small");
+        self.ask_leaders(&Request::Write(command));
     }
 
     fn ask_leaders(&mut self, request: &Request) {
@@ -352,7 +391,10 @@ impl Site {
         node.poll(Time(self.now), &mut outputs);
         if !node.mode().votes {
             self.checks.note_silence(slot, true);
+        } else {
+            self.check_voter(slot);
         }
+        self.check_lease(slot);
         let mut results = Vec::new();
         for output in outputs {
             match output {
@@ -375,7 +417,7 @@ impl Site {
         }
     }
 
-    /// Carries out an effect. The disk answers at once, and no run is long enough for a flush.
+    /// Carries out an effect. The disk answers at once unless it stalls, and no run is long enough for a flush.
     fn carry_out(&mut self, slot: usize, effect: Effect) -> Option<Event> {
         match effect {
             Effect::Send { to, message } => self.send(slot, &to, Message::Peer(message)),
@@ -391,6 +433,10 @@ impl Site {
                 return Some(Event::LogCreated);
             }
             Effect::Write(write) => {
+                if let Some(waiting) = &mut self.machines[slot].stalled {
+                    waiting.push(write);
+                    return None;
+                }
                 let (hard_state, entries) = self.machines[slot].log.as_mut()?;
                 *hard_state = write.hard_state;
                 entries.retain(|entry| write.truncate_from.is_none_or(|from| entry.id.index < from));
@@ -404,7 +450,9 @@ impl Site {
                 return Some(Event::Fetched { fetch, entries });
             }
             Effect::Answer { token, response } => {
-                let asked_at = self.writes.remove(&token).filter(|_| response.outcome.is_ok())?;
+                let (asked_at, answer) = self.writes.remove(&token).zip(response.outcome.as_ref().ok())?;
+                self.note_lease(slot, answer, asked_at);
+                self.check_revision(slot, &response.header);
                 self.check_write(slot, response.header.cluster, asked_at);
             }
             Effect::LogEvent(event) => self.note(Some(slot), Traced::LogEvent, format!("{event:?}")),
@@ -426,8 +474,12 @@ impl Site {
         let is_cut = self.machines[from].is_cut_off != self.machines[to].is_cut_off;
         if !is_cut && self.rng.u8(..100) >= self.loss_percent {
             self.sequence += 1;
-            self.in_flight
-                .insert((self.now + self.delay_us, self.sequence), (to, input));
+            let lag_us = match self.machines[from].lag_us {
+                0 => 0,
+                most => self.rng.u64(..most),
+            };
+            let arrival = self.now + self.delay_us + lag_us;
+            self.in_flight.insert((arrival, self.sequence), (to, input));
         }
     }
 }

@@ -24,6 +24,7 @@
 //! archive.rs    pages of an archive
 //! replay.rs     replay of another store
 //! tenure.rs     transactions, leases, sessions
+//! renewals.rs   renewals that are answered before the log has them
 //! watches.rs    watch events
 //! sights.rs     what clients may see, and the state after a restart
 //! states.rs     state in memory and on disk
@@ -41,6 +42,7 @@ mod messages;
 mod pages;
 mod recovered;
 mod rejoins;
+mod renewals;
 mod replay;
 mod roster;
 mod sights;
@@ -154,6 +156,7 @@ pub(crate) struct Observer {
     shown_index: u64,
     /// Copies of the proposals of tenants.
     copies: HashMap<ProposalId, tenure::Copies>,
+    renewals: renewals::Renewals,
     timekeeping: Timekeeping,
     /// Term and revision of the last trim of history.
     trim: Option<(raftkv_raft::Term, raftkv_protocol::Revision)>,
@@ -204,6 +207,7 @@ impl Observer {
             shown_revision: 1,
             shown_index: 0,
             copies: HashMap::new(),
+            renewals: renewals::Renewals::default(),
             timekeeping,
             trim: None,
             is_write_decided: false,

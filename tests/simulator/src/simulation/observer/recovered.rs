@@ -152,6 +152,7 @@ impl Observer {
         self.acknowledged.clear();
         self.failed_attempts.clear();
         self.trim = None;
+        self.renewals = super::renewals::Renewals::default();
         for copies in self.copies.values_mut() {
             copies.failed = 0;
         }

@@ -131,6 +131,11 @@ impl Observer {
             let Some(drift_ppm) = self.timekeeping.drift_ppm else {
                 continue;
             };
+            if let Some(id) = ended.lease {
+                self.renewals
+                    .expired(id, self.model.index(), ended.ttl_ms, ended.at.seen_us);
+                self.check_renewed(id);
+            }
             let ttl_us = ended.ttl_ms * 1000;
             let drift_us = ttl_us * drift_ppm / 1_000_000 + 1;
             let (at, renewed) = (ended.at, ended.renewed);

@@ -1,103 +1,203 @@
-//! Gathers renewals of leases on the leader, so that many of them share one sync.
+//! Answers renewals of leases from memory (R106). `shared/promises.rs` brings them into the log.
 //!
-//! Renewals cause one log write per [`INTERVAL`] or [`FULL_BATCH`], and are included in that of any other write. A lone
-//! renewal is therefore proposed at once. The delay does not affect safety: a renewal is stamped when it is
-//! proposed, and acknowledged when it is committed.
+//! ```text
+//! leader ──Promises(round)──► all members      each notes them, if it follows that leader in that term
+//! leader ◄──PromisesNoted──── all voters       the clients get their answers
+//! ```
+//! The answers also show that no other leader was elected before the requests arrived, as for a read. If one is missing,
+//! the clients get their answers when the log has the renewals. A renewal that cannot be promised is an ordinary write.
 
-use std::time::Duration;
+use std::collections::VecDeque;
 
-use raftkv_protocol::{Command, LeaseId, decode_command};
-use raftkv_raft::Time;
-use raftkv_raft::simulation::mark;
+use raftkv_protocol::internal::{NodeMessage, Promises};
+use raftkv_protocol::{Answer, Lane, NodeId};
+use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::{self as raft, Term, Time};
 
-use super::WaitingWrite;
+use super::{WaitingWrite, Writes};
 use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::promises::Promise;
 
-/// Minimum interval between log writes for renewals alone, and so the maximum delay.
-const INTERVAL: Duration = Duration::from_millis(16);
-
-/// Number of requests that are proposed without further delay. Clients that wait for each answer send no more
-/// requests than they are, so a larger batch would limit them to one renewal per [`INTERVAL`].
-const FULL_BATCH: usize = 48;
-
-/// A renewal is not delayed if its lease or its request has less time left.
-const URGENT_WITHIN: Duration = Duration::from_millis(250);
-
-/// Number of consecutive futile intervals after which renewals are not delayed for [`PAUSE`]. An interval is
-/// futile if all requests arrive in its first half: their clients, too few for a full batch, wait for each answer.
-/// A delay would limit the rate of such clients, and they might not renew all their leases in time.
-const FUTILE_INTERVALS: u32 = 4;
-const PAUSE: Duration = Duration::from_millis(500);
-
-/// Renewals that wait for the next log write.
+/// The rounds of this leader that have no answer yet, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Renewals {
-    /// Oldest first.
-    gathered: Vec<WaitingWrite>,
-    /// Time at which the last of them arrived.
-    arrived_at: Time,
-    /// End of the present interval.
-    due: Time,
-    futile_intervals: u32,
-    paused_until: Time,
+    rounds: VecDeque<Round>,
+    last: u64,
+}
+
+#[derive(Debug)]
+struct Round {
+    id: (Term, u64),
+    log_time_us: u64,
+    /// The voters that have not noted it.
+    missing: Vec<raft::NodeId>,
+    /// The requests, each with the times to live that its answer has.
+    waiting: Vec<(WaitingWrite, Vec<Option<u64>>)>,
+    /// The first timeout of a request.
+    deadline: Time,
+}
+
+impl Round {
+    fn answer(self, core: &Core, out: &mut Outbox) {
+        for (write, times) in self.waiting {
+            out.answer(write.ticket, core.respond(Ok(Answer::LeasesRenewed(times))));
+        }
+    }
 }
 
 impl Renewals {
-    /// Takes all writes of `batch` if they are renewals that can wait. Otherwise puts the gathered ones first.
-    pub(super) fn gather(&mut self, core: &Core, now: Time, batch: &mut Vec<WaitingWrite>) {
-        if batch.is_empty() && now < self.next_deadline() {
+    /// Takes the renewals of `batch` that this leader can promise, and begins their round.
+    pub(super) fn promise(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        batch: &mut Vec<WaitingWrite>,
+        out: &mut Outbox,
+    ) {
+        let (mut leases, mut times) = (Vec::new(), Vec::new());
+        let is_promised = |write: &mut WaitingWrite| {
+            let effort = write.command.effort();
+            // A write in a session also renews that.
+            let is_plain = effort.lane == Lane::Renewals && write.command.once().is_none();
+            if !is_plain || !core.can_promise(now, effort.steps.into()) {
+                return false;
+            }
+            let renewed = core.store.renewed_by(write.command.encoded()).unwrap_or_default();
+            let existing = || renewed.iter().filter_map(|(id, lease)| Some((*id, (*lease)?)));
+            if existing().next().is_none()
+                || !existing().all(|(id, lease)| core.is_promisable(now, id, lease))
+            {
+                return false;
+            }
+            for (id, lease) in existing() {
+                core.promise(now, id, lease.ttl_ms);
+                leases.push((id, lease.ttl_ms));
+            }
+            times.push(Vec::from_iter(
+                renewed.iter().map(|(_, lease)| lease.map(|lease| lease.ttl_ms)),
+            ));
+            true
+        };
+        let promised = Vec::from_iter(batch.extract_if(.., is_promised));
+        let Some(deadline) = promised.iter().map(|write| write.ticket.deadline).min() else {
             return;
+        };
+        mark("renewal promised");
+        self.last += 1;
+        let (itself, term, log_time_us) = (core.raft.id(), core.raft.term(), core.clock.now_us(now));
+        let promises = Box::new(Promises {
+            leader: NodeId(itself.0),
+            term: term.0,
+            round: self.last,
+            log_time_us,
+            leases,
+        });
+        let configuration = core.raft.configuration();
+        let members = configuration.voters.iter().chain(&configuration.learners);
+        for to in members
+            .filter(|member| **member != itself)
+            .filter_map(|member| core.address_of(*member))
+        {
+            out.send(to, NodeMessage::Promises(promises.clone()));
         }
-        let can_wait = batch.iter().all(|write| can_wait(core, now, write));
-        let has_room = self.gathered.len() + batch.len() < FULL_BATCH;
-        if can_wait && has_room && (self.paused_until..self.due).contains(&now) {
-            mark("renewal waits for others");
-            self.gathered.append(batch);
-            self.arrived_at = now;
-            return;
-        }
-        let is_futile = batch.is_empty() && self.due.since(self.arrived_at) > INTERVAL / 2;
-        self.futile_intervals = if is_futile { self.futile_intervals + 1 } else { 0 };
-        if self.futile_intervals == FUTILE_INTERVALS {
-            self.paused_until = now.after(PAUSE);
-        }
-        if can_wait || !self.gathered.is_empty() {
-            self.due = now.after(INTERVAL);
-            batch.splice(..0, self.gathered.drain(..));
+        let round = Round {
+            id: (term, self.last),
+            log_time_us,
+            missing: Vec::from_iter(
+                configuration
+                    .voters
+                    .iter()
+                    .copied()
+                    .filter(|voter| *voter != itself),
+            ),
+            waiting: promised.into_iter().zip(times).collect(),
+            deadline,
+        };
+        match round.missing.is_empty() {
+            true => round.answer(core, out),
+            false => self.rounds.push_back(round),
         }
     }
 
-    /// Time at which the gathered renewals must be proposed.
+    /// Time at which the oldest round times out.
     pub(super) fn next_deadline(&self) -> Time {
-        match self.gathered.is_empty() {
-            true => Time::NEVER,
-            false => self.due,
+        self.rounds.front().map_or(Time::NEVER, |round| round.deadline)
+    }
+
+    /// Ends the rounds that have timed out.
+    pub(super) fn poll(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+        while let Some(round) = self.rounds.pop_front_if(|round| round.deadline <= now) {
+            for (write, _) in round.waiting {
+                let why = "it timed out before all voters had noted it or a majority had stored it";
+                out.answer(write.ticket, core.unknown(why));
+            }
         }
     }
 
-    /// Removes the gathered renewals.
-    pub(super) fn take(&mut self) -> Vec<WaitingWrite> {
-        std::mem::take(&mut self.gathered)
+    /// Removes all requests. A renewal can be repeated.
+    pub(super) fn take(&mut self) -> impl Iterator<Item = WaitingWrite> + use<> {
+        let waiting = std::mem::take(&mut self.rounds)
+            .into_iter()
+            .flat_map(|round| round.waiting);
+        waiting.map(|(write, _)| write)
     }
 }
 
-/// Returns whether `write` is a renewal that is not urgent.
-fn can_wait(core: &Core, now: Time, write: &WaitingWrite) -> bool {
-    let Some(ids) = renewed_by(write.command.encoded()) else {
-        return false;
-    };
-    let now_us = core.log_time_now_us(now);
-    let ends_soon = |id: LeaseId| {
-        let lease = core.store.lease_with_keys(id, now_us, &[], 0);
-        lease.is_some_and(|lease| Duration::from_millis(lease.remaining_ms) < URGENT_WITHIN)
-    };
-    write.ticket.deadline.since(now) >= URGENT_WITHIN && !ids.into_iter().any(ends_soon)
+impl Writes {
+    /// Handles the answer of a member to a round.
+    pub(crate) fn promises_noted(&mut self, core: &Core, member: NodeId, id: (Term, u64), out: &mut Outbox) {
+        let rounds = &mut self.renewals.rounds;
+        let Ok(place) = rounds.binary_search_by_key(&id, |round| round.id) else {
+            return;
+        };
+        rounds[place].missing.retain(|voter| voter.0 != member.0);
+        if rounds[place].missing.is_empty() || mutant("renewal_answered_before_all_voters_know") {
+            rounds.remove(place).expect("it was found").answer(core, out);
+        }
+    }
+
+    /// Answers the rounds that this leader's store has.
+    pub(crate) fn answer_renewals(&mut self, core: &Core, out: &mut Outbox) {
+        let is_applied = |round: &mut Round| {
+            round.id.0 == core.raft.term() && round.log_time_us < core.store.log_time_us()
+        };
+        while let Some(round) = self.renewals.rounds.pop_front_if(is_applied) {
+            mark("promise answered by the log");
+            round.answer(core, out);
+        }
+    }
 }
 
-fn renewed_by(command: &[u8]) -> Option<Vec<LeaseId>> {
-    match decode_command(command).ok()? {
-        Command::RenewLeases { ids } => Some(ids),
-        Command::Once { command, .. } => renewed_by(command),
-        _ => None,
+impl Core {
+    /// Notes the promises of this node's leader, and answers it.
+    pub(crate) fn note_promises(&mut self, promises: &Promises, out: &mut Outbox) {
+        let (leader, term) = (raft::NodeId(promises.leader.0), Term(promises.term));
+        let follows = (self.raft.leader(), self.raft.term()) == (Some(leader), term);
+        if !self.mode().votes || !follows {
+            return;
+        }
+        for &(id, ttl_ms) in &promises.leases {
+            let log_time_us = promises.log_time_us;
+            self.promises.note(
+                id,
+                Promise {
+                    term,
+                    log_time_us,
+                    ttl_ms,
+                },
+            );
+        }
+        if let Some(to) = self.address_of(leader) {
+            let (identity, term, round) = (self.config.introduction.identity, term.0, promises.round);
+            out.send(
+                to,
+                NodeMessage::PromisesNoted {
+                    identity,
+                    term,
+                    round,
+                },
+            );
+        }
     }
 }

@@ -85,10 +85,10 @@ impl AuthState {
     pub(in crate::store) fn check_guard(
         &self,
         table: &Leases,
-        entry: &Entry,
+        payload: &[u8],
         command: &Command<'_>,
     ) -> Result<(), Failure> {
-        let (guard, _) = split_guard(&entry.payload).expect("the command was decoded");
+        let (guard, _) = split_guard(payload).expect("the command was decoded");
         let Some(guard) = guard else {
             return match needs_guard(command) {
                 true => self.confirm(&Guard::Local),

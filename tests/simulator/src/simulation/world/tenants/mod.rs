@@ -18,7 +18,9 @@ pub(super) mod users;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use fastrand::Rng;
-use raftkv_protocol::{Answer, ErrorCode, LeaseId, LeaseQuery, Once, Request, Response, SessionId};
+use raftkv_protocol::{
+    Answer, ErrorCode, LeaseId, LeaseQuery, Once, Request, Response, SessionId, decode_command,
+};
 use raftkv_raft::Stamp;
 
 use super::clients::Reply;
@@ -326,6 +328,15 @@ impl World {
             matches!(&response.outcome, Err(failure) if failure.message.ends_with("cluster-version raise"));
         match (&sent.request, sent.proposal()) {
             (_, Some(proposal)) if needs_raise => self.observer.proposal_failed(proposal),
+            (Request::Write(command), Some(proposal))
+                if sent.call == Call::Renew && command.once().is_none() =>
+            {
+                let ids = decode_command(command.encoded())
+                    .expect("it was checked")
+                    .used_leases();
+                self.observer
+                    .renewal_answered(by, (proposal, &ids), sent.floor, response);
+            }
             (_, Some(proposal)) => self
                 .observer
                 .proposal_answered(by, proposal, sent.floor, response),

@@ -1,4 +1,4 @@
-/* Holds each sync of the thread `flush` while the file that HANGING_FLUSH names exists. For LD_PRELOAD. */
+/* Holds each sync of the threads whose names contain HANGING_THREAD, while the file HANGING_SWITCH exists. For LD_PRELOAD. */
 #include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
@@ -8,7 +8,7 @@
 static int sync_after_hang(long call, int file) {
     char thread[16] = "";
     prctl(PR_GET_NAME, thread);
-    while (strcmp(thread, "flush") == 0 && access(getenv("HANGING_FLUSH"), F_OK) == 0) usleep(20000);
+    while (strstr(thread, getenv("HANGING_THREAD")) && access(getenv("HANGING_SWITCH"), F_OK) == 0) usleep(20000);
     return syscall(call, file);
 }
 

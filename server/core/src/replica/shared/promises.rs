@@ -1,0 +1,262 @@
+//! Renewals of leases that are answered before the log has them (R106), so that they wait for no disk.
+//!
+//! Such a renewal is a *promise*. All voters note it in memory before its client gets the answer; `writing/writes/renewals.rs`
+//! has that exchange. Two rules bring it into the log before its lease can end:
+//!
+//! 1. The leader proposes its promises before any other entry, and after [`INTERVAL`] at the latest.
+//! 2. A new leader first applies its log, and renews each lease that can have a promise beyond it. It knows those leases,
+//!    unless it has restarted.
+//!
+//! So each entry with a later log time follows the renewal, and a node forgets a promise when it has applied such an entry.
+//! `docs/rules.md` has the argument.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftkv_protocol::{
+    CheckedCommand, ClusterVersion, Command, Guard, LeaseId, LeaseState, Limits, MAX_TXN_KEYS,
+};
+use raftkv_raft::simulation::{mark, mutant, planted};
+use raftkv_raft::{EntryId, EntryKind, Proposal, ProposeError, RoleName, Stamp, Term, Time};
+
+use super::core::Core;
+use crate::store::LeaseTimes;
+
+/// Time for which promises gather for one entry.
+const INTERVAL: Duration = Duration::from_millis(20);
+const INTERVAL_US: u64 = INTERVAL.as_micros() as u64;
+
+/// Number of promises within one [`INTERVAL`]. Further renewals take their turn like other writes, so that a flood of them
+/// delays nobody.
+const MOST_PER_INTERVAL: usize = 4_000;
+
+/// Largest log time between a promise and the previous renewal. A restarted leader prolongs no lease by more.
+const REACH_US: u64 = 60_000_000;
+
+/// The newest promise for a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Promise {
+    pub(crate) term: Term,
+    pub(crate) log_time_us: u64,
+    /// Tells the lease from a later one with its id.
+    pub(crate) ttl_ms: u64,
+}
+
+/// The promises that this node knows.
+#[derive(Debug, Default)]
+pub(crate) struct Promises {
+    /// Whether an earlier process of this node may have noted promises.
+    pub(crate) has_restarted: bool,
+    /// The first entry of this node as a leader.
+    pub(crate) noop: Option<EntryId>,
+    noted: BTreeMap<LeaseId, Promise>,
+    /// Earliest time of the next search for promises that can be forgotten.
+    tidy_at: Time,
+    /// The term in which this node has taken over the promises of earlier leaders.
+    taken_over: Option<Term>,
+    /// This leader's promises that are not proposed yet.
+    gathered: Vec<LeaseId>,
+    /// Log time of the first of them.
+    gathered_from_us: u64,
+    /// Time at which a refused proposal of them is repeated.
+    retry_at: Time,
+    /// The number of promises until this time.
+    made: (usize, Time),
+}
+
+impl Promises {
+    pub(crate) fn note(&mut self, id: LeaseId, promise: Promise) {
+        let known = self.noted.entry(id).or_insert(promise);
+        *known = promise.max(*known);
+    }
+}
+
+impl Core {
+    /// Returns whether this leader can promise so many renewals now. All voters must be able to note them, and the store
+    /// must show all that any client has seen.
+    pub(crate) fn can_promise(&mut self, now: Time, leases: usize) -> bool {
+        if now >= self.promises.made.1 {
+            self.promises.made = (0, now.after(INTERVAL));
+        }
+        let configuration = self.raft.configuration();
+        let is_alive = |voter: &raftkv_raft::NodeId| self.is_alive(now, raftkv_protocol::NodeId(voter.0));
+        self.members.version() >= ClusterVersion::V4
+            && self.promises.taken_over == Some(self.raft.term())
+            && self.promises.made.0 + leases <= MOST_PER_INTERVAL
+            && self.has_applied_its_term()
+            && self.applied() == self.raft.commit()
+            && self.members.latest_index() <= self.applied()
+            && configuration.outgoing.is_none()
+            && configuration.voters.iter().all(is_alive)
+            && self.raft.transfer_target().is_none()
+            && self.clock.now_us(now) < self.promises_due_us()
+    }
+
+    fn has_applied_its_term(&self) -> bool {
+        let noop = self.promises.noop;
+        noop.is_some_and(|noop| noop.term == self.raft.term() && noop.index <= self.applied())
+    }
+
+    /// The log time of the present leader's last promise for a lease.
+    fn promised_at_us(&self, id: LeaseId, ttl_ms: u64) -> Option<u64> {
+        let promise = self.promises.noted.get(&id)?;
+        ((promise.term, promise.ttl_ms) == (self.raft.term(), ttl_ms)).then_some(promise.log_time_us)
+    }
+
+    /// Returns whether a lease certainly outlives the next entry of promises, and was renewed recently.
+    pub(crate) fn is_promisable(&self, now: Time, id: LeaseId, lease: LeaseTimes) -> bool {
+        let renewed_us = self
+            .promised_at_us(id, lease.ttl_ms)
+            .unwrap_or(0)
+            .max(lease.renewed_us);
+        self.clock.now_us(now) + INTERVAL_US < renewed_us + REACH_US.min(lease.ttl_ms * 1000)
+    }
+
+    /// Makes a promise, after [`Core::can_promise`] and [`Core::is_promisable`].
+    pub(crate) fn promise(&mut self, now: Time, id: LeaseId, ttl_ms: u64) {
+        let (term, log_time_us) = (self.raft.term(), self.clock.now_us(now));
+        let promises = &mut self.promises;
+        if promises.gathered.is_empty() {
+            promises.gathered_from_us = log_time_us;
+        }
+        promises.gathered.push(id);
+        promises.made.0 += 1;
+        promises.note(
+            id,
+            Promise {
+                term,
+                log_time_us,
+                ttl_ms,
+            },
+        );
+    }
+
+    /// Adds the promise for a lease to its remaining time.
+    pub(crate) fn with_promise(&self, now_us: u64, mut lease: LeaseState) -> LeaseState {
+        if let Some(renewed_us) = self.promised_at_us(lease.id, lease.ttl_ms) {
+            let passed_ms = now_us.saturating_sub(renewed_us).div_ceil(1000);
+            lease.remaining_ms = lease.remaining_ms.max(lease.ttl_ms.saturating_sub(passed_ms));
+        }
+        lease
+    }
+
+    fn promises_due_us(&self) -> u64 {
+        match self.promises.gathered.is_empty() {
+            true => u64::MAX,
+            false => self.promises.gathered_from_us + INTERVAL_US,
+        }
+    }
+
+    /// The time at which [`Core::keep_promises`] must propose.
+    pub(crate) fn promises_due(&self) -> Time {
+        match self.promises.gathered.is_empty() {
+            true => Time::NEVER,
+            false => self
+                .clock
+                .when(self.promises_due_us())
+                .max(self.promises.retry_at),
+        }
+    }
+
+    /// Proposes the promises that are due, and forgets those that the store has. Returns whether a new leader has just
+    /// become able to propose.
+    pub(crate) fn keep_promises(&mut self, now: Time) -> bool {
+        if now >= self.promises.tidy_at {
+            self.promises.tidy_at = now.after(INTERVAL);
+            self.forget_kept_promises();
+        }
+        if self.raft.role() != RoleName::Leader {
+            self.promises.gathered.clear();
+            return false;
+        }
+        if self.promises.taken_over != Some(self.raft.term()) {
+            return self.take_over_promises(now);
+        }
+        if now >= self.promises_due() && self.propose_promises(now).is_err() {
+            self.promises.retry_at = now.after(INTERVAL);
+        }
+        false
+    }
+
+    fn forget_kept_promises(&mut self) {
+        let applied_us = self.store.log_time_us();
+        self.promises
+            .noted
+            .retain(|_, promise| promise.log_time_us >= applied_us);
+    }
+
+    /// Renews the leases whose promises can be missing in the log. Returns whether that is done.
+    fn take_over_promises(&mut self, now: Time) -> bool {
+        self.promises.gathered.clear();
+        self.forget_kept_promises();
+        planted!("new_leader_forgets_promises" => self.promises.noted.clear());
+        let has_restarted = self.promises.has_restarted && !mutant("restarted_leader_trusts_its_log");
+        if self.members.version() >= ClusterVersion::V4 && (has_restarted || !self.promises.noted.is_empty())
+        {
+            if !self.has_applied_its_term() {
+                return false;
+            }
+            let (end_us, uptime) = (self.store.log_time_us(), now.since(self.started_at));
+            let may_have_promise = |(id, lease): &(LeaseId, LeaseTimes)| {
+                let is_forgotten = has_restarted && uptime < Duration::from_millis(lease.ttl_ms);
+                end_us < lease.renewed_us + REACH_US.min(lease.ttl_ms * 1000)
+                    && (is_forgotten || self.promises.noted.contains_key(id))
+            };
+            let ids = Vec::from_iter(
+                self.store
+                    .lease_times()
+                    .filter(may_have_promise)
+                    .map(|(id, _)| id),
+            );
+            if !ids.is_empty() {
+                mark("a new leader renews leases that can have promises");
+                if self.raft.propose(now, renewals(&ids, end_us)).is_err() {
+                    return false;
+                }
+                // Only the time in the log is known to end no such lease.
+                self.clock.start_at_the_last_entry(now);
+            }
+        }
+        self.promises.taken_over = Some(self.raft.term());
+        true
+    }
+
+    /// Proposes the gathered promises. Each other proposal of a leader must follow a success of this call.
+    ///
+    /// # Errors
+    /// Those of the core, or `NotLeader` if the promises of earlier leaders are not proposed yet.
+    pub(crate) fn propose_promises(&mut self, now: Time) -> Result<(), ProposeError> {
+        if self.promises.taken_over != Some(self.raft.term()) {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
+        if !self.promises.gathered.is_empty() {
+            // After a pause, the present time could end the leases before they are renewed.
+            let log_time_us = self.clock.stamp_us(now).min(self.promises_due_us());
+            planted!("promises_stamped_after_a_pause" => let log_time_us = self.clock.stamp_us(now));
+            self.promises.gathered.sort_unstable();
+            self.promises.gathered.dedup();
+            self.raft
+                .propose(now, renewals(&self.promises.gathered, log_time_us))?;
+            self.promises.gathered.clear();
+        }
+        Ok(())
+    }
+}
+
+/// Entries that renew these leases. The rights of their clients were checked for the promises.
+fn renewals(ids: &[LeaseId], log_time_us: u64) -> Vec<Proposal> {
+    let proposal = |ids: &[LeaseId]| {
+        let command = Command::RenewLeases { ids: ids.to_vec() };
+        let mut command = CheckedCommand::new(&command, &Limits::default()).expect("it is within the limits");
+        command.set_guard(&Guard::Node);
+        Proposal {
+            kind: EntryKind::Command,
+            stamp: Stamp {
+                log_time_us,
+                ..Stamp::default()
+            },
+            payload: command.encoded().clone(),
+        }
+    };
+    ids.chunks(MAX_TXN_KEYS).map(proposal).collect()
+}

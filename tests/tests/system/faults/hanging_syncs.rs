@@ -1,0 +1,101 @@
+//! Syncs that hang, in one thread or in all. A preloaded library holds them.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use raftkv_harness::{Binaries, Cluster, Deadline, Links, incompressible, ok, post, wait_for};
+
+use super::PROGRESS_SECONDS;
+
+/// Together the values are three times as large as the memtables.
+const VALUES: usize = 120;
+const VALUE_BYTES: usize = 100 << 10;
+
+fn compile_library(directory: &Path) -> PathBuf {
+    let (source, library) = (directory.join("hang.c"), directory.join("hang.so"));
+    std::fs::write(&source, include_str!("hanging_syncs.c")).expect("a file");
+    let compiled = Command::new("cc")
+        .args(["-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o"])
+        .args([&library, &source])
+        .status();
+    assert!(compiled.expect("a C compiler").success());
+    library
+}
+
+/// Starts a cluster. The syncs of a node's `thread` hang while its file exists.
+fn start(nodes: usize, flags: &[&str], thread: &str) -> (Cluster, Vec<PathBuf>) {
+    let mut cluster = Cluster::prepare_with(nodes, Links::Direct, flags);
+    let library = compile_library(cluster.directory());
+    let switches = Vec::from_iter((0..nodes).map(|node| cluster.directory().join(format!("hangs-{node}"))));
+    for (node, switch) in switches.iter().enumerate() {
+        let mut server = Command::new(&Binaries::get().server);
+        server.env("LD_PRELOAD", &library);
+        server.env("HANGING_THREAD", thread).env("HANGING_SWITCH", switch);
+        cluster.node_mut(node).start_with(server);
+    }
+    cluster.wait_until_ready();
+    (cluster, switches)
+}
+
+fn a_renewed_lease_outlasts_a_stall_of_all_disks(nodes: usize) {
+    // An election would need the disks.
+    let (cluster, switches) = start(nodes, &["--election-timeout-ms", "5000"], "");
+    let kvctl = cluster.kvctl();
+    let lease = ok(kvctl.run(&["lease", "grant", "5s"])).trim().to_owned();
+    ok(kvctl.run(&["set", "k", "v", "--lease", &lease]));
+    switches
+        .iter()
+        .for_each(|switch| std::fs::write(switch, "").expect("a file"));
+    let id = u64::from_str_radix(&lease, 16).expect("hexadecimal digits");
+    for round in 0..16 {
+        // These pauses are the length of the stall.
+        std::thread::sleep(Duration::from_millis(500));
+        let url = |path: &str| cluster.url(round % nodes, path);
+        assert_eq!(post(&url(&format!("/v1/leases/{lease}/renew")), "").status, 200);
+        let renewed = post(&url("/v3/lease/keepalive"), &format!(r#"{{"ID":"{id}"}}"#));
+        assert_eq!(renewed.body["result"]["TTL"], "5", "{renewed:?}");
+        ok(kvctl.run(&["lease", "renew", &lease]));
+    }
+    switches
+        .iter()
+        .for_each(|switch| std::fs::remove_file(switch).expect("it exists"));
+    assert_eq!(cluster.set(0, "after", "the stall").status, 200);
+    assert_eq!(cluster.get(0, "k").status, 200);
+}
+
+#[test]
+fn a_renewed_lease_outlasts_a_stall_of_its_only_disk() {
+    a_renewed_lease_outlasts_a_stall_of_all_disks(1);
+}
+
+#[test]
+fn a_renewed_lease_outlasts_a_stall_of_three_disks() {
+    a_renewed_lease_outlasts_a_stall_of_all_disks(3);
+}
+
+#[test]
+fn leader_whose_flush_hangs_gives_way_and_catches_up_afterwards() {
+    let (cluster, switches) = start(3, &["--overlay-mib", "4"], "flush");
+    let stuck = cluster.wait_for_leader(Deadline::seconds(PROGRESS_SECONDS));
+    std::fs::write(&switches[stuck], "").unwrap();
+
+    let (client, value) = (cluster.node((stuck + 1) % 3).http(), incompressible(VALUE_BYTES));
+    for number in 0..VALUES {
+        let write = || match client.set(&format!("key{number}"), &value) {
+            Ok(reply) if reply.status == 200 => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        wait_for("a write", Deadline::seconds(PROGRESS_SECONDS), write);
+    }
+    let names_the_flush = || match cluster.node(stuck).ready() {
+        Err(reason) if reason.contains("the flush of its memtable") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait_for("the reason", Deadline::seconds(PROGRESS_SECONDS), names_the_flush);
+
+    std::fs::remove_file(&switches[stuck]).unwrap();
+    cluster.wait_until_ready();
+    cluster.wait_until_caught_up();
+    assert_eq!(cluster.get(stuck, &format!("key{}", VALUES - 1)).status, 200);
+}
