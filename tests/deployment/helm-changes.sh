@@ -42,10 +42,10 @@ is_unready() { prints False kubectl get pod "$1" --output 'jsonpath={.status.con
 is_pending() { prints Pending kubectl get pod "$1" --output 'jsonpath={.status.phase}'; }
 log_in() { in_pod --user "root:$1" whoami; }
 set_password() { prints '*patched' kubectl patch secret raftkv-root --patch "{\"stringData\": {\"password\": \"$1\"}}"; }
-# run_page HEADING NUMBER: runs a block of commands from the manual.
+# run_page HEADING NUMBER [PAGE]: runs a block of commands from the manual.
 run_page() {
     local commands
-    commands=$(from_page kubernetes.md "$@")
+    commands=$(from_page "${3:-kubernetes.md}" "$1" "$2")
     eval "${commands//deploy\/helm/$chart}" >"$work/page.log"
 }
 add_claim() {
@@ -200,7 +200,7 @@ start_first_release() {
     chart=$work/first start_release --set image.tag=20260301,archive.existingClaim=backups "$@"
 }
 # return_to REVISION CHART
-return_to() { REVISION=$1 CHART=$2 run_page 'Releases of chart 0.4' 1; }
+return_to() { REVISION=$1 CHART=$2 run_page 'Releases of chart 0.4' 1 docs/reference/chart.md; }
 is_helm_3() { [[ $(helm version --short) == v3.* ]]; }
 secret_sums() { kubectl get secrets raftkv-root raftkv-tls --output 'jsonpath={..uid} {..data}' | cksum; }
 secret_versions() { kubectl get secrets raftkv-root raftkv-tls --output 'jsonpath={..resourceVersion}'; }
@@ -328,7 +328,7 @@ a_tool_applies_the_rendered_chart_without_hooks() {
     prints "$(xargs <<<"$before")" state
     plain_sync replicas=3
     is_whole 3
-    run_page 'Argo CD and Flux' 1
+    run_page 'Argo CD and Flux' 1 docs/reference/chart.md
     plain_sync replicas=1
     is_whole 1
     end
