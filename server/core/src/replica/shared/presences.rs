@@ -315,7 +315,12 @@ impl Presences {
                  to confirm that no other process uses its identity"
                     .to_owned(),
             ),
-            Part::Duplicate { address, .. } | Part::Copy { original: address } => Some(format!(
+            Part::Copy { original } => Some(format!(
+                "the server at {original} has this node's identity, so one data directory is a copy of the other: stop \
+                 this server, and start new nodes with an empty --data-dir. If that server is lost, empty this \
+                 directory, and run `kvctl member replace NAME`"
+            )),
+            Part::Duplicate { address, .. } => Some(format!(
                 "another server has used this node's identity at {address}, so one data directory is a copy of the \
                  other: stop one of the two, and start new nodes with an empty --data-dir. If that server is lost, \
                  empty this directory, and run `kvctl member replace NAME`"
