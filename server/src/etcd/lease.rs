@@ -1,9 +1,12 @@
 //! The service `Lease`. etcd counts in seconds, the store in milliseconds.
 
+use std::future::{Ready, ready};
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::join_all;
-use futures_util::stream::{self, Stream, TryStreamExt};
+use futures_util::future::{BoxFuture, Either, join_all};
+use futures_util::stream::{self, Stream, StreamExt};
 use raftkv_etcd::messages::{
     Done, Empty, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
@@ -27,6 +30,9 @@ const MAX_TTL: i64 = 9_000_000_000;
 
 /// Maximum number of renewals in one log entry.
 const RENEWALS_AT_ONCE: usize = 1000;
+
+/// Time for which a renewal holds up the later ones of its stream. Then each lease of its batch is renewed on its own.
+const PATIENCE: Duration = Duration::from_millis(250);
 
 /// Number of keys of a lease that are read at once. The node thread copies them.
 const KEYS_PER_PAGE: u32 = 10_000;
@@ -76,57 +82,71 @@ pub(super) async fn revoke(session: &Session, lease: Lease) -> Result<Done> {
     }
 }
 
-/// Answers each request in turn. Requests that have arrived together share one log entry.
+/// Answers the requests in turn. Those that have arrived together are renewed together.
+///
+/// A renewal that waits for a stalled disk must not let the other leases of its stream end. Later answers overtake it, and
+/// clients tell them by their ids.
 pub(super) fn keep_alive(
     session: Session,
     requests: Requests<Lease>,
 ) -> impl Stream<Item = Result<LeaseResponse>> {
-    let batches = stream::try_unfold((session, requests), |(session, mut requests)| async move {
-        let Some(first) = requests.next().await? else {
-            return Result::Ok(None);
-        };
-        let mut leases = vec![first];
-        while leases.len() < RENEWALS_AT_ONCE
-            && let Some(Some(lease)) = requests.next().now_or_never().transpose()?
-        {
-            leases.push(lease);
+    let batches = stream::unfold(Some((session, requests)), |open| async move {
+        let (session, mut requests) = open?;
+        match renew_next(&session, &mut requests).await.transpose()? {
+            Ok(renewals) => Some((renewals, Some((session, requests)))),
+            Err(status) => Some((vec![finished(Err(status))], None)),
         }
-        session.use_token()?;
-        session.depend_on(|| Some(Need::Listed));
-        let responses = match renew(&session, &leases).await {
-            Err(status)
-                if status == errors::PERMISSION_DENIED || errors::rate_limit_in(&status).is_some() =>
-            {
-                renew_each(&session, &leases).await?
-            }
-            responses => responses?.into_iter().map(Ok).collect(),
-        };
-        Ok(Some((stream::iter(responses), (session, requests))))
     });
-    batches.try_flatten()
+    batches.flat_map(stream::iter).buffer_unordered(RENEWALS_AT_ONCE)
 }
 
-/// Renews leases one by one, because the client may not write all keys of some, or has the rate 0 and they are not
-/// its own. Such a lease ends the stream as in etcd, after the others were renewed. Under the access file a denied
-/// one is reported as ended.
-async fn renew_each(session: &Session, leases: &[Lease]) -> Result<Vec<Result<LeaseResponse>>> {
-    let header = records::header(&session.service.status().await?.0);
-    let renewals = leases
-        .iter()
-        .map(|lease| renew(session, std::slice::from_ref(lease)));
-    let mut responses = Vec::new();
-    for (lease, renewed) in leases.iter().zip(join_all(renewals).await) {
-        match renewed {
-            Ok(renewed) => responses.extend(renewed.into_iter().map(Ok)),
-            Err(status) if status == errors::PERMISSION_DENIED && !session.has_users() => {
-                let (header, id) = (header.clone(), lease.id);
-                responses.push(Ok(LeaseResponse { header, id, ttl: 0 }));
-            }
-            Err(status) => responses.push(Err(status)),
-        }
+/// A renewal that has its response, or is still under way.
+type Renewal = Either<Ready<Result<LeaseResponse>>, BoxFuture<'static, Result<LeaseResponse>>>;
+
+fn finished(response: Result<LeaseResponse>) -> Renewal {
+    Either::Left(ready(response))
+}
+
+/// Takes the requests that have arrived, and waits for their renewal up to [`PATIENCE`]. Returns `None` at the end.
+async fn renew_next(session: &Session, requests: &mut Requests<Lease>) -> Result<Option<Vec<Renewal>>> {
+    let Some(first) = requests.next().await? else {
+        return Ok(None);
+    };
+    let mut leases = vec![first];
+    while leases.len() < RENEWALS_AT_ONCE
+        && let Some(Some(lease)) = requests.next().now_or_never().transpose()?
+    {
+        leases.push(lease);
     }
-    responses.sort_by_key(Result::is_err);
-    Ok(responses)
+    session.use_token()?;
+    session.depend_on(|| Some(Need::Listed));
+    let each = || leases.iter().map(|lease| renew_alone(session.clone(), lease.id));
+    let renewals = match tokio::time::timeout(PATIENCE, renew(session, &leases)).await {
+        Err(_) => each().map(|late| Either::Right(late.boxed())).collect(),
+        // The client may not write all keys of some lease, or has the rate 0 and it is not its own. Such a lease ends the
+        // stream as in etcd, after the others were renewed.
+        Ok(Err(status))
+            if status == errors::PERMISSION_DENIED || errors::rate_limit_in(&status).is_some() =>
+        {
+            let mut responses = join_all(each()).await;
+            responses.sort_by_key(Result::is_err);
+            responses.into_iter().map(finished).collect()
+        }
+        Ok(responses) => responses?.into_iter().map(Ok).map(finished).collect(),
+    };
+    Ok(Some(renewals))
+}
+
+/// Renews one lease. Under the access file a denied one is reported as ended.
+async fn renew_alone(session: Session, id: i64) -> Result<LeaseResponse> {
+    match renew(&session, &[Lease { id }]).await {
+        Ok(mut responses) => Ok(responses.swap_remove(0)),
+        Err(status) if status == errors::PERMISSION_DENIED && !session.has_users() => {
+            let header = records::header(&session.service.status().await?.0);
+            Ok(LeaseResponse { header, id, ttl: 0 })
+        }
+        Err(status) => Err(status),
+    }
 }
 
 /// Renews the leases that the client may use. The others are reported as ended, because an error would end the stream for

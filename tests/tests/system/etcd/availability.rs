@@ -38,12 +38,12 @@ pub(super) async fn next_change(watch: &mut Streaming) -> EventType {
 
 impl Etcd {
     /// Returns the id of a new lease of 600 s.
-    pub(super) async fn grant(&self) -> i64 {
+    pub(crate) async fn grant(&self) -> i64 {
         let granted = self.call::<LeaseResponse>("Lease/LeaseGrant", LeaseGrantRequest { ttl: 600, id: 0 });
         granted.await.expect("a lease").id
     }
 
-    pub(super) async fn keep_alive(&self, id: i64) -> Streaming {
+    pub(crate) async fn keep_alive(&self, id: i64) -> Streaming {
         let path = "/etcdserverpb.Lease/LeaseKeepAlive";
         self.0.stream(path, &Lease { id }).await.expect("a stream")
     }

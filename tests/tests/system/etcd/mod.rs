@@ -51,10 +51,10 @@ const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// A client of one node.
 #[derive(Clone)]
-struct Etcd(Channel);
+pub(crate) struct Etcd(Channel);
 
 impl Etcd {
-    async fn of(cluster: &Cluster, node: usize) -> Etcd {
+    pub(crate) async fn of(cluster: &Cluster, node: usize) -> Etcd {
         let tcp = TcpStream::connect(("127.0.0.1", cluster.node(node).http_port()))
             .await
             .expect("the node listens");

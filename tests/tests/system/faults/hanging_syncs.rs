@@ -4,9 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use raftkv_harness::{Binaries, Cluster, Deadline, Links, incompressible, ok, post, wait_for};
+use raftkv_etcd::messages::{Lease, LeaseResponse};
+use raftkv_harness::{Binaries, Cluster, Deadline, Links, block_on, incompressible, ok, post, wait_for};
 
 use super::PROGRESS_SECONDS;
+use crate::etcd::Etcd;
 
 /// Together the values are three times as large as the memtables.
 const VALUES: usize = 120;
@@ -72,6 +74,26 @@ fn a_renewed_lease_outlasts_a_stall_of_its_only_disk() {
 #[test]
 fn a_renewed_lease_outlasts_a_stall_of_three_disks() {
     a_renewed_lease_outlasts_a_stall_of_all_disks(3);
+}
+
+#[test]
+fn a_renewal_that_waits_for_the_disk_holds_up_no_other_of_its_stream() {
+    const ENDED: i64 = 999;
+    let (cluster, switches) = start(1, &["--request-timeout-ms", "20000"], "");
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        let id = etcd.grant().await;
+        std::fs::write(&switches[0], "").unwrap();
+        let mut stream = etcd.keep_alive(ENDED).await;
+        for _ in 0..3 {
+            stream.send(&Lease { id }).unwrap();
+            let renewed: LeaseResponse = stream.next().await.unwrap().unwrap();
+            assert_eq!((renewed.id, renewed.ttl), (id, 600));
+        }
+        std::fs::remove_file(&switches[0]).unwrap();
+        let ended: LeaseResponse = stream.next().await.unwrap().unwrap();
+        assert_eq!((ended.id, ended.ttl), (ENDED, 0));
+    });
 }
 
 #[test]
