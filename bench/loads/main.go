@@ -97,7 +97,7 @@ var loads = []load{
 	{"leases", oneNode, inSummary, leases, "2,000 renewals per second on 200 streams; 100 clients in a closed loop"},
 	{"native", threeNodes, inSummary, native, "puts and gets of kvbench with 256 clients, in the protocol of each store"},
 	{"new-watches", threeNodes, inSummary, newWatches, "3,000 new watches on a follower, at once and one after another"},
-	{"calls", threeNodes, inSummary, calls, "puts, gets and update transactions of 256 bytes by 1,000 clients"},
+	{"calls", threeNodes, inSummary, calls, "puts, gets and update transactions of 256 bytes by 1,000 clients at all nodes"},
 	{"distance", threeZones, inSummary, distance, "gets and puts of 64 callers with pauses, over slow links and syncs"},
 	{"far", farApart, inSummary, farFollower, "a put at a follower with 900 ms between the nodes"},
 }

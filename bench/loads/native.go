@@ -25,15 +25,17 @@ func native(c *cluster) {
 		Errors             map[string]int
 		Misses, Operations int
 	}) {
-		target, endpoint := "native", c.leader.peer
+		// A native client finds the leader. One of etcd calls all endpoints in turn.
+		target, route := "native", "leader"
 		if c.store == etcd {
-			target, endpoint = "etcd", c.leader.client
+			target, route = "etcd", "endpoints"
 		}
-		var pids []string
+		var pids, endpoints []string
 		for _, n := range c.nodes {
 			pids = append(pids, fmt.Sprint(n.process.Process.Pid))
+			endpoints = append(endpoints, map[store]string{raftkv: n.peer, etcd: n.client}[c.store])
 		}
-		command := exec.Command(*kvbench, workload, "--target", target, "--endpoints", endpoint, "--route", "endpoints",
+		command := exec.Command(*kvbench, workload, "--target", target, "--endpoints", strings.Join(endpoints, ","), "--route", route,
 			"--clients", "256", "--keys", fmt.Sprint(scaled(100000)), "--server-pids", strings.Join(pids, ","),
 			"--warmup", fmt.Sprint(scaled(500), "ms"), "--output", "json")
 		command.Args, command.Stderr = append(command.Args, flags...), os.Stderr

@@ -95,16 +95,17 @@ func slowDisk(c *cluster) {
 	c.measureCalls("update with 1 ms for each read", scaled(10000), writers, c.pods.writeAny).reportRate()
 }
 
-// calls also reports the rate at which the node thread of the leader would be busy all the time.
+// calls spreads its clients over all nodes, as clients with a list of endpoints do. It also reports the rate at which
+// the node thread of the leader would be busy all the time.
 func calls(c *cluster) {
-	const clients, connections = 1000, 50
+	const clients, connections = 1000, 51
 	var all [connections]*clientv3.Client
 	for i := range all {
-		all[i] = c.leader.connect()
+		all[i] = c.nodes[i%len(c.nodes)].connect()
 		defer all[i].Close()
 	}
-	// Each key belongs to one client, so no transaction has a conflict.
-	keys := c.newResource("leases", 10*clients, 256)
+	// Each call has a key of its own, so no transaction has a conflict.
+	keys := c.newResource("leases", scaled(100000), 256)
 	prepare(len(keys.revisions), keys.write)
 	for _, kind := range []struct {
 		name string
@@ -114,8 +115,8 @@ func calls(c *cluster) {
 		{"get", keys.readBy},
 		{"put", keys.putBy},
 	} {
-		m := c.measureCalls("three nodes, 256 bytes, gRPC with 1,000 clients, "+kind.name, scaled(40000), clients, func(i int) error {
-			return kind.call(all[i%connections], i%len(keys.revisions))
+		m := c.measureCalls("three nodes, 256 bytes, gRPC with 1,000 clients at all nodes, "+kind.name, len(keys.revisions), clients, func(i int) error {
+			return kind.call(all[i%connections], i)
 		})
 		m.reportRate()
 		headline(m.reportCPU())
