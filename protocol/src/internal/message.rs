@@ -84,6 +84,22 @@ pub enum NodeMessage {
         /// Their round.
         round: u64,
     },
+    /// Question of a restarted member, which has forgotten the promises that it had noted.
+    AskLogTime {
+        /// Identity of the member.
+        identity: NodeId,
+        /// The incarnation of its process.
+        incarnation: u64,
+    },
+    /// Answer of the leader.
+    LogTime {
+        /// The incarnation in the question.
+        incarnation: u64,
+        /// The term of the leader.
+        term: u64,
+        /// Its log time, in microseconds.
+        log_time_us: u64,
+    },
 }
 
 /// One round of renewals.

@@ -24,7 +24,9 @@ impl NodeMessage {
             | NodeMessage::Original { .. }
             | NodeMessage::Copy(_)
             | NodeMessage::Promises(_)
-            | NodeMessage::PromisesNoted { .. } => None,
+            | NodeMessage::PromisesNoted { .. }
+            | NodeMessage::AskLogTime { .. }
+            | NodeMessage::LogTime { .. } => None,
             NodeMessage::Restored {
                 introduction,
                 restore,

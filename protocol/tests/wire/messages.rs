@@ -539,6 +539,15 @@ pub(crate) fn node_message() -> impl Strategy<Value = Message> {
             term,
             round
         }),
+        (node(), number()).prop_map(|(identity, incarnation)| NodeMessage::AskLogTime {
+            identity,
+            incarnation
+        }),
+        any::<[u64; 3]>().prop_map(|[incarnation, term, log_time_us]| NodeMessage::LogTime {
+            incarnation,
+            term,
+            log_time_us
+        }),
         presence().prop_map(|presence| NodeMessage::Copy(Box::new(presence))),
     ]
     .prop_map(Message::Node)

@@ -178,6 +178,15 @@ impl Formed {
             } => self
                 .writes
                 .promises_noted(core, identity, (raft::Term(term), round), out),
+            NodeMessage::AskLogTime {
+                identity,
+                incarnation,
+            } => core.tell_log_time(now, identity, incarnation, out),
+            NodeMessage::LogTime {
+                incarnation,
+                term,
+                log_time_us,
+            } => core.log_time_told(incarnation, raft::Term(term), log_time_us),
             NodeMessage::Original { address, copy } => peers.original_answered(core, address, copy),
             NodeMessage::Copy(presence) if presence.cluster == core.members.current().cluster => {
                 core.presences.hear_copy(&presence, now)
@@ -507,7 +516,7 @@ impl Formed {
         self.freeze_if_due(now, out);
         self.apply_waiting(now, out);
         loop {
-            if self.core.keep_promises(now) {
+            if self.core.keep_promises(now, out) {
                 self.writes.retry_now();
             }
             self.core.propose_wall_time(now);

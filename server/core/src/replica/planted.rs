@@ -326,6 +326,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a restarted node leads as if it had never noted a renewal (R106)",
     ),
     (
+        "forgotten_promises_taken_for_kept",
+        "a restarted node trusts its log as soon as a leader has answered it (R106)",
+    ),
+    (
         "renewal_answered_before_all_voters_know",
         "a renewal is answered when one follower has noted it (R106)",
     ),

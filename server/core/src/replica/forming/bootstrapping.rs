@@ -182,13 +182,8 @@ impl Bootstrapping {
                 introduction,
                 restore,
             } => self.meet(now, &introduction, Some(&restore), out),
-            NodeMessage::Backlog { .. }
-            | NodeMessage::Waits { .. }
-            | NodeMessage::Archived { .. }
-            | NodeMessage::Original { .. }
-            | NodeMessage::Copy(_)
-            | NodeMessage::Promises(_)
-            | NodeMessage::PromisesNoted { .. } => {}
+            // All other messages are for members.
+            _ => {}
         }
     }
 

@@ -70,7 +70,7 @@ impl Replica {
             }
             Some(restored) => {
                 let mut formed = Formed::new(settings.clone(), restored, rng.u64(..), now)?;
-                formed.core.promises.has_restarted = true;
+                formed.core.promises.restart();
                 log_restart(&formed.core, &mut out);
                 Phase::Formed(Box::new(formed))
             }

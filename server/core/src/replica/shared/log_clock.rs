@@ -190,6 +190,17 @@ impl LogClock {
         self.is_stamp_wanted |= now.since(self.stamped_at) > SHORTEST_TICK_INTERVAL;
     }
 
+    /// Lets a tick follow soon, unless another entry does.
+    pub(crate) fn want_stamp(&mut self) {
+        self.is_stamp_wanted = true;
+    }
+
+    /// Makes a tick due, because the log has refused the last stamps.
+    pub(crate) fn tick_now(&mut self) {
+        self.stamped_at = Time(0);
+        self.want_stamp();
+    }
+
     fn seen_us(&self) -> u64 {
         let last = self.unapplied.back().map_or(0, |(_, log_time_us)| *log_time_us);
         last.max(self.applied_us)

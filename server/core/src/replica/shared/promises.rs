@@ -5,21 +5,24 @@
 //!
 //! 1. The leader proposes its promises before any other entry, and after [`INTERVAL`] at the latest.
 //! 2. A new leader first applies its log, and renews each lease that can have a promise beyond it. It knows those leases,
-//!    unless it has restarted.
+//!    unless it has just restarted.
 //!
 //! So each entry with a later log time follows the renewal, and a node forgets a promise when it has applied such an entry.
+//! A restarted node asks its leader for the log time, because all that it has forgotten lies before that.
 //! `docs/rules.md` has the argument.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftkv_protocol::internal::{self, NodeMessage};
 use raftkv_protocol::{
-    CheckedCommand, ClusterVersion, Command, Guard, LeaseId, LeaseState, Limits, MAX_TXN_KEYS,
+    CheckedCommand, ClusterVersion, Command, Guard, LeaseId, LeaseState, Limits, MAX_TXN_KEYS, NodeId,
 };
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{EntryId, EntryKind, Proposal, ProposeError, RoleName, Stamp, Term, Time};
 
 use super::core::Core;
+use super::outbox::Outbox;
 use crate::store::LeaseTimes;
 
 /// Time for which promises gather for one entry.
@@ -33,6 +36,20 @@ const MOST_PER_INTERVAL: usize = 4_000;
 /// Largest log time between a promise and the previous renewal. A restarted leader prolongs no lease by more.
 const REACH_US: u64 = 60_000_000;
 
+/// Time after which a restarted node repeats its question for the log time.
+const ASK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The promises that an earlier process of this node may have noted, and that its store may lack.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Forgotten {
+    #[default]
+    None,
+    /// Their log time is unknown. The leader is asked for a bound at this time.
+    Any { ask_at: Time },
+    /// The leader of this term had this log time after the restart.
+    Until { term: Term, log_time_us: u64 },
+}
+
 /// The newest promise for a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Promise {
@@ -45,8 +62,7 @@ pub(crate) struct Promise {
 /// The promises that this node knows.
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
-    /// Whether an earlier process of this node may have noted promises.
-    pub(crate) has_restarted: bool,
+    forgotten: Forgotten,
     /// The first entry of this node as a leader.
     pub(crate) noop: Option<EntryId>,
     noted: BTreeMap<LeaseId, Promise>,
@@ -65,7 +81,12 @@ pub(crate) struct Promises {
 }
 
 impl Promises {
-    pub(crate) fn note(&mut self, id: LeaseId, promise: Promise) {
+    /// Notes that this node has had an earlier process.
+    pub(crate) fn restart(&mut self) {
+        self.forgotten = Forgotten::Any { ask_at: Time(0) };
+    }
+
+    fn note(&mut self, id: LeaseId, promise: Promise) {
         let known = self.noted.entry(id).or_insert(promise);
         *known = promise.max(*known);
     }
@@ -79,7 +100,7 @@ impl Core {
             self.promises.made = (0, now.after(INTERVAL));
         }
         let configuration = self.raft.configuration();
-        let is_alive = |voter: &raftkv_raft::NodeId| self.is_alive(now, raftkv_protocol::NodeId(voter.0));
+        let is_alive = |voter: &raftkv_raft::NodeId| self.is_alive(now, NodeId(voter.0));
         self.members.version() >= ClusterVersion::V4
             && self.promises.taken_over == Some(self.raft.term())
             && self.promises.made.0 + leases <= MOST_PER_INTERVAL
@@ -131,6 +152,37 @@ impl Core {
         );
     }
 
+    /// Notes the promises of this node's leader, and answers it.
+    pub(crate) fn note_promises(&mut self, promises: &internal::Promises, out: &mut Outbox) {
+        let (leader, term) = (raftkv_raft::NodeId(promises.leader.0), Term(promises.term));
+        let follows = (self.raft.leader(), self.raft.term()) == (Some(leader), term);
+        if !self.mode().votes || !follows {
+            return;
+        }
+        for &(id, ttl_ms) in &promises.leases {
+            let log_time_us = promises.log_time_us;
+            self.promises.note(
+                id,
+                Promise {
+                    term,
+                    log_time_us,
+                    ttl_ms,
+                },
+            );
+        }
+        if let Some(to) = self.address_of(leader) {
+            let (identity, term, round) = (self.config.introduction.identity, term.0, promises.round);
+            out.send(
+                to,
+                NodeMessage::PromisesNoted {
+                    identity,
+                    term,
+                    round,
+                },
+            );
+        }
+    }
+
     /// Adds the promise for a lease to its remaining time.
     pub(crate) fn with_promise(&self, now_us: u64, mut lease: LeaseState) -> LeaseState {
         if let Some(renewed_us) = self.promised_at_us(lease.id, lease.ttl_ms) {
@@ -160,7 +212,8 @@ impl Core {
 
     /// Proposes the promises that are due, and forgets those that the store has. Returns whether a new leader has just
     /// become able to propose.
-    pub(crate) fn keep_promises(&mut self, now: Time) -> bool {
+    pub(crate) fn keep_promises(&mut self, now: Time, out: &mut Outbox) -> bool {
+        self.outlive_forgotten(now, out);
         if now >= self.promises.tidy_at {
             self.promises.tidy_at = now.after(INTERVAL);
             self.forget_kept_promises();
@@ -178,6 +231,72 @@ impl Core {
         false
     }
 
+    /// Finds out when the store has all that an earlier process has noted.
+    fn outlive_forgotten(&mut self, now: Time, out: &mut Outbox) {
+        match self.promises.forgotten {
+            Forgotten::None => {}
+            Forgotten::Until { term, .. } if term != self.raft.term() => self.promises.restart(),
+            Forgotten::Until { log_time_us, .. } => {
+                if log_time_us < self.store.log_time_us() || mutant("forgotten_promises_taken_for_kept") {
+                    mark("a restarted node has all that it had noted");
+                    self.promises.forgotten = Forgotten::None;
+                }
+            }
+            Forgotten::Any { .. } if self.promises.taken_over == Some(self.raft.term()) => {
+                let (term, log_time_us) = (self.raft.term(), self.clock.now_us(now));
+                self.promises.forgotten = Forgotten::Until { term, log_time_us };
+            }
+            Forgotten::Any { ask_at } => {
+                let can_ask = self.members.version() >= ClusterVersion::V4 && self.mode().votes;
+                let leader = self
+                    .raft
+                    .leader()
+                    .filter(|leader| can_ask && now >= ask_at && *leader != self.raft.id());
+                if let Some(to) = leader.and_then(|leader| self.address_of(leader)) {
+                    let (identity, incarnation) =
+                        (self.config.introduction.identity, self.presences.incarnation());
+                    out.send(
+                        to,
+                        NodeMessage::AskLogTime {
+                            identity,
+                            incarnation,
+                        },
+                    );
+                    self.promises.forgotten = Forgotten::Any {
+                        ask_at: now.after(ASK_INTERVAL),
+                    };
+                }
+            }
+        }
+    }
+
+    /// Answers a restarted member, if this node leads. A tick then passes that log time.
+    pub(crate) fn tell_log_time(&mut self, now: Time, member: NodeId, incarnation: u64, out: &mut Outbox) {
+        let leads =
+            self.raft.role() == RoleName::Leader && self.promises.taken_over == Some(self.raft.term());
+        if let Some(to) = self.address_of(raftkv_raft::NodeId(member.0)).filter(|_| leads) {
+            let (term, log_time_us) = (self.raft.term().0, self.clock.now_us(now));
+            out.send(
+                to,
+                NodeMessage::LogTime {
+                    incarnation,
+                    term,
+                    log_time_us,
+                },
+            );
+            self.clock.want_stamp();
+        }
+    }
+
+    /// Handles the answer of a leader.
+    pub(crate) fn log_time_told(&mut self, incarnation: u64, term: Term, log_time_us: u64) {
+        if incarnation == self.presences.incarnation()
+            && matches!(self.promises.forgotten, Forgotten::Any { .. })
+        {
+            self.promises.forgotten = Forgotten::Until { term, log_time_us };
+        }
+    }
+
     fn forget_kept_promises(&mut self) {
         let applied_us = self.store.log_time_us();
         self.promises
@@ -190,7 +309,8 @@ impl Core {
         self.promises.gathered.clear();
         self.forget_kept_promises();
         planted!("new_leader_forgets_promises" => self.promises.noted.clear());
-        let has_restarted = self.promises.has_restarted && !mutant("restarted_leader_trusts_its_log");
+        let has_restarted =
+            self.promises.forgotten != Forgotten::None && !mutant("restarted_leader_trusts_its_log");
         if self.members.version() >= ClusterVersion::V4 && (has_restarted || !self.promises.noted.is_empty())
         {
             if !self.has_applied_its_term() {
@@ -218,6 +338,7 @@ impl Core {
             }
         }
         self.promises.taken_over = Some(self.raft.term());
+        self.clock.tick_now();
         true
     }
 

@@ -123,6 +123,7 @@ fn every_planted_bug_is_caught() {
         "key_stays_on_its_former_lease",
         "leases_end_at_an_election",
         "entries_overtake_promises",
+        "forgotten_promises_taken_for_kept",
         "new_leader_forgets_promises",
         "promises_stamped_after_a_pause",
         "renewal_answered_before_all_voters_know",

@@ -136,6 +136,33 @@ fn an_election_renews_only_the_leases_whose_renewals_the_log_lacks() {
 }
 
 #[test]
+fn a_rolling_restart_and_later_elections_restart_no_lease() {
+    let (mut cluster, _, id) = with_lease(8, 600_000);
+    for machine in [0, 1, 2, 0, 1, 2] {
+        cluster.run_for(5 * SECOND);
+        cluster.kill(machine);
+        cluster.run_until("a node leads", |cluster| cluster.leader().is_some());
+        cluster.start(machine);
+    }
+    assert!((565_000..572_000).contains(&remaining_ms(&mut cluster, id)));
+}
+
+#[test]
+fn restarted_followers_renew_a_lease_whose_renewal_no_log_has() {
+    let (mut cluster, leader, id) = with_lease(9, 20_000);
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    cluster.run_for(10 * SECOND);
+    assert!(is_renewed_at_once(&mut cluster, leader, id));
+    for follower in followers {
+        cluster.kill(follower);
+        cluster.start(follower);
+    }
+    cluster.run_for(Duration::from_millis(10));
+    cluster.kill(leader);
+    assert!(remaining_ms(&mut cluster, id) > 19_900);
+}
+
+#[test]
 fn the_log_answers_while_a_voter_is_silent() {
     let (mut cluster, leader, id) = with_lease(5, 10_000);
     cluster.isolate((leader + 1) % 3);

@@ -86,7 +86,5 @@ fn a_restart_of_all_nodes_prolongs_a_lease_by_the_time_since_the_last_tick() {
     (0..3).for_each(|machine| cluster.kill(machine));
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_until("all are ready", Cluster::all_ready);
-    // The followers learn the log time from the first tick of the leader.
-    cluster.run_for(Duration::from_secs(1));
-    assert_passed(&mut cluster, id, 81_000..81_600);
+    assert_passed(&mut cluster, id, 80_000..80_600);
 }

@@ -17,7 +17,6 @@ use raftkv_raft::{self as raft, Term, Time};
 use super::{WaitingWrite, Writes};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::shared::promises::Promise;
 
 /// The rounds of this leader that have no answer yet, oldest first.
 #[derive(Debug, Default)]
@@ -165,39 +164,6 @@ impl Writes {
         while let Some(round) = self.renewals.rounds.pop_front_if(is_applied) {
             mark("promise answered by the log");
             round.answer(core, out);
-        }
-    }
-}
-
-impl Core {
-    /// Notes the promises of this node's leader, and answers it.
-    pub(crate) fn note_promises(&mut self, promises: &Promises, out: &mut Outbox) {
-        let (leader, term) = (raft::NodeId(promises.leader.0), Term(promises.term));
-        let follows = (self.raft.leader(), self.raft.term()) == (Some(leader), term);
-        if !self.mode().votes || !follows {
-            return;
-        }
-        for &(id, ttl_ms) in &promises.leases {
-            let log_time_us = promises.log_time_us;
-            self.promises.note(
-                id,
-                Promise {
-                    term,
-                    log_time_us,
-                    ttl_ms,
-                },
-            );
-        }
-        if let Some(to) = self.address_of(leader) {
-            let (identity, term, round) = (self.config.introduction.identity, term.0, promises.round);
-            out.send(
-                to,
-                NodeMessage::PromisesNoted {
-                    identity,
-                    term,
-                    round,
-                },
-            );
         }
     }
 }
