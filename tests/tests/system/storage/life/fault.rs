@@ -137,12 +137,9 @@ impl Fault {
         )
     }
 
-    /// Returns whether the directory claims to be that of another node.
+    /// Returns whether the whole directory is that of another node. A single foreign file is only damage.
     pub(super) fn is_of_another_node(self) -> bool {
-        matches!(
-            self,
-            Fault::File(Kind::Identity, Harm::Foreign) | Fault::Directory(Whole::Exchanged)
-        )
+        self == Fault::Directory(Whole::Exchanged)
     }
 }
 
