@@ -1,12 +1,8 @@
 //! The service `Lease`. etcd counts in seconds, the store in milliseconds.
 
-use std::future::{Ready, ready};
-use std::time::Duration;
+mod keep_alive;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Either, join_all};
-use futures_util::stream::{self, Stream, StreamExt};
 use raftkv_etcd::messages::{
     Done, Empty, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
@@ -16,23 +12,14 @@ use raftkv_protocol::{
     Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, Header, LeaseId, LeaseQuery,
     LeaseState, MAX_PAGE_LEASES, MAX_TTL_MS, Owner, Request, key_after,
 };
-use tokio::time::Instant;
 
-use super::call::Requests;
+pub(super) use self::keep_alive::keep_alive;
 use super::session::Session;
 use super::{Result, errors, records};
-use crate::rights::Need;
-use crate::runtime::Absence;
 
 /// etcd's bounds of a time to live, in seconds. A shorter one is raised, a longer one refused.
 const MIN_TTL: i64 = 2;
 const MAX_TTL: i64 = 9_000_000_000;
-
-/// Maximum number of renewals in one log entry.
-const RENEWALS_AT_ONCE: usize = 1000;
-
-/// Time for which a renewal holds up the later ones of its stream. Then each lease of its batch is renewed on its own.
-const PATIENCE: Duration = Duration::from_millis(250);
 
 /// Number of keys of a lease that are read at once. The node thread copies them.
 const KEYS_PER_PAGE: u32 = 10_000;
@@ -79,115 +66,6 @@ pub(super) async fn revoke(session: &Session, lease: Lease) -> Result<Done> {
             header: records::header_at(&header, revision),
         }),
         (_, other) => Err(errors::unexpected(&other)),
-    }
-}
-
-/// Answers the requests in turn. Those that have arrived together are renewed together.
-///
-/// A renewal that waits for a stalled disk must not let the other leases of its stream end. Later answers overtake it, and
-/// clients tell them by their ids.
-pub(super) fn keep_alive(
-    session: Session,
-    requests: Requests<Lease>,
-) -> impl Stream<Item = Result<LeaseResponse>> {
-    let batches = stream::unfold(Some((session, requests)), |open| async move {
-        let (session, mut requests) = open?;
-        match renew_next(&session, &mut requests).await.transpose()? {
-            Ok(renewals) => Some((renewals, Some((session, requests)))),
-            Err(status) => Some((vec![finished(Err(status))], None)),
-        }
-    });
-    batches.flat_map(stream::iter).buffer_unordered(RENEWALS_AT_ONCE)
-}
-
-/// A renewal that has its response, or is still under way.
-type Renewal = Either<Ready<Result<LeaseResponse>>, BoxFuture<'static, Result<LeaseResponse>>>;
-
-fn finished(response: Result<LeaseResponse>) -> Renewal {
-    Either::Left(ready(response))
-}
-
-/// Takes the requests that have arrived, and waits for their renewal up to [`PATIENCE`]. Returns `None` at the end.
-async fn renew_next(session: &Session, requests: &mut Requests<Lease>) -> Result<Option<Vec<Renewal>>> {
-    let Some(first) = requests.next().await? else {
-        return Ok(None);
-    };
-    let mut leases = vec![first];
-    while leases.len() < RENEWALS_AT_ONCE
-        && let Some(Some(lease)) = requests.next().now_or_never().transpose()?
-    {
-        leases.push(lease);
-    }
-    session.use_token()?;
-    session.depend_on(|| Some(Need::Listed));
-    let each = || leases.iter().map(|lease| renew_alone(session.clone(), lease.id));
-    let renewals = match tokio::time::timeout(PATIENCE, renew(session, &leases)).await {
-        Err(_) => each().map(|late| Either::Right(late.boxed())).collect(),
-        // The client may not write all keys of some lease, or has the rate 0 and it is not its own. Such a lease ends the
-        // stream as in etcd, after the others were renewed.
-        Ok(Err(status))
-            if status == errors::PERMISSION_DENIED || errors::rate_limit_in(&status).is_some() =>
-        {
-            let mut responses = join_all(each()).await;
-            responses.sort_by_key(Result::is_err);
-            responses.into_iter().map(finished).collect()
-        }
-        Ok(responses) => responses?.into_iter().map(Ok).map(finished).collect(),
-    };
-    Ok(Some(renewals))
-}
-
-/// Renews one lease. Under the access file a denied one is reported as ended.
-async fn renew_alone(session: Session, id: i64) -> Result<LeaseResponse> {
-    match renew(&session, &[Lease { id }]).await {
-        Ok(mut responses) => Ok(responses.swap_remove(0)),
-        Err(status) if status == errors::PERMISSION_DENIED && !session.has_users() => {
-            let header = records::header(&session.service.status().await?.0);
-            Ok(LeaseResponse { header, id, ttl: 0 })
-        }
-        Err(status) => Err(status),
-    }
-}
-
-/// Renews the leases that the client may use. The others are reported as ended, because an error would end the stream for
-/// all of them.
-async fn renew(session: &Session, leases: &[Lease]) -> Result<Vec<LeaseResponse>> {
-    let ids = leases.iter().map(|lease| LeaseId(lease.id.cast_unsigned()));
-    let own: Vec<LeaseId> = ids.clone().filter(|id| !session.is_foreign(*id)).collect();
-    let (header, times) = match own.is_empty() {
-        true => (session.service.status().await?.0, Vec::new()),
-        false => match write_renewal(session, &Command::RenewLeases { ids: own }).await? {
-            (header, Answer::LeasesRenewed(times)) => (header, times),
-            (_, other) => return Err(errors::unexpected(&other)),
-        },
-    };
-    let mut times = times.into_iter();
-    let response = |id: LeaseId| LeaseResponse {
-        header: records::header(&header),
-        id: id.0.cast_signed(),
-        ttl: match session.is_foreign(id) {
-            true => 0,
-            false => times.next().flatten().map_or(0, granted_seconds),
-        },
-    };
-    Ok(ids.map(response).collect())
-}
-
-/// Writes a renewal. A short lease cannot wait for the timeout of a leader that is cut off, so the renewal is
-/// repeated at each new leader. Without one it fails early, and the client continues at another node.
-async fn write_renewal(session: &Session, renewal: &Command<'_>) -> Result<(Header, Answer)> {
-    check_rate_0(session, renewal)?;
-    let service = &session.service;
-    let state = service.node.state();
-    let deadline = Instant::now() + service.settings.request_timeout;
-    loop {
-        tokio::select! {
-            biased;
-            () = state.leader_absent(Absence::Short) => return Err(errors::TIMED_OUT),
-            outcome = service.retry(|| session.write(renewal)) => return outcome,
-            () = state.leader_after(state.leader_term()) => {}
-            () = tokio::time::sleep_until(deadline) => return Err(errors::TIMED_OUT),
-        }
     }
 }
 

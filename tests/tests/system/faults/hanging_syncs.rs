@@ -77,22 +77,27 @@ fn a_renewed_lease_outlasts_a_stall_of_three_disks() {
 }
 
 #[test]
-fn a_renewal_that_waits_for_the_disk_holds_up_no_other_of_its_stream() {
-    const ENDED: i64 = 999;
-    let (cluster, switches) = start(1, &["--request-timeout-ms", "20000"], "");
+fn renewals_that_wait_for_the_disk_hold_up_no_other_of_their_stream() {
+    const ENDED: i64 = 1500;
+    let (cluster, switches) = start(1, &["--request-timeout-ms", "2000"], "");
     block_on(async {
         let etcd = Etcd::of(&cluster, 0).await;
         let id = etcd.grant().await;
         std::fs::write(&switches[0], "").unwrap();
-        let mut stream = etcd.keep_alive(ENDED).await;
-        for _ in 0..3 {
+        let mut stream = etcd.keep_alive(1).await;
+        (2..=ENDED).for_each(|id| stream.send(&Lease { id }).unwrap());
+        for _ in 0..6 {
             stream.send(&Lease { id }).unwrap();
             let renewed: LeaseResponse = stream.next().await.unwrap().unwrap();
             assert_eq!((renewed.id, renewed.ttl), (id, 600));
+            // These pauses make the stall longer than the timeout of a request.
+            tokio::time::sleep(Duration::from_millis(500)).await;
         }
         std::fs::remove_file(&switches[0]).unwrap();
-        let ended: LeaseResponse = stream.next().await.unwrap().unwrap();
-        assert_eq!((ended.id, ended.ttl), (ENDED, 0));
+        for id in 1..=ENDED {
+            let ended: LeaseResponse = stream.next().await.unwrap().unwrap();
+            assert_eq!((ended.id, ended.ttl), (id, 0));
+        }
     });
 }
 
