@@ -66,10 +66,17 @@ pub(crate) fn is_guarded(encoded: &[u8]) -> bool {
 ///
 /// # Errors
 /// If the guard cannot be decoded, or another one follows it.
+#[inline]
 pub fn split_guard(encoded: &[u8]) -> Result<(Option<Guard>, &[u8]), CommandError> {
-    let Some(rest) = encoded.strip_prefix(&[MARK]) else {
-        return Ok((None, encoded));
-    };
+    match encoded.strip_prefix(&[MARK]) {
+        None => Ok((None, encoded)),
+        Some(rest) => take_guard(rest),
+    }
+}
+
+/// A function of its own, so that the callers of [`split_guard`] can inline the case without a guard.
+#[inline(never)]
+fn take_guard(rest: &[u8]) -> Result<(Option<Guard>, &[u8]), CommandError> {
     match postcard::take_from_bytes(rest)? {
         (_, [MARK, ..]) => Err(postcard::Error::DeserializeBadEnum.into()),
         (guard, command) => Ok((Some(guard), command)),

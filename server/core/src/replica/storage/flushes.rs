@@ -229,8 +229,8 @@ impl FlushCycle {
         if core.store.is_within_entry() {
             return false;
         }
-        let (_, active) = core.store.memtables_bytes();
-        let is_full = !self.is_idle() && active >= core.store.budget().memtable_bytes();
+        let is_full =
+            !self.is_idle() && core.store.memtables_bytes().1 >= core.store.budget().memtable_bytes();
         is_full || (self.takes_too_much_away(core) && !gives_history_up(entry))
     }
 

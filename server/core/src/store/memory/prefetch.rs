@@ -7,7 +7,7 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
-use raftkv_protocol::{Command, decode_command};
+use raftkv_protocol::split_guard;
 use raftkv_raft::{Entry, EntryKind};
 
 use super::memtable::{Hash, LikelyPlace};
@@ -25,16 +25,20 @@ const LEAST_READS: usize = 4;
 const LINE_BYTES: usize = 64;
 const LINES_OF_A_VALUE: usize = 8;
 
+/// The key of an encoded put. It is the first field of the first command, so the rest needs no decoding.
+fn key_of_put(payload: &[u8]) -> Option<&[u8]> {
+    let fields = split_guard(payload).ok()?.1.strip_prefix(&[0])?;
+    postcard::from_bytes(fields).ok()
+}
+
 impl Memtables {
     /// Prefetches the data for puts among the first [`PREFETCHED_AT_ONCE`] of `entries`. Changes nothing, and
     /// has no effect on results.
     pub(in crate::store) fn prefetch<'a>(&self, entries: impl Iterator<Item = &'a Entry>) {
         let mut hashes = [None; PREFETCHED_AT_ONCE];
         for (hash, entry) in hashes.iter_mut().zip(entries) {
-            if entry.kind == EntryKind::Command
-                && let Ok(Command::Put { key, .. }) = decode_command(&entry.payload)
-            {
-                *hash = Some(self.hash(key));
+            if entry.kind == EntryKind::Command {
+                *hash = key_of_put(&entry.payload).map(|key| self.hash(key));
             }
         }
         self.prefetch_rows(&hashes);
@@ -77,7 +81,24 @@ impl Memtables {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_protocol::{Command, Condition};
+
+    use super::key_of_put;
     use crate::store::tests::rig::Applier;
+
+    #[test]
+    fn only_a_put_has_a_key_to_prefetch() {
+        let (key, condition) = (&[7; 300][..], Condition::Always);
+        let put = Command::Put {
+            key,
+            value: b"value",
+            condition,
+            ttl_ms: None,
+        };
+        for (command, expected) in [(put, Some(key)), (Command::Delete { key, condition }, None)] {
+            assert_eq!(key_of_put(&postcard::to_allocvec(&command).unwrap()), expected);
+        }
+    }
 
     #[test]
     fn a_likely_place_is_that_of_the_newest_row() {
