@@ -25,8 +25,8 @@ import (
 // clientv3 and jetcd log in again after this error, and jetcd also after a watch that is cancelled with it.
 const invalidToken = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
 
-// Any file is a key for HS256.
-var jwt = "--auth-token=jwt,sign-method=HS256,priv-key=" + os.Args[0]
+// Any file is a key for HS256. It must be small, because etcd hashes it for each call.
+const jwt = "--auth-token=jwt,sign-method=HS256,priv-key=LICENSE-MIT"
 
 var programs = map[string][]string{
 	"etcd":   {os.Getenv("REFERENCE_BIN_DIR") + "/etcd"},
