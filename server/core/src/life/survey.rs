@@ -123,12 +123,11 @@ impl<D: Directory> Survey<D> {
             (self.faults.get(log_faults), &self.flushed)
             && self.log.is_none()
             && !tried.has_cut_log
-            && matches!(
-                Log::can_cut_damaged(disk, self.identity, flushed.applied.index),
-                Ok(true)
-            )
         {
-            self.facts.log = decide::Log::Cuttable;
+            let can_cut = Log::can_cut_damaged(disk, self.identity, flushed.applied.index);
+            if self.unless_damaged(can_cut)? == Some(true) {
+                self.facts.log = decide::Log::Cuttable;
+            }
         }
         let has_voters = || {
             let members = members_in(disk, self.flushed.as_ref());
