@@ -6,7 +6,7 @@ use raftkv_raft::{
 };
 
 use super::recovered::cluster_of;
-use super::view::{Mirrored, NodeView, PendingWrite, chain_of};
+use super::view::{Mirrored, PendingWrite, chain_of};
 use super::{Observer, Undecided};
 
 impl Observer {
@@ -28,6 +28,12 @@ impl Observer {
         });
     }
 
+    /// The committed entries up to `index`.
+    pub(super) fn decided_log(&self, index: u64) -> Vec<Mirrored> {
+        let entries = self.decided_terms.iter().zip(&self.decided).take(index as usize);
+        entries.map(|(&term, &chain)| Mirrored { term, chain }).collect()
+    }
+
     /// A snapshot replaces the log of a node. It must stand for committed entries and no others (I15).
     pub(super) fn install_asked(&mut self, view: usize, install: &Install) {
         let (index, term) = (install.last.index.get(), install.last.term.0);
@@ -39,11 +45,7 @@ impl Observer {
             self.violate_at("I15", view, what);
             return;
         }
-        let terms = self.decided_terms.iter().zip(&self.decided);
-        let prefix: Vec<Mirrored> = terms
-            .take(index as usize)
-            .map(|(&term, &chain)| Mirrored { term, chain })
-            .collect();
+        let prefix = self.decided_log(index);
         let configurations = self.decided_configurations.iter().filter(|(at, _)| *at <= index);
         let configurations = configurations.cloned().collect();
         let node = &mut self.views[view];
@@ -241,24 +243,12 @@ impl Observer {
 
     /// Gives the committed entries up to `applied` to a new identity that starts with the state of a former one.
     fn state_kept(&mut self, view: usize, applied: u64) {
-        let is_committed = |other: &&NodeView| {
-            other.chain_at(applied).is_some()
-                && other.chain_at(applied) == self.decided.get(applied as usize - 1).copied()
-        };
-        let Some(log) = self
-            .views
-            .iter()
-            .find(is_committed)
-            .map(|other| other.log[..applied as usize].to_vec())
-        else {
-            return;
-        };
         let decided = self
             .decided_configurations
             .iter()
             .filter(|(index, _)| *index <= applied);
         self.views[view].configurations = decided.cloned().collect();
-        self.views[view].durable = log;
+        self.views[view].durable = self.decided_log(applied);
     }
 
     fn check_restored_hard_state(&mut self, view: usize, restored: HardState) {

@@ -189,8 +189,7 @@ impl Observer {
     fn watch_only(&mut self, slot: usize, recovery: &Recovery<'_>) {
         self.current.fill(usize::MAX);
         self.identity_drawn(slot, recovery.identity);
-        let terms = self.decided.iter().zip(&self.decided_terms);
-        let log: Vec<Mirrored> = terms.map(|(&chain, &term)| Mirrored { term, chain }).collect();
+        let log = self.decided_log(self.decided.len() as u64);
         let view = &mut self.views[self.current[slot]];
         view.durable.clone_from(&log);
         view.log = log;
