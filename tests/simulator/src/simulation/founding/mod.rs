@@ -24,8 +24,9 @@ use super::random::{Stream, stream};
 use super::run::{Options, Outcome, Statistics, guarded};
 
 /// The planted bugs that only this world can find.
-pub(super) const MUTANTS: [&str; 11] = [
+pub(super) const MUTANTS: [&str; 12] = [
     "entries_overtake_promises",
+    "forgotten_promises_taken_for_kept",
     "new_leader_forgets_promises",
     "promises_stamped_after_a_pause",
     "renewal_answered_before_all_voters_know",

@@ -6,7 +6,7 @@ use raftkv_protocol::{Answer, Command, LeaseId};
 use raftkv_raft::Index;
 
 use super::SECOND;
-use super::site::Site;
+use super::site::{Machine, Site};
 use crate::simulation::queue::Micros;
 use crate::simulation::random::log_uniform;
 
@@ -63,7 +63,7 @@ pub(super) fn story(site: &mut Site, rng: &mut Rng) {
     site.run_for(2 * site.delay_us);
     for _ in 0..rng.u8(1..=3) {
         let leader = site.leader().map(|(slot, _)| slot);
-        match rng.u8(..6) {
+        match rng.u8(..7) {
             0 => site.now += rng.u64(..SECOND),
             1 => site.write(&Command::Delete {
                 key: b"k",
@@ -74,6 +74,9 @@ pub(super) fn story(site: &mut Site, rng: &mut Rng) {
                 .filter(|_| rng.u8(..4) > 0)
                 .for_each(|slot| site.kill(slot)),
             3 => site.cut_off(leader.as_slice()),
+            4 => leader
+                .into_iter()
+                .for_each(|slot| fail_during_a_catch_up(site, rng, slot)),
             _ => {
                 site.cut_off(&[]);
                 leader.into_iter().for_each(|slot| site.kill(slot));
@@ -105,6 +108,27 @@ pub(super) fn story(site: &mut Site, rng: &mut Rng) {
             site.violate("I20", None, "the lease does not end");
         }
     }
+}
+
+/// Restarts all followers, and kills their leader within the first round trips of their contact.
+fn fail_during_a_catch_up(site: &mut Site, rng: &mut Rng, leader: usize) {
+    let followers = (0..site.machines.len()).filter(|slot| *slot != leader);
+    for slot in followers.clone() {
+        site.kill(slot);
+        site.start(slot);
+    }
+    let leader_of = |machine: &Machine| machine.node.as_ref()?.raft()?.leader();
+    let end = site.now + SECOND;
+    while site.checks.violation.is_none()
+        && site.now < end
+        && followers
+            .clone()
+            .any(|slot| leader_of(&site.machines[slot]).is_none())
+    {
+        site.run_for(site.delay_us);
+    }
+    site.run_for(rng.u64(..4 * site.delay_us));
+    site.kill(leader);
 }
 
 impl Site {
