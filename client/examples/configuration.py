@@ -7,7 +7,7 @@ DEFAULTS = {"config/min": "1", "config/max": "4"}
 
 def follow(client: Client) -> None:
     for records in client.mirror("config/"):
-        settings = DEFAULTS | {key: record["value"] for key, record in records.items()}
+        settings = DEFAULTS | {key: record.get("value", "") for key, record in records.items()}
         try:
             low, high = int(settings["config/min"]), int(settings["config/max"])
             print(f"the pool has {low} to {high} connections", flush=True)

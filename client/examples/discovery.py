@@ -3,17 +3,21 @@
 import sys
 import time
 
-from raftkv_http import Client
+from raftkv_http import Client, Refused
 
 
 def register(client: Client, service: str, address: str) -> None:
     key = f"service/{service}/{address}"
     while True:
-        with client.lease(ttl_seconds=10) as lease:
-            client.call("POST", "/set", {"key": key, "value": address, "lease": lease.id})
-            print(f"registered {address}", flush=True)
-            while lease.is_held():
-                time.sleep(1)
+        try:
+            with client.lease(ttl_seconds=10) as lease:
+                client.call("POST", "/set", {"key": key, "value": address, "lease": lease.id})
+                print(f"registered {address}", flush=True)
+                while lease.is_held():
+                    time.sleep(1)
+        except (Refused, TimeoutError) as error:
+            print(f"not registered: {error}", flush=True)
+            time.sleep(1)
 
 
 def follow(client: Client, service: str) -> None:

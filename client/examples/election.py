@@ -2,19 +2,22 @@
 
 import sys
 import time
-from contextlib import suppress
 
-from raftkv_http import Client, NotHeld
+from raftkv_http import Client, NotHeld, Refused
 
 
 def campaign(client: Client, name: str) -> None:
     while True:
-        with suppress(NotHeld), client.lock("scheduler", value=name) as leadership:
-            print(f"{name} leads", flush=True)
-            while leadership.lease.is_held():
-                client.guarded(leadership, {"increment": {"key": "rounds"}})
-                time.sleep(1)
+        try:
+            with client.lock("scheduler", value=name) as leadership:
+                print(f"{name} leads", flush=True)
+                while leadership.lease.is_held():
+                    client.guarded(leadership, {"increment": {"key": "rounds"}})
+                    time.sleep(1)
+        except (NotHeld, Refused, TimeoutError) as error:
+            print(f"{name} does not lead: {error}", flush=True)
         print(f"{name} is a candidate again", flush=True)
+        time.sleep(1)
 
 
 if __name__ == "__main__":

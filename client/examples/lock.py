@@ -6,14 +6,13 @@ from raftkv_http import Client, NotHeld
 
 
 def write_report(client: Client) -> None:
-    with client.lock("lock/report") as lock:
-        print(f"locked with token {lock.token}; type the report", flush=True)
-        text = input()
-        try:
-            client.guarded(lock, {"put": {"key": "report", "value": text}})
-        except NotHeld:
-            sys.exit("the lock was lost, so nothing was written")
-        print("written")
+    try:
+        with client.lock("lock/report") as lock:
+            print(f"locked with token {lock.token}; type the report", flush=True)
+            client.guarded(lock, {"put": {"key": "report", "value": input()}})
+            print("written")
+    except NotHeld:
+        sys.exit("the lock was lost, so nothing was written")
 
 
 if __name__ == "__main__":

@@ -1,11 +1,13 @@
 """What the recipes of docs/recipes.md share: calls with retries, mirrors, leases and locks over the HTTP API.
 
-It needs only the standard library, and handles keys and values that are text. KVCTL_ENDPOINTS lists the URLs of
-the nodes, and KVCTL_TOKEN has a token if the cluster has users.
+It needs only the standard library. Keys must be text, and a record whose value is no text has `value_base64` in
+place of `value`. docs/recipes.md lists the variables of the environment.
 """
 
 import json
 import os
+import re
+import ssl
 import threading
 import time
 import uuid
@@ -14,7 +16,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from http.client import HTTPException, HTTPResponse
 from typing import Any
-from urllib.error import HTTPError
+from urllib.error import HTTPError, URLError
 from urllib.parse import quote
 from urllib.request import Request, urlopen
 
@@ -57,7 +59,13 @@ class Lock:
 
 class Client:
     def __init__(self, nodes: Sequence[str] = ()) -> None:
-        self.nodes = list(nodes) or os.environ.get("KVCTL_ENDPOINTS", LOCAL_NODES).split(",")
+        self.nodes = [node.rstrip("/") for node in nodes or os.environ.get("KVCTL_ENDPOINTS", LOCAL_NODES).split(",")]
+        for node in self.nodes:
+            if not node.startswith(("http://", "https://")):
+                raise ValueError(f"{node} is no URL: name the HTTP port of a node, as in http://localhost:8080")
+        self._tls = ssl.create_default_context(cafile=os.environ.get("KVCTL_TLS_CA") or None)
+        if certificate := os.environ.get("KVCTL_TLS_CERT"):
+            self._tls.load_cert_chain(certificate, os.environ.get("KVCTL_TLS_KEY"))
 
     def call(self, method: str, path: str, body: Json | None = None) -> Json:
         """Tries the nodes in turn. All attempts have one Idempotency-Key, so a write is applied once.
@@ -67,7 +75,7 @@ class Client:
         headers = {"Idempotency-Key": str(uuid.uuid4())} if body else {}
         deadline = time.monotonic() + CALL_SECONDS
         while time.monotonic() < deadline:
-            with self._attempt() as node, _send(method, node + path, body, headers) as answer:
+            with self._attempt() as node, self._send(method, node + path, body, headers) as answer:
                 document: Json = json.load(answer)
                 return document
         raise TimeoutError(f"no answer to {method} {path} from {', '.join(self.nodes)}")
@@ -80,13 +88,13 @@ class Client:
         path = f"/v1/watch?prefix={quote(prefix)}&snapshot=true&progress_ms=1000"
         yielded = None
         while True:
-            with self._attempt() as node, _send("GET", node + path, None, {}) as stream:
+            with self._attempt() as node, self._send("GET", node + path, None, {}) as stream:
                 records: dict[str, Json] = {}
                 for event in _events(stream):
                     name, data = event["event"], json.loads(event["data"])
-                    if name == "put":
+                    if name == "put" and "key" in data:
                         records[data["key"]] = data
-                    elif name == "delete":
+                    elif name == "delete" and "key" in data:
                         del records[data["key"]]
                     # Only the last event of a snapshot or a transaction has an id.
                     if "id" in event and records != yielded:
@@ -128,10 +136,12 @@ class Client:
         with self.lease() as lease:
             key = f"{name}/{lease.id}"
             token = self.call("POST", "/set", {"key": key, "value": value, "lease": lease.id})["revision"]
-            for queue in self.mirror(f"{name}/"):
-                if key not in queue:
-                    raise NotHeld(key)
-                if token == min(record["create_revision"] for record in queue.values()):
+            for records in self.mirror(f"{name}/"):
+                # After a pause of this program, the records can be older than the end of its lease.
+                if key not in records or not lease.is_held():
+                    raise NotHeld(f"the place in the queue of {name} is lost")
+                queue = (record for record in records.values() if _is_in_queue(name, record))
+                if token == min(record["create_revision"] for record in queue):
                     break
             yield Lock(lease, key, token)
 
@@ -139,7 +149,7 @@ class Client:
         """Runs the operations if the lock is still held when the cluster applies them, or raises NotHeld."""
         is_held = {"key": lock.key, "create_revision": lock.token}
         if not self.call("POST", "/v1/txn", {"compare": [is_held], "then": operations})["succeeded"]:
-            raise NotHeld(lock.key)
+            raise NotHeld(f"{lock.key} is no longer held")
 
     @contextmanager
     def _attempt(self) -> Iterator[str]:
@@ -150,16 +160,23 @@ class Client:
         except (OSError, HTTPException) as error:
             if isinstance(error, HTTPError) and error.code < 500 and error.code != 429:
                 raise Refused(json.load(error)) from None
+            if isinstance(error, URLError) and isinstance(error.reason, ssl.SSLCertVerificationError):
+                raise error.reason from None
             self.nodes = sorted(self.nodes, key=lambda other: other == node)
             time.sleep(PAUSE_SECONDS)
 
+    def _send(self, method: str, url: str, body: Json | None, headers: dict[str, str]) -> HTTPResponse:
+        request = Request(url, json.dumps(body).encode() if body else None, headers, method=method)
+        if token := os.environ.get("KVCTL_TOKEN"):
+            request.add_header("Authorization", f"Bearer {token}")
+        answer: HTTPResponse = urlopen(request, timeout=ATTEMPT_SECONDS, context=self._tls)
+        return answer
 
-def _send(method: str, url: str, body: Json | None, headers: dict[str, str]) -> HTTPResponse:
-    request = Request(url, json.dumps(body).encode() if body else None, headers, method=method)
-    if token := os.environ.get("KVCTL_TOKEN"):
-        request.add_header("Authorization", f"Bearer {token}")
-    answer: HTTPResponse = urlopen(request, timeout=ATTEMPT_SECONDS)
-    return answer
+
+def _is_in_queue(name: str, record: Json) -> bool:
+    """Other keys can share the prefix of a lock. Clients of etcd write the id of their lease in shorter forms."""
+    rest = record["key"].removeprefix(f"{name}/")
+    return bool(re.fullmatch("-?[0-9a-f]+", rest)) and (len(rest) == 16 or "lease" in record)
 
 
 def _events(lines: Iterable[bytes]) -> Iterator[dict[str, str]]:

@@ -26,6 +26,9 @@ last_line() { tail -n 1 "$work/$1.log"; }
 says() { eventually prints "$2" last_line "$1"; }
 has_keys() { [ "$(kvctl get --prefix "$1" | wc -l)" -eq "$2" ]; }
 exceeds() { [ "$(kvctl get "$1")" -gt "$2" ]; }
+first_in_queue() { curl "localhost:8081/v1/kv?prefix=$1" | python3 -c '
+import json, sys
+print(min(json.load(sys.stdin)["kvs"], key=lambda record: record["create_revision"])["key"])'; }
 has_ended() { ! kill -0 "${pid[$1]}"; }
 
 # ends_with STATUS NAME
@@ -45,18 +48,25 @@ start_programs() {
     recipe instance "$other" discovery mail 10.0.0.2:25
     says caller 'instances: \[10.0.0.1:25, 10.0.0.2:25\]'
 
+    # The programs must pass over keys that are not theirs.
+    prints '*' curl -X PUT localhost:8080/v1/kv/config/motd --data-binary $'gr\xfc\xdfe'
+    prints '*' curl -X PUT localhost:8080/v1/kv/config/%fc --data-binary 1
+    printf 'put scheduler/5 data\nput queue/bad oops\nput queue/huge 10000000000\n' | prints '*' kvctl txn
+
     recipe service "$one" configuration
     says service 'the pool has 1 to 4 connections'
 
     recipe anna "$one" election anna
     says anna 'anna leads'
     recipe bert "$other" election bert
-    eventually has_keys scheduler/ 2
+    eventually has_keys scheduler/ 3
 
     recipe paused-holder "$one" lock
     says paused-holder 'locked with token *'
-    recipe next-holder "$other" lock
+    recipe paused-waiter "$one" lock
     eventually has_keys lock/report/ 2
+    recipe next-holder "$other" lock
+    eventually has_keys lock/report/ 3
 
     # The claim of a crashed worker keeps the queue from becoming empty.
     printf 'put queue/old 100\nput queue/old/claim ""\n' | prints '*' kvctl txn
@@ -87,13 +97,17 @@ the_programs_go_on() {
 # The leases of these programs expire. Meanwhile the others must renew theirs without node1.
 others_take_over() {
     stop crashing-instance
-    kill -STOP "${pid[anna]}" "${pid[paused-holder]}"
+    kill -STOP "${pid[anna]}" "${pid[paused-holder]}" "${pid[paused-waiter]}"
+    # The waiter is first in the queue before its own lease ends, and reads both events after its pause.
+    prints '*' kvctl delete "$(first_in_queue lock/report/)"
     prints '*' kvctl set queue/old/claim '' --ttl 1s
 
     says caller 'instances: \[10.0.0.2:25\]'
     says bert 'bert leads'
     says next-holder 'locked with token *'
-    kill -CONT "${pid[anna]}" "${pid[paused-holder]}"
+    kill -CONT "${pid[anna]}" "${pid[paused-holder]}" "${pid[paused-waiter]}"
+    ends_with 1 paused-waiter
+    ! grep locked "$work/paused-waiter.log" || fail "a lock was taken after the end of its lease"
     says anna 'anna is a candidate again'
 
     echo current >"$work/next-holder.input"
@@ -107,6 +121,7 @@ others_take_over() {
     ends_with 0 worker1
     ends_with 0 worker2
     prints $((2870 + 100 + 100 ** 2)) kvctl get sum
+    has_keys failed/queue/ 2 || fail "the invalid jobs are lost"
 }
 
 an_instance_registers_again() {
@@ -134,3 +149,28 @@ recipes() {
 }
 recipes_in_python() { recipes python rust; }
 recipes_in_rust() { recipes rust python; }
+
+# A cluster with TLS appears only after the programs have waited for longer than a call does.
+recipes_after_an_outage() {
+    local language
+    PATH=$RAFTKV_BIN_DIR:$PATH
+    prints '*' kvctl certificate node node1 --host localhost
+    prints '*' kvctl certificate client root
+    export KVCTL_ENDPOINTS=https://localhost:8080/ KVCTL_TLS_CA=certificates/ca.pem
+    export KVCTL_TLS_CERT=certificates/root.pem KVCTL_TLS_KEY=certificates/root.key
+    for language in python rust; do
+        recipe "$language-instance" "$language" discovery mail "$language"
+        recipe "$language-candidate" "$language" election "$language"
+    done
+    for language in python rust; do
+        says "$language-instance" 'not registered: *'
+        says "$language-candidate" "$language is a candidate again"
+    done
+    start_server node1 --id node1 --http :8080 --tls-ca certificates/ca.pem \
+        --tls-cert certificates/node1.pem --tls-key certificates/node1.key
+    eventually has_keys service/mail/ 2
+    eventually has_keys scheduler/ 2
+
+    KVCTL_TLS_CA='' refuses 'certificate verify failed' timeout 20 python3 "$repository/client/examples/configuration.py"
+    KVCTL_ENDPOINTS=localhost:7001 refuses 'is no URL' timeout 20 python3 "$repository/client/examples/configuration.py"
+}

@@ -2,18 +2,26 @@
 
 use std::time::Duration;
 
-use raftkv_client::{Client, TypedValue};
+use raftkv_client::{Client, Error, TypedValue};
 
 use crate::Outcome;
 
 pub(crate) async fn register(client: &Client, service: &str, address: &str) -> Outcome {
     let key = format!("service/{service}/{address}");
     loop {
-        let lease = client.hold_lease(Duration::from_secs(10)).await?;
-        client.set(&key, address.to_owned()).lease(lease.id()).await?;
-        println!("registered {address}");
-        lease.lost().await;
+        if let Err(error) = stay_registered(client, &key, address).await {
+            println!("not registered: {error}");
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
     }
+}
+
+async fn stay_registered(client: &Client, key: &str, address: &str) -> Result<(), Error> {
+    let lease = client.hold_lease(Duration::from_secs(10)).await?;
+    client.set(key, address.to_owned()).lease(lease.id()).await?;
+    println!("registered {address}");
+    lease.lost().await;
+    Ok(())
 }
 
 pub(crate) async fn follow(client: &Client, service: &str) -> Outcome {

@@ -8,10 +8,11 @@ use crate::Outcome;
 
 pub(crate) async fn campaign(client: &Client, name: &str) -> Outcome {
     loop {
-        match lead(client, name).await {
-            Ok(()) | Err(Error::NotHeld { .. }) => println!("{name} is a candidate again"),
-            Err(error) => return Err(error.into()),
+        if let Err(error) = lead(client, name).await {
+            println!("{name} does not lead: {error}");
         }
+        println!("{name} is a candidate again");
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 

@@ -2,9 +2,16 @@
 
 use std::time::Duration;
 
-use raftkv_client::{Check, Client, Operation, Relation, Transaction, TypedValue};
+use raftkv_client::{Check, Client, Operation, Record, Relation, Transaction, TypedValue};
 
 use crate::Outcome;
+
+fn result_of(job: &[u8], record: &Record) -> Operation {
+    match record.parse::<i64>() {
+        Ok(number @ 0..1_000_000) => Operation::increment("sum", number * number),
+        _ => Operation::put([b"failed/", job].concat(), "not a number below a million"),
+    }
+}
 
 pub(crate) async fn work(client: &Client) -> Outcome {
     let mut queue = client.mirror("queue/").await?;
@@ -20,10 +27,9 @@ pub(crate) async fn work(client: &Client) -> Outcome {
                 .then([Operation::put(&claim, "").ttl(Duration::from_secs(10))]);
             let taken = client.transact(take).await?;
             if taken.succeeded() {
-                let square = record.parse::<i64>()?.pow(2);
                 let finish = Transaction::new()
                     .when([Check::create_revision(&claim, Relation::Equal, taken.revision)])
-                    .then([Operation::increment("sum", square)])
+                    .then([result_of(job, record)])
                     .then([Operation::delete(job), Operation::delete(&claim)]);
                 client.transact(finish).await?;
             }

@@ -1,6 +1,6 @@
 //! The recipes of docs/recipes.md in one program: `cargo run -p raftkv-client --example recipes -- discovery mail`.
 //!
-//! `KVCTL_ENDPOINTS` lists the nodes, and `KVCTL_TOKEN` has a token if the cluster has users.
+//! That page lists the variables of the environment.
 
 mod configuration;
 mod discovery;
@@ -12,7 +12,7 @@ use std::env;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use raftkv_client::Client;
+use raftkv_client::{Client, TlsFiles};
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
@@ -24,7 +24,16 @@ async fn run(arguments: &[&str]) -> Outcome {
     let endpoints = endpoints
         .as_deref()
         .unwrap_or("127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003");
-    let client = Client::builder()
+    let mut builder = Client::builder();
+    if let Some(authorities) = env::var_os("KVCTL_TLS_CA") {
+        builder = builder.tls(TlsFiles {
+            authorities: Some(authorities.into()),
+            certificate: env::var_os("KVCTL_TLS_CERT").map(Into::into),
+            key: env::var_os("KVCTL_TLS_KEY").map(Into::into),
+            revoked: None,
+        });
+    }
+    let client = builder
         .endpoints(endpoints.split(','))
         .token_from_environment()
         .timeout(Duration::from_secs(30))
