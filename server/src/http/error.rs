@@ -16,6 +16,9 @@ const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 /// The only accepted coding of a body.
 const PLAIN: HeaderValue = HeaderValue::from_static("identity");
 
+/// This code exists only in HTTP; the native protocol refuses the handshake.
+pub(super) const UNAUTHENTICATED: (StatusCode, &str) = (StatusCode::UNAUTHORIZED, "unauthenticated");
+
 /// An error answer.
 #[derive(Debug)]
 pub(super) struct HttpError {
@@ -36,11 +39,10 @@ impl HttpError {
         HttpError::from_code(ErrorCode::BadRequest, message)
     }
 
-    /// The request has no valid token. This code exists only in HTTP; the native protocol refuses the handshake.
+    /// The request has no valid token.
     pub(super) fn unauthenticated(message: String) -> HttpError {
         let mut error = HttpError::from_code(ErrorCode::PermissionDenied, message);
-        error.status = StatusCode::UNAUTHORIZED;
-        error.body.code = "unauthenticated";
+        (error.status, error.body.code) = UNAUTHENTICATED;
         error
     }
 
@@ -191,7 +193,7 @@ impl IntoResponse for HttpError {
 
 /// Status and name of a code, as the protocol defines them. `NotLeader` and `NotServing` are meant for nodes
 /// and the client library; here they are answered as `NoLeader`.
-fn status_and_code(code: ErrorCode) -> (StatusCode, &'static str) {
+pub(super) fn status_and_code(code: ErrorCode) -> (StatusCode, &'static str) {
     let code = match code {
         ErrorCode::NotLeader | ErrorCode::NotServing => ErrorCode::NoLeader,
         other => other,

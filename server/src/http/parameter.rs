@@ -188,7 +188,7 @@ pub(super) static SNAPSHOT: Parameter = parameter(
     "snapshot",
     Form::Flag,
     "true",
-    "Send the current state first, then every change.",
+    "Send the current state first, then every change. Not with start_revision.",
 );
 pub(super) static EPOCH: Parameter = parameter(
     "epoch",

@@ -135,7 +135,8 @@ static KEY: Parameter = Parameter {
 pub(super) const EVENTS: &str = "Server-sent events, whose data is JSON. put: key, value, create_revision, mod_revision, \
     version, and optionally lease and previous. delete: key, mod_revision, and optionally previous. snapshot_end: the \
     revision of the state that the puts before it have shown. progress: the revision up to which all changes were sent. \
-    gap: no fields; changes were skipped. error: an Error object; the stream ends.";
+    gap: no fields; changes were skipped. error: an Error object; the stream ends. The last event of a revision or snapshot \
+    has an id, after which Last-Event-ID continues.";
 
 /// The parameters of `/v1/watch`.
 pub(super) static WATCH: [&Parameter; 11] = [

@@ -1,7 +1,9 @@
 //! The description of the API (OpenAPI 3.1), made from the table of calls.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
+use raftkv_protocol::ErrorCode;
 use utoipa::openapi::path::{
     HttpMethod, OperationBuilder, Parameter as Described, ParameterBuilder, ParameterIn,
 };
@@ -14,8 +16,9 @@ use utoipa::openapi::{
 };
 
 use super::super::documents::{Error, Kind, Schemas, plain, words};
+use super::super::error::{UNAUTHENTICATED, status_and_code};
 use super::super::parameter::{Form, Necessity, Parameter};
-use super::table::CALLS;
+use super::table::{CALLS, IF_NONE_MATCH};
 use super::{Call, Content, Method};
 
 /// Built once, at its first use.
@@ -31,24 +34,27 @@ static DESCRIPTION: LazyLock<String> = LazyLock::new(|| {
     let info = InfoBuilder::new()
         .title("raftkv")
         .version(env!("CARGO_PKG_VERSION"))
-        .description(Some(
+        .description(Some(format!(
             "A distributed key-value store. Answers about the store's state carry the header fields Raftkv-Cluster-Id, \
              Raftkv-Node-Id, Raftkv-Term, Raftkv-Revision and Raftkv-History-Epoch. Refusals of a malformed request, /healthz \
              and /metrics do not. Every error is an Error object with a stable code, except malformed HTTP (400), too long a URL \
-             (414) and too long a header (431), which are refused without a body.",
-        ));
+             (414) and too long a header (431), which are refused without a body. The codes and their statuses are: {}.",
+            error_codes()
+        )));
     let description = OpenApiBuilder::new()
         .info(info.build())
-        // The empty requirement makes the token optional.
+        // The empty requirement makes a login optional.
         .security(Some([
             SecurityRequirement::default(),
             SecurityRequirement::new("token", [""; 0]),
+            SecurityRequirement::new("password", [""; 0]),
         ]))
         .paths(paths.build())
         .components(Some(
             ComponentsBuilder::new()
                 .schemas_from_iter(schemas.0)
                 .security_scheme("token", SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer)))
+                .security_scheme("password", SecurityScheme::Http(Http::new(HttpAuthScheme::Basic)))
                 .build(),
         ))
         .build();
@@ -60,6 +66,15 @@ static DESCRIPTION: LazyLock<String> = LazyLock::new(|| {
 /// The description, as JSON.
 pub(in crate::http) fn description() -> &'static str {
     &DESCRIPTION
+}
+
+fn error_codes() -> String {
+    let mut codes = BTreeSet::from(ErrorCode::ALL.map(status_and_code));
+    codes.insert(UNAUTHENTICATED);
+    let codes = codes
+        .iter()
+        .map(|(status, code)| format!("{code} ({})", status.as_u16()));
+    codes.collect::<Vec<String>>().join(", ")
 }
 
 fn method(method: Method) -> HttpMethod {
@@ -94,8 +109,19 @@ fn operation(call: &Call, schemas: &mut Schemas) -> OperationBuilder {
     );
     let error = ContentBuilder::new().schema(Some(Error::schema("", schemas)));
     let error = ResponseBuilder::new()
-        .description("The request failed, or its outcome is unknown; see the code.")
+        .description(
+            "An error. After 4xx and 503 a write was not applied. After 504 it may have been: repeat it only with the same \
+             Idempotency-Key. A retry can succeed after 429, 503 and 504. A failed condition in a header field gives 412.",
+        )
         .content("application/json", error.build());
+    let is_conditional = call
+        .headers
+        .iter()
+        .any(|header| header.name == IF_NONE_MATCH.name);
+    if call.method == Method::Get && is_conditional {
+        let unchanged = ResponseBuilder::new().description("The key has an ETag of If-None-Match.");
+        operation = operation.response("304", unchanged.build());
+    }
     operation
         .request_body(request_body(call.takes, schemas))
         .response("200", answer.build())
@@ -116,6 +142,12 @@ fn query_parameter(parameter: &Parameter) -> Described {
         Form::Word(list) => words(list.iter().copied(), parameter.about),
         Form::Bytes | Form::Duration | Form::Lease | Form::Opaque => plain(Type::String, parameter.about),
     };
+    let example = match parameter.form {
+        Form::Whole | Form::Seconds | Form::Flag => {
+            serde_json::from_str(parameter.example).expect("a number or a truth value")
+        }
+        _ => parameter.example.into(),
+    };
     let required = match parameter.necessity {
         Necessity::Required => Required::True,
         Necessity::Optional => Required::False,
@@ -126,7 +158,7 @@ fn query_parameter(parameter: &Parameter) -> Described {
         .required(required)
         .description(Some(parameter.about))
         .schema(Some(schema))
-        .example(Some(parameter.example.into()))
+        .example(Some(example))
         .build()
 }
 
@@ -161,8 +193,6 @@ fn contents(content: Content, schemas: &mut Schemas) -> Vec<(&'static str, Optio
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use serde_json::Value;
 
     use super::*;
@@ -206,6 +236,38 @@ mod tests {
             required[1..].iter().all(|(_, required)| !required),
             "{required:?}"
         );
+    }
+
+    #[test]
+    fn failures_and_answers_without_a_body_are_described() {
+        let description = description();
+        let about = description["info"]["description"].as_str().expect("text");
+        for code in [
+            "unauthenticated (401)",
+            "key_not_found (404)",
+            "outcome_unknown (504)",
+        ] {
+            assert!(about.contains(code), "{about}");
+        }
+        assert!(!about.contains("not_leader"), "{about}");
+        let key = &description["paths"]["/v1/kv/{key}"];
+        assert!(key["get"]["responses"]["304"].is_object());
+        assert!(key["put"]["responses"]["304"].is_null());
+    }
+
+    #[test]
+    fn each_example_has_the_type_of_its_parameter() {
+        for parameter in CALLS.iter().flat_map(|call| call.parameters) {
+            let described = serde_json::to_value(query_parameter(parameter)).expect("JSON");
+            let example = &described["example"];
+            let fits = match described["schema"]["type"].as_str() {
+                Some("integer") => example.is_u64(),
+                Some("number") => example.is_number(),
+                Some("boolean") => example.is_boolean(),
+                _ => example.is_string(),
+            };
+            assert!(fits, "{described}");
+        }
     }
 
     #[test]

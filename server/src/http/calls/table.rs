@@ -17,7 +17,7 @@ static IF_MATCH: RequestHeader = RequestHeader {
     name: "if-match",
     about: "Condition: the key has this ETag. *: it exists.",
 };
-static IF_NONE_MATCH: RequestHeader = RequestHeader {
+pub(super) static IF_NONE_MATCH: RequestHeader = RequestHeader {
     name: "if-none-match",
     about: "Reads: the answer is 304 if the key has one of these ETags. Writes: only *, the condition that the key does not exist.",
 };
@@ -119,7 +119,7 @@ pub(super) static CALLS: &[Call] = &[
         ..call(
             Method::Get,
             "/v1/kv/{*key}",
-            "Reads a key. The body is the value; revisions, version and lease are header fields.",
+            "Reads a key. The body is the value. The header fields are ETag, Raftkv-Create-Revision, Raftkv-Mod-Revision, Raftkv-Version and, with a lease, Raftkv-Lease.",
         )
     },
     Call {

@@ -53,7 +53,7 @@ documents! {
         value: Octets<'n> = "The value.",
         ttl_seconds: Option<Seconds> = "Time to live: the key is deleted after it.",
         lease: Option<LeaseId> = "The lease to attach the key to.",
-        keep_lifetime: Option<bool> = "Keep the time to live or lease that the key has.",
+        keep_lifetime: Option<bool> = "Keep the time to live or lease that the key has. This, ttl_seconds and lease exclude each other.",
         if_revision: Option<u64> =
             "Condition: the key was last changed by this revision. 0: it does not exist.",
     }
@@ -110,8 +110,8 @@ documents! {
 
     request Txn<'n> {
         compare: Option<Vec<Compare<'n>>> =
-            "Conditions. If all hold, then is executed, otherwise else.",
-        then: Option<Vec<Operation<'n>>> = "Operations if all conditions hold.",
+            "Conditions, each with its keys and exactly one property. If all hold, then is executed, otherwise else.",
+        then: Option<Vec<Operation<'n>>> = "Operations if all conditions hold. Each has exactly one field.",
         otherwise: Option<Vec<Operation<'n>>> = "Operations if a condition does not hold.",
     }
     /// A condition: keys, and one property to compare.
@@ -142,7 +142,7 @@ documents! {
         value: Octets<'n> = "The value.",
         ttl_seconds: Option<Seconds> = "Time to live: the key is deleted after it.",
         lease: Option<LeaseId> = "The lease to attach the key to.",
-        keep_lifetime: Option<bool> = "Keep the time to live or lease that the key has.",
+        keep_lifetime: Option<bool> = "Keep the time to live or lease that the key has. This, ttl_seconds and lease exclude each other.",
         previous: Option<bool> = "Return the previous record.",
     }
     request OperationDelete<'n> {
