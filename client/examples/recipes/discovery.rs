@@ -7,16 +7,16 @@ use raftkv_client::{Client, Error, TypedValue};
 use crate::Outcome;
 
 pub(crate) async fn register(client: &Client, service: &str, address: &str) -> Outcome {
-    let key = format!("service/{service}/{address}");
     loop {
-        if let Err(error) = stay_registered(client, &key, address).await {
+        if let Err(error) = stay_registered(client, service, address).await {
             println!("not registered: {error}");
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     }
 }
 
-async fn stay_registered(client: &Client, key: &str, address: &str) -> Result<(), Error> {
+async fn stay_registered(client: &Client, service: &str, address: &str) -> Result<(), Error> {
+    let key = format!("service/{service}/{address}");
     let lease = client.hold_lease(Duration::from_secs(10)).await?;
     client.set(key, address.to_owned()).lease(lease.id()).await?;
     println!("registered {address}");
