@@ -26,9 +26,6 @@ last_line() { tail -n 1 "$work/$1.log"; }
 says() { eventually prints "$2" last_line "$1"; }
 has_keys() { [ "$(kvctl get --prefix "$1" | wc -l)" -eq "$2" ]; }
 exceeds() { [ "$(kvctl get "$1")" -gt "$2" ]; }
-first_in_queue() { curl "localhost:8081/v1/kv?prefix=$1" | python3 -c '
-import json, sys
-print(min(json.load(sys.stdin)["kvs"], key=lambda record: record["create_revision"])["key"])'; }
 has_ended() { ! kill -0 "${pid[$1]}"; }
 
 # ends_with STATUS NAME
@@ -63,10 +60,8 @@ start_programs() {
 
     recipe paused-holder "$one" lock
     says paused-holder 'locked with token *'
-    recipe paused-waiter "$one" lock
-    eventually has_keys lock/report/ 2
     recipe next-holder "$other" lock
-    eventually has_keys lock/report/ 3
+    eventually has_keys lock/report/ 2
 
     # The claim of a crashed worker keeps the queue from becoming empty.
     printf 'put queue/old 100\nput queue/old/claim ""\n' | prints '*' kvctl txn
@@ -97,17 +92,13 @@ the_programs_go_on() {
 # The leases of these programs expire. Meanwhile the others must renew theirs without node1.
 others_take_over() {
     stop crashing-instance
-    kill -STOP "${pid[anna]}" "${pid[paused-holder]}" "${pid[paused-waiter]}"
-    # The waiter is first in the queue before its own lease ends, and reads both events after its pause.
-    prints '*' kvctl delete "$(first_in_queue lock/report/)"
+    kill -STOP "${pid[anna]}" "${pid[paused-holder]}"
     prints '*' kvctl set queue/old/claim '' --ttl 1s
 
     says caller 'instances: \[10.0.0.2:25\]'
     says bert 'bert leads'
     says next-holder 'locked with token *'
-    kill -CONT "${pid[anna]}" "${pid[paused-holder]}" "${pid[paused-waiter]}"
-    ends_with 1 paused-waiter
-    ! grep locked "$work/paused-waiter.log" || fail "a lock was taken after the end of its lease"
+    kill -CONT "${pid[anna]}" "${pid[paused-holder]}"
     says anna 'anna is a candidate again'
 
     echo current >"$work/next-holder.input"
@@ -122,6 +113,21 @@ others_take_over() {
     ends_with 0 worker2
     prints $((2870 + 100 + 100 ** 2)) kvctl get sum
     has_keys failed/queue/ 2 || fail "the invalid jobs are lost"
+}
+
+# The waiter is first in the queue before its own lease ends, and reads both events after its pause.
+a_paused_waiter_gets_no_lock() {
+    recipe last-holder "$2" lock
+    says last-holder 'locked with token *'
+    recipe paused-waiter "$1" lock
+    eventually has_keys lock/report/ 2
+    kill -STOP "${pid[paused-waiter]}"
+    echo last >"$work/last-holder.input"
+    ends_with 0 last-holder
+    eventually has_keys lock/report/ 0
+    kill -CONT "${pid[paused-waiter]}"
+    ends_with 1 paused-waiter
+    ! grep locked "$work/paused-waiter.log" || fail "a lock was taken after the end of its lease"
 }
 
 an_instance_registers_again() {
@@ -145,6 +151,7 @@ recipes() {
     kill_the_leader
     the_programs_go_on
     others_take_over
+    a_paused_waiter_gets_no_lock "$@"
     an_instance_registers_again
 }
 recipes_in_python() { recipes python rust; }
