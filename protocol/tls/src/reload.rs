@@ -111,7 +111,6 @@ impl<T> Reloading<T> {
 mod tests {
     use std::fs;
     use std::process::Command;
-    use std::thread::yield_now;
 
     use super::*;
 
@@ -136,14 +135,13 @@ mod tests {
         let later = Instant::now() + LOOK_INTERVAL;
         std::thread::scope(|scope| {
             let looking = scope.spawn(|| reloading.look(later));
-            while reloading.look.try_lock().is_ok() {
-                yield_now();
-            }
+            // A pipe opens for writing only when it has a reader.
+            let writer = fs::File::options().write(true).open(&slow).unwrap();
             assert_eq!(*reloading.current(), 1);
             assert!(matches!(reloading.look(later), Reload::Same));
             assert!(!looking.is_finished());
             // Closing the pipe makes the file empty, which is invalid.
-            drop(fs::File::options().write(true).open(&slow).unwrap());
+            drop(writer);
             assert!(matches!(looking.join().unwrap(), Reload::Failed(_)));
         });
         assert_eq!(*reloading.current(), 1);
