@@ -65,7 +65,9 @@ class Client:
                 raise ValueError(f"{node} is no URL: name the HTTP port of a node, as in http://localhost:8080")
         self._tls = ssl.create_default_context(cafile=os.environ.get("KVCTL_TLS_CA") or None)
         if certificate := os.environ.get("KVCTL_TLS_CERT"):
-            self._tls.load_cert_chain(certificate, os.environ.get("KVCTL_TLS_KEY"))
+            self._tls.load_cert_chain(certificate, os.environ.get("KVCTL_TLS_KEY") or None)
+        self._has_answer = False
+        self._distrusted: set[str] = set()
 
     def call(self, method: str, path: str, body: Json | None = None) -> Json:
         """Tries the nodes in turn. All attempts have one Idempotency-Key, so a write is applied once.
@@ -158,10 +160,15 @@ class Client:
         try:
             yield node
         except (OSError, HTTPException) as error:
-            if isinstance(error, HTTPError) and error.code < 500 and error.code != 429:
-                raise Refused(json.load(error)) from None
-            if isinstance(error, URLError) and isinstance(error.reason, ssl.SSLCertVerificationError):
-                raise error.reason from None
+            if isinstance(error, HTTPError):
+                self._has_answer = True
+                if error.code < 500 and error.code != 429:
+                    raise Refused(json.load(error)) from None
+            elif isinstance(error, URLError) and isinstance(error.reason, ssl.SSLCertVerificationError):
+                # The fault is that of one node, unless the first round over all nodes has found none to trust.
+                if node in self._distrusted and not self._has_answer:
+                    raise error.reason from None
+                self._distrusted.add(node)
             self.nodes = sorted(self.nodes, key=lambda other: other == node)
             time.sleep(PAUSE_SECONDS)
 
@@ -170,6 +177,7 @@ class Client:
         if token := os.environ.get("KVCTL_TOKEN"):
             request.add_header("Authorization", f"Bearer {token}")
         answer: HTTPResponse = urlopen(request, timeout=ATTEMPT_SECONDS, context=self._tls)
+        self._has_answer = True
         return answer
 
 

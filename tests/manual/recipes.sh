@@ -140,6 +140,8 @@ an_instance_registers_again() {
 recipes() {
     [ -x "$RAFTKV_BIN_DIR/examples/recipes" ] || fail "$RAFTKV_BIN_DIR has no examples: cargo build --examples"
     page=recipes.md
+    # An empty variable counts as unset.
+    export KVCTL_TLS_CA=''
     # shellcheck disable=SC2317 # It is called by the checks and the page.
     kvctl() { "$RAFTKV_BIN_DIR/kvctl" --endpoints node2,node3 --timeout 60s "$@"; }
     start_server node1 --id node1 --http :8080 --peers node2,node3
@@ -177,6 +179,10 @@ recipes_after_an_outage() {
         --tls-cert certificates/node1.pem --tls-key certificates/node1.key
     eventually has_keys service/mail/ 2
     eventually has_keys scheduler/ 2
+
+    # The certificate is not valid for the first address.
+    KVCTL_ENDPOINTS=https://127.0.0.9:8080,https://localhost:8080 recipe service python configuration
+    says service 'the pool has 1 to 4 connections'
 
     KVCTL_TLS_CA='' refuses 'certificate verify failed' timeout 20 python3 "$repository/client/examples/configuration.py"
     KVCTL_ENDPOINTS=localhost:7001 refuses 'is no URL' timeout 20 python3 "$repository/client/examples/configuration.py"

@@ -25,11 +25,12 @@ async fn run(arguments: &[&str]) -> Outcome {
         .as_deref()
         .unwrap_or("127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003");
     let mut builder = Client::builder();
-    if let Some(authorities) = env::var_os("KVCTL_TLS_CA") {
+    let file = |variable| env::var_os(variable).filter(|path| !path.is_empty());
+    if let Some(authorities) = file("KVCTL_TLS_CA") {
         builder = builder.tls(TlsFiles {
             authorities: Some(authorities.into()),
-            certificate: env::var_os("KVCTL_TLS_CERT").map(Into::into),
-            key: env::var_os("KVCTL_TLS_KEY").map(Into::into),
+            certificate: file("KVCTL_TLS_CERT").map(Into::into),
+            key: file("KVCTL_TLS_KEY").map(Into::into),
             revoked: None,
         });
     }
