@@ -203,7 +203,7 @@ start_first_release() {
 return_to() { REVISION=$1 CHART=$2 run_page 'Releases of chart 0.4' 1 docs/reference/chart.md; }
 is_helm_3() { [[ $(helm version --short) == v3.* ]]; }
 secret_sums() { kubectl get secrets raftkv-root raftkv-tls --output 'jsonpath={..uid} {..data}' | cksum; }
-secret_versions() { kubectl get secrets raftkv-root raftkv-tls --output 'jsonpath={..resourceVersion}'; }
+secret_versions() { kubectl get secrets raftkv-root raftkv-tls --output 'jsonpath={.items[*].metadata.resourceVersion}'; }
 has_image() { prints "$image_repository:$1" kubectl get pod raftkv-0 --output 'jsonpath={.spec.containers[0].image}'; }
 
 a_release_of_the_first_chart_is_upgraded() {
