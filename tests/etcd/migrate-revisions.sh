@@ -42,11 +42,12 @@ events() {
     cksum <"$work/watch.log" && rm "$work/watch.log"
 }
 
-# post PATH: sends each line of the input to the gateway of etcd.
+# post PATH CONCURRENCY: sends each line of the input to the gateway of etcd. That gives up a request after 7 s, including
+# its time in the queue, so large requests must be sent one by one.
 post() {
     mkdir "$work/requests" && split --lines 1 --suffix-length 5 - "$work/requests/"
     find "$work/requests" -type f -printf "next\nurl http://${address[$from]}/v3/$1\nfail\ndata @%p\n" | tail -n +2 |
-        quietly curl --no-progress-meter --fail-early --parallel --parallel-max 16 --config -
+        quietly curl --no-progress-meter --fail-early --parallel --parallel-max "$2" --config -
     rm -r "$work/requests"
 }
 
@@ -57,9 +58,9 @@ fill() {
         lease = last == 0 ? first : first + NR - 1 <= last ? first + NR - 1 : 0
         printf "%s{\"request_put\":{\"key\":\"%s%08d\",\"value\":\"%0128d\",\"lease\":\"%d\"}}%s",
             NR % 100 == 1 ? "{\"success\":[" : ",", prefix, NR, NR, lease, NR % 100 == 0 ? "]}\n" : ""
-    } END { if (NR % 100) print "]}" }' | post kv/txn
+    } END { if (NR % 100) print "]}" }' | post kv/txn 1
 }
-grant() { seq -f '{"ID":"%g","TTL":3000}' "$@" | post lease/grant; }
+grant() { seq -f '{"ID":"%g","TTL":3000}' "$@" | post lease/grant 16; }
 long=$(printf long/%03994d 0 | base64 -w 0)
 
 # Updates, deletes and creates keys until the file `enough` exists. Calls fail while etcd restarts.
