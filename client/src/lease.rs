@@ -287,24 +287,25 @@ impl Drop for KeepAlive {
 
 async fn renew(client: Client, lease: Lease, state: watch::Sender<Held>) {
     let pause = lease.ttl / RENEWALS_PER_TTL;
+    // The first attempt of a renewal gets three fifths of this time, so a silent node is avoided after one
+    // pause. A renewal that is cancelled from outside would not count as a failure of its node.
+    let client = client.with_timeout(client.time_out().min(pause * 5 / 3));
     let mut next = Instant::now() + pause;
     loop {
         tokio::time::sleep_until(next).await;
         let asked = Instant::now();
-        // A renewal without an answer must not delay the next one. Renewing twice does no harm.
-        let renewed = tokio::time::timeout(pause, client.renew_lease(lease.id)).await;
-        next = match renewed {
-            Ok(Ok(Some(ttl))) => {
+        next = match client.renew_lease(lease.id).await {
+            Ok(Some(ttl)) => {
                 state.send_replace(Held::Until(asked + ttl));
                 asked + pause
             }
-            Ok(Ok(None)) => {
+            Ok(None) => {
                 state.send_replace(Held::Ended);
                 return;
             }
             // The renewal may have been applied or not. It is repeated while there is time; after that the
             // holder knows that the lease may be lost.
-            Ok(Err(_)) | Err(_) => Instant::now() + RETRY_PAUSE.min(pause),
+            Err(_) => Instant::now() + RETRY_PAUSE.min(pause),
         };
     }
 }
