@@ -1,0 +1,94 @@
+"""What reads and watches return."""
+
+from dataclasses import dataclass
+from datetime import datetime
+
+from ._keys import Json, from_json, to_bytes, to_json, to_key
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """A key with its value."""
+
+    key: str
+    """The key. Bytes that are not UTF-8 appear as lone surrogates, as in file names. All calls accept this form."""
+    value: bytes
+    """The value. It is empty in a listing with `keys_only`."""
+    create_revision: int
+    mod_revision: int
+    version: int
+    """The number of writes since the key was created."""
+    lease: str | None
+
+    @property
+    def key_bytes(self) -> bytes:
+        """The key as it is stored."""
+        return to_bytes(self.key)
+
+    @property
+    def text(self) -> str:
+        """The value as UTF-8, with U+FFFD in place of invalid bytes."""
+        return self.value.decode(errors="replace")
+
+
+@dataclass(frozen=True, slots=True)
+class Listing:
+    """The records of a range at one revision."""
+
+    records: list[Record]
+    revision: int
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """An entry in the history of a key."""
+
+    revision: int
+    record: Record | None
+    """The new record, or `None` if the key was deleted or has expired."""
+    time: datetime | None
+    author: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """The change of one key."""
+
+    key: str
+    record: Record | None
+    """The new record, or `None` if the key was deleted or has expired."""
+
+
+@dataclass(frozen=True, slots=True)
+class Batch:
+    """All changes of the watched keys at one revision, such as those of a transaction."""
+
+    revision: int
+    events: list[Event]
+    is_snapshot: bool
+    """Whether the events are the whole state instead."""
+
+
+@dataclass(frozen=True, slots=True)
+class Token:
+    """A fencing token: the key of a holder, and the revision that created it. Later holders have greater revisions."""
+
+    key: str
+    revision: int
+
+
+def record_of(document: Json) -> Record:
+    return Record(
+        to_key(from_json(document, "key")),
+        from_json(document, "value"),
+        document["create_revision"],
+        document["mod_revision"],
+        document["version"],
+        document.get("lease"),
+    )
+
+
+def change_of(key: bytes, document: Json) -> Change:
+    revision, time = document["revision"], document.get("time")
+    record = None if document["deleted"] else record_of(document | to_json({"key": key}) | {"mod_revision": revision})
+    return Change(revision, record, datetime.fromisoformat(time) if time else None, document.get("author"))

@@ -1,0 +1,139 @@
+"""Endpoints, TLS and logins, from arguments or from the variables of kvctl. No message repeats a secret."""
+
+import ipaddress
+import math
+import os
+import re
+import ssl
+from base64 import b64encode
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from urllib.parse import urlsplit
+
+File = str | os.PathLike[str]
+Login = Callable[[], str]
+"""Returns the header field `Authorization` for the next request."""
+
+LOCAL_NODES = "http://localhost:8080,http://localhost:8081,http://localhost:8082"
+
+
+def _variable(name: str) -> str | None:
+    return os.environ.get(f"KVCTL_{name}") or None
+
+
+def positive_seconds(name: str, seconds: float) -> float:
+    if not 0 < seconds < math.inf:
+        raise ValueError(f"{name} must be a positive number of seconds, not {seconds}")
+    return seconds
+
+
+def endpoints_of(endpoints: str | Sequence[str] | None) -> list[str]:
+    if endpoints is None:
+        endpoints = _variable("ENDPOINTS") or LOCAL_NODES
+    urls = [url.strip().rstrip("/") for url in (endpoints.split(",") if isinstance(endpoints, str) else endpoints)]
+    if not urls:
+        raise ValueError("the list of endpoints is empty: name at least one, such as http://localhost:8080")
+    if any("@" in url for url in urls):
+        raise ValueError("an endpoint contains a login: remove it, and pass user and password, or a token")
+    for url in urls:
+        if not _is_url(url):
+            raise ValueError(
+                f"the endpoint {url!r} is no URL: name the HTTP port of a node, as in http://localhost:8080"
+            )
+    return list(dict.fromkeys(urls))
+
+
+def _is_url(url: str) -> bool:
+    try:
+        parts = urlsplit(url)
+        return bool(re.fullmatch(r"https?://[^\s?#]+", url) and parts.hostname and parts.port != 0)
+    except ValueError:
+        return False
+
+
+def tls_of(endpoints: list[str], ca: File | None, cert: File | None, key: File | None) -> ssl.SSLContext | None:
+    ca, cert, key = ca or _variable("TLS_CA"), cert or _variable("TLS_CERT"), key or _variable("TLS_KEY")
+    if not (ca or cert or key):
+        return None
+    if plain := [url for url in endpoints if url.startswith("http:")]:
+        raise ValueError(f"TLS is configured, but {plain[0]} does not use it: name endpoints that begin with https://")
+    if bool(cert) != bool(key):
+        raise ValueError("a client certificate needs both tls_cert and tls_key (KVCTL_TLS_CERT and KVCTL_TLS_KEY)")
+    setting = "tls_ca (KVCTL_TLS_CA)"
+    try:
+        context = ssl.create_default_context(cafile=ca)
+        setting = "tls_cert or tls_key (KVCTL_TLS_CERT, KVCTL_TLS_KEY)"
+        if cert:
+            context.load_cert_chain(cert, key)
+    except OSError as error:
+        raise ValueError(f"{setting} does not name a usable PEM file: {error.strerror}") from None
+    return context
+
+
+def login_of(
+    endpoints: list[str], token: str | None, token_file: File | None, user: str | None, password: str | None
+) -> Login | None:
+    if [token, token_file, user].count(None) < 2:
+        raise ValueError("token, token_file and user exclude each other: give one")
+    if token is None and token_file is None and user is None:
+        user = _variable("USER")
+        if password is None:
+            token, token_file = _variable("TOKEN"), _variable("TOKEN_FILE")
+    if token is not None or token_file is not None:
+        if exposed := [url for url in endpoints if url.startswith("http:") and not _is_loopback(url)]:
+            raise ValueError(f"a token is sent only over TLS or to a loopback address: use https:// for {exposed[0]}")
+        if token is None and token_file is not None:
+            return _TokenFile(token_file)
+        field = _bearer(token or "")
+    elif user is not None:
+        field = _basic(user, password)
+    elif password is not None:
+        raise ValueError("the password has no user: pass user, or set KVCTL_USER")
+    else:
+        return None
+    return lambda: field
+
+
+def _is_loopback(url: str) -> bool:
+    host = urlsplit(url).hostname or ""
+    with suppress(ValueError):
+        return ipaddress.ip_address(host).is_loopback
+    return host == "localhost"
+
+
+def _bearer(token: str) -> str:
+    if not re.fullmatch("[!-~]+", token := token.strip()):
+        raise ValueError("the token is empty or has invalid characters: use the output of `kvctl token issue`")
+    return f"Bearer {token}"
+
+
+def _basic(user: str, password: str | None) -> str:
+    password = password or _variable("PASSWORD")
+    if password is None and (file := _variable("PASSWORD_FILE")):
+        password = _read("password", file).partition("\n")[0]
+    if password is None and ":" not in user:
+        raise ValueError("the user has no password: pass one, or set KVCTL_PASSWORD or KVCTL_PASSWORD_FILE")
+    login = user if password is None else f"{user}:{password}"
+    return f"Basic {b64encode(login.encode(errors='surrogateescape')).decode()}"
+
+
+def _read(kind: str, file: File) -> str:
+    try:
+        return Path(file).read_text(encoding="utf-8-sig", errors="surrogateescape")
+    except OSError as error:
+        # The name is left out, since it is the secret itself if two settings were confused.
+        raise ValueError(f"the {kind} file cannot be read: {error.strerror}") from None
+
+
+class _TokenFile:
+    """Reads the file for each request. The last token stays in use while the file is missing or invalid."""
+
+    def __init__(self, file: File) -> None:
+        self._file = os.path.abspath(file)
+        self._field = _bearer(_read("token", file))
+
+    def __call__(self) -> str:
+        with suppress(ValueError):
+            self._field = _bearer(_read("token", self._file))
+        return self._field
