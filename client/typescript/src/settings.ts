@@ -1,0 +1,151 @@
+// Endpoints, TLS and logins, from options or from the variables of kvctl. No message repeats a secret.
+
+import { readFileSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { createSecureContext, type SecureContext } from 'node:tls';
+
+import { messageOf } from './errors.js';
+
+/** A missing option comes from kvctl's variable, such as `KVCTL_ENDPOINTS` or `KVCTL_TOKEN_FILE`. */
+export interface ClientOptions {
+  /** The URLs of the HTTP ports of all nodes. Default: those of `raftkv dev`. */
+  endpoints?: string | string[];
+  /** The limit of each request with its retries. Default: 10 s. */
+  timeoutMs?: number;
+  token?: string;
+  /** A file with the token. It is read for each request. */
+  tokenFile?: string;
+  user?: string;
+  password?: string;
+  /** A PEM file with the trusted authorities. */
+  tlsCa?: string;
+  /** A PEM file with the certificate of the client. */
+  tlsCert?: string;
+  /** A PEM file with its private key. */
+  tlsKey?: string;
+}
+
+/** Returns the header field `Authorization` for the next request. */
+export type Login = () => string;
+
+const LOCAL_NODES = 'http://localhost:8080,http://localhost:8081,http://localhost:8082';
+
+/** A longer timer of Node.js fires at once. */
+const LONGEST_MS = 2 ** 31 - 1;
+
+function variable(name: string): string | undefined {
+  return process.env[`KVCTL_${name}`] || undefined;
+}
+
+export function duration(name: string, ms: number, least = 1): number {
+  if (!(ms >= least && ms <= LONGEST_MS))
+    throw new TypeError(`${name} must be from ${least} to ${LONGEST_MS}, not ${ms}`);
+  return ms;
+}
+
+export function endpointsOf({ endpoints = variable('ENDPOINTS') ?? LOCAL_NODES }: ClientOptions): string[] {
+  const list = typeof endpoints === 'string' ? endpoints.split(',') : endpoints;
+  const urls = list.map(url => url.trim().replace(/\/+$/, ''));
+  if (urls.length === 0) {
+    throw new TypeError('the list of endpoints is empty: name at least one, such as http://localhost:8080');
+  }
+  if (urls.some(url => url.includes('@'))) {
+    throw new TypeError('an endpoint contains a login: remove it, and pass user and password, or a token');
+  }
+  const wrong = urls.find(url => !/^https?:\/\/[^\s?#]+$/.test(url) || !URL.canParse(url));
+  if (wrong !== undefined) {
+    throw new TypeError(`the endpoint '${wrong}' is no URL: name the HTTP port of a node, as in http://localhost:8080`);
+  }
+  return [...new Set(urls)];
+}
+
+export function tlsOf(endpoints: string[], options: ClientOptions): SecureContext | undefined {
+  const { tlsCa = variable('TLS_CA'), tlsCert = variable('TLS_CERT'), tlsKey = variable('TLS_KEY') } = options;
+  if (!tlsCa && !tlsCert && !tlsKey) return undefined;
+  const plain = endpoints.find(url => url.startsWith('http:'));
+  if (plain)
+    throw new TypeError(`TLS is configured, but ${plain} does not use it: name endpoints that begin with https://`);
+  if (!tlsCert !== !tlsKey) {
+    throw new TypeError('a client certificate needs both tlsCert and tlsKey (KVCTL_TLS_CERT and KVCTL_TLS_KEY)');
+  }
+  const ca = pem('tlsCa (KVCTL_TLS_CA)', tlsCa);
+  const cert = pem('tlsCert (KVCTL_TLS_CERT)', tlsCert);
+  const key = pem('tlsKey (KVCTL_TLS_KEY)', tlsKey);
+  try {
+    return createSecureContext({ ca, cert, key });
+  } catch (error) {
+    throw new TypeError(`tlsCert and tlsKey are not a certificate with its key: ${messageOf(error)}`);
+  }
+}
+
+function pem(setting: string, file: string | undefined): string | undefined {
+  const text = file ? read(setting, file) : undefined;
+  if (text?.includes('-----BEGIN') === false) throw new TypeError(`${setting} does not name a PEM file`);
+  return text;
+}
+
+export function loginOf(endpoints: string[], options: ClientOptions): Login | undefined {
+  let { token, tokenFile, user } = options;
+  const given = [token, tokenFile, user].filter(setting => setting !== undefined).length;
+  if (given > 1) throw new TypeError('token, tokenFile and user exclude each other: give one');
+  if (given === 0) {
+    user = variable('USER');
+    if (options.password === undefined) [token, tokenFile] = [variable('TOKEN'), variable('TOKEN_FILE')];
+  }
+  let field: string;
+  if (token !== undefined || tokenFile !== undefined) {
+    const exposed = endpoints.find(url => url.startsWith('http:') && !isLoopback(url));
+    if (exposed)
+      throw new TypeError(`a token is sent only over TLS or to a loopback address: use https:// for ${exposed}`);
+    if (token === undefined && tokenFile !== undefined) return fromFile(resolve(tokenFile));
+    field = bearer(token ?? '');
+  } else if (user !== undefined) {
+    field = basic(user, options.password);
+  } else if (options.password !== undefined) {
+    throw new TypeError('the password has no user: pass user, or set KVCTL_USER');
+  } else {
+    return undefined;
+  }
+  return () => field;
+}
+
+function isLoopback(url: string): boolean {
+  return /^(localhost|127(\.\d+){3}|\[::1\])$/.test(new URL(url).hostname);
+}
+
+function bearer(token: string): string {
+  if (!/^[!-~]+$/.test(token.trim())) {
+    throw new TypeError('the token is empty or has invalid characters: use the output of `kvctl token issue`');
+  }
+  return `Bearer ${token.trim()}`;
+}
+
+function basic(user: string, password = variable('PASSWORD')): string {
+  const file = variable('PASSWORD_FILE');
+  if (file) password ??= read('the password file', file).split(/\r?\n/)[0];
+  if (password === undefined && !user.includes(':')) {
+    throw new TypeError('the user has no password: pass one, or set KVCTL_PASSWORD or KVCTL_PASSWORD_FILE');
+  }
+  return `Basic ${Buffer.from(password === undefined ? user : `${user}:${password}`).toString('base64')}`;
+}
+
+function fromFile(file: string): Login {
+  let field = bearer(read('the token file', file));
+  return () => {
+    try {
+      field = bearer(read('the token file', file));
+    } catch {
+      // The last token stays in use while the file is replaced.
+    }
+    return field;
+  };
+}
+
+function read(setting: string, file: string): string {
+  try {
+    return readFileSync(file, 'utf8').replace(/^\ufeff/, '');
+  } catch (error) {
+    // The name is left out, since it is the secret itself if two settings were confused.
+    throw new TypeError(`${setting} cannot be read: ${(error as NodeJS.ErrnoException).code}`);
+  }
+}

@@ -1,0 +1,125 @@
+// The conditions, operations and results of transactions.
+
+import type { BranchJson } from './documents.js';
+import { bounds, keyBytes, toBytes, toJson, type Data, type Keys } from './keys.js';
+import { KeyValue } from './records.js';
+
+export type Relation = '=' | '!=' | '<' | '>';
+
+/** The end of a key. A write without one of these options removes the key's time to live and lease. */
+export interface Lifetime {
+  ttlMs?: number;
+  /** The id of a lease. */
+  lease?: string;
+  keepLifetime?: boolean;
+}
+
+/** A condition of a transaction. */
+export class Check {
+  readonly #json: object;
+
+  private constructor(keys: Keys, test: object) {
+    this.#json = { ...toJson(bounds(keys)), ...test };
+  }
+
+  /** The key exists. */
+  static exists(keys: Keys): Check {
+    return new Check(keys, { exists: true });
+  }
+
+  /** No such key exists. */
+  static absent(keys: Keys): Check {
+    return new Check(keys, { exists: false });
+  }
+
+  /** Compares the value, byte by byte. */
+  static value(keys: Keys, relation: Relation, value: Data): Check {
+    return new Check(keys, { relation, ...toJson({ value: toBytes(value) }) });
+  }
+
+  /** Compares the number of writes since the key was created. */
+  static version(keys: Keys, relation: Relation, version: bigint): Check {
+    return new Check(keys, { relation, version });
+  }
+
+  /** Compares the revision that created the key. A missing key has 0. */
+  static createRevision(keys: Keys, relation: Relation, revision: bigint): Check {
+    return new Check(keys, { relation, create_revision: revision });
+  }
+
+  /** Compares the revision that last changed the key. A missing key has 0. */
+  static modRevision(keys: Keys, relation: Relation, revision: bigint): Check {
+    return new Check(keys, { relation, mod_revision: revision });
+  }
+
+  /** @internal */
+  toJSON(): object {
+    return this.#json;
+  }
+}
+
+/** An operation of a transaction. A transaction can write each key only once. */
+export class Op {
+  readonly #json: object;
+
+  private constructor(json: object) {
+    this.#json = json;
+  }
+
+  /** Sets a key. */
+  static put(key: Data, value: Data, { ttlMs, lease, keepLifetime }: Lifetime = {}): Op {
+    const lifetime = {
+      ttl_seconds: ttlMs === undefined ? undefined : ttlMs / 1000,
+      lease,
+      keep_lifetime: keepLifetime,
+    };
+    return new Op({ put: { ...toJson({ key: keyBytes(key), value: toBytes(value) }), ...lifetime } });
+  }
+
+  /** Deletes a key or a range. */
+  static delete(keys: Keys): Op {
+    return new Op({ delete: toJson(bounds(keys)) });
+  }
+
+  /** Adds to the decimal number in a key. A missing key counts as 0. */
+  static increment(key: Data, by: bigint | number = 1): Op {
+    return new Op({ increment: { ...toJson({ key: keyBytes(key) }), by } });
+  }
+
+  /** Reads a key or a range, with the changes of earlier operations. */
+  static get(keys: Keys, { limit }: { limit?: number } = {}): Op {
+    return new Op({ get: { ...toJson(bounds(keys)), limit } });
+  }
+
+  /** @internal */
+  toJSON(): object {
+    return this.#json;
+  }
+}
+
+/** The result of an operation. */
+export interface OpResult {
+  /** The records of a `get`. */
+  records: KeyValue[];
+  /** The number of keys that a `delete` has deleted, or that the range of a `get` has. */
+  count: number;
+  /** The new number of an `increment`. */
+  value: bigint;
+}
+
+/** The result of a transaction. */
+export interface TxnResult {
+  /** Whether all checks held. */
+  succeeded: boolean;
+  revision: bigint;
+  /** One result for each operation that was run. */
+  results: OpResult[];
+}
+
+export function resultsOf(branch: BranchJson): OpResult[] {
+  return branch.results.map(result => ({
+    records: result.get?.kvs.map(kv => new KeyValue(kv)) ?? [],
+    count: result.get?.count ?? result.delete?.deleted ?? 0,
+    value: BigInt(result.increment?.value ?? 0),
+  }));
+}
