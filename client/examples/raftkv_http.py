@@ -1,13 +1,17 @@
-"""What the recipes of docs/recipes.md share: calls with retries, mirrors, leases and locks over the HTTP API.
+"""Calls with retries, mirrors, leases and locks, for programs that import this file. New ones use docs/python.md.
 
 It needs only the standard library. Keys must be text, and a record whose value is no text has `value_base64` in
-place of `value`. docs/recipes.md lists the variables of the environment.
+place of `value`. It reads the variables KVCTL_ENDPOINTS, KVCTL_TOKEN, KVCTL_TOKEN_FILE and KVCTL_TLS_*.
 """
 
 import json
+import logging
 import os
 import re
+import signal
 import ssl
+import string
+import sys
 import threading
 import time
 import uuid
@@ -15,6 +19,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from http.client import HTTPException, HTTPResponse
+from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError, URLError
 from urllib.parse import quote
@@ -23,10 +28,10 @@ from urllib.request import Request, urlopen
 Json = dict[str, Any]
 
 LOCAL_NODES = "http://localhost:8080,http://localhost:8081,http://localhost:8082"
-# A silent node is given up early enough to renew a lease at another one.
 ATTEMPT_SECONDS = 3
 CALL_SECONDS = 30
 PAUSE_SECONDS = 0.1
+TEMPORARY_CODES = ("no_leader", "overloaded", "outcome_unknown")
 
 
 class Refused(Exception):
@@ -68,19 +73,15 @@ class Client:
             self._tls.load_cert_chain(certificate, os.environ.get("KVCTL_TLS_KEY") or None)
         self._has_answer = False
         self._distrusted: set[str] = set()
+        self._causes: dict[str, str] = {}
+        self._token = ""
 
     def call(self, method: str, path: str, body: Json | None = None) -> Json:
         """Tries the nodes in turn. All attempts have one Idempotency-Key, so a write is applied once.
 
         After a TimeoutError, a write may have been applied or not.
         """
-        headers = {"Idempotency-Key": str(uuid.uuid4())} if body else {}
-        deadline = time.monotonic() + CALL_SECONDS
-        while time.monotonic() < deadline:
-            with self._attempt() as node, self._send(method, node + path, body, headers) as answer:
-                document: Json = json.load(answer)
-                return document
-        raise TimeoutError(f"no answer to {method} {path} from {', '.join(self.nodes)}")
+        return self._call(method, path, body, ATTEMPT_SECONDS)
 
     def mirror(self, prefix: str) -> Iterator[dict[str, Json]]:
         """Yields the records below the prefix, by key: at first, and after each revision that changes them.
@@ -88,9 +89,10 @@ class Client:
         After a failure it reads the present state from the next node, so it can skip states.
         """
         path = f"/v1/watch?prefix={quote(prefix)}&snapshot=true&progress_ms=1000"
-        yielded = None
+        yielded, failures = None, 0
         while True:
-            with self._attempt() as node, self._send("GET", node + path, None, {}) as stream:
+            with self._attempt() as node, self._send("GET", node, path, None, {}, ATTEMPT_SECONDS) as stream:
+                failures = 0
                 records: dict[str, Json] = {}
                 for event in _events(stream):
                     name, data = event["event"], json.loads(event["data"])
@@ -103,21 +105,25 @@ class Client:
                         yielded = dict(records)
                         yield yielded
                 raise ConnectionError("the node has ended the watch")
+            if (failures := failures + 1) == len(self.nodes) + 1:
+                logging.getLogger(__name__).warning("the mirror of %s waits for a node: %s", prefix, self._why())
 
     @contextmanager
     def lease(self, ttl_seconds: float = 10) -> Iterator[Lease]:
         """Grants a lease, renews it in a thread, and revokes it at the end of the block."""
         # The time to live counts from before each request, so the lease ends here before it ends in the cluster.
         sent = time.monotonic()
-        lease = Lease(self.call("POST", "/v1/leases", {"ttl_seconds": ttl_seconds})["id"], sent + ttl_seconds)
+        # A silent node is given up early enough to renew the lease at another one.
+        seconds = min(ATTEMPT_SECONDS, ttl_seconds / 5) if ttl_seconds > 0 else ATTEMPT_SECONDS
+        lease = Lease(self._call("POST", "/v1/leases", {"ttl_seconds": ttl_seconds}, seconds)["id"], sent + ttl_seconds)
         done = threading.Event()
 
         def renew() -> None:
-            while not done.wait(ttl_seconds / 3):
+            while not done.wait(lease.ends_at - ttl_seconds * 2 / 3 - time.monotonic()):
                 sent = time.monotonic()
                 try:
                     with suppress(TimeoutError):
-                        self.call("POST", f"/v1/leases/{lease.id}/renew")
+                        self._call("POST", f"/v1/leases/{lease.id}/renew", None, seconds)
                         lease.ends_at = sent + ttl_seconds
                 except Refused:
                     lease.ends_at = sent
@@ -125,7 +131,8 @@ class Client:
 
         threading.Thread(target=renew, daemon=True).start()
         try:
-            yield lease
+            with _exit_on_sigterm():
+                yield lease
         finally:
             done.set()
             # Without renewals the lease ends in any case.
@@ -153,6 +160,23 @@ class Client:
         if not self.call("POST", "/v1/txn", {"compare": [is_held], "then": operations})["succeeded"]:
             raise NotHeld(f"{lock.key} is no longer held")
 
+    def _call(self, method: str, path: str, body: Json | None, seconds: float) -> Json:
+        headers = {} if method == "GET" else {"Idempotency-Key": str(uuid.uuid4())}
+        deadline = time.monotonic() + CALL_SECONDS
+        while time.monotonic() < deadline:
+            with self._attempt() as node, self._send(method, node, path, body, headers, seconds) as answer:
+                document: Json = json.load(answer)
+                # A listing that fails halfway can have the status 200.
+                if "error" in document and "code" in document:
+                    raise (
+                        ConnectionError(document["error"]) if document["code"] in TEMPORARY_CODES else Refused(document)
+                    )
+                return document
+        raise TimeoutError(f"no node has served {method} {path}: {self._why()}")
+
+    def _why(self) -> str:
+        return "; ".join(f"{node}: {self._causes.get(node, 'not tried')}" for node in self.nodes)
+
     @contextmanager
     def _attempt(self) -> Iterator[str]:
         """Yields a node. Suppresses a temporary failure, and makes that node the last choice."""
@@ -160,25 +184,77 @@ class Client:
         try:
             yield node
         except (OSError, HTTPException) as error:
+            cause = str(error)
             if isinstance(error, HTTPError):
                 self._has_answer = True
+                document = _error_of(error)
                 if error.code < 500 and error.code != 429:
-                    raise Refused(json.load(error)) from None
+                    raise Refused(document) from None
+                cause = document["error"]
             elif isinstance(error, URLError) and isinstance(error.reason, ssl.SSLCertVerificationError):
                 # The fault is that of one node, unless the first round over all nodes has found none to trust.
                 if node in self._distrusted and not self._has_answer:
                     raise error.reason from None
                 self._distrusted.add(node)
+            self._causes[node] = cause
             self.nodes = sorted(self.nodes, key=lambda other: other == node)
             time.sleep(PAUSE_SECONDS)
 
-    def _send(self, method: str, url: str, body: Json | None, headers: dict[str, str]) -> HTTPResponse:
+    def _send(
+        self, method: str, node: str, path: str, body: Json | None, headers: dict[str, str], seconds: float
+    ) -> HTTPResponse:
+        url = node + quote(path, safe=string.punctuation)
         request = Request(url, json.dumps(body).encode() if body else None, headers, method=method)
-        if token := os.environ.get("KVCTL_TOKEN"):
+        if token := self._current_token():
             request.add_header("Authorization", f"Bearer {token}")
-        answer: HTTPResponse = urlopen(request, timeout=ATTEMPT_SECONDS, context=self._tls)
+        answer: HTTPResponse = urlopen(request, timeout=seconds, context=self._tls)
         self._has_answer = True
         return answer
+
+    def _current_token(self) -> str:
+        """The last token stays in use while its file is replaced."""
+        token = os.environ.get("KVCTL_TOKEN", "").strip()
+        if not token and (file := os.environ.get("KVCTL_TOKEN_FILE")):
+            with suppress(OSError):
+                self._token = Path(file).read_text("utf-8-sig", "replace").strip() or self._token
+            if not (token := self._token):
+                raise ValueError("KVCTL_TOKEN_FILE does not name a readable file with a token")
+        if not re.fullmatch("[!-~]*", token):
+            raise ValueError("the token has invalid characters: use the output of `kvctl token issue`")
+        return token
+
+
+@contextmanager
+def _exit_on_sigterm() -> Iterator[None]:
+    """Lets SIGTERM end the main thread with an exception, which leaves its blocks. A program's own handler stays."""
+    if threading.current_thread() is not threading.main_thread() or signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
+        yield
+        return
+
+    def leave(number: int, _: object) -> None:
+        # Other threads can keep the process alive, so it must still end by the signal.
+        signal.signal(number, signal.SIG_DFL)
+        threading.Thread(target=end_after_main_thread, args=[number]).start()
+        sys.exit(128 + number)
+
+    def end_after_main_thread(number: int) -> None:
+        threading.main_thread().join(ATTEMPT_SECONDS)
+        os.kill(os.getpid(), number)
+
+    signal.signal(signal.SIGTERM, leave)
+    try:
+        yield
+    finally:
+        if signal.getsignal(signal.SIGTERM) is leave:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
+def _error_of(answer: HTTPError) -> Json:
+    """The answer of a proxy is not JSON."""
+    with suppress(OSError, HTTPException, ValueError, KeyError, TypeError):
+        document = json.load(answer)
+        return {"error": document["error"], "code": document["code"]}
+    return {"error": str(answer), "code": "bad_request"}
 
 
 def _is_in_queue(name: str, record: Json) -> bool:
