@@ -1,0 +1,116 @@
+"""Real servers and other processes of the scenarios."""
+
+import asyncio
+import itertools
+import json
+import os
+import random
+import socket
+import uuid
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+BINARIES = Path(os.environ["BINARIES"])
+WORK = Path(os.environ["WORK"])
+# An address of its own keeps this run away from the ports of other tests.
+HOST = f"127.{random.randrange(1, 255)}.{random.randrange(256)}.{random.randrange(1, 255)}"
+_ports = iter(range(random.randrange(30100, 32000), 32768))
+_processes: list[asyncio.subprocess.Process] = []
+
+
+async def start(
+    *command: object, variables: dict[str, str] | None = None, **streams: Any
+) -> asyncio.subprocess.Process:
+    streams = {"stdin": asyncio.subprocess.PIPE, "stdout": asyncio.subprocess.PIPE} | streams
+    environment = os.environ | (variables or {})
+    process = await asyncio.create_subprocess_exec(*map(str, command), env=environment, limit=2**26, **streams)
+    _processes.append(process)
+    return process
+
+
+async def kill(process: asyncio.subprocess.Process) -> None:
+    with suppress(ProcessLookupError):
+        process.kill()
+    await process.wait()
+
+
+async def kill_all() -> None:
+    await asyncio.gather(*map(kill, _processes))
+
+
+async def until(condition: Callable[[], Awaitable[Any]]) -> Any:
+    """Returns the first result that is true. The time limit is that of the scenario."""
+    while not (result := await condition()):
+        await asyncio.sleep(0.25)
+    return result
+
+
+async def kvctl(*arguments: object, variables: dict[str, str] | None = None, input: str = "") -> str:
+    process = await start(BINARIES / "kvctl", *arguments, variables=variables, stderr=asyncio.subprocess.PIPE)
+    output, errors = await process.communicate(input.encode())
+    assert process.returncode == 0, f"kvctl {arguments}: {errors.decode()}"
+    return output.decode()
+
+
+def _free_address() -> str:
+    for port in _ports:
+        with suppress(OSError), socket.socket() as probe:
+            probe.bind((HOST, port))
+            return f"{HOST}:{port}"
+    raise OSError("no port is free")
+
+
+class Cluster:
+    def __init__(self, name: str, size: int, *, is_secure: bool = False) -> None:
+        self.directory = WORK / name
+        self.directory.mkdir()
+        self.addresses = [_free_address() for _ in range(size)]
+        self.urls = [f"{'https' if is_secure else 'http'}://{address}" for address in self.addresses]
+        self.nodes: dict[str, asyncio.subprocess.Process] = {}
+        self._peers = {f"node{number}": _free_address() for number in range(size)}
+        self._variables = {"KVCTL_ENDPOINTS": ",".join(self._peers.values())}
+        self._is_secure = is_secure
+
+    async def start(self) -> None:
+        flags: list[object] = []
+        if self._is_secure:
+            files = self.directory
+            await kvctl("certificate", "node", "node0", "--host", HOST, "--directory", files)
+            for user in ("root", "alice"):
+                await kvctl("certificate", "client", user, "--directory", files)
+            flags = ["--tls-ca", files / "ca.pem", "--tls-cert", files / "node0.pem", "--tls-key", files / "node0.key"]
+            flags += ["--tls-client-certificates", "optional"]
+            for setting, file in {"CA": "ca.pem", "CERT": "root.pem", "KEY": "root.key"}.items():
+                self._variables[f"KVCTL_TLS_{setting}"] = str(files / file)
+        for (node, listen), http in zip(self._peers.items(), self.addresses, strict=True):
+            peers = ",".join(f"{other}={address}" for other, address in self._peers.items() if other != node)
+            own = ["--id", node, "--listen", listen, "--http", http, "--data-dir", self.directory / node]
+            with open(self.directory / f"{node}.log", "w") as log:
+                command = [BINARIES / "server", *own, *flags, *(["--peers", peers] if peers else [])]
+                self.nodes[node] = await start(*command, variables={"RAFTKV_THREADS": "1"}, stdout=log, stderr=log)
+        await self.kvctl("status", "--wait", "120s")
+
+    async def call(self, method: str, path: str, body: dict[str, Any] | None) -> dict[str, Any]:
+        """Sends a request past the proxy, and without a library under test."""
+        text = json.dumps(body) if body else ""
+        request = (
+            f"{method} {path} HTTP/1.0\r\nIdempotency-Key: {uuid.uuid4()}\r\nContent-Length: {len(text)}\r\n\r\n{text}"
+        )
+        addresses = itertools.cycle(self.addresses)
+
+        async def attempt() -> Any:
+            with suppress(OSError):
+                reader, writer = await asyncio.open_connection(*next(addresses).split(":"))
+                writer.write(request.encode())
+                head, _, answer = (await reader.read()).partition(b"\r\n\r\n")
+                writer.close()
+                status = head[9:12]
+                assert status in (b"", b"200", b"429", b"503", b"504"), (path, answer)
+                return status == b"200" and json.loads(answer)
+
+        return dict(await until(attempt))
+
+    async def kvctl(self, *arguments: object, input: str = "") -> str:
+        return await kvctl("--timeout", "120s", *arguments, variables=self._variables, input=input)

@@ -1,0 +1,47 @@
+# shellcheck shell=bash disable=SC2154
+# Builds and installs the packages of client/python and client/typescript. Must be sourced after tests/etcd/lib/common.sh.
+sources=$PWD
+
+# fingerprint FILE...: changes with the contents of the files, so that `cached` runs its command again.
+fingerprint() { cat "$@" | sha256sum | cut -c 1-16; }
+
+# from_npm FOLDER FINGERPRINT: installs the locked packages of a folder of the repository.
+from_npm() { cp "$sources/$1"/package{,-lock}.json . && npm ci --silent --ignore-scripts --no-audit --no-fund; }
+from_requirements() { from_pypi --no-deps --requirement "$sources/tests/clients/requirements.txt"; }
+
+need_dependencies() {
+    if ! { command -v npm && node -e 'process.exit(+(parseInt(process.versions.node) < 20))'; } >/dev/null; then
+        skip "Node.js 20 or later with npm is missing"
+    fi
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' || skip "Python 3.11 or later is missing"
+    cached clients-python from_requirements "$(fingerprint tests/clients/requirements.txt)"
+    cached clients-node from_npm client/typescript "$(fingerprint client/typescript/package-lock.json)"
+}
+
+# Builds a wheel and a tarball from copies of the sources, and installs both in the current directory like a user would.
+# The TypeScript programs are then compiled against the installed package.
+install_libraries() {
+    local -x PYTHONPATH=$cache/clients-python PATH=$cache/clients-node/node_modules/.bin:$PATH PIP_ROOT_USER_ACTION=ignore
+    mkdir -p packages/{python,typescript} programs
+    cp -R "$sources"/client/python/{pyproject.toml,raftkv} packages/python &&
+        (cd packages/python && python3 -m flit_core.wheel >/dev/null) &&
+        pip install --no-index --no-deps --no-compile --target python packages/python/dist/*.whl &&
+        cp -R "$sources"/client/typescript/{package.json,tsconfig.json,src} packages/typescript &&
+        ln -s "$cache/clients-node/node_modules" packages/typescript &&
+        (cd packages/typescript && prints '*.tgz' npm pack --silent --foreground-scripts) &&
+        echo '{"type": "module"}' >package.json &&
+        npm install --silent --offline --no-audit --no-fund ./packages/typescript/*.tgz &&
+        cp "$sources"/client/typescript/examples/*.ts "$sources/tests/clients/drivers/driver.ts" programs &&
+        awk '/^```/ { is_code = /^```ts/; next } is_code' "$sources/docs/typescript.md" >programs/page.ts &&
+        tsc --strict --target es2022 --module nodenext --skipLibCheck --types node \
+            --typeRoots "$cache/clients-node/node_modules/@types" --rootDir programs --outDir build programs/*.ts
+}
+
+# Sets `libraries` to a directory in which the present sources are installed.
+need_libraries() {
+    need_dependencies
+    cached clients-libraries install_libraries "$(fingerprint client/python/{pyproject.toml,raftkv/*.py} \
+        client/typescript/{*.json,src/*.ts,examples/*.ts} tests/clients/drivers/driver.ts docs/typescript.md)"
+    # shellcheck disable=SC2034
+    libraries=$cache/clients-libraries
+}

@@ -1,0 +1,93 @@
+"""Writes the references of the libraries that are installed in APPLICATION: `reference.py APPLICATION OUTPUT`."""
+
+import ast
+import re
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from textwrap import indent
+
+
+def head(language: str) -> str:
+    guide = f"[The {language} library](../{language.lower()}.md)"
+    return (
+        f"# {language} API\n\n`tests/clients/run --write` generates this page from the library. {guide} introduces it."
+    )
+
+
+def is_public(name: str) -> bool:
+    return not name.startswith("_")
+
+
+def signature(method: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
+    arguments = re.sub(r"^self(, )?", "", ast.unparse(method.args)).replace("=", " = ")
+    result = ast.unparse(method.returns or ast.Constant(None)).strip("'")
+    decorators = [ast.unparse(decorator) for decorator in method.decorator_list]
+    item = re.sub(r"^(?:Abstract)?Async(?:Iterator|Generator|ContextManager)\[(.*?)(, None)?\]$", r"\1", result)
+    if "property" in decorators:
+        return f"{method.name}: {result}"
+    if method.name == "__init__":
+        return f"AsyncClient({arguments})"
+    if "asynccontextmanager" in decorators or "ContextManager" in result:
+        return f"async with {method.name}({arguments}) as {item}"
+    if item != result:
+        return f"async for {item} in {method.name}({arguments})"
+    prefix = "await " * isinstance(method, ast.AsyncFunctionDef) + "static " * ("staticmethod" in decorators)
+    return f"{prefix}{method.name}({arguments}) -> {result}"
+
+
+def members(definition: ast.ClassDef) -> Iterator[tuple[str, str]]:
+    """Yields the signature and the documentation of each public method and field."""
+    for member, following in zip(definition.body, [*definition.body[1:], None], strict=True):
+        match member, following:
+            case (ast.FunctionDef(name) | ast.AsyncFunctionDef(name)) as method, _:
+                if is_public(name) or (definition.name, name) == ("AsyncClient", "__init__"):
+                    yield signature(method), ast.get_docstring(method) or ""
+            case ast.AnnAssign(ast.Name(name)), ast.Expr(ast.Constant(str(text))) if is_public(name):
+                yield ast.unparse(member), text
+            case ast.AnnAssign(ast.Name(name)), _ if is_public(name):
+                yield ast.unparse(member), ""
+
+
+def python(package: Path) -> Iterator[str]:
+    yield f"""{head("Python")}
+
+`Client`, `Watch`, `Mirror`, `Lease` and `Lock` are the blocking forms of the classes whose names begin with `Async`.
+They have the same members, without `async` and `await`.
+`Data` is `str | bytes`, `Keys` is `Data | Prefix | Range`, and `File` is a path."""
+    nodes = [
+        node for file in package.glob("*.py") if file.stem != "_blocking" for node in ast.parse(file.read_text()).body
+    ]
+    classes = {node.name: node for node in nodes if isinstance(node, ast.ClassDef)}
+    names = re.findall(r'"(\w+)",', (package / "__init__.py").read_text())
+    for definition in (classes[name] for name in names if name in classes):
+        bases = "".join(f" It extends `{ast.unparse(base)}`." for base in definition.bases)
+        yield f"## {definition.name}\n{ast.get_docstring(definition)}{bases}"
+        if items := [
+            f"- `{head}`" + (f"\n\n{indent(text, '  ')}" if text else "") for head, text in members(definition)
+        ]:
+            yield "\n".join(items)
+
+
+def typescript(package: Path) -> Iterator[str]:
+    yield head("TypeScript")
+    # A declaration begins and ends at the left margin, and has its comment before it.
+    declaration = (
+        r"^(?:/\*\*(?:(?!\*/).)*\*/\n)?export (?:declare )?(?:class|interface|type) (\w+)[^\n]*?(?:;$|\{$.*?^\};?$)"
+    )
+    for names, module in re.findall(
+        r"^export (?:type )?\{(.*?)\} from '\./(\w+)", (package / "index.d.ts").read_text(), re.M
+    ):
+        found = re.finditer(declaration, (package / f"{module}.d.ts").read_text(), re.M | re.S)
+        texts = {
+            match[1]: re.sub(r"^ *(#private;|private .*)\n|^export (declare )?", "", match[0], flags=re.M)
+            for match in found
+        }
+        for name in re.findall(r"\b[A-Z]\w+", names):
+            yield f"## {name}\n```ts\n{texts[name]}\n```"
+
+
+if __name__ == "__main__":
+    application, output = map(Path, sys.argv[1:])
+    (output / "python.md").write_text("\n\n".join(python(application / "python/raftkv")) + "\n")
+    (output / "typescript.md").write_text("\n\n".join(typescript(application / "node_modules/raftkv/dist")) + "\n")

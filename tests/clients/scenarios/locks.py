@@ -1,0 +1,101 @@
+"""Leases, locks and elections."""
+
+import signal
+
+from remote import Driver, fails
+from trial import Scenario, Trial
+
+
+@Scenario(tries=5)
+async def a_lease_outlives_a_silent_node(t: Trial) -> None:
+    client = await t.connect()
+    id = await (lease := client.lease(ttl=4))
+    await client.set(key=t.key("a"), value="", lease=id)
+    t.proxy.stall(t.proxy.node_of(t.name))
+    await t.call("POST", "/set", {"key": t.key("timer"), "value": "", "ttl_seconds": 6})
+    await t.until(lambda values: "timer" not in values)
+    assert await lease.held()
+    assert "a" in await t.read()
+    await lease.release()
+    assert await t.read() == {}
+
+
+@Scenario(tries=3)
+async def a_holder_learns_of_a_revoked_lease(t: Trial) -> None:
+    id = await (lease := (await t.connect()).lease(ttl=15))
+    await t.call("DELETE", f"/v1/leases/{id}")
+    await lease.lost()
+    assert not await lease.held()
+
+
+@Scenario(tries=3)
+async def a_holder_that_is_cut_off_knows_before_the_next_one_has_the_lock(t: Trial) -> None:
+    client, other = await t.connect(), await t.connect(endpoints=t.cluster.urls)
+    old = await (lock := client.lock(key=t.name, ttl=6))
+    t.proxy.stall()
+    new = await other.lock(key=t.name, ttl=120)
+    assert not await lock.held()
+    await lock.lost()
+    assert int(new[1]) > int(old[1])
+    t.proxy.resume()
+    await fails(client.set(key=t.key("data"), value="late", guard=old), "NotHeld")
+    assert "data" not in await t.read()
+
+
+@Scenario(tries=3)
+async def a_paused_holder_is_fenced(t: Trial) -> None:
+    paused = await Driver.start(t.language)
+    client = await paused.connect(endpoints=t.proxy.urls)
+    token = await (lock := client.lock(key=t.name, ttl=6))
+    paused.process.send_signal(signal.SIGSTOP)
+    # These commands are the first thing that the process sees after its pause.
+    is_held, write = lock.held(), client.set(key=t.key("data"), value="late", guard=token)
+    other = await t.connect()
+    await other.set(key=t.key("data"), value="current", guard=await other.lock(key=t.name, ttl=120))
+    paused.process.send_signal(signal.SIGCONT)
+    assert not await is_held
+    await fails(write, "NotHeld")
+    assert (await t.read())["data"] == "current"
+
+
+@Scenario()
+async def a_lock_is_fair_and_its_wait_has_a_time_out(t: Trial) -> None:
+    # The first key is data. The second one is the place of a client of etcd.
+    await t.write({"5": "data"})
+    etcd = (await t.call("POST", "/v1/leases", {"ttl_seconds": 600}))["id"]
+    await t.call("POST", "/set", {"key": t.key(str(int(etcd, 16))), "value": "", "lease": etcd})
+    client = await t.connect()
+    await fails(client.lock(key=t.name, ttl=120, timeout=0.5), "NotAcquired")
+    await t.until(lambda values: len(values) == 2)
+    first = client.lock(key=t.name, ttl=120)
+    await t.until(lambda values: len(values) == 3)
+    second = client.lock(key=t.name, ttl=120)
+    await t.until(lambda values: len(values) == 4)
+    await t.call("DELETE", f"/v1/leases/{etcd}")
+    token = await first
+    await fails(client.set(key=t.key("5"), value="", guard=token, if_revision="0"), "ConditionFailed")
+    assert not second.answer.done()
+    await first.release()
+    await second
+    await fails(client.set(key=t.key("5"), value="", guard=token), "NotHeld")
+
+
+@Scenario()
+async def a_holder_learns_that_its_key_was_deleted(t: Trial) -> None:
+    key, _ = await (lock := (await t.connect()).lock(key=t.name, ttl=3600))
+    await t.write({key.removeprefix(t.prefix): None})
+    await lock.lost()
+
+
+@Scenario()
+async def an_election_has_one_leader_at_a_time(t: Trial) -> None:
+    client = await t.connect()
+    await (leaders := client.observe(key=t.name))
+    assert [await leaders.observed(), await client.leader(key=t.name)] == [None, None]
+    await (anna := client.campaign(key=t.name, value="anna", ttl=120))
+    bert = client.campaign(key=t.name, value="bert", ttl=120)
+    await t.until(lambda values: len(values) == 2)
+    assert [await leaders.observed(), await client.leader(key=t.name)] == ["anna", "anna"]
+    await anna.release()
+    await bert
+    assert await leaders.observed() == "bert"
