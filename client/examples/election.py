@@ -1,20 +1,25 @@
 """Leader election: of several `election.py NAME`, one at a time starts a round of work each second."""
 
+import signal
 import sys
 import time
 
-from raftkv_http import Client, NotHeld, Refused
+from raftkv import Client, Error
+
+
+def lead(client: Client, name: str) -> None:
+    with client.campaign("scheduler", name) as leadership:
+        print(f"{name} leads", flush=True)
+        while leadership.held:
+            client.increment("rounds", guard=leadership.token)
+            leadership.wait_lost(timeout=1)
 
 
 def campaign(client: Client, name: str) -> None:
     while True:
         try:
-            with client.lock("scheduler", value=name) as leadership:
-                print(f"{name} leads", flush=True)
-                while leadership.lease.is_held():
-                    client.guarded(leadership, {"increment": {"key": "rounds"}})
-                    time.sleep(1)
-        except (NotHeld, Refused, TimeoutError) as error:
+            lead(client, name)
+        except Error as error:
             print(f"{name} does not lead: {error}", flush=True)
         print(f"{name} is a candidate again", flush=True)
         time.sleep(1)
@@ -23,4 +28,5 @@ def campaign(client: Client, name: str) -> None:
 if __name__ == "__main__":
     if len(sys.argv) != 2:
         sys.exit(__doc__)
-    campaign(Client(), sys.argv[1])
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    campaign(Client(timeout=30), sys.argv[1])

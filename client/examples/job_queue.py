@@ -1,38 +1,36 @@
-"""A job queue: `job_queue.py [URL...]` works until the queue is empty. It needs client/examples/raftkv_http.py."""
+"""A job queue: `job_queue.py [URL...]` works until the queue is empty."""
 
+import random
 import re
 import sys
-import time
+from contextlib import suppress
 
-from raftkv_http import Client, Json
+from raftkv import Check, Client, ConditionFailed, Op, Record
 
 
-def result_of(job: str, value: str) -> Json:
-    if re.fullmatch("[0-9]{1,6}", value):
-        return {"increment": {"key": "sum", "by": int(value) ** 2}}
-    return {"put": {"key": f"failed/{job}", "value": "not a number below a million"}}
+def result_of(job: Record) -> Op:
+    if re.fullmatch("[0-9]{1,6}", job.text):
+        return Op.increment("sum", int(job.text) ** 2)
+    return Op.put(f"failed/{job.key}", "not a number below a million")
 
 
 def work(client: Client) -> None:
-    while records := client.call("GET", "/v1/kv?prefix=queue/")["kvs"]:
-        queue = {record["key"]: record.get("value", "") for record in records}
-        for job, value in queue.items():
-            claim = f"{job}/claim"
-            if job.endswith("/claim") or claim in queue:
-                continue
-            take = {
-                "compare": [{"key": job, "exists": True}, {"key": claim, "exists": False}],
-                "then": [{"put": {"key": claim, "value": "", "ttl_seconds": 10}}],
-            }
-            taken = client.call("POST", "/v1/txn", take)
-            if taken["succeeded"]:
-                finish = {
-                    "compare": [{"key": claim, "create_revision": taken["revision"]}],
-                    "then": [result_of(job, value), {"delete": {"key": job}}, {"delete": {"key": claim}}],
-                }
-                client.call("POST", "/v1/txn", finish)
-        time.sleep(0.1)
+    with client.mirror("queue/") as queue:
+        for view in queue:
+            if not view:
+                return
+            if free := [key for key in view if not key.endswith("/claim") and f"{key}/claim" not in view]:
+                job = view[random.choice(free)]
+                claim = f"{job.key}/claim"
+                with suppress(ConditionFailed):
+                    taken = client.transact(
+                        when=[Check.exists(job.key), Check.absent(claim)], then=[Op.put(claim, "", ttl=10)]
+                    )
+                    client.transact(
+                        when=[Check.create_revision(claim, "=", taken.revision)],
+                        then=[result_of(job), Op.delete(job.key), Op.delete(claim)],
+                    )
 
 
 if __name__ == "__main__":
-    work(Client(sys.argv[1:]))
+    work(Client(sys.argv[1:] or None, timeout=30))

@@ -2,12 +2,17 @@
 # Runs the programs of docs/recipes.md through the loss of the cluster's leader, and then through a crash of their own.
 # Must be sourced after pages.sh, in a private network.
 
-# Each block of Python or Rust is a part of one of the programs.
+# The first process installs the libraries, since the private networks reach no registry.
+source tests/clients/libraries.sh
+need_libraries
+python_recipe=(env -u PYTHONDONTWRITEBYTECODE PYTHONPATH="$libraries/python:$cache/clients-python" python3 -S)
+
+# Each block of Python is a part of one of the programs.
 the_page_shows_the_programs() {
     python3 - <<'EOF' || fail "docs/recipes.md differs from client/examples"
 import pathlib, re, sys
-programs = [path.read_text() for kind in ("*.py", "*.rs") for path in pathlib.Path("client/examples").rglob(kind)]
-blocks = re.findall(r"```(?:python|rust)\n(.*?)```", pathlib.Path("docs/recipes.md").read_text(), re.DOTALL)
+programs = [path.read_text() for path in pathlib.Path("client/examples").glob("*.py")]
+blocks = re.findall(r"```python\n(.*?)```", pathlib.Path("docs/recipes.md").read_text(), re.DOTALL)
 outdated = [block for block in blocks if not any(block in program for program in programs)]
 sys.exit("\n".join(outdated) or (None if blocks else "no blocks"))
 EOF
@@ -15,8 +20,12 @@ EOF
 
 # recipe NAME LANGUAGE RECIPE ARGUMENT...: starts a program, with its input from the pipe $work/NAME.input.
 recipe() {
-    local program=("$RAFTKV_BIN_DIR/examples/recipes" "$3")
-    [ "$2" = rust ] || program=(python3 "$repository/client/examples/$3.py")
+    local program
+    case $2 in
+    python) program=("${python_recipe[@]}" "$repository/client/examples/$3.py") ;;
+    rust) program=("$RAFTKV_BIN_DIR/examples/recipes" "$3") ;;
+    typescript) program=(node "$libraries/build/$3.js") ;;
+    esac
     mkfifo "$work/$1.input"
     start "$1" with_input "$work/$1.input" "${program[@]}" "${@:4}"
 }
@@ -67,7 +76,7 @@ start_programs() {
     printf 'put queue/old 100\nput queue/old/claim ""\n' | prints '*' kvctl txn
     recipe worker1 "$one" job_queue
     recipe worker2 "$one" job_queue
-    follow 'Job queue' 3
+    follow 'Job queue' 2
     eventually prints 2870 kvctl get sum
 }
 
@@ -78,7 +87,7 @@ kill_the_leader() {
 }
 
 the_programs_go_on() {
-    follow 'Live configuration' 3
+    follow 'Live configuration' 2
     says service 'the pool has 8 to 16 connections'
     prints '*' kvctl set config/max many
     says service 'the pool stays as it is: *'
@@ -157,33 +166,34 @@ recipes() {
     an_instance_registers_again
 }
 recipes_in_python() { recipes python rust; }
-recipes_in_rust() { recipes rust python; }
+recipes_in_rust() { recipes rust typescript; }
+recipes_in_typescript() { recipes typescript python; }
 
 # A cluster with TLS appears only after the programs have waited for longer than a call does.
 recipes_after_an_outage() {
-    local language
+    local language configuration=("${python_recipe[@]}" "$repository/client/examples/configuration.py")
     PATH=$RAFTKV_BIN_DIR:$PATH
     prints '*' kvctl certificate node node1 --host localhost
     prints '*' kvctl certificate client root
     export KVCTL_ENDPOINTS=https://localhost:8080/ KVCTL_TLS_CA=certificates/ca.pem
     export KVCTL_TLS_CERT=certificates/root.pem KVCTL_TLS_KEY=certificates/root.key
-    for language in python rust; do
+    for language in python rust typescript; do
         recipe "$language-instance" "$language" discovery mail "$language"
         recipe "$language-candidate" "$language" election "$language"
     done
-    for language in python rust; do
+    for language in python rust typescript; do
         says "$language-instance" 'not registered: *'
         says "$language-candidate" "$language is a candidate again"
     done
     start_server node1 --id node1 --http :8080 --tls-ca certificates/ca.pem \
         --tls-cert certificates/node1.pem --tls-key certificates/node1.key
-    eventually has_keys service/mail/ 2
-    eventually has_keys scheduler/ 2
+    eventually has_keys service/mail/ 3
+    eventually has_keys scheduler/ 3
 
     # The certificate is not valid for the first address.
     KVCTL_ENDPOINTS=https://127.0.0.9:8080,https://localhost:8080 recipe service python configuration
     says service 'the pool has 1 to 4 connections'
 
-    KVCTL_TLS_CA='' refuses 'certificate verify failed' timeout 20 python3 "$repository/client/examples/configuration.py"
-    KVCTL_ENDPOINTS=localhost:7001 refuses 'is no URL' timeout 20 python3 "$repository/client/examples/configuration.py"
+    KVCTL_TLS_CA='' refuses 'certificate verify failed' timeout 20 "${configuration[@]}"
+    KVCTL_ENDPOINTS=localhost:7001 refuses 'is no URL' timeout 20 "${configuration[@]}"
 }

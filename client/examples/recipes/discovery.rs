@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_client::{Client, Error, TypedValue};
+use raftkv_client::{Client, Error, EventFilter, KeySpan, Revision};
 
 use crate::Outcome;
 
@@ -18,18 +18,22 @@ pub(crate) async fn register(client: &Client, service: &str, address: &str) -> O
 async fn stay_registered(client: &Client, service: &str, address: &str) -> Result<(), Error> {
     let key = format!("service/{service}/{address}");
     let lease = client.hold_lease(Duration::from_secs(10)).await?;
-    client.set(key, address.to_owned()).lease(lease.id()).await?;
-    println!("registered {address}");
-    lease.lost().await;
-    Ok(())
+    loop {
+        let revision = client.set(&key, address.to_owned()).lease(lease.id()).await?;
+        println!("registered {address}");
+        let own = client.watch(KeySpan::one(key.as_bytes()));
+        let deletes = own.filter(EventFilter::Deletes);
+        let mut deletes = deletes.from_revision(Revision(revision.0 + 1)).stream();
+        deletes.next().await.transpose()?;
+    }
 }
 
 pub(crate) async fn follow(client: &Client, service: &str) -> Outcome {
     let mut instances = client.mirror(format!("service/{service}/")).await?;
     let mut view = instances.view();
     loop {
-        let addresses = view.records().values().map(TypedValue::parse);
-        let addresses = addresses.collect::<Result<Vec<String>, _>>()?;
+        let values = view.records().values().map(|record| &record.value);
+        let addresses: Vec<_> = values.map(|value| String::from_utf8_lossy(value)).collect();
         println!("instances: [{}]", addresses.join(", "));
         view = instances.changed().await?;
     }
