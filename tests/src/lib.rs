@@ -16,4 +16,4 @@ pub mod workload;
 
 pub use raftkv_harness as harness;
 pub use raftkv_harness::proxy;
-pub use raftkv_simulator::{linearizability, simulation};
+pub use raftkv_linearizability as linearizability;

@@ -1,4 +1,3 @@
-//! Simulation of whole clusters on the deterministic core, and the checker for recorded histories.
+//! Simulation of whole clusters on the deterministic core.
 
-pub mod linearizability;
 pub mod simulation;

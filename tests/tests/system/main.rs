@@ -1,4 +1,4 @@
-//! Tests of the whole product, with real processes or the simulator. They are one program, which is linked once.
+//! Tests of the whole product, with real processes. They are one program, which is linked once.
 
 /// Makes the tests `plain::NAME` and `secured::NAME` of each function that takes a `Setup`.
 macro_rules! in_both_setups {
@@ -38,7 +38,6 @@ mod metrics;
 mod process;
 mod program;
 mod protocols;
-mod simulation;
 mod storage;
 mod upgrade;
 mod watch;

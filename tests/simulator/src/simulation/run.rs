@@ -12,7 +12,7 @@ use super::observer::Violation;
 use super::random::{Stream, seed_of};
 use super::schedule::Scenario;
 use super::world::World;
-use crate::linearizability::{StepLimit, check};
+use raftkv_linearizability::{StepLimit, check};
 
 /// Interval, in seeds, at which the whole history is also passed to the general checker. That checker does
 /// not use the positions of revisions in the log.

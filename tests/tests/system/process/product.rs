@@ -27,7 +27,7 @@ fn only_the_simulator_has_planted_bugs_in_a_release_build() {
     };
     assert_eq!(features(&[]), [false, true]);
     assert_eq!(features(&["--workspace"]), [true, true]);
-    assert_eq!(features(&["--package=raftkv-tests"]), [true, false]);
+    assert_eq!(features(&["--package=raftkv-simulator"]), [true, false]);
 }
 
 #[test]

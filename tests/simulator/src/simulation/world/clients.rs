@@ -12,12 +12,12 @@ use raftkv_protocol::{
 use super::machine::Waiting;
 use super::wire::answer_words;
 use super::{Attempt, Happening, Micros, World};
-use crate::linearizability::{Action as Recorded, ClientId, Moment, OperationId, Outcome, Recorder};
 use crate::simulation::observer::Invocation;
 use crate::simulation::plan::{Plan, WorkloadPlan};
 use crate::simulation::random::{Stream, chance_ppm, exponential, stream};
 use crate::simulation::schedule::Asked;
 use crate::simulation::trace::Traced;
+use raftkv_linearizability::{Action as Recorded, ClientId, Moment, OperationId, Outcome, Recorder};
 
 /// Maximum number of attempts of one operation. It is retried only while every attempt is known to have had
 /// no effect.

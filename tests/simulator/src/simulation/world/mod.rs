@@ -628,7 +628,7 @@ impl World {
         self.clients.counts
     }
 
-    pub(crate) fn history(&self) -> crate::linearizability::History {
+    pub(crate) fn history(&self) -> raftkv_linearizability::History {
         self.clients.recorder.history()
     }
 

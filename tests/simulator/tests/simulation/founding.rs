@@ -1,6 +1,6 @@
 //! The smaller world of the simulator. `SIM_SEEDS` makes its search longer too.
 
-use raftkv_tests::simulation::{Options, run_founding};
+use raftkv_simulator::simulation::{Options, run_founding};
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {

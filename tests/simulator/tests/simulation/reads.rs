@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use raftkv_tests::simulation::{Options, Scenario, run};
+use raftkv_simulator::simulation::{Options, Scenario, run};
 
 const WITNESSES: &str = "read_witnesses_far_and_in_a_later_term.json";
 const CHANGES: &str = "read_during_changes_of_voters.json";
@@ -14,7 +14,7 @@ const CHANGES: &str = "read_during_changes_of_voters.json";
     ignore = "a release build with the server has no planted bugs"
 )]
 fn a_read_without_a_quorum_is_found() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("schedules");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../schedules");
     for (file, mutant) in [
         (WITNESSES, "read_joins_a_batch_in_flight"),
         (WITNESSES, "X23_early_index_needs_no_witness"),

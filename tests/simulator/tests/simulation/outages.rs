@@ -1,6 +1,6 @@
 //! Time without a leader, with the timeouts of a real server.
 
-use raftkv_tests::simulation::{
+use raftkv_simulator::simulation::{
     Action, Asked, Ending, LeaderFault, NodeSet, Options, Plan, Remains, Scenario, Statistics, Step, run,
 };
 

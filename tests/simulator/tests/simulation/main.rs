@@ -9,7 +9,7 @@ mod rejoins;
 
 use std::path::{Path, PathBuf};
 
-use raftkv_tests::simulation::{Options, Scenario, mutants, run, search, shrink, sweep};
+use raftkv_simulator::simulation::{Options, Scenario, mutants, run, search, shrink, sweep};
 
 fn seeds() -> u64 {
     std::env::var("SIM_SEEDS")
@@ -26,7 +26,7 @@ fn no_seed_breaks_an_invariant() {
         let smallest = shrink(&Scenario::from_seed(*seed), None, 200);
         let saved = smallest.save(&file).map(|()| file);
         panic!(
-            "seed {seed}: {}\nreplay: cargo run --release -p raftkv-tests --bin sim -- --seed {seed} --trace\nshrunk: {saved:?}",
+            "seed {seed}: {}\nreplay: cargo run --release -p raftkv-simulator -- --seed {seed} --trace\nshrunk: {saved:?}",
             outcome.violations[0]
         );
     }
@@ -63,7 +63,7 @@ fn saved_schedules_hold() {
 }
 
 fn saved_schedules() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("schedules");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../schedules");
     let mut files: Vec<PathBuf> = std::fs::read_dir(folder)
         .expect("the folder of saved schedules")
         .map(|entry| entry.expect("a directory entry").path())

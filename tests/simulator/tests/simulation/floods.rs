@@ -1,6 +1,6 @@
 //! Floods under the simulator (I40).
 
-use raftkv_tests::simulation::{Options, Scenario, run};
+use raftkv_simulator::simulation::{Options, Scenario, run};
 
 /// Seeds with a flood and no faults. The followers of the second are slower than their leader.
 const EVEN: u64 = 27;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
-use raftkv_tests::simulation::{
+use raftkv_simulator::simulation::{
     Found, Options, Outcome, Scenario, marks, mutants, run, run_founding, search, search_until, shrink,
     speed, sweep,
 };
@@ -84,7 +84,7 @@ fn main() -> ExitCode {
     if !raftkv_raft::simulation::HAS_HOOKS {
         eprintln!(
             "a release build that includes the server has no planted bugs, marks or forced behaviour; \
-             use cargo run --release -p raftkv-tests --bin sim"
+             use cargo run --release -p raftkv-simulator"
         );
         return ExitCode::from(2);
     }
@@ -222,7 +222,7 @@ fn report_failure(seed: u64, outcome: &Outcome) {
     for violation in &outcome.violations {
         println!("seed {seed}: {violation}");
     }
-    println!("  replay: cargo run --release -p raftkv-tests --bin sim -- --seed {seed} --trace");
+    println!("  replay: cargo run --release -p raftkv-simulator -- --seed {seed} --trace");
 }
 
 /// Reads lines of the form `NAME SEED`.
