@@ -237,8 +237,10 @@ class AsyncClient:
         try:
             yield opened
         finally:
-            self._open.remove(opened)
-            await opened._close()
+            # The release of a lock continues after a cancellation, and `close` waits for it.
+            ending = asyncio.create_task(opened._close())
+            ending.add_done_callback(lambda _: self._open.remove(opened))
+            await asyncio.shield(ending)
 
     async def _read(self, path: str, query: Query) -> Json:
         return await self._transport.call(Request("GET", path, query))

@@ -63,12 +63,15 @@ class AsyncLease:
             self._loss.set_result(cause)
 
     async def _close(self) -> None:
-        if self._is_closed:
-            return
-        self._is_closed = True
-        if not self._loss.done():
-            self._loss.set_result("it was released")
-        self._task.cancel()
+        if not self._is_closed:
+            self._is_closed = True
+            if not self._loss.done():
+                self._loss.set_result("it was released")
+            self._task.cancel()
+            self._task = asyncio.create_task(self._revoke())
+        await asyncio.shield(self._task)
+
+    async def _revoke(self) -> None:
         attempts = _attempts(self._transport, self._ttl, min(self._ttl, self._transport.timeout))
         # Without renewals the lease ends in any case.
         with suppress(Error):

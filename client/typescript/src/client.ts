@@ -143,7 +143,9 @@ export class Client implements AsyncDisposable {
   async lease({ ttlMs = 10_000, signal }: CallOptions & { ttlMs?: number } = {}): Promise<Lease> {
     const lease = await Lease.grant(this.#transport, duration('ttlMs', ttlMs), signal);
     this.#leases.add(lease);
-    lease.signal.addEventListener('abort', () => this.#leases.delete(lease));
+    // `close` must wait for a revocation that has begun.
+    const forget = () => this.#leases.delete(lease);
+    lease.signal.addEventListener('abort', () => void Promise.resolve(lease.revocation).then(forget));
     return lease;
   }
 
@@ -152,7 +154,7 @@ export class Client implements AsyncDisposable {
     const prefix = queueOf(name);
     if (timeoutMs !== undefined) duration('timeoutMs', timeoutMs, 0);
     const lease = await this.lease({ ttlMs, signal });
-    const leave = () => lease.lose('the wait was aborted');
+    const leave = () => void lease.revoke();
     signal?.addEventListener('abort', leave);
     try {
       const key = prefix + lease.id;

@@ -18,9 +18,10 @@ export class Lease implements AsyncDisposable {
   readonly #loss = new AbortController();
   #until = 0;
   #expiry: NodeJS.Timeout | undefined;
-  #revocation: Promise<unknown> | undefined;
+  /** @internal */
+  revocation: Promise<unknown> | undefined;
 
-  /** `begun` is a time before the cluster started to count the time to live. */
+  // `begun` is a time before the cluster started to count the time to live.
   private constructor(transport: Transport, id: string, ttlMs: number, begun: number) {
     this.id = id;
     this.#transport = transport;
@@ -64,10 +65,11 @@ export class Lease implements AsyncDisposable {
 
   /** Ends the lease, which deletes its keys. If no node can be reached, the lease expires instead. */
   async revoke(): Promise<void> {
-    this.lose('it was released');
     const attempts = attemptsFor(this.#transport, this.#ttlMs, Math.min(this.#ttlMs, this.#transport.timeoutMs));
-    this.#revocation ??= this.#transport.repeat(attempts, { method: 'DELETE', path: `/v1/leases/${this.id}` });
-    await this.#revocation.catch(() => undefined);
+    const request: Request = { method: 'DELETE', path: `/v1/leases/${this.id}` };
+    this.revocation ??= this.#transport.repeat(attempts, request).catch(() => undefined);
+    this.lose('it was released');
+    await this.revocation;
   }
 
   [Symbol.asyncDispose](): Promise<void> {

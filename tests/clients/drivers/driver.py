@@ -15,6 +15,7 @@ IS_BLOCKING = sys.argv[1] == "blocking"
 handles: dict[int, Any] = {}
 blocks: dict[int, Any] = {}
 iterators: dict[int, Any] = {}
+tasks: dict[int, asyncio.Task[None]] = {}
 
 
 async def call(function: Any, /, *args: Any, **kwargs: Any) -> Any:
@@ -62,6 +63,10 @@ async def run(id: int, op: str, on: int = 0, **given: Any) -> Any:
     match op:
         case "connect":
             handles[id] = (raftkv.Client if IS_BLOCKING else raftkv.AsyncClient)(**given)
+        case "close":
+            await call(target.close)
+        case "abort":
+            tasks[on].cancel()
         case "get":
             record = await call(target.get, key, **given)
             return record and [shown(record.value), str(record.mod_revision)]
@@ -130,7 +135,8 @@ async def main() -> None:
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(200))
     async with asyncio.TaskGroup() as commands:
         while line := await asyncio.to_thread(sys.stdin.readline):
-            commands.create_task(answer(json.loads(line)))
+            command = json.loads(line)
+            tasks[command["id"]] = commands.create_task(answer(command))
 
 
 asyncio.run(main())

@@ -71,6 +71,8 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
       };
       return keep(new Client({ endpoints, timeoutMs, token, user, password, ...files }));
     }
+    case 'close':
+      return client.close();
     case 'abort':
       return aborts.get(on)?.abort();
     case 'get': {

@@ -1,9 +1,10 @@
 """Leases, locks and elections."""
 
+import asyncio
 import signal
 
-from remote import Driver, fails
-from trial import Scenario, Trial
+from remote import Call, Driver, fails
+from trial import OVER_HTTP, Scenario, Trial
 
 
 @Scenario(tries=5)
@@ -99,3 +100,41 @@ async def an_election_has_one_leader_at_a_time(t: Trial) -> None:
     await anna.release()
     await bert
     assert await leaders.observed() == "bert"
+
+
+async def close_during_a_stall(t: Trial, client: Call) -> None:
+    """The stalled requests are lost, so only a client that repeats them leaves no key behind."""
+    closed = client.close()
+    await asyncio.wait([closed.answer], timeout=0.5)
+    for connection in t.proxy.connections:
+        connection.cut()
+    t.proxy.resume()
+    await closed
+
+
+@Scenario(OVER_HTTP)
+async def neither_a_close_nor_a_cancellation_interrupts_a_release(t: Trial) -> None:
+    client = await t.connect()
+    await (lock := client.lock(key=t.name, ttl=3600))
+    t.proxy.stall()
+    release = lock.release()
+    while await lock.held():
+        await asyncio.sleep(0.1)
+    if t.language == "asyncio":
+        release.answer.cancel()
+        await release.abort()
+    await close_during_a_stall(t, client)
+    assert await t.read() == {}
+
+
+@Scenario(("asyncio", "typescript"))
+async def an_aborted_wait_leaves_the_queue_before_the_close(t: Trial) -> None:
+    await t.write({"0" * 16: "holder"})
+    client = await t.connect()
+    waiter = client.lock(key=t.name, ttl=3600)
+    await t.until(lambda values: len(values) == 2)
+    t.proxy.stall()
+    waiter.answer.cancel()
+    await waiter.abort()
+    await close_during_a_stall(t, client)
+    assert list((await t.read()).values()) == ["holder"]
