@@ -57,6 +57,7 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Ends all leases, locks, watches and mirrors, and closes the connections."""
+        self._transport.is_closing = True
         try:
             await asyncio.gather(*(each._close() for each in self._open))
         finally:

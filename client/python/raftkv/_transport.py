@@ -73,10 +73,10 @@ class Transport:
         self._session: aiohttp.ClientSession | None = None
         self.loop: asyncio.AbstractEventLoop | None = None
         self._slots = asyncio.Semaphore(PARALLEL_CALLS)
-        self._is_closed = False
+        self.is_closing = False
+        """Only revocations are still sent."""
 
     async def close(self) -> None:
-        self._is_closed = True
         if self._session:
             await self._session.close()
 
@@ -121,7 +121,7 @@ class Transport:
         headers = {name: value for name, value in fields.items() if value}
         # The errors of aiohttp can contain the header fields of the request, so none is passed on.
         try:
-            async with self._open().request(
+            async with self._open(request).request(
                 request.method, url, json=request.body, headers=headers, timeout=limits, allow_redirects=False
             ) as response:
                 if response.status != 200:
@@ -142,8 +142,8 @@ class Transport:
             cause = f"the connection has ended ({error if isinstance(error, OSError) else type(error).__name__})"
             raise Failure(cause, is_uncertain=True) from None
 
-    def _open(self) -> aiohttp.ClientSession:
-        if self._is_closed:
+    def _open(self, request: Request) -> aiohttp.ClientSession:
+        if (self.is_closing and request.method != "DELETE") or (self._session and self._session.closed):
             raise Error("the client is closed")
         loop = asyncio.get_running_loop()
         if self._session is None:

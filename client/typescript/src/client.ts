@@ -40,9 +40,8 @@ export class Client implements AsyncDisposable {
   }
 
   /** Revokes the leases that are still held, and closes the connections. Open watches and mirrors then fail. */
-  async close(): Promise<void> {
-    await Promise.all([...this.#leases].map(lease => lease.revoke()));
-    this.#transport.close();
+  close(): Promise<void> {
+    return this.#transport.close(() => Promise.all([...this.#leases].map(lease => lease.revoke())));
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -46,8 +46,10 @@ export class Transport {
     this.#login = login;
   }
 
-  close(): void {
+  /** Refuses all further requests but revocations, and closes the connections after those. */
+  async close(revoke: () => Promise<unknown>): Promise<void> {
     this.#isClosed = true;
+    await revoke();
     this.#http.destroy();
     this.#https.destroy();
   }
@@ -96,7 +98,7 @@ export class Transport {
   async *send(node: string, request: Request, limitMs: number, isStream = false): AsyncGenerator<Buffer> {
     const { method, path, query = {}, body, idempotencyKey, lastEventId, signal } = request;
     signal?.throwIfAborted();
-    if (this.#isClosed) throw new RaftkvError('the client is closed');
+    if (this.#isClosed && method !== 'DELETE') throw new RaftkvError('the client is closed');
     const headers = {
       ...(body && { 'Content-Type': 'application/json' }),
       ...(idempotencyKey && { 'Idempotency-Key': idempotencyKey }),

@@ -138,3 +138,15 @@ async def an_aborted_wait_leaves_the_queue_before_the_close(t: Trial) -> None:
     await waiter.abort()
     await close_during_a_stall(t, client)
     assert list((await t.read()).values()) == ["holder"]
+
+
+@Scenario(OVER_HTTP)
+async def a_closing_client_takes_no_further_lock(t: Trial) -> None:
+    client = await t.connect()
+    await client.lock(key=t.name, ttl=3600)
+    t.proxy.lose_answers_to = "DELETE /v1/leases"
+    closed = client.close()
+    await t.until(lambda values: not values)
+    await fails(client.lock(key=t.name, ttl=3600), "Error", "RaftkvError")
+    t.proxy.heal()
+    await closed
