@@ -9,7 +9,7 @@ from typing import Self
 
 import aiohttp
 
-from ._errors import AccessDenied
+from ._errors import AccessDenied, Error
 from ._keys import from_json, to_key
 from ._records import Batch, Event, record_of
 from ._transport import ATTEMPT_SECONDS, Attempts, Failure, Query, Request, Transport, failure_of, log
@@ -92,12 +92,14 @@ class AsyncWatch:
                 return batch
 
     async def next(self, timeout: float) -> Batch | None:
-        """Returns the next batch, or `None` if none arrives within `timeout` seconds."""
+        """Returns the next batch, or `None` if none arrives within `timeout` seconds. A closed watch raises `Error`."""
         try:
             async with asyncio.timeout(timeout):
-                return await anext(self, None)
+                return await anext(self)
         except TimeoutError:
             return None
+        except StopAsyncIteration:
+            raise Error("the watch is closed") from None
 
     async def _receive(self, batch: Batch) -> None:
         try:

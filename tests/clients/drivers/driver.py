@@ -92,6 +92,8 @@ async def run(id: int, op: str, on: int = 0, **given: Any) -> Any:
             await enter(id, target.watch(Prefix(prefix), **given))
         case "batch":
             return [[event.key, event.record and event.record.text] for event in (await advance(on)).events]
+        case "poll":
+            return await call(target.next, **given)
         case "mirror":
             await enter(id, target.mirror(prefix))
         case "view":

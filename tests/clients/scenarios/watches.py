@@ -67,3 +67,12 @@ async def a_gap_ends_a_watch_and_renews_a_mirror(t: Trial) -> None:
     t.proxy.resume()
     await fails(watch.batch(), "Compacted")
     assert await mirror.view() == {t.key("b"): "2"}
+
+
+@Scenario(("python", "asyncio"))
+async def the_end_of_a_watch_is_not_a_time_out(t: Trial) -> None:
+    client = await t.connect()
+    await (watch := client.watch(prefix=t.prefix))
+    assert await watch.poll(timeout=0.1) is None
+    await client.close()
+    await fails(watch.poll(timeout=60), "Error")
