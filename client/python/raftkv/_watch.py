@@ -25,7 +25,7 @@ async def batches(transport: Transport, query: Query, timeout: float) -> AsyncGe
     attempts = Attempts(transport, timeout)
     while True:
         node, _ = attempts.begin()
-        silence = min(SILENCE_SECONDS, max(timeout, 2 * PROGRESS_MS / 1000))
+        silence = min(SILENCE_SECONDS, max(timeout / 2, 2 * PROGRESS_MS / 1000))
         limits = aiohttp.ClientTimeout(connect=min(ATTEMPT_SECONDS, timeout), sock_read=silence)
         count = 0
         try:

@@ -20,7 +20,7 @@ export async function* batches(
   let attempts = new Attempts(transport.nodes, timeoutMs);
   for (;;) {
     const { node } = attempts.begin();
-    const silenceMs = Math.min(SILENCE_MS, Math.max(timeoutMs, 2 * PROGRESS_MS));
+    const silenceMs = Math.min(SILENCE_MS, Math.max(timeoutMs / 2, 2 * PROGRESS_MS));
     let count = 0;
     try {
       for await (const [id, batch] of read(transport.send(node, request, silenceMs, true))) {

@@ -76,3 +76,9 @@ async def the_end_of_a_watch_is_not_a_time_out(t: Trial) -> None:
     assert await watch.poll(timeout=0.1) is None
     await client.close()
     await fails(watch.poll(timeout=60), "Error")
+
+
+@Scenario(OVER_HTTP, tries=5)
+async def a_watch_begins_despite_a_silent_node(t: Trial) -> None:
+    t.proxy.stall(0)
+    await (await t.connect(timeout=6)).watch(prefix=t.prefix)
