@@ -22,15 +22,22 @@ P = ParamSpec("P")
 
 
 class _Blocking(Generic[A]):
+    _process: int | None = None
+
     def __init__(self, inner: A) -> None:
-        self._inner = inner
+        self._inner, self._process = inner, os.getpid()
+
+    def _live(self) -> A:
+        if self._process not in (None, os.getpid()):
+            raise RuntimeError("the object was created before a fork, and gets no updates: create a new client")
+        return self._inner
 
 
 def _constructor(make: Callable[P, AsyncClient]) -> Callable[Concatenate["Client", P], None]:
     @wraps(AsyncClient.__init__)
     def __init__(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> None:
         self._inner = make(*args, **kwargs)
-        atexit.register(self._close_at_exit)
+        atexit.register(self.close)
 
     return __init__
 
@@ -38,7 +45,7 @@ def _constructor(make: Callable[P, AsyncClient]) -> Callable[Concatenate["Client
 def _direct(method: Callable[Concatenate[A, P], T]) -> Callable[Concatenate[_Blocking[A], P], T]:
     @wraps(method)
     def blocking(self: _Blocking[A], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return method(self._inner, *args, **kwargs)
+        return method(self._live(), *args, **kwargs)
 
     return blocking
 
@@ -46,7 +53,7 @@ def _direct(method: Callable[Concatenate[A, P], T]) -> Callable[Concatenate[_Blo
 def _call(method: Callable[Concatenate[A, P], Awaitable[T]]) -> Callable[Concatenate[_Blocking[A], P], T]:
     @wraps(method)
     def blocking(self: _Blocking[A], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return run(lambda: method(self._inner, *args, **kwargs))
+        return run(lambda: method(self._live(), *args, **kwargs))
 
     return blocking
 
@@ -94,7 +101,7 @@ class Watch(_Blocking[AsyncWatch]):
     next = _call(AsyncWatch.next)
 
     def __iter__(self) -> Iterator[Batch]:
-        return _iterate(self._inner)
+        return _iterate(self._live())
 
 
 class Mirror(_Blocking[AsyncMirror]):
@@ -108,7 +115,7 @@ class Mirror(_Blocking[AsyncMirror]):
         return self._inner.age
 
     def __iter__(self) -> Iterator[View]:
-        return _iterate(aiter(self._inner))
+        return _iterate(aiter(self._live()))
 
 
 class Lease(_Blocking[AsyncLease]):
@@ -172,10 +179,8 @@ class Client(_Blocking[AsyncClient]):
 
     def close(self) -> None:
         """Ends all leases, locks, watches and mirrors, and closes the connections."""
-        atexit.unregister(self._close_at_exit)
-        run(self._inner.close)
-
-    def _close_at_exit(self) -> None:
+        atexit.unregister(self.close)
+        self._inner._transport.is_closing = True
         # A child process must not revoke the leases of its parent.
         if (loop := self._inner._transport.loop) and is_own(loop):
-            self.close()
+            run(self._inner.close)

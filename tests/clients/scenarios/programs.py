@@ -55,3 +55,20 @@ except KeyboardInterrupt:
     output = (await program.communicate())[0].decode()
     assert (program.returncode, output.splitlines()[-1]) == (0, "3"), output
     assert list(await t.read()) == ["child", "parent"]
+
+
+@Scenario(("python",))
+async def a_child_process_gets_no_frozen_state(t: Trial) -> None:
+    source = f"""
+import os, signal, sys, raftkv
+with raftkv.Client(timeout=90) as client, client.lock("{t.name}", ttl=3600) as lock, client.mirror("{t.name}") as copy:
+    if os.fork() == 0:
+        signal.alarm(120)
+        try:
+            print(copy.get(lock.token.key))
+        except RuntimeError:
+            print("refused")
+        sys.exit()
+    print(os.wait()[1], client.count("{t.prefix}"))"""
+    output = (await (await python(t, source)).communicate())[0].decode()
+    assert output.splitlines()[-2:] == ["refused", "0 1"], output
