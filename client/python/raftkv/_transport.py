@@ -84,7 +84,7 @@ class Transport:
         """Repeats a request until the time-out."""
         attempts = Attempts(self, self.timeout)
         try:
-            async with asyncio.timeout(self.timeout):
+            async with asyncio.timeout(attempts.last_start - time.monotonic()):
                 await self._slots.acquire()
         except TimeoutError:
             raise Unavailable(f"the call has waited for {PARALLEL_CALLS} earlier calls until its time-out") from None
@@ -161,7 +161,7 @@ class Attempts:
         self._transport = transport
         self._deadline = time.monotonic() + timeout
         # An attempt without time for its answer would only make the outcome uncertain, and hide the cause.
-        self._last_start = self._deadline - min(1, timeout / 4)
+        self.last_start = self._deadline - min(1, timeout / 4)
         self._limit = min(limit, timeout / 2) if len(transport.nodes) > 1 else limit
         self._failures: dict[str, Failure] = {}
         self._count = self._silences = 0
@@ -185,7 +185,7 @@ class Attempts:
         rounds, rest = divmod(self._count, len(nodes))
         pause = 0 if rest else min(0.05 * 2 ** min(rounds, 5), 1) * random.uniform(0.5, 1)
         is_hopeless = sum(each.is_distrust for each in self._failures.values()) == len(nodes)
-        if time.monotonic() + pause > self._last_start or (is_hopeless and self._deadline < math.inf):
+        if time.monotonic() + pause > self.last_start or (is_hopeless and self._deadline < math.inf):
             causes = "; ".join(f"{url}: {each}" for url, each in self._failures.items())
             code = next((each.code for each in self._failures.values() if each.code), None)
             raise Unavailable(f"no node has served the request: {causes}", code) from None

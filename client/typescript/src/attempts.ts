@@ -42,9 +42,9 @@ export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
 export class Attempts {
   /** The start of the latest attempt. */
   begun = 0;
+  readonly lastStart: number;
   readonly #nodes: string[];
   readonly #deadline: number;
-  readonly #lastStart: number;
   readonly #limitMs: number;
   readonly #failures = new Map<string, Failure>();
   #count = 0;
@@ -55,7 +55,7 @@ export class Attempts {
     this.#nodes = nodes;
     this.#deadline = performance.now() + timeoutMs;
     // An attempt without time for its answer would only make the outcome uncertain, and hide the cause.
-    this.#lastStart = this.#deadline - Math.min(1000, timeoutMs / 4);
+    this.lastStart = this.#deadline - Math.min(1000, timeoutMs / 4);
     this.#limitMs = nodes.length > 1 ? Math.min(limitMs, timeoutMs / 2) : limitMs;
   }
 
@@ -76,7 +76,7 @@ export class Attempts {
     const pauseMs = Number.isInteger(rounds) ? Math.min(50 * 2 ** rounds, 1000) * (0.5 + Math.random() / 2) : 0;
     const traits = [...this.#failures.values()].map(each => each.traits);
     const isHopeless = traits.filter(each => each.isDistrust).length === nodes.length;
-    if (performance.now() + pauseMs > this.#lastStart || (isHopeless && this.#deadline < Infinity)) {
+    if (performance.now() + pauseMs > this.lastStart || (isHopeless && this.#deadline < Infinity)) {
       const causes = [...this.#failures].map(([url, each]) => `${url}: ${each.message}`).join('; ');
       throw new Unavailable(`no node has served the request: ${causes}`, traits.find(each => each.code)?.code);
     }

@@ -58,7 +58,7 @@ export class Transport {
   async call<T>(request: Request): Promise<T> {
     const attempts = new Attempts(this.nodes, this.timeoutMs);
     if (this.#running < PARALLEL_CALLS) this.#running++;
-    else await this.#turn(request.signal);
+    else await this.#turn(attempts.lastStart - performance.now(), request.signal);
     try {
       return await this.repeat<T>(attempts, request);
     } finally {
@@ -142,7 +142,7 @@ export class Transport {
   }
 
   /** Waits until a call that ends hands over its place. */
-  #turn(signal: AbortSignal | undefined): Promise<void> {
+  #turn(limitMs: number, signal: AbortSignal | undefined): Promise<void> {
     signal?.throwIfAborted();
     return new Promise((resolve, reject) => {
       const end = (error?: Error) => {
@@ -154,7 +154,7 @@ export class Transport {
       };
       const abort = () => end(signal?.reason as Error);
       const late = `the call has waited for ${PARALLEL_CALLS} earlier calls until its time-out`;
-      const timer = setTimeout(() => end(new Unavailable(late)), this.timeoutMs);
+      const timer = setTimeout(() => end(new Unavailable(late)), limitMs);
       signal?.addEventListener('abort', abort);
       this.#waiting.add(end);
     });

@@ -106,3 +106,13 @@ async def a_burst_of_calls_shares_64_connections(t: Trial) -> None:
     assert await calls == [None] * 80
     # An attempt that timed out has closed its connection.
     assert len(t.proxy.connections) - (t.proxy.count("GET /v1/kv") - 80) <= 64
+
+
+@Scenario(("asyncio", "typescript"), tries=5)
+async def a_write_that_has_waited_too_long_is_not_sent(t: Trial) -> None:
+    client = await t.connect(endpoints=t.proxy.urls[:1], timeout=3)
+    t.proxy.stall()
+    reads = asyncio.gather(*(fails(client.get(key=t.key("a")), "Unavailable") for _ in range(64)))
+    await asyncio.sleep(0.1)
+    await fails(client.set(key=t.key("a"), value=""), "Unavailable")
+    await reads
