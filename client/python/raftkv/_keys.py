@@ -1,5 +1,6 @@
 """Keys, values and ranges, and their form in requests and answers."""
 
+import re
 from base64 import b64decode, b64encode
 from dataclasses import dataclass
 from typing import Any
@@ -59,10 +60,11 @@ def below(prefix: Keys) -> dict[str, bytes]:
 def to_json(fields: dict[str, bytes]) -> Json:
     document = {}
     for name, data in fields.items():
-        try:
-            document[name] = data.decode()
-        except UnicodeDecodeError:
-            document[f"{name}_base64"] = b64encode(data).decode()
+        text = data.decode(errors="surrogateescape")
+        # JSON needs six bytes for a control character.
+        if re.search("[\0-\x08\x0b\x0e-\x1f\udc80-\udcff]", text):
+            name, text = f"{name}_base64", b64encode(data).decode()
+        document[name] = text
     return document
 
 

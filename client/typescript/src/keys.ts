@@ -60,8 +60,10 @@ export function below(prefix: Keys): Fields {
 }
 
 export function toJson(fields: Fields): Record<string, string> {
+  // JSON needs six bytes for a control character.
+  const isText = (bytes: Buffer) => isUtf8(bytes) && !/[^\b\t\n\f\r -\uffff]/.test(bytes.toString());
   const entries = Object.entries(fields).map(([name, bytes]): [string, string] =>
-    isUtf8(bytes) ? [name, bytes.toString()] : [`${name}_base64`, bytes.toString('base64')],
+    isText(bytes) ? [name, bytes.toString()] : [`${name}_base64`, bytes.toString('base64')],
   );
   return Object.fromEntries(entries);
 }

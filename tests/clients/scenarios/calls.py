@@ -116,3 +116,12 @@ async def a_write_that_has_waited_too_long_is_not_sent(t: Trial) -> None:
     await asyncio.sleep(0.1)
     await fails(client.set(key=t.key("a"), value=""), "Unavailable")
     await reads
+
+
+@Scenario(OVER_HTTP)
+async def zeros_do_not_inflate_a_request(t: Trial) -> None:
+    # As JSON text they would take six bytes each, and the largest value would exceed the limit of a request.
+    client, value = await t.connect(), "\0" * 10_000
+    revision = await client.set(key=t.key("a"), value=value)
+    assert await client.get(key=t.key("a")) == [value, revision]
+    assert t.proxy.count("u0000") < 10_000
