@@ -108,8 +108,9 @@ export class Client implements AsyncDisposable {
     if (!/^[!-~]{1,255}$/.test(idempotencyKey)) {
       throw new TypeError('an idempotency key must have 1 to 255 visible ASCII characters');
     }
-    const txn = { compare: when, then, else: otherwise };
-    const writes = [...then, ...(otherwise ?? [])].some(op => !('get' in op.toJSON()));
+    // The caller can reuse its arrays before a later attempt.
+    const txn = { compare: [...when], then: [...then], else: [...(otherwise ?? [])] };
+    const writes = [...txn.then, ...txn.else].some(op => !('get' in op.toJSON()));
     const answer = await this.#transport.call<BranchJson & { revision: Integer }>({
       method: 'POST',
       path: '/v1/txn',

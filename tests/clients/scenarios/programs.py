@@ -6,6 +6,7 @@ import signal
 import sys
 
 from cluster import start
+from proxy import mock
 from remote import APPLICATION, HERE
 from trial import Scenario, Trial
 
@@ -72,3 +73,19 @@ with raftkv.Client(timeout=90) as client, client.lock("{t.name}", ttl=3600) as l
     print(os.wait()[1], client.count("{t.prefix}"))"""
     output = (await (await python(t, source)).communicate())[0].decode()
     assert output.splitlines()[-2:] == ["refused", "0 1"], output
+
+
+async def node(url: str, source: str) -> str:
+    """Returns all output of a program that has a `client`."""
+    head = f"import {{ Client, Op }} from 'raftkv'; const client = new Client({{ endpoints: '{url}', timeoutMs: 9e4 }})"
+    command = ["node", "--input-type=module", "--eval", f"{head}; {source}"]
+    program = await start(*command, cwd=APPLICATION, stderr=asyncio.subprocess.STDOUT)
+    return (await program.communicate())[0].decode().strip()
+
+
+@Scenario(("typescript",))
+async def a_retry_ignores_later_changes_of_the_arguments(t: Trial) -> None:
+    url, requests = await mock(None, (200, {"succeeded": True, "revision": 2, "results": [{"put": {}}]}))
+    source = "const then = [Op.put('k', 'kept')], done = client.transact({ then }); then.length = 0; await done;"
+    assert await node(url, source) == ""
+    assert b"kept" in requests[-1]
