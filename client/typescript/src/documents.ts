@@ -60,8 +60,9 @@ export function parse(text: string): object | undefined {
 
 export function stringify(document: object): string {
   return JSON.stringify(document, (name, value: unknown) => {
-    // JSON has `null` for such a number, which the node would take for a missing option.
-    if (typeof value === 'number' && !Number.isFinite(value)) throw new TypeError(`${name} must not be ${value}`);
+    // JSON has rounded digits for such a number, or `null`, which the node would take for a missing option.
+    if (typeof value === 'number' && !(Math.abs(value) <= Number.MAX_SAFE_INTEGER))
+      throw new TypeError(`${name} must not be ${value}: give a number below 2^53, or a bigint`);
     return typeof value === 'bigint' ? value.toString() : value;
   });
 }

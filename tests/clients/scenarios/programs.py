@@ -89,3 +89,9 @@ async def a_retry_ignores_later_changes_of_the_arguments(t: Trial) -> None:
     source = "const then = [Op.put('k', 'kept')], done = client.transact({ then }); then.length = 0; await done;"
     assert await node(url, source) == ""
     assert b"kept" in requests[-1]
+
+
+@Scenario(("typescript",))
+async def a_number_that_loses_digits_is_refused(t: Trial) -> None:
+    source = f"console.log(await client.increment('{t.key('sum')}', 2 ** 60).catch(error => error.name));"
+    assert await node(t.cluster.urls[0], source) == "TypeError"
