@@ -26,6 +26,7 @@ install_libraries() {
     cp -R "$sources"/client/python/{pyproject.toml,raftkv} packages/python &&
         (cd packages/python && python3 -m flit_core.wheel >/dev/null) &&
         pip install --no-index --no-deps --no-compile --target python packages/python/dist/*.whl &&
+        cp "$sources"/LICENSE-* . &&
         cp -R "$sources"/client/typescript/{package.json,tsconfig.json,src} packages/typescript &&
         ln -s "$cache/clients-node/node_modules" packages/typescript &&
         (cd packages/typescript && prints '*.tgz' npm pack --silent --foreground-scripts) &&
