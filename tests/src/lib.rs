@@ -4,14 +4,16 @@
 //! ledger/           expected records of all keys
 //! every_interface/  the same operations over all interfaces
 //! outages.rs        time without writes after a fault
+//! pace.rs           bursts and pauses of a load
 //! workload/         random load with a recorded history
 //! ```
 //!
-//! The crate `raftkv-harness` runs the real server processes, and `raftkv-simulator` the simulated ones.
+//! The crate `raftkv-harness` runs the real server processes, and `raftkv-linearizability` checks their histories.
 
 pub mod every_interface;
 pub mod ledger;
 pub mod outages;
+pub mod pace;
 pub mod workload;
 
 pub use raftkv_harness as harness;

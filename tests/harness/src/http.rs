@@ -84,7 +84,17 @@ fn agent_with(timeout: Duration, token: Option<&str>) -> Agent {
             },
         );
     }
-    config.timeout_global(Some(timeout)).build().into()
+    // With a limit for the whole call, ureq starts a thread for each request, to resolve its address.
+    let limit = Some(timeout);
+    let config = config
+        .timeout_connect(limit)
+        .timeout_send_request(limit)
+        .timeout_send_body(limit);
+    config
+        .timeout_recv_response(limit)
+        .timeout_recv_body(limit)
+        .build()
+        .into()
 }
 
 /// Sends a `GET`.

@@ -3,8 +3,9 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-/// Interval between checks of a condition.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// Bounds of the interval between checks of a condition. Within them it is a tenth of the time waited so far, because
+/// most checks are requests to servers.
+const LOOK_EVERY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
 
 /// Sufficient for one operation on any machine. A test that exceeds it has failed.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -45,11 +46,12 @@ impl Deadline {
 /// Panics if the deadline passes, with `what` and the last observed state.
 #[track_caller]
 pub fn wait_for<T, E: Display>(what: &str, deadline: Deadline, mut look: impl FnMut() -> Result<T, E>) -> T {
+    let start = Instant::now();
     loop {
         match look() {
             Ok(value) => return value,
             Err(seen) if deadline.has_passed() => panic!("timed out waiting for {what}: {seen}"),
-            Err(_) => std::thread::sleep(LOOK_EVERY),
+            Err(_) => std::thread::sleep((start.elapsed() / 10).clamp(LOOK_EVERY.0, LOOK_EVERY.1)),
         }
     }
 }

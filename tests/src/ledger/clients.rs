@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -12,7 +11,8 @@ use raftkv_protocol::{Record, Revision};
 use tokio::sync::watch;
 
 use super::{End, Ledger, Story};
-use crate::harness::{Deadline, wait_for};
+use crate::harness::Deadline;
+use crate::pace::{Burst, Pace};
 
 /// Load from the writers.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,7 @@ const REFUSED_WAIT: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub struct Load {
     stop: watch::Sender<bool>,
-    answered: Arc<AtomicU64>,
+    pace: Arc<Pace>,
     thread: JoinHandle<Ledger>,
 }
 
@@ -63,17 +63,17 @@ impl Load {
     #[must_use]
     pub fn start_with(plan: LoadPlan, client: Client, pause: Duration) -> Load {
         let (stop, stopped) = watch::channel(false);
-        let answered: Arc<AtomicU64> = Arc::default();
-        let counter = Arc::clone(&answered);
+        let pace = Arc::new(Pace::new(plan.writers));
+        let shared = Arc::clone(&pace);
         let run = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime = runtime.expect("a runtime for clients");
-            runtime.block_on(run_all(plan, (client, pause), counter, stopped))
+            runtime.block_on(run_all(plan, (client, pause), shared, stopped))
         };
         let thread = std::thread::Builder::new().name("writers".into()).spawn(run);
         Load {
             stop,
-            answered,
+            pace,
             thread: thread.expect("a thread for clients"),
         }
     }
@@ -81,7 +81,7 @@ impl Load {
     /// Returns the number of answered requests.
     #[must_use]
     pub fn answered(&self) -> u64 {
-        self.answered.load(Ordering::Relaxed)
+        self.pace.answered()
     }
 
     /// Waits until `more` further requests were answered.
@@ -90,11 +90,12 @@ impl Load {
     /// Panics if they are not answered before the deadline.
     #[track_caller]
     pub fn wait_for_answers(&self, more: u64, deadline: Deadline) {
-        let wanted = self.answered() + more;
-        wait_for("answers", deadline, || match self.answered() {
-            now if now >= wanted => Ok(()),
-            now => Err(format!("{} of {more}", (now + more).saturating_sub(wanted))),
-        });
+        self.pace.wait_for_answers(more, deadline);
+    }
+
+    /// Keeps the writers at full speed, which they otherwise have only in and just after a wait for answers.
+    pub fn burst(&self) -> Burst<'_> {
+        self.pace.burst()
     }
 
     /// Stops the writers immediately, and adds their records to the ledger.
@@ -103,6 +104,8 @@ impl Load {
     /// Panics if a writer did, because it received an impossible answer.
     pub fn finish_into(self, ledger: &mut Ledger) {
         let _ = self.stop.send(true);
+        // This wakes those that rest.
+        let _burst = self.pace.burst();
         let found = self
             .thread
             .join()
@@ -114,7 +117,7 @@ impl Load {
 async fn run_all(
     plan: LoadPlan,
     (client, pause): (Client, Duration),
-    answered: Arc<AtomicU64>,
+    pace: Arc<Pace>,
     stopped: watch::Receiver<bool>,
 ) -> Ledger {
     let mut writers = tokio::task::JoinSet::new();
@@ -124,7 +127,7 @@ async fn run_all(
             plan,
             client: client.clone(),
             pause,
-            answered: Arc::clone(&answered),
+            pace: Arc::clone(&pace),
             rng: fastrand::Rng::with_seed((plan.round << 32) ^ u64::from(number)),
             slots: vec![0; plan.keys_each],
             stories: BTreeMap::new(),
@@ -167,7 +170,7 @@ struct Writer {
     plan: LoadPlan,
     client: Client,
     pause: Duration,
-    answered: Arc<AtomicU64>,
+    pace: Arc<Pace>,
     rng: fastrand::Rng,
     /// Number of keys already used in each slot.
     slots: Vec<u32>,
@@ -199,11 +202,12 @@ impl Writer {
             if is_refused {
                 tokio::time::sleep(REFUSED_WAIT).await;
             } else {
-                self.answered.fetch_add(1, Ordering::Relaxed);
+                self.pace.count();
             }
             if !self.pause.is_zero() {
                 tokio::time::sleep(self.pause).await;
             }
+            self.pace.rest().await;
         }
         self.stories
     }

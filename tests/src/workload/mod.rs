@@ -28,17 +28,18 @@ mod setup;
 mod tests;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::Revision;
 
-use crate::harness::{Cluster, Deadline, HttpClient, wait_for};
+use crate::harness::{Cluster, Deadline, HttpClient};
 use crate::linearizability::{
     Action, ClientId, History, Operation, Outcome, SharedRecorder, StepLimit, check,
 };
+use crate::pace::{Burst, Pace};
 
 pub use anonymous::AnonymousClients;
 pub use etcd_interface::EtcdInterface;
@@ -78,7 +79,7 @@ pub enum Keys {
 pub struct Workload {
     recorder: Arc<SharedRecorder>,
     stop: Arc<AtomicBool>,
-    answered: Arc<AtomicU64>,
+    pace: Arc<Pace>,
     clients: Vec<JoinHandle<()>>,
 }
 
@@ -103,7 +104,10 @@ impl Workload {
         recorder: Arc<SharedRecorder>,
         open: impl Fn(ClientId) -> Vec<Box<dyn Interface>>,
     ) -> Workload {
-        let (stop, answered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let (stop, pace) = (
+            Arc::new(AtomicBool::new(false)),
+            Arc::new(Pace::new(plan.clients)),
+        );
         let start = |number| {
             let client = Client {
                 id: ClientId(number),
@@ -111,7 +115,7 @@ impl Workload {
                 plan,
                 rng: fastrand::Rng::with_seed(plan.seed ^ (u64::from(number) << 32)),
                 recorder: Arc::clone(&recorder),
-                answered: Arc::clone(&answered),
+                pace: Arc::clone(&pace),
             };
             let stop = Arc::clone(&stop);
             let thread = std::thread::Builder::new().name(format!("client {number}"));
@@ -123,7 +127,7 @@ impl Workload {
         Workload {
             recorder,
             stop,
-            answered,
+            pace,
             clients,
         }
     }
@@ -134,13 +138,12 @@ impl Workload {
     /// Panics if they are not answered before the deadline.
     #[track_caller]
     pub fn wait_for_answers(&self, more: u64, deadline: Deadline) {
-        let wanted = self.answered.load(Ordering::Relaxed) + more;
-        wait_for("answers", deadline, || {
-            match self.answered.load(Ordering::Relaxed) {
-                now if now >= wanted => Ok(()),
-                now => Err(format!("{} of {more}", (now + more).saturating_sub(wanted))),
-            }
-        });
+        self.pace.wait_for_answers(more, deadline);
+    }
+
+    /// Keeps the clients at full speed, which they otherwise have only in and just after a wait for answers.
+    pub fn burst(&self) -> Burst<'_> {
+        self.pace.burst()
     }
 
     /// Stops each client after its current answer, and returns the recorded history.
@@ -169,7 +172,7 @@ struct Client {
     plan: Plan,
     rng: fastrand::Rng,
     recorder: Arc<SharedRecorder>,
-    answered: Arc<AtomicU64>,
+    pace: Arc<Pace>,
 }
 
 /// Probability that a client changes its node after an answer.
@@ -209,7 +212,7 @@ impl Client {
                 Ended::Answered(outcome) => {
                     seen_revision = mix::revision_of(&outcome).unwrap_or(seen_revision);
                     self.recorder.answered(id, outcome);
-                    self.answered.fetch_add(1, Ordering::Relaxed);
+                    self.pace.count();
                 }
                 Ended::Failed => {
                     self.recorder.failed(id);
@@ -222,6 +225,7 @@ impl Client {
             if self.rng.f64() < MOVES {
                 interface = self.rng.usize(0..self.interfaces.len());
             }
+            self.pace.rest_thread();
         }
     }
 }

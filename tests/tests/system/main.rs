@@ -44,6 +44,24 @@ mod watch;
 
 use raftkv_harness::{Cluster, Links};
 
+/// These tests wait most of the time, so four of them fill a processor.
+const TESTS_PER_PROCESSOR: usize = 4;
+
+/// Sets the default of `--test-threads`. The test runner has no setting for that, so this runs before its `main`.
+#[used]
+#[unsafe(link_section = ".init_array")]
+static SET_TEST_THREADS: extern "C" fn() = {
+    extern "C" fn set() {
+        if std::env::var_os("RUST_TEST_THREADS").is_none() {
+            let processors = std::thread::available_parallelism().map_or(1, usize::from);
+            let threads = (TESTS_PER_PROCESSOR * processors).min(64);
+            // SAFETY: the program has no second thread yet.
+            unsafe { std::env::set_var("RUST_TEST_THREADS", threads.to_string()) };
+        }
+    }
+    set
+};
+
 /// Starts a cluster, and waits until all nodes are ready.
 fn start_nodes(count: usize) -> Cluster {
     start_nodes_with(count, &[])

@@ -70,7 +70,9 @@ fn a_backup_taken_under_load_holds_every_acknowledged_write_and_the_past() {
     let kvctl = cluster.node(follower).kvctl();
     let file = |name: &str| cluster.directory().join(name);
     let (under_load, quiet) = (file("under-load"), file("quiet"));
+    let burst = meanwhile.burst();
     ok(kvctl.run(&["backup", under_load.to_str().expect("a text")]));
+    drop(burst);
 
     // The restored node has a name and ports that the old cluster never had.
     let data = ["--id", "other", "--data-dir", "again"];

@@ -60,6 +60,7 @@ impl Scene {
         cluster.node_mut(lagging).kill9();
         let newest_there = *cluster.data_files(lagging).segments.last().expect("a log");
         load.wait_for_answers(2 * keys(), Deadline::seconds(PROGRESS_SECONDS));
+        let burst = load.burst();
         wait_for(
             "the log to be truncated beyond the node that is down",
             Deadline::seconds(PROGRESS_SECONDS),
@@ -68,6 +69,7 @@ impl Scene {
                 files => Err(format!("{newest_there} of {files:?}")),
             },
         );
+        drop(burst);
         Scene {
             cluster,
             load,
@@ -172,8 +174,10 @@ fn a_node_without_the_entries_of_the_log_catches_up_by_a_snapshot_while_writes_g
     let alone = rate(scene.load.answered() - before, since);
 
     let (before, since) = (scene.load.answered(), Instant::now());
+    let burst = scene.load.burst();
     scene.cluster.node_mut(scene.lagging).start();
     scene.wait_until_installed();
+    drop(burst);
     let meanwhile = scene.load.answered() - before;
     println!(
         "{alone:.0} requests/s with a node down, {:.0} during its snapshot, which was complete {:?} after its start",

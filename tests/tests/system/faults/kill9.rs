@@ -4,21 +4,25 @@
 //!
 //! `KILL_ROUNDS` sets the number of rounds per test (default 3; the long test uses 20).
 
+use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raftkv_client::Client;
 use raftkv_harness::{Cluster, Deadline, Links, Node, wait_for};
 use raftkv_tests::linearizability::SharedRecorder;
+use raftkv_tests::pace::Pace;
 use raftkv_tests::workload::{
     AcknowledgedPut, Compactor, Keys, Mix, Plan, Setup, Workload, acknowledged_puts, assert_linearizable,
     client, interfaces,
 };
+use serde_json::Value;
 use tokio::task::JoinSet;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const PROGRESS_SECONDS: u64 = 60;
+const WRITERS: u32 = 8;
 
 fn rounds() -> u64 {
     let rounds = std::env::var("KILL_ROUNDS").ok();
@@ -31,7 +35,7 @@ fn compactor(setup: Setup, cluster: &Cluster) -> Option<Compactor> {
 
 fn writers(cluster: &Cluster, setup: Setup, round: u64, recorder: Arc<SharedRecorder>) -> Workload {
     let plan = Plan {
-        clients: 8,
+        clients: WRITERS,
         keys: Keys::OwnEach,
         mix: Mix::PUTS,
         // All values stay, and each node returns them several times.
@@ -43,21 +47,27 @@ fn writers(cluster: &Cluster, setup: Setup, round: u64, recorder: Arc<SharedReco
     })
 }
 
-/// Reads acknowledged writes back from this node.
+/// Reads acknowledged writes back from this node: all of them in listings, and a sample one by one.
 #[track_caller]
 fn assert_nothing_missing(node: &Node, puts: &[AcknowledgedPut]) {
     assert!(!puts.is_empty(), "a load without writes tests nothing");
-    for put in puts {
-        let got = node.http().get(&put.key).expect("an answer");
-        let value = std::str::from_utf8(&put.value).expect("values are text");
-        let seen = (got.status, got.body["value"].as_str(), got.revision());
-        assert_eq!(
-            seen,
-            (200, Some(value), Some(put.revision.0)),
-            "{} lost {put:?}: {}",
-            node.name(),
-            got.body
-        );
+    let list = |writer| {
+        let listing = node.http().get_path(&format!("/v1/kv?prefix=key{writer}-"));
+        let mut body = listing.expect("an answer").body;
+        serde_json::from_value::<Vec<Value>>(body["kvs"].take()).expect("a listing")
+    };
+    let records = Vec::from_iter((0..WRITERS).flat_map(list));
+    let records = HashMap::<_, _>::from_iter(records.iter().map(|record| (record["key"].as_str(), record)));
+    for (number, put) in puts.iter().enumerate() {
+        let text = |bytes| Some(std::str::from_utf8(bytes).expect("keys and values are text"));
+        let expected = (text(&put.value), Some(put.revision.0));
+        let listed = records.get(&text(&put.key));
+        let listed = listed.map(|record| (record["value"].as_str(), record["mod_revision"].as_u64()));
+        assert_eq!(listed, Some(expected), "{} lost {put:?}", node.name());
+        if number % 50 == 0 {
+            let got = node.http().get(&put.key).expect("an answer");
+            assert_eq!((got.body["value"].as_str(), got.revision()), expected, "{got:?}");
+        }
     }
     println!(
         "{}: all {} acknowledged writes are present",
@@ -73,9 +83,11 @@ fn killed_leader_under_load_costs_no_acknowledged_write(setup: Setup) {
     let mut checked = 0;
     for round in 0..rounds() {
         let load = writers(&cluster, setup, round, Arc::clone(&recorder));
+        let burst = load.burst();
         load.wait_for_answers(1000, Deadline::seconds(PROGRESS_SECONDS));
         let killed = cluster.wait_for_leader(Deadline::seconds(PROGRESS_SECONDS));
         cluster.node_mut(killed).kill9();
+        drop(burst);
         let leader = wait_for("a new leader", Deadline::seconds(PROGRESS_SECONDS), || {
             cluster.leader().and_then(|leader| {
                 if leader == killed {
@@ -136,20 +148,23 @@ fn killing_all_nodes_at_once_under_load_costs_no_acknowledged_write(setup: Setup
     Setup::assert_held(&cluster, anonymous);
 }
 
+/// Number of tasks that add to one key.
+const TASKS: u32 = 16;
+
 /// Adds 1 to one key from many tasks until it is stopped, and returns the answers in ascending order.
-fn count_up(client: &Client, is_over: &Arc<AtomicBool>, answered: &Arc<AtomicU64>) -> Vec<i64> {
-    const TASKS: usize = 16;
+fn count_up(client: &Client, is_over: &Arc<AtomicBool>, pace: &Arc<Pace>) -> Vec<i64> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
         let mut tasks = JoinSet::new();
         for _ in 0..TASKS {
-            let (client, is_over, answered) = (client.clone(), Arc::clone(is_over), Arc::clone(answered));
+            let (client, is_over, pace) = (client.clone(), Arc::clone(is_over), Arc::clone(pace));
             tasks.spawn(async move {
                 let mut sums = Vec::new();
                 while !is_over.load(Ordering::Relaxed) {
                     let sum = client.increment("counter", 1).await;
                     sums.push(sum.expect("the client retries until it gets an answer"));
-                    answered.fetch_add(1, Ordering::Relaxed);
+                    pace.count();
+                    pace.rest().await;
                 }
                 sums
             });
@@ -167,26 +182,18 @@ fn each_increment_of_a_client_as_it_comes_is_applied_once_though_leaders_are_kil
         Duration::from_secs(PROGRESS_SECONDS),
         cluster.token(),
     );
-    let (is_over, answered) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
+    let (is_over, pace) = (Arc::<AtomicBool>::default(), Arc::new(Pace::new(TASKS)));
     let load = std::thread::spawn({
-        let (is_over, answered) = (Arc::clone(&is_over), Arc::clone(&answered));
-        move || count_up(&client, &is_over, &answered)
+        let (is_over, pace) = (Arc::clone(&is_over), Arc::clone(&pace));
+        move || count_up(&client, &is_over, &pace)
     });
-    let wait_for_answers = |more: u64| {
-        let until = answered.load(Ordering::Relaxed) + more;
-        wait_for("answers", Deadline::seconds(PROGRESS_SECONDS), || {
-            let so_far = answered.load(Ordering::Relaxed);
-            if so_far >= until {
-                Ok(())
-            } else {
-                Err(format!("{so_far} of {until}"))
-            }
-        });
-    };
+    let wait_for_answers = |more| pace.wait_for_answers(more, Deadline::seconds(PROGRESS_SECONDS));
     for _ in 0..rounds() {
+        let burst = pace.burst();
         wait_for_answers(500);
         let leader = cluster.wait_for_leader(Deadline::seconds(PROGRESS_SECONDS));
         cluster.node_mut(leader).kill9();
+        drop(burst);
         wait_for_answers(300);
         cluster.node_mut(leader).start();
         cluster.wait_until_ready();

@@ -10,7 +10,6 @@ mod catch_up;
 mod distance;
 mod hanging_syncs;
 mod kill9;
-mod lateness;
 mod partitions;
 pub(crate) mod stalls;
 
@@ -61,8 +60,10 @@ impl Scene {
         scene
     }
 
+    /// Returns the leader, with the load at full speed for the fault that follows.
     #[track_caller]
     fn leader(&self) -> usize {
+        let _burst = self.load.burst();
         self.cluster.wait_for_leader(Deadline::seconds(PROGRESS_SECONDS))
     }
 

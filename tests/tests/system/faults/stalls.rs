@@ -255,7 +255,9 @@ fn run_rounds(cluster: &Cluster, rounds: usize, leaders: &[usize], seed: u64) {
     });
     let wait_for_progress = || load.wait_for_answers(100, Deadline::seconds(PROGRESS_SECONDS));
     for _ in 0..rounds {
+        let burst = load.burst();
         nemesis.random_faults();
+        drop(burst);
         wait_for_progress();
         nemesis.complete_schedule(leaders);
         wait_for_progress();

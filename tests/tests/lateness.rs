@@ -1,5 +1,7 @@
 //! Tests of processes that are scheduled late: real ones are paused for some hundred milliseconds, and this
 //! causes no election. Outages must not be taken for such delays.
+//!
+//! These tests measure time, so they are a program of their own, which does not run beside the other system tests.
 
 use std::time::{Duration, Instant};
 
