@@ -5,12 +5,16 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 commit="${1:-57e2480}"
-directory="$(realpath -m "${CARGO_TARGET_DIR:-target}/released/$commit")"
+directory="$(realpath -m "${CARGO_TARGET_DIR:-target}/released/$commit-programs")"
 
-if [[ ! -e "$directory/complete" ]]; then
-    mkdir -p "$directory"
-    git archive "$commit" | tar -C "$directory" -xm
-    (cd "$directory" && cargo build --locked --target-dir target -p raftkv-server -p raftkv-client --bins) >&2
-    touch "$directory/complete"
+# Only the programs are kept, which are small enough for the cache of CI.
+if [[ ! -d "$directory" ]]; then
+    sources="$directory.sources"
+    mkdir -p "$sources/programs"
+    git archive "$commit" | tar -C "$sources" -xm
+    (cd "$sources" && cargo build --locked --target-dir target -p raftkv-server -p raftkv-client --bins) >&2
+    cp "$sources"/target/debug/{server,kvctl,kvbench} "$sources/programs"
+    mv "$sources/programs" "$directory"
+    rm -rf "$sources"
 fi
-echo "$directory/target/debug"
+echo "$directory"

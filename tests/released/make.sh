@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
 # Makes an archive of this folder with the programs of a released version: a data directory that a `kill -9` left, a backup,
 # an export, and the answers of that version. The test `released` opens them with the current programs and compares the
-# answers. The script needs version 0.4 or later, and `etcd` and `age-keygen` on the PATH. The archive of 0.3 has no rate
-# limit or encrypted backup, that of 0.2 also no value files, users or directory of etcd, and that of 0.1 also neither an
-# export nor authors.
+# answers. The script needs version 0.5 or later, and `etcd` and `age-keygen` on the PATH. The archive of 0.4 has no quotas
+# or continuous backup, that of 0.3 also no rate limit or encrypted backup, that of 0.2 also no value files, users or
+# directory of etcd, and that of 0.1 also neither an export nor authors.
 #
 #   make.sh BIN_DIR ARCHIVE     BIN_DIR holds `server` and `kvctl` of the released version; ARCHIVE is COMMIT.tar.gz
 set -euo pipefail
 bin="$(realpath "$1")"
 archive="$(realpath "$2")"
 work="$(mktemp -d)"
-trap 'kill -9 "${node:-}" 2>/dev/null || true; rm -rf "$work"' EXIT
+trap 'kill -9 ${node:-} ${archiver:-} 2>/dev/null || true; rm -rf "$work"' EXIT
 cd "$work"
 
 # The changes of kvctl have the author `operator`, and those over HTTP the author `app`.
@@ -65,10 +65,32 @@ ask /v1/increment -H 'Idempotency-Key: order-17' -d '{"key":"sold","by":5}' >onc
 ask /v3/lease/grant -d '{"ID":7,"TTL":86400}' >/dev/null
 ask /v3/kv/put -d '{"key":"ZXRjZA==","value":"MQ==","lease":7}' >/dev/null
 ctl limit set --for-user alice --rate 1000 >/dev/null
+# A lease and an idempotency key count towards the quotas of their user.
+ctl role grant fruit readwrite --prefix alice/ >/dev/null
+ctl token issue alice --name of-alice >alice.token 2>/dev/null
+as() { "$bin/kvctl" --endpoints "127.0.0.1:$native" --token "$(<"$1.token")" "${@:2}"; }
+ctl auth enable >/dev/null
+as alice lease grant 1d >/dev/null
+curl -sSf --oauth2-bearer "$(<alice.token)" -H 'Idempotency-Key: order-17' "http://127.0.0.1:$http/v1/increment" \
+    -d '{"key":"alice/sold","by":3}' >/dev/null
+as root auth disable >/dev/null
 ctl backup backup 2>/dev/null
 age-keygen -o backup.key 2>/dev/null
 ctl backup encrypted.backup --encrypt-to "$(age-keygen -y backup.key)" 2>/dev/null
 saved="$(revision)"
+
+# A continuous backup, with one full backup and the changes after it.
+"$bin/kvctl" --endpoints "127.0.0.1:$native" --token "$(head -n 1 operator.token)" \
+    archive run archive --interval 100ms 2>archiver.log &
+archiver=$!
+wait_for_archive() {
+    until "$bin/kvctl" archive extract archive extracted --revision "$1" >/dev/null 2>&1; do
+        kill -0 "$archiver" || { cat archiver.log >&2 && exit 1; }
+        sleep 0.1
+    done
+    rm extracted
+}
+wait_for_archive "$saved"
 
 # Changes that only the log holds when the node is killed. A replay can give changes within 0.1 s the same time.
 ctl set fruit/001 "only in the log" >/dev/null
@@ -77,6 +99,11 @@ ctl delete fruit/002 >/dev/null
 sleep 0.2
 ask /v1/txn -d '{"then":[{"put":{"key":"txn/a","value":"1"}},{"put":{"key":"txn/b","value":"2"}}]}' >/dev/null
 last="$(revision)"
+wait_for_archive "$last"
+kill "$archiver"
+wait "$archiver"
+unset archiver
+ctl quota list -o json >quotas.json
 
 for at in "$first" "$saved" "$last"; do
     ask "/v1/kv?prefix=&revision=$at" -H 'Accept: application/x-ndjson' >"$at.ndjson"
@@ -107,5 +134,5 @@ write_as_etcd by-etcd TERM etcd
 write_as_etcd by-raftkv KILL "$bin/server" etcd
 
 tar --create --gzip --sparse --file "$archive" --owner=0 --group=0 \
-    node etcd backup encrypted.backup backup.key facts.json export.jsonl root.token ./*.ndjson
+    node etcd backup encrypted.backup backup.key facts.json export.jsonl archive quotas.json {root,alice}.token ./*.ndjson
 ls -l "$archive"

@@ -45,9 +45,16 @@ fn released_cluster_version() -> ClusterVersion {
         ClusterVersion::V1
     } else if version.ends_with(b" 0.3.0\n") {
         ClusterVersion::V2
-    } else {
+    } else if version.ends_with(b" 0.4.0\n") {
         ClusterVersion::V3
+    } else {
+        ClusterVersion::V4
     }
+}
+
+/// Returns whether this build has a higher cluster version than the release.
+fn has_a_raise() -> bool {
+    released_cluster_version() < ClusterVersion::HIGHEST
 }
 
 fn current() -> Command {
@@ -216,7 +223,7 @@ fn replace_all(cluster: &mut Cluster, load: &Load, build: Build) {
             Build::Current => (node, (node + 1..NODES).collect()),
             Build::Released => (node + 1, (0..=node).collect()),
         };
-        if node + 1 < NODES {
+        if node + 1 < NODES && has_a_raise() {
             cluster_version::assert_raise_is_refused(cluster, load, leader, &old, "upgrade it");
         }
     }
@@ -236,7 +243,9 @@ fn upgrade_return_and_raise(mut cluster: Cluster, certificates: Option<Certifica
                 replace_all(&mut cluster, load, build);
                 verify_all(&cluster, load);
             }
-            cluster_version::complete_upgrade(&mut cluster, load);
+            if has_a_raise() {
+                cluster_version::complete_upgrade(&mut cluster, load);
+            }
         });
         let is_over = || operator.is_finished();
         thread::scope(|scope| {

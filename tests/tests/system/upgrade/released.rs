@@ -8,14 +8,14 @@ use std::path::Path;
 use std::process::Command;
 
 use raftkv_client::ClusterVersion;
-use raftkv_harness::{Cluster, Deadline, Exit, Node, NodeFlags, PortBlock, ok, restore};
+use raftkv_harness::{Cluster, Deadline, Exit, Kvctl, Node, NodeFlags, PortBlock, ok, restore};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::backup::login_key::{forge, is_valid, log_in, stored};
 
 /// The commits whose formats are released.
-const RELEASED: [&str; 4] = [FIRST, WITH_AUTHORS, WITH_USERS, WITH_LIMITS];
+const RELEASED: [&str; 5] = [FIRST, WITH_AUTHORS, WITH_USERS, WITH_LIMITS, WITH_QUOTAS];
 
 const FIRST: &str = "57e2480";
 
@@ -27,6 +27,9 @@ const WITH_USERS: &str = "1c00d3f";
 
 /// The first release with cluster version 3. Its archive has a rate limit and an encrypted backup.
 const WITH_LIMITS: &str = "9ee599e";
+
+/// The first release with cluster version 4. Its archive has receipts, quotas and a continuous backup.
+const WITH_QUOTAS: &str = "45f4f0d";
 
 const READY_SECONDS: u64 = 60;
 
@@ -139,6 +142,7 @@ fn cluster_version(node: &Node) -> Value {
 /// Runs `check` at the cluster version of the release, after the raise, after a replay of the log, and after a flush.
 fn before_and_after_the_raise(commit: &str, mut node: Node, mut check: impl FnMut(&Node)) {
     let version = match commit {
+        WITH_QUOTAS => ClusterVersion::V4,
         WITH_LIMITS => ClusterVersion::V3,
         WITH_USERS => ClusterVersion::V2,
         _ => ClusterVersion::V1,
@@ -246,6 +250,58 @@ fn an_encrypted_backup_of_a_released_version_is_restored_with_its_rate_limit() {
         let limits = ok(node.kvctl().run(&["limit", "list", "-o", "json"]));
         assert!(limits.contains("alice") && limits.contains("1000"), "{limits}");
     });
+}
+
+#[test]
+fn quotas_and_receipts_of_a_released_version_keep_their_owner() {
+    let released = Released::unpack(WITH_QUOTAS);
+    let of_alice = |quotas: &str| lines(quotas)[0]["users"][0].take();
+    let expected = of_alice(&released.read("quotas.json"));
+    assert_eq!(
+        (&expected["name"], &expected["leases"]),
+        (&"alice".into(), &1.into())
+    );
+    before_and_after_the_raise(WITH_QUOTAS, released.serve("node"), |node| {
+        let quotas = ok(node.kvctl().run(&["quota", "list", "-o", "json"]));
+        assert_same_records(&[of_alice(&quotas)], std::slice::from_ref(&expected));
+
+        // Another client has used the same idempotency key for another write.
+        ok(node.kvctl().run(&["auth", "enable"]));
+        let repeated = ureq::post(url(node, "/v1/increment"))
+            .header(
+                "Authorization",
+                format!("Bearer {}", released.read("alice.token").trim()),
+            )
+            .header("Idempotency-Key", "order-17")
+            .send(r#"{"key":"alice/sold","by":3}"#);
+        repeated.expect("the stored answer");
+        let root = format!("--token={}", released.read("root.token").trim());
+        ok(node.kvctl().run(&["auth", "disable", &root]));
+        assert_eq!(ok(node.kvctl().run(&["get", "alice/sold"])), "3\n");
+    });
+}
+
+#[test]
+fn a_continuous_backup_of_a_released_version_is_restored_at_each_revision() {
+    let released = Released::unpack(WITH_QUOTAS);
+    let directory = released.directory.path();
+    let path = |name: &str| directory.join(name).to_string_lossy().into_owned();
+    let archive = |arguments: &[&str]| {
+        ok(Kvctl::new(&[released.ports.port(0)]).run(&[&["archive"], arguments].concat()))
+    };
+    archive(&["verify", &path("archive")]);
+    for name in ["saved", "last"] {
+        let (revision, data) = (released.fact(name), format!("{name}-data"));
+        archive(&[
+            "extract",
+            &path("archive"),
+            &path(name),
+            "--revision",
+            &revision.to_string(),
+        ]);
+        ok(restore(directory, name, &["--id", "n1", "--data-dir", &data]));
+        assert_same_records(&listing(&released.serve(&data), ""), &released.records(revision));
+    }
 }
 
 #[test]
