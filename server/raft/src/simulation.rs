@@ -9,6 +9,8 @@
 //! `names_in_sources` finds them.
 //!
 //! # Planting a bug
+//! Each bug has a line in `tests/planted/bugs.txt`, which names its reproducer. `PLANTED_BUG=NAME` turns it on for a test.
+//!
 //! A planted bug takes one line at its site, so that the true rule reads as one piece. A test of the sources
 //! allows these forms:
 //!
@@ -270,6 +272,7 @@ mod active {
     use std::collections::{BTreeMap, BTreeSet};
     use std::io;
     use std::path::Path;
+    use std::sync::LazyLock;
 
     use super::HAS_HOOKS;
 
@@ -280,8 +283,14 @@ mod active {
         buggify: Option<(fastrand::Rng, BTreeMap<&'static str, f64>)>,
     }
 
+    /// The planted bug with which each thread begins, so that any test can run with any bug.
+    static FIRST_MUTANT: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("PLANTED_BUG").ok());
+
     thread_local! {
-        static HOOKS: RefCell<Hooks> = RefCell::new(Hooks::default());
+        static HOOKS: RefCell<Hooks> = RefCell::new(Hooks {
+            mutant: FIRST_MUTANT.as_deref(),
+            ..Hooks::default()
+        });
     }
 
     /// Returns whether the planted bug `name` is on in this thread.

@@ -4,11 +4,9 @@ mod member;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 
 use raftkv_protocol::ClusterId;
-use raftkv_raft::simulation::set_mutant;
 use tempfile::TempDir;
 
 use self::member::{CLUSTER, ENTRIES, Member, OWN, open, open_after};
@@ -216,17 +214,6 @@ fn no_fault_of_a_file_costs_a_promise_or_a_copy() {
         outcomes,
         ["harmless", "rejoined", "repaired", "without state"].into()
     );
-}
-
-#[test]
-fn the_search_finds_each_planted_bug() {
-    let images = Images::new();
-    for (name, _) in MUTANTS {
-        set_mutant(Some(name));
-        let outcome = catch_unwind(|| search(&images));
-        set_mutant(None);
-        assert!(outcome.is_err(), "{name} was not found");
-    }
 }
 
 /// A link to itself stands for a denied file, because root can read everything.

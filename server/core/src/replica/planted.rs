@@ -1,7 +1,7 @@
 //! Names of the planted bugs in store and replica. A test compares the lists with the sources.
 
 /// Planted bugs of store and replica, each with its effect; names for
-/// [`raftkv_raft::simulation::set_mutant`]. The simulator must find each of them.
+/// [`raftkv_raft::simulation::set_mutant`]. `tests/planted/bugs.txt` names their reproducers.
 pub const MUTANTS: &[(&str, &str)] = &[
     (
         "X10_answer_before_commit",

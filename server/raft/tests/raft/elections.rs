@@ -23,7 +23,7 @@ fn pre_vote(campaign_term: u64, verdict: Verdict) -> Message {
 }
 
 #[test]
-pub(crate) fn r01_vote_leaves_after_it_is_durable() {
+fn r01_vote_leaves_after_it_is_durable() {
     let mut voter = Lone::new();
     assert_eq!(messages(voter.hear(2, 2, vote_request(id(1, 1)))), []);
     assert_eq!(messages(voter.persist()), [GRANTED]);
@@ -31,7 +31,7 @@ pub(crate) fn r01_vote_leaves_after_it_is_durable() {
 }
 
 #[test]
-pub(crate) fn r01_durable_vote_binds_after_restart() {
+fn r01_durable_vote_binds_after_restart() {
     let mut voter = Lone::new();
     voter.hear(2, 2, vote_request(id(1, 1)));
     voter.persist();
@@ -52,7 +52,7 @@ fn r01_own_vote_counts_once_durable() {
 }
 
 #[test]
-pub(crate) fn r02_vote_outlives_step_down_in_the_same_term() {
+fn r02_vote_outlives_step_down_in_the_same_term() {
     let mut leader = Lone::leading(Durable::bootstrapped(voters(3)));
     leader.wait(1000);
     assert_eq!(leader.raft().role(), RoleName::Follower);
@@ -76,7 +76,7 @@ fn r03_equal_logs_are_electable() {
 }
 
 #[test]
-pub(crate) fn r03_term_of_the_last_entry_goes_before_length() {
+fn r03_term_of_the_last_entry_goes_before_length() {
     let mut voter = Lone::with(Durable::bootstrapped(voters(3)).with_terms(&[1, 3]));
     voter.hear(2, 4, vote_request(id(9, 2)));
     assert_eq!(messages(voter.persist()), [REFUSED]);
@@ -126,7 +126,7 @@ fn r05_higher_term_deposes_and_is_durable_before_it_is_shown() {
 }
 
 #[test]
-pub(crate) fn r06_refusing_a_vote_does_not_restart_the_timer() {
+fn r06_refusing_a_vote_does_not_restart_the_timer() {
     let mut voter = Lone::with(Durable::bootstrapped(voters(3)).with_terms(&[1, 1]));
     let deadline = voter.raft().next_deadline();
     voter.wait(100);
@@ -141,7 +141,7 @@ pub(crate) fn r06_refusing_a_vote_does_not_restart_the_timer() {
 }
 
 #[test]
-pub(crate) fn r06_granting_a_pre_vote_does_not_restart_the_timer() {
+fn r06_granting_a_pre_vote_does_not_restart_the_timer() {
     let mut voter = Lone::new();
     let deadline = voter.raft().next_deadline();
     voter.wait(100);
@@ -277,7 +277,7 @@ fn r10_voter_with_a_live_leader_ignores_requests_and_their_term() {
 }
 
 #[test]
-pub(crate) fn r66_transfer_overrides_stickiness() {
+fn r66_transfer_overrides_stickiness() {
     let mut voter = Lone::new();
     voter.hear(2, 1, heartbeat(None, 1));
     let request = Message::VoteRequest {
@@ -289,7 +289,7 @@ pub(crate) fn r66_transfer_overrides_stickiness() {
 }
 
 #[test]
-pub(crate) fn r11_leader_without_answers_steps_down_in_its_term() {
+fn r11_leader_without_answers_steps_down_in_its_term() {
     let mut leader = Lone::leading(Durable::bootstrapped(voters(3)));
     leader.wait(299);
     assert_eq!(leader.raft().role(), RoleName::Leader);
@@ -346,7 +346,7 @@ fn r14_learners_and_strangers_do_not_campaign() {
 }
 
 #[test]
-pub(crate) fn r14_node_dropped_by_an_uncommitted_configuration_campaigns_without_its_own_vote() {
+fn r14_node_dropped_by_an_uncommitted_configuration_campaigns_without_its_own_vote() {
     let mut dropped = Lone::with(Durable::bootstrapped(voters(3)).with_configuration(2, voters_of(&[2, 3])));
     dropped.campaign_with(&[2, 3]);
     dropped.hear(2, 3, vote(Verdict::Granted));
@@ -377,7 +377,7 @@ fn r15_leader_hint_is_dropped_with_the_term_and_by_campaigning() {
 }
 
 #[test]
-pub(crate) fn r58_joint_configuration_elects_by_both_halves() {
+fn r58_joint_configuration_elects_by_both_halves() {
     let mut joint = voters_of(&[1, 2, 3]);
     joint.outgoing = Some([3, 4, 5].map(NodeId).into());
     let mut candidate = Lone::with(Durable::bootstrapped(joint));
@@ -395,7 +395,7 @@ pub(crate) fn r58_joint_configuration_elects_by_both_halves() {
 }
 
 #[test]
-pub(crate) fn r13_votes_are_counted_by_the_latest_configuration_committed_or_not() {
+fn r13_votes_are_counted_by_the_latest_configuration_committed_or_not() {
     let grown = Durable::bootstrapped(voters(3)).with_configuration(2, voters(5));
     let mut candidate = Lone::with(grown);
     candidate.campaign_with(&[2, 3]);

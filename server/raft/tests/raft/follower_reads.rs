@@ -72,7 +72,7 @@ fn r92_a_request_confirms_itself_with_two_or_three_voters() {
 }
 
 #[test]
-pub(crate) fn r92_a_request_waits_for_the_first_commit_of_the_term() {
+fn r92_a_request_waits_for_the_first_commit_of_the_term() {
     let mut leader = elected(voters(3), &[2]);
     assert_eq!(ask(&mut leader, 3), []);
     leader.hear(2, 2, accepted(2));
@@ -90,7 +90,7 @@ fn r92_a_request_of_another_term_is_refused() {
 }
 
 #[test]
-pub(crate) fn r92_two_of_four_or_five_voters_need_a_round() {
+fn r92_two_of_four_or_five_voters_need_a_round() {
     for count in [4, 5] {
         let mut leader = settled(voters(count), &[2, 3]);
         assert_eq!(ask(&mut leader, 2), []);
@@ -100,14 +100,14 @@ pub(crate) fn r92_two_of_four_or_five_voters_need_a_round() {
 }
 
 #[test]
-pub(crate) fn r92_the_request_of_a_learner_or_stranger_confirms_nothing() {
+fn r92_the_request_of_a_learner_or_stranger_confirms_nothing() {
     let mut leader = settled(with_learner(4, 4), &[2]);
     assert_eq!(ask(&mut leader, 4), []);
     assert_eq!(ask(&mut leader, 8), []);
 }
 
 #[test]
-pub(crate) fn r92_a_request_must_complete_both_halves_of_an_uncommitted_configuration() {
+fn r92_a_request_must_complete_both_halves_of_an_uncommitted_configuration() {
     let mut leader = settled(with_learner(4, 4), &[2]);
     leader.change(&[1, 2, 4], &[]).unwrap();
     assert_eq!(ask(&mut leader, 2), [reply(ASKED, 2)]);
@@ -168,7 +168,7 @@ fn confirmed(at: u64) -> [ReadOutcome; 1] {
 }
 
 #[test]
-pub(crate) fn r92_an_early_index_and_a_quorum_confirm_in_either_order() {
+fn r92_an_early_index_and_a_quorum_confirm_in_either_order() {
     for is_index_first in [true, false] {
         let mut follower = following(voters(5));
         let (asked, receivers) = read(&mut follower);
@@ -211,7 +211,7 @@ fn r92_witnesses_must_complete_both_halves() {
 }
 
 #[test]
-pub(crate) fn r92_a_witness_of_a_higher_term_neither_confirms_nor_disturbs() {
+fn r92_a_witness_of_a_higher_term_neither_confirms_nor_disturbs() {
     let mut follower = following(voters(5));
     let (asked, _) = read(&mut follower);
     follower.hear(2, 2, early(asked, 1));
@@ -223,7 +223,7 @@ pub(crate) fn r92_a_witness_of_a_higher_term_neither_confirms_nor_disturbs() {
 }
 
 #[test]
-pub(crate) fn r92_a_witness_counts_only_for_the_request_that_it_answers() {
+fn r92_a_witness_counts_only_for_the_request_that_it_answers() {
     let mut follower = following(voters(5));
     let (first, _) = read(&mut follower);
     let (second, _) = read(&mut follower);
@@ -233,7 +233,7 @@ pub(crate) fn r92_a_witness_counts_only_for_the_request_that_it_answers() {
 }
 
 #[test]
-pub(crate) fn r92_witnesses_count_by_a_configuration_that_is_as_new_as_the_index() {
+fn r92_witnesses_count_by_a_configuration_that_is_as_new_as_the_index() {
     let grown = voters(5).towards((1..=9).map(NodeId).collect(), nodes(&[]));
     let log = Durable::bootstrapped(voters(5))
         .with_configuration(2, grown)

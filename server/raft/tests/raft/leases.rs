@@ -43,7 +43,7 @@ fn later(node: &Lone, millis: u64) -> Time {
 }
 
 #[test]
-pub(crate) fn r70_a_lease_lasts_from_the_sending_of_the_round_that_a_quorum_answered() {
+fn r70_a_lease_lasts_from_the_sending_of_the_round_that_a_quorum_answered() {
     let mut leader = leader();
     assert_eq!(lease(&mut leader), None);
     leader.wait(50);
@@ -64,7 +64,7 @@ pub(crate) fn r70_a_lease_lasts_from_the_sending_of_the_round_that_a_quorum_answ
 }
 
 #[test]
-pub(crate) fn q06_a_pause_between_check_and_read_is_noticed_after_it() {
+fn q06_a_pause_between_check_and_read_is_noticed_after_it() {
     let mut leader = leader();
     leader.wait(50);
     leader.hear(2, 2, round_answered(1));
@@ -93,7 +93,7 @@ fn r70_no_lease_without_leases_and_before_the_terms_first_commit() {
 }
 
 #[test]
-pub(crate) fn q08_no_lease_from_the_hand_over_on_even_when_it_is_aborted() {
+fn q08_no_lease_from_the_hand_over_on_even_when_it_is_aborted() {
     let mut leader = leader();
     leader.wait(50);
     leader.hear(2, 2, round_answered(1));
@@ -137,7 +137,7 @@ const REFUSED: Message = Message::VoteReply {
 };
 
 #[test]
-pub(crate) fn q07_a_restarted_voter_keeps_its_promise_for_an_election_timeout() {
+fn q07_a_restarted_voter_keeps_its_promise_for_an_election_timeout() {
     let mut voter = node();
     voter.wait(299);
     assert_eq!(
@@ -162,7 +162,7 @@ pub(crate) fn q07_a_restarted_voter_keeps_its_promise_for_an_election_timeout() 
 }
 
 #[test]
-pub(crate) fn r71_the_last_voter_keeps_its_promise_until_the_others_are_removed() {
+fn r71_the_last_voter_keeps_its_promise_until_the_others_are_removed() {
     let joint = voters(2).towards(nodes(&[1]), nodes(&[]));
     let disk = Durable::bootstrapped(voters(2))
         .with_configuration(2, joint)

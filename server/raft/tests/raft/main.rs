@@ -7,7 +7,6 @@ mod follower_reads;
 mod harness;
 mod leases;
 mod membership;
-mod mutants;
 mod persistence;
 mod reads;
 mod replication;

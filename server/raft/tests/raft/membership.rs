@@ -66,7 +66,7 @@ fn r56_a_change_is_in_effect_once_it_is_appended() {
 }
 
 #[test]
-pub(crate) fn m01_no_change_before_the_leader_has_committed_in_its_term() {
+fn m01_no_change_before_the_leader_has_committed_in_its_term() {
     let mut leader = Lone::leading(Durable::bootstrapped(voters(3)).with_terms(&[1]).committed(2));
     assert_eq!(leader.change(&[1, 2], &[]), Err(ChangeError::NotCommittedInTerm));
     leader.hear(2, 2, accepted(3));
@@ -138,7 +138,7 @@ fn m11_changes_that_can_not_work_are_refused() {
 }
 
 #[test]
-pub(crate) fn r59_the_joint_configuration_is_left_once_it_is_committed() {
+fn r59_the_joint_configuration_is_left_once_it_is_committed() {
     let mut leader = leader();
     leader.change(&[1, 2, 4], &[3]).unwrap();
     leader.persist();
@@ -166,7 +166,7 @@ fn r59_leaving_is_asked_for_until_it_is_done() {
 }
 
 #[test]
-pub(crate) fn m03_a_new_leader_leaves_the_joint_configuration_that_it_finds() {
+fn m03_a_new_leader_leaves_the_joint_configuration_that_it_finds() {
     let disk = Durable::bootstrapped(voters(3)).with_configuration(1, joint(&[1, 2], &[1, 2, 3]));
     let mut leader = Lone::leading(disk);
     assert_eq!(leader.node.leaves, []);

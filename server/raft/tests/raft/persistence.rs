@@ -33,7 +33,7 @@ fn r46_written_commit_never_passes_what_earlier_writes_carry() {
 }
 
 #[test]
-pub(crate) fn r35_late_completion_does_not_prove_new_entries() {
+fn r35_late_completion_does_not_prove_new_entries() {
     let mut node = Lone::new();
     node.hear(2, 1, append(id(1, 1), 1, vec![entry(id(2, 1), "old")]));
     for (leader, term) in [(3, 2), (2, 3)] {

@@ -40,7 +40,7 @@ fn settled_leader() -> Lone {
 }
 
 #[test]
-pub(crate) fn r68_read_waits_for_the_first_commit_of_the_term() {
+fn r68_read_waits_for_the_first_commit_of_the_term() {
     let mut leader = leader();
     assert_eq!(rounds(read(&mut leader, 7)), []);
     leader.wait(50);
@@ -53,7 +53,7 @@ pub(crate) fn r68_read_waits_for_the_first_commit_of_the_term() {
 }
 
 #[test]
-pub(crate) fn r68_only_a_round_sent_after_the_read_confirms_it() {
+fn r68_only_a_round_sent_after_the_read_confirms_it() {
     let mut leader = settled_leader();
     leader.wait(50);
     leader.hear(2, 2, round_answered(1));
@@ -65,7 +65,7 @@ pub(crate) fn r68_only_a_round_sent_after_the_read_confirms_it() {
 }
 
 #[test]
-pub(crate) fn r68_no_read_without_a_quorum() {
+fn r68_no_read_without_a_quorum() {
     let mut leader = settled_leader();
     read(&mut leader, 7);
     assert_eq!(leader.node.reads, []);
@@ -90,7 +90,7 @@ fn r93_the_answer_to_a_former_leader_repeats_nothing_of_its_question() {
 }
 
 #[test]
-pub(crate) fn r93_a_round_of_an_earlier_term_confirms_nothing() {
+fn r93_a_round_of_an_earlier_term_confirms_nothing() {
     let mut leader = settled_leader();
     let old = messages(leader.wait(50));
     let Some(&Message::Heartbeat { round, .. }) = old.first() else {
@@ -155,7 +155,7 @@ fn r69_follower_asks_its_leader_and_repeats_until_any_answer_comes() {
 }
 
 #[test]
-pub(crate) fn r69_answer_to_a_former_life_is_nothing_to_this_one() {
+fn r69_answer_to_a_former_life_is_nothing_to_this_one() {
     let mut follower = Lone::new();
     follower.hear(2, 1, heartbeat(None, 1));
     let before = request(read(&mut follower, 7));

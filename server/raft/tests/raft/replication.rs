@@ -66,7 +66,7 @@ fn r17_append_is_checked_by_index_and_term() {
 }
 
 #[test]
-pub(crate) fn r18_short_old_append_never_shortens_a_matching_log() {
+fn r18_short_old_append_never_shortens_a_matching_log() {
     let mut node = follower(&[1, 1, 1]);
     node.hear(2, 2, append(id(1, 1), 1, entries(&[(2, 1)])));
     assert_eq!(messages(node.persist()), [accepted(2)]);
@@ -97,7 +97,7 @@ fn r19_second_leader_of_the_term_halts() {
 }
 
 #[test]
-pub(crate) fn r20_commit_follows_what_is_verified() {
+fn r20_commit_follows_what_is_verified() {
     let mut node = follower(&[1, 1, 1, 1]);
     node.hear(2, 2, append(id(2, 1), 5, Vec::new()));
     assert_eq!(node.commit(), index(2), "the rest of our log may differ");
@@ -162,14 +162,14 @@ fn r21_heartbeats_carry_no_more_than_is_known_to_match() {
 }
 
 #[test]
-pub(crate) fn r22_acks_of_an_older_term_are_dropped() {
+fn r22_acks_of_an_older_term_are_dropped() {
     let mut leader = leader(&[1]);
     leader.hear(2, 1, accepted(3));
     assert_eq!(leader.commit(), index(1));
 }
 
 #[test]
-pub(crate) fn r22_acks_of_another_stay_are_dropped() {
+fn r22_acks_of_another_stay_are_dropped() {
     let mut leader = leader(&[1]);
     let former = Message::AppendAccepted {
         session: ReplicationSession(index(7)),
@@ -180,7 +180,7 @@ pub(crate) fn r22_acks_of_another_stay_are_dropped() {
 }
 
 #[test]
-pub(crate) fn r23_late_ack_does_not_lower_the_match() {
+fn r23_late_ack_does_not_lower_the_match() {
     let mut leader = leader(&[1]);
     leader.hear(2, 2, accepted(3));
     leader.hear(2, 2, accepted(2));
@@ -194,7 +194,7 @@ pub(crate) fn r23_late_ack_does_not_lower_the_match() {
 }
 
 #[test]
-pub(crate) fn r23_hint_never_counts() {
+fn r23_hint_never_counts() {
     let mut leader = leader(&[1]);
     leader.hear(2, 2, refused(2, id(1, 1)));
     leader.hear(3, 2, accepted(1));
@@ -260,7 +260,7 @@ fn r26_proposals_keep_the_term_that_accepted_them() {
 }
 
 #[test]
-pub(crate) fn r27_older_terms_are_committed_by_the_own_term_alone() {
+fn r27_older_terms_are_committed_by_the_own_term_alone() {
     let mut leader = Lone::leading(Durable::bootstrapped(voters(3)).with_terms(&[2, 2]));
     leader.hear(2, 3, accepted(3));
     assert_eq!(
@@ -273,7 +273,7 @@ pub(crate) fn r27_older_terms_are_committed_by_the_own_term_alone() {
 }
 
 #[test]
-pub(crate) fn r28_leader_outside_the_configuration_does_not_count_itself() {
+fn r28_leader_outside_the_configuration_does_not_count_itself() {
     let configuration = Configuration::of_voters([2, 3].map(NodeId));
     let mut leader = Lone::with(Durable::bootstrapped(voters(3)).with_configuration(2, configuration));
     leader.campaign_with(&[2, 3]);
@@ -293,7 +293,7 @@ pub(crate) fn r28_leader_outside_the_configuration_does_not_count_itself() {
 }
 
 #[test]
-pub(crate) fn r29_leader_counts_itself_by_what_is_durable() {
+fn r29_leader_counts_itself_by_what_is_durable() {
     let mut leader = Lone::new();
     leader.campaign();
     leader.hear(2, 2, crate::harness::lone::vote(raftkv_raft::Verdict::Granted));
@@ -365,7 +365,7 @@ fn r34_empty_append_is_not_acknowledged_before_the_disk() {
 }
 
 #[test]
-pub(crate) fn r56_truncation_takes_a_configuration_back() {
+fn r56_truncation_takes_a_configuration_back() {
     let dropped = Configuration::of_voters([2, 3].map(NodeId));
     let mut node = Lone::with(Durable::bootstrapped(voters(3)).with_configuration(2, dropped.clone()));
     assert_eq!(*node.raft().configuration(), dropped);
@@ -383,7 +383,7 @@ fn r61_messages_count_whatever_the_senders_membership() {
 }
 
 #[test]
-pub(crate) fn r77_probe_is_repeated_once_a_heartbeat() {
+fn r77_probe_is_repeated_once_a_heartbeat() {
     let mut leader = leader(&[1]);
     assert_eq!(appends_to(2, leader.wait(49)), [], "the first probe is out");
     leader.wait(1);
@@ -396,7 +396,7 @@ pub(crate) fn r77_probe_is_repeated_once_a_heartbeat() {
 }
 
 #[test]
-pub(crate) fn r77_window_bounds_what_is_under_way_and_a_heartbeat_reopens_it() {
+fn r77_window_bounds_what_is_under_way_and_a_heartbeat_reopens_it() {
     let config = Config {
         max_inflight_appends: 1,
         max_append_entries: 1,

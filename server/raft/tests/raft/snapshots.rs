@@ -168,7 +168,7 @@ fn r77_refusal_that_leads_below_the_base_asks_for_a_snapshot_at_once() {
 }
 
 #[test]
-pub(crate) fn s01_ack_at_or_beyond_the_base_ends_the_snapshot_state() {
+fn s01_ack_at_or_beyond_the_base_ends_the_snapshot_state() {
     let mut leader = compacted_leader(5, 0);
     leader.hear(3, 2, accepted(6));
     let now = leader.now;
@@ -263,7 +263,7 @@ fn r25_fetch_for_entries_that_are_compacted_is_closed() {
 }
 
 #[test]
-pub(crate) fn s04_snapshot_at_or_below_commit_is_ignored_and_the_commit_acknowledged() {
+fn s04_snapshot_at_or_below_commit_is_ignored_and_the_commit_acknowledged() {
     let mut node = Lone::with(
         Durable::bootstrapped(voters(3))
             .with_terms(&[1, 1, 1])
@@ -304,7 +304,7 @@ fn s06_snapshot_that_conflicts_drops_the_whole_log() {
 }
 
 #[test]
-pub(crate) fn r49_snapshot_is_acknowledged_once_it_is_durable() {
+fn r49_snapshot_is_acknowledged_once_it_is_durable() {
     let mut node = Lone::with(Durable::bootstrapped(voters(3)).with_terms(&[1, 1]));
     node.hear(2, 2, heartbeat(None, 1));
     node.persist();
@@ -370,7 +370,7 @@ fn r49_what_was_never_written_of_the_old_log_is_not_written() {
 }
 
 #[test]
-pub(crate) fn s05_snapshots_configuration_wins_over_one_in_the_log() {
+fn s05_snapshots_configuration_wins_over_one_in_the_log() {
     let stale = Durable::bootstrapped(voters(3))
         .with_configuration(2, voters(5))
         .with_terms(&[2]);

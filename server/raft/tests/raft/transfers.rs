@@ -177,7 +177,7 @@ fn r66_hand_over_to_a_node_that_does_not_vote_is_ignored() {
 }
 
 #[test]
-pub(crate) fn t03_voters_that_hear_a_leader_elect_its_successor() {
+fn t03_voters_that_hear_a_leader_elect_its_successor() {
     let mut group = Group::new(3);
     group.campaign(1);
     group.propose(1, "a");

@@ -3,6 +3,7 @@
 use fastrand::Rng;
 
 use super::plan::Plan;
+use super::profile::{Part, Profile};
 use super::random::{Stream, log_uniform, stream};
 use super::schedule::{Action, NodeSet, Remains, Step};
 
@@ -11,14 +12,16 @@ const BEFORE_US: u64 = 300_000;
 const LASTS_US: u64 = 2_000_000;
 
 /// Draws damage in one of four runs with faults. A diverged replica is not repaired, so those runs have none.
-pub(super) fn draw_damage(plan: &Plan) -> Vec<Step> {
+pub(super) fn draw_damage(plan: &Plan, profile: &Profile) -> Vec<Step> {
     let rng = &mut stream(plan.seed, Stream::Damage, 0);
     let mut steps = Vec::new();
-    if rng.u32(..4) != 0 || plan.kinds.is_empty() || plan.scrub.accused.is_some() {
-        return steps;
-    }
-    if stream(plan.seed, Stream::Damage, 100).u32(..3) == 0 {
+    let is_drawn = rng.u32(..4) == 0 && !plan.kinds.is_empty() && plan.scrub.accused.is_none();
+    let is_passing = stream(plan.seed, Stream::Damage, 100).u32(..3) == 0;
+    if profile.has(Part::ReadOutages, is_drawn && is_passing) {
         return draw_outages(plan, rng);
+    }
+    if !profile.has(Part::Damage, is_drawn) {
+        return steps;
     }
     let mut at_us = plan.length_us / 2;
     for _ in 0..2 * plan.nodes {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::plan::{CALM_AFTER_US, Ending, Plan};
+use super::profile::{Part, Profile};
 use super::random::{Stream, log_uniform, stream};
 
 /// One in this many seeds has a flood without faults, and another one a flood among faults.
@@ -26,14 +27,14 @@ pub struct FloodPlan {
 }
 
 /// Returns the plan of a seed that has only a flood; `None` for other seeds.
-pub(super) fn plan_without_faults(seed: u64) -> Option<Plan> {
-    if seed % EVERY != 27 {
+pub(super) fn plan_without_faults(seed: u64, profile: &Profile) -> Option<Plan> {
+    if !profile.has(Part::TimedFlood, seed % EVERY == 27) {
         return None;
     }
     let rng = &mut stream(seed, Stream::Floods, 0);
     let mut plan = Plan::healthy(seed);
     let from_us = CALM_AFTER_US + 500_000;
-    let follower_slowness = 1 + seed / EVERY % 2;
+    let follower_slowness = rng.u64(1..=2);
     plan.nodes = [3, 5, 1][rng.usize(..if follower_slowness > 1 { 2 } else { 3 })];
     plan.length_us = from_us + 6_000_000;
     plan.workload.clients = 2;
@@ -49,8 +50,11 @@ pub(super) fn plan_without_faults(seed: u64) -> Option<Plan> {
 }
 
 /// Adds a short flood to some plans with faults.
-pub(super) fn draw_flood(plan: &mut Plan) {
-    if plan.seed % EVERY != 11 || plan.ending == Ending::Calm {
+pub(super) fn draw_flood(plan: &mut Plan, profile: &Profile) {
+    if !profile.has(
+        Part::Flood,
+        plan.seed % EVERY == 11 && plan.ending != Ending::Calm,
+    ) {
         return;
     }
     let rng = &mut stream(plan.seed, Stream::Floods, 0);

@@ -28,6 +28,7 @@
 //! ```text
 //! plan.rs       options of one run
 //! swarm.rs      scenario generated from a seed
+//! profile.rs    draws that are fixed, to aim runs at one situation
 //! fault.rs      kinds of faults
 //! damage.rs     faults that damage a state
 //! stalls.rs     hanging workers, stalled links, exchanged addresses
@@ -49,7 +50,8 @@
 //! shrink.rs     smaller scenario with the same failure
 //! sweep/        a crash at every boundary
 //! speed.rs      speed of the simulator
-//! mutants.rs    planted bugs that must be found
+//! mutants.rs    planted bugs, and the blind search for them
+//! reproducers.rs the run that shows each planted bug
 //! marks.rs      situations that must occur
 //! ```
 //! Operators transfer leadership, remove members, and add machines again with empty disks and new identities.
@@ -90,8 +92,10 @@ mod network;
 mod observer;
 mod operators;
 mod plan;
+mod profile;
 mod queue;
 mod random;
+pub mod reproducers;
 mod run;
 mod schedule;
 mod search;
@@ -113,10 +117,11 @@ pub use operators::{Operation, OperatorPlan, RosterCall, SparesCome};
 pub use plan::{
     Boundary, CrashPoint, DiskPlan, Ending, NetworkPlan, Plan, RaftPlan, StorePlan, Swept, WorkloadPlan,
 };
+pub use profile::Profile;
 pub use run::{Options, Outcome, Statistics, run};
 pub use schedule::{
     Action, Asked, DiskCall, LeaderFault, NodeSet, Remains, Scenario, ScheduleError, Step, Thread,
 };
-pub use search::{Found, search, search_until};
+pub use search::{Found, in_parallel, run_worlds, search, search_until};
 pub use shrink::shrink;
 pub use tenants::{Call, TenantPlan};

@@ -6,6 +6,7 @@ use raftkv_protocol::{Force, Promotion};
 use serde::{Deserialize, Serialize};
 
 use super::plan::{Ending, Plan};
+use super::profile::{Part, Profile};
 use super::random::{Stream, exponential, log_uniform, stream};
 use super::schedule::{Action, LeaderFault, NodeSet, Remains, Step};
 
@@ -159,9 +160,9 @@ impl Operation {
 }
 
 /// Draws operators in one of three runs. Calm runs have none, because their only leader must stay.
-pub(super) fn draw_operators(plan: &mut Plan) {
+pub(super) fn draw_operators(plan: &mut Plan, profile: &Profile) {
     let rng = &mut stream(plan.seed, Stream::Operators, u64::MAX);
-    if plan.ending == Ending::Calm || rng.u32(..3) != 0 {
+    if !profile.has(Part::Operators, rng.u32(..3) == 0 && plan.ending != Ending::Calm) {
         return;
     }
     let operators = &mut plan.operators;
@@ -192,9 +193,9 @@ pub(super) fn draw_operators(plan: &mut Plan) {
 }
 
 /// Draws, in one of twelve runs, a permanent loss of the majority, and the recovery of one machine's data.
-pub(super) fn draw_recovery(plan: &Plan) -> Vec<Step> {
+pub(super) fn draw_recovery(plan: &Plan, profile: &Profile) -> Vec<Step> {
     let rng = &mut stream(plan.seed, Stream::Operators, 7);
-    if plan.ending == Ending::Calm || plan.swept.is_some() || rng.u32(..12) != 0 {
+    if !profile.has(Part::Recovery, rng.u32(..12) == 0 && plan.ending != Ending::Calm) {
         return Vec::new();
     }
     let nodes = plan.nodes;

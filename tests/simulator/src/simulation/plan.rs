@@ -415,6 +415,9 @@ pub struct Plan {
     /// Mean time between the steps of an upgrade, in microseconds; 0: all machines have the present build.
     #[serde(default)]
     pub upgrade_pause_us: u64,
+    /// Highest cluster version of the old build; `None`: the seed decides.
+    #[serde(default)]
+    pub old_version: Option<u8>,
     /// Whether rare but legal behaviour is forced at named points of the code.
     pub buggify: bool,
     /// Range of a crash-point sweep, if this run belongs to one.
@@ -535,6 +538,7 @@ impl Plan {
             flood: None,
             busy: false,
             upgrade_pause_us: 0,
+            old_version: None,
             buggify: false,
             swept: None,
             crash_point: None,

@@ -36,6 +36,7 @@ pub(crate) enum Stream {
     ColdDamage = 47,
     Stalls = 59,
     Founding = 102,
+    Profile = 103,
 }
 
 /// Returns the stream of one component; `which` distinguishes components of a kind.

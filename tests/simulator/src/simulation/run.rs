@@ -31,6 +31,14 @@ pub struct Options {
     pub trace: Option<Box<dyn Write>>,
 }
 
+impl Options {
+    /// Returns the options of a run with this planted bug, and without a trace.
+    #[must_use]
+    pub fn with(mutant: Option<&'static str>) -> Options {
+        Options { mutant, trace: None }
+    }
+}
+
 /// Statistics of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
-use super::founding::{self, run_founding};
+use super::founding::run_founding;
 use super::run::{Options, Outcome, Statistics, run};
 use super::schedule::Scenario;
 use super::speed::thread_cpu_seconds;
@@ -27,78 +26,61 @@ pub struct Found {
     pub failures: Vec<(u64, Outcome)>,
 }
 
-/// Runs all seeds of `seeds` on `jobs` threads, until `most_failures` seeds have failed. Calls `progress`
-/// after each run.
+/// Runs all seeds of `seeds` on `jobs` threads, until `most_failures` seeds have failed.
 #[must_use]
-pub fn search(
-    seeds: Range<u64>,
-    jobs: usize,
-    most_failures: usize,
-    mutant: Option<&'static str>,
-    progress: &(dyn Fn(&Outcome) + Sync),
-) -> Found {
+pub fn search(seeds: Range<u64>, jobs: usize, most_failures: usize, mutant: Option<&'static str>) -> Found {
     let is_enough = |found: &Found| found.failures.len() >= most_failures;
-    search_until(seeds, jobs, &is_enough, mutant, progress)
+    search_until(seeds, jobs, &is_enough, &|seed| run_worlds(seed, mutant))
 }
 
-/// Like [`search`], but ends when `is_enough` accepts the result so far.
+/// Calls `run` for all seeds on `jobs` threads, until `is_enough` accepts the result so far.
 #[must_use]
 pub fn search_until(
     seeds: Range<u64>,
     jobs: usize,
     is_enough: &(dyn Fn(&Found) -> bool + Sync),
-    mutant: Option<&'static str>,
-    progress: &(dyn Fn(&Outcome) + Sync),
+    run: &(dyn Fn(u64) -> Outcome + Sync),
 ) -> Found {
-    let next = AtomicU64::new(seeds.start);
     let found = Mutex::new(Found::default());
-    thread::scope(|scope| {
-        for _ in 0..jobs.max(1) {
-            scope.spawn(|| {
-                let cpu_before = thread_cpu_seconds();
-                while !is_enough(&found.lock().unwrap_or_else(PoisonError::into_inner)) {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds.end {
-                        break;
-                    }
-                    let Some(outcome) = run_worlds(seed, mutant) else {
-                        continue;
-                    };
-                    progress(&outcome);
-                    found
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .add(seed, outcome);
-                }
-                let spent = thread_cpu_seconds() - cpu_before;
-                found.lock().unwrap_or_else(PoisonError::into_inner).cpu_seconds += spent;
-            });
-        }
+    let lock = || found.lock().unwrap_or_else(PoisonError::into_inner);
+    in_parallel(seeds.take_while(|_| !is_enough(&lock())), jobs, |seed| {
+        let before = thread_cpu_seconds();
+        let outcome = run(seed);
+        lock().add(seed, outcome, thread_cpu_seconds() - before);
     });
     let mut found = found.into_inner().unwrap_or_else(PoisonError::into_inner);
     found.failures.sort_by_key(|(seed, _)| *seed);
     found
 }
 
-/// Runs the worlds of a seed in which the planted bug can show.
-fn run_worlds(seed: u64, mutant: Option<&'static str>) -> Option<Outcome> {
-    let founding = || run_founding(seed, Options { mutant, trace: None });
-    if mutant.is_some_and(|name| founding::MUTANTS.contains(&name)) {
-        return founding();
-    }
-    let mut outcome = run(&Scenario::from_seed(seed), Options { mutant, trace: None });
-    if let Some(founding) = mutant.is_none().then(founding).flatten() {
+/// Does the work for each item, on `jobs` threads. Each thread takes the next item when it is free.
+pub fn in_parallel<T>(items: impl Iterator<Item = T> + Send, jobs: usize, work: impl Fn(T) + Sync) {
+    let items = Mutex::new(items.fuse());
+    let next = || items.lock().unwrap_or_else(PoisonError::into_inner).next();
+    thread::scope(|scope| {
+        for _ in 0..jobs.max(1) {
+            scope.spawn(|| std::iter::from_fn(next).for_each(&work));
+        }
+    });
+}
+
+/// Runs both worlds of a seed.
+#[must_use]
+pub fn run_worlds(seed: u64, mutant: Option<&'static str>) -> Outcome {
+    let mut outcome = run(&Scenario::from_seed(seed), Options::with(mutant));
+    if let Some(founding) = run_founding(seed, Options::with(mutant)) {
         outcome.violations.extend(founding.violations);
         for (mark, count) in founding.marks {
             *outcome.marks.entry(mark).or_default() += count;
         }
     }
-    Some(outcome)
+    outcome
 }
 
 impl Found {
-    fn add(&mut self, seed: u64, outcome: Outcome) {
+    fn add(&mut self, seed: u64, outcome: Outcome, cpu_seconds: f64) {
         self.runs += 1;
+        self.cpu_seconds += cpu_seconds;
         let (total, one) = (&mut self.total, &outcome.statistics);
         total.simulated_us += one.simulated_us;
         total.events += one.events;

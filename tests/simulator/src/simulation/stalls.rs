@@ -5,6 +5,7 @@ use fastrand::Rng;
 
 use super::operators::Operation;
 use super::plan::Plan;
+use super::profile::{Part, Profile};
 use super::random::{Stream, log_uniform, stream};
 use super::schedule::{Action, LeaderFault, Remains, Step, Thread};
 
@@ -30,14 +31,16 @@ const THREADS: [Thread; 14] = [
 ];
 
 /// Draws the steps of all three kinds.
-pub(super) fn draw_stalls(plan: &Plan) -> Vec<Step> {
+pub(super) fn draw_stalls(plan: &Plan, profile: &Profile) -> Vec<Step> {
     let mut steps = Vec::new();
-    if plan.kinds.is_empty() || plan.nodes < 2 {
+    if plan.nodes < 2 {
         return steps;
     }
-    for (draw, which) in [draw_hang, draw_stalled_link, draw_crossing].into_iter().zip(0..) {
+    let draws = [draw_hang, draw_stalled_link, draw_crossing];
+    let parts = [Part::Hang, Part::StalledLink, Part::Crossing];
+    for ((draw, part), which) in draws.into_iter().zip(parts).zip(0..) {
         let rng = &mut stream(plan.seed, Stream::Stalls, which);
-        if rng.u32(..ONE_IN) == 0 {
+        if profile.has(part, rng.u32(..ONE_IN) == 0 && !plan.kinds.is_empty()) {
             for _ in 0..rng.u32(1..=2) {
                 steps.extend(draw(plan, rng));
             }

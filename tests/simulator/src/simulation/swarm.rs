@@ -9,6 +9,7 @@ use super::floods;
 use super::jobs;
 use super::operators;
 use super::plan::{Accusation, CALM_AFTER_US, Ending, Plan, StorePlan};
+use super::profile::{Part, Profile};
 use super::random::{Stream, chance, exponential, log_uniform, stream};
 use super::schedule::{Action, Asked, Scenario, Step};
 use super::stalls::draw_stalls;
@@ -18,8 +19,13 @@ impl Scenario {
     /// Returns the scenario of a seed.
     #[must_use]
     pub fn from_seed(seed: u64) -> Scenario {
-        let plan = draw_plan(seed);
-        let steps = draw_steps(&plan);
+        let profile = Profile::default();
+        Scenario::from_plan(Plan::draw(seed, &profile), &profile)
+    }
+
+    /// Draws the steps of a plan.
+    pub(super) fn from_plan(plan: Plan, profile: &Profile) -> Scenario {
+        let steps = draw_steps(&plan, profile);
         Scenario { plan, steps }
     }
 
@@ -28,8 +34,7 @@ impl Scenario {
     pub fn healthy(seed: u64, seconds: u64) -> Scenario {
         let mut plan = Plan::healthy(seed);
         plan.length_us = seconds * 1_000_000;
-        let steps = draw_steps(&plan);
-        Scenario { plan, steps }
+        Scenario::from_plan(plan, &Profile::default())
     }
 }
 
@@ -43,10 +48,14 @@ enum Style {
     Mix,
 }
 
-fn draw_plan(seed: u64) -> Plan {
-    if let Some(plan) = floods::plan_without_faults(seed) {
-        return plan;
+impl Plan {
+    /// Draws all options that the profile leaves open.
+    pub(super) fn draw(seed: u64, profile: &Profile) -> Plan {
+        floods::plan_without_faults(seed, profile).unwrap_or_else(|| draw_plan(seed, profile))
     }
+}
+
+fn draw_plan(seed: u64, profile: &Profile) -> Plan {
     let rng = &mut stream(seed, Stream::Plan, 0);
     let mut plan = Plan::healthy(seed);
     plan.nodes = [1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7][rng.usize(..12)];
@@ -67,6 +76,14 @@ fn draw_plan(seed: u64) -> Plan {
                 .collect()
         }
     };
+    plan.nodes = profile.nodes.unwrap_or(plan.nodes);
+    plan.length_us = profile.length_us.unwrap_or(plan.length_us);
+    plan.kinds = profile.kinds.clone().unwrap_or(plan.kinds);
+    let style = match (profile.ending, &profile.kinds) {
+        (Some(Ending::Calm), _) => Style::Calm,
+        (Some(_), _) | (_, Some(_)) => Style::Mix,
+        (None, None) => style,
+    };
     draw_limits(&mut plan, rng);
     draw_speeds(&mut plan, rng);
     draw_store(&mut plan, rng);
@@ -75,28 +92,38 @@ fn draw_plan(seed: u64) -> Plan {
         kind.tune(&mut plan, rng);
     }
     draw_leases(&mut plan, rng);
-    draw_watches(&mut plan);
-    draw_scrub(&mut plan);
+    if profile.has(Part::Watchers, true) {
+        draw_watches(&mut plan);
+    }
+    if profile.has(Part::Scrubs, true) {
+        draw_scrub(&mut plan);
+    }
     plan.ending = match style {
         Style::Calm => Ending::Calm,
         _ if rng.u32(..4) == 0 => Ending::Abrupt,
         _ => Ending::Settled,
     };
-    draw_accusation(&mut plan);
-    plan.buggify = !matches!(style, Style::Calm) && rng.bool();
-    operators::draw_operators(&mut plan);
-    tenants::draw_tenants(&mut plan);
-    draw_backups(&mut plan);
-    draw_upgrades(&mut plan);
-    jobs::draw_jobs(&mut plan);
-    floods::draw_flood(&mut plan);
+    plan.ending = profile.ending.unwrap_or(plan.ending);
+    plan.buggify = profile.has(Part::Buggify, !matches!(style, Style::Calm) && rng.bool());
+    draw_optional_parts(&mut plan, profile);
+    plan
+}
+
+/// Each of these parts has a random stream of its own.
+fn draw_optional_parts(plan: &mut Plan, profile: &Profile) {
+    draw_accusation(plan, profile);
+    operators::draw_operators(plan, profile);
+    tenants::draw_tenants(plan, profile);
+    draw_backups(plan, profile);
+    draw_upgrades(plan, profile);
+    jobs::draw_jobs(plan, profile);
+    floods::draw_flood(plan, profile);
     // These are the seeds in which tenants change users, too.
-    if plan.upgrade_pause_us == 0 && plan.seed % 4 == 1 {
+    if profile.has(Part::Visitors, plan.upgrade_pause_us == 0 && plan.seed % 4 == 1) {
         plan.visit_pause_us = log_uniform(&mut stream(plan.seed, Stream::Visitors, 1), 2_000, 20_000);
     }
     let is_busy = stream(plan.seed, Stream::Busy, 0).bool();
-    plan.busy = is_busy && plan.ending == Ending::Calm;
-    plan
+    plan.busy = profile.has(Part::Busy, is_busy && plan.ending == Ending::Calm);
 }
 
 /// Draws delays below the election timeout. One process at a time sleeps for a good part of it, and one disk
@@ -137,11 +164,11 @@ fn draw_lateness(plan: &Plan) -> Vec<Step> {
 }
 
 /// Draws damage to history and log, in one of four runs with faults.
-fn draw_cold_damage(plan: &Plan) -> Vec<Step> {
+fn draw_cold_damage(plan: &Plan, profile: &Profile) -> Vec<Step> {
     let rng = &mut stream(plan.seed, Stream::ColdDamage, 0);
-    let count = match rng.u32(..4) {
-        0 if !plan.kinds.is_empty() => log_uniform(rng, 2, 40),
-        _ => 0,
+    let count = match profile.has(Part::ColdDamage, rng.u32(..4) == 0 && !plan.kinds.is_empty()) {
+        true => log_uniform(rng, 2, 40),
+        false => 0,
     };
     let step = |_| Step {
         at_us: rng.u64(..plan.length_us.max(1)),
@@ -153,17 +180,17 @@ fn draw_cold_damage(plan: &Plan) -> Vec<Step> {
 }
 
 /// Draws mixed builds in one of four runs with faults.
-fn draw_upgrades(plan: &mut Plan) {
+fn draw_upgrades(plan: &mut Plan, profile: &Profile) {
     let rng = &mut stream(plan.seed, Stream::Upgrades, 0);
-    if rng.u32(..4) == 0 && !plan.kinds.is_empty() {
+    if profile.has(Part::Upgrades, rng.u32(..4) == 0 && !plan.kinds.is_empty()) {
         plan.upgrade_pause_us = log_uniform(rng, 200_000, 4_000_000);
     }
 }
 
 /// Draws backups in one of four runs.
-fn draw_backups(plan: &mut Plan) {
+fn draw_backups(plan: &mut Plan, profile: &Profile) {
     let rng = &mut stream(plan.seed, Stream::Backups, 0);
-    if rng.u32(..4) == 0 {
+    if profile.has(Part::Backups, rng.u32(..4) == 0) {
         plan.backup_pause_us = log_uniform(rng, 20_000, 3_000_000);
     }
 }
@@ -218,10 +245,10 @@ fn draw_scrub(plan: &mut Plan) {
 }
 
 /// Draws, in one of eight runs, a node that is reported as the diverged replica.
-fn draw_accusation(plan: &mut Plan) {
+fn draw_accusation(plan: &mut Plan, profile: &Profile) {
     let rng = &mut stream(plan.seed, Stream::Quarantine, 0);
     // Calm runs have no faults.
-    if rng.u32(..8) == 0 && plan.ending != Ending::Calm {
+    if profile.has(Part::Accusation, rng.u32(..8) == 0 && plan.ending != Ending::Calm) {
         plan.scrub.accused = Some(Accusation {
             node: rng.usize(..plan.nodes),
             at_us: rng.u64(..plan.length_us.max(1)),
@@ -326,19 +353,19 @@ fn draw_timeouts(plan: &mut Plan, rng: &mut Rng, style: &Style) {
 }
 
 /// Draws all steps of a plan, ascending by time.
-pub(crate) fn draw_steps(plan: &Plan) -> Vec<Step> {
+fn draw_steps(plan: &Plan, profile: &Profile) -> Vec<Step> {
     let mut steps = draw_operations(plan);
     steps.extend(operators::draw_operations(plan));
-    let recovery = operators::draw_recovery(plan);
+    let recovery = operators::draw_recovery(plan, profile);
     // A node with a damaged state cannot cut its log at a start.
-    let damage = Some(draw_damage(plan)).filter(|damage| !damage.is_empty());
-    let damage = damage.unwrap_or_else(|| draw_cold_damage(plan));
+    let damage = Some(draw_damage(plan, profile)).filter(|damage| !damage.is_empty());
+    let damage = damage.unwrap_or_else(|| draw_cold_damage(plan, profile));
     steps.extend(damage.into_iter().filter(|_| recovery.is_empty()));
     steps.extend(recovery);
     steps.extend(tenants::draw_calls(plan));
     jobs::make_way_for_replay(plan, &mut steps);
     steps.extend(draw_lateness(plan));
-    steps.extend(draw_stalls(plan));
+    steps.extend(draw_stalls(plan, profile));
     for (number, kind) in plan.kinds.iter().enumerate() {
         let rng = &mut stream(plan.seed, Stream::Faults, *kind as u64);
         let Some((least, most)) = kind.per_minute() else {
@@ -348,7 +375,7 @@ pub(crate) fn draw_steps(plan: &Plan) -> Vec<Step> {
             1 => most,
             _ => log_uniform(rng, least, most),
         };
-        let mean_us = 60_000_000 / rate.max(1);
+        let mean_us = 60_000_000 / profile.per_minute.unwrap_or(rate).max(1);
         // A cluster that never completes its bootstrap shows little, so most runs have no faults during it.
         let peace = if (plan.seed + number as u64).is_multiple_of(8) {
             0

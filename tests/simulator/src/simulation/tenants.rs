@@ -6,6 +6,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use super::plan::Plan;
+use super::profile::{Part, Profile};
 use super::random::{Stream, exponential, log_uniform, stream};
 use super::schedule::{Action, Step};
 
@@ -89,9 +90,9 @@ pub enum Call {
 }
 
 /// Draws tenants in two of three runs.
-pub(super) fn draw_tenants(plan: &mut Plan) {
+pub(super) fn draw_tenants(plan: &mut Plan, profile: &Profile) {
     let rng = &mut stream(plan.seed, Stream::Tenants, u64::MAX);
-    if rng.u32(..3) == 0 {
+    if !profile.has(Part::Tenants, rng.u32(..3) != 0) {
         return;
     }
     plan.tenants = TenantPlan {

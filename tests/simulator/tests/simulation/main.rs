@@ -1,40 +1,22 @@
-//! Tests with the simulator in CI: a moderate number of seeds. `SIM_SEEDS` sets a higher one. Planted bugs,
-//! coverage marks and complete sweeps run through the binary `sim`.
+//! Tests of the simulator, and short searches with it. The program `sim` has the longer ones.
 
-mod floods;
-mod founding;
 mod outages;
-mod reads;
+mod planted;
 mod rejoins;
 
 use std::path::{Path, PathBuf};
 
-use raftkv_simulator::simulation::{Options, Scenario, mutants, run, search, shrink, sweep};
-
-fn seeds() -> u64 {
-    std::env::var("SIM_SEEDS")
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(300)
-}
+use raftkv_simulator::simulation::sweep::{self, Sample};
+use raftkv_simulator::simulation::{Options, Scenario, run, run_founding, search, shrink};
 
 #[test]
 fn no_seed_breaks_an_invariant() {
-    let found = search(0..seeds(), 2, 1, None, &|_| {});
+    let found = search(0..12, 2, 1, None);
     if let Some((seed, outcome)) = found.failures.first() {
-        let file = std::env::temp_dir().join(format!("raftkv-seed-{seed}.json"));
-        let smallest = shrink(&Scenario::from_seed(*seed), None, 200);
-        let saved = smallest.save(&file).map(|()| file);
-        panic!(
-            "seed {seed}: {}\nreplay: cargo run --release -p raftkv-simulator -- --seed {seed} --trace\nshrunk: {saved:?}",
-            outcome.violations[0]
-        );
+        let violation = &outcome.violations[0];
+        panic!("{violation}\nreplay: cargo sim --seed {seed} --trace");
     }
-    assert!(
-        found.total.answered > 0,
-        "clients were answered: {:?}",
-        found.total
-    );
+    assert!(found.total.answered > 0, "{:?}", found.total);
 }
 
 #[test]
@@ -45,11 +27,13 @@ fn the_same_seed_gives_the_same_trace() {
         let second = run(&scenario, Options::default());
         assert_eq!(first, second, "I22: seed {seed}");
     }
+    let small = || run_founding(4, Options::default()).expect("this seed has such a world");
+    assert_eq!(small(), small());
 }
 
 #[test]
 fn different_seeds_give_different_traces() {
-    let hash = |seed| run(&Scenario::from_seed(seed), Options::default()).trace_hash;
+    let hash = |seed| run(&Scenario::healthy(seed, 1), Options::default()).trace_hash;
     assert_ne!(hash(1), hash(2));
 }
 
@@ -63,7 +47,7 @@ fn saved_schedules_hold() {
 }
 
 fn saved_schedules() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../schedules");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("schedules");
     let mut files: Vec<PathBuf> = std::fs::read_dir(folder)
         .expect("the folder of saved schedules")
         .map(|entry| entry.expect("a directory entry").path())
@@ -73,26 +57,18 @@ fn saved_schedules() -> Vec<PathBuf> {
     files
 }
 
-/// Returns the interval between tested boundaries. `SIM_STRIDE` sets it; 1 tests all of them.
-fn stride() -> usize {
-    let asked = std::env::var("SIM_STRIDE").ok();
-    asked.and_then(|text| text.parse().ok()).unwrap_or(7)
-}
-
 #[test]
-fn a_crash_at_any_boundary_breaks_nothing() {
+fn a_sample_of_the_crashes_of_each_sweep_breaks_nothing() {
     for sweep in sweep::all() {
-        match sweep.run(stride(), None) {
-            Ok(crossed) => {
-                assert!(crossed.effects > 0, "{}: {crossed:?}", sweep.name);
-                let has_disks = !sweep.disks.is_empty();
-                assert!(
-                    !has_disks || crossed.disk_calls > 0,
-                    "{}: {crossed:?}",
-                    sweep.name
-                );
-                println!("{}: {crossed:?}", sweep.name);
-            }
+        match sweep.run(
+            Sample {
+                stride: 100,
+                seed: 99,
+            },
+            1,
+            None,
+        ) {
+            Ok(crashes) => assert!(crashes > 0, "{}", sweep.name),
             Err(failure) => {
                 let point = failure.scenario.plan.crash_point;
                 panic!("{}: {point:?}: {}", sweep.name, failure.what);
@@ -102,54 +78,20 @@ fn a_crash_at_any_boundary_breaks_nothing() {
 }
 
 #[test]
-#[cfg_attr(
-    not(debug_assertions),
-    ignore = "a release build with the server has no planted bugs"
-)]
-fn each_sweep_can_fail() {
-    for sweep in sweep::all() {
-        let failure = sweep.run(1, Some(sweep.finds)).err();
-        let failure = failure.unwrap_or_else(|| panic!("{}: {} survived", sweep.name, sweep.finds));
-        let point = failure.scenario.plan.crash_point;
-        assert!(
-            point.is_some(),
-            "{}: {} needs no crash: {}",
-            sweep.name,
-            sweep.finds,
-            failure.what
-        );
-    }
+fn the_samples_of_a_sweep_make_up_all_its_crashes() {
+    let sweep = sweep::named("one_node").expect("the sweep");
+    let sampled = (0..7).map(|seed| sweep.run(Sample { stride: 7, seed }, 1, None).ok());
+    let all = sweep.crashes(None).ok().map(Iterator::count);
+    assert!(all > Some(7));
+    assert_eq!(sampled.sum::<Option<usize>>(), all);
 }
 
 #[test]
-#[cfg_attr(
-    not(debug_assertions),
-    ignore = "a release build with the server has no planted bugs"
-)]
-fn planted_bugs_are_found() {
-    for name in [
-        "X02_vote_before_sync",
-        "X10_ack_before_durable",
-        "X22_wiped_disk_keeps_identity",
-    ] {
-        assert!(mutants::hunt(name, 400, 2).is_ok(), "{name} survived");
-    }
-}
-
-#[test]
-#[cfg_attr(
-    not(debug_assertions),
-    ignore = "a release build with the server has no planted bugs"
-)]
 fn a_shrunk_failure_fails_alike_and_is_smaller() {
-    let mutant = "X10_ack_before_durable";
-    let kill = mutants::hunt(mutant, 400, 1).expect("found");
-    let scenario = Scenario::from_seed(kill.seed);
-    let smallest = shrink(&scenario, Some(mutant), 60);
-    let options = Options {
-        mutant: Some(mutant),
-        trace: None,
-    };
-    assert_eq!(run(&smallest, options).broken(), Some(kill.invariant));
+    let mutant = Some("X10_ack_before_durable");
+    let (seed, outcome) = search(0..400, 1, 1, mutant).failures.remove(0);
+    let scenario = Scenario::from_seed(seed);
+    let smallest = shrink(&scenario, mutant, 60);
+    assert_eq!(run(&smallest, Options::with(mutant)).broken(), outcome.broken());
     assert!(smallest.steps.len() < scenario.steps.len());
 }

@@ -18,19 +18,13 @@ fn add_losses(scenario: &mut Scenario, losses: impl Iterator<Item = (u64, usize,
     scenario.steps.sort_by_key(|step| step.at_us);
 }
 
-fn run_with(scenario: &Scenario, mutant: Option<&'static str>) -> Outcome {
-    run(scenario, Options { mutant, trace: None })
-}
-
 fn count(outcome: &Outcome, mark: &str) -> u64 {
     outcome.marks.get(mark).copied().unwrap_or(0)
 }
 
 /// Each of three nodes loses its data, and all must vote at the end. With this seed a second process poses as node1.
 fn losses_in_turn() -> Scenario {
-    let mut sweeps = sweep::all().into_iter();
-    let found = sweeps.find(|sweep| sweep.name.contains("without an operator"));
-    let mut scenario = found.expect("the sweep of a rejoin").scenario;
+    let mut scenario = sweep::named("rejoin").expect("the sweep").scenario;
     (scenario.plan.seed, scenario.plan.length_us) = (14, 12_000_000);
     // A flipped bit is not always in data that a start reads.
     let flips = (0..20).map(|flip| (2_500_000 + flip * 100_000, 1, false));
@@ -40,38 +34,10 @@ fn losses_in_turn() -> Scenario {
 
 #[test]
 fn all_nodes_lose_their_data_in_turn_and_vote_again() {
-    let outcome = run_with(&losses_in_turn(), None);
+    let outcome = run(&losses_in_turn(), Options::default());
     assert_eq!(outcome.violations, []);
     assert!(count(&outcome, REPLACED) >= 3, "{:?}", outcome.marks);
     assert!(count(&outcome, "damaged node admitted under a new identity") > 0);
-}
-
-#[test]
-#[cfg_attr(
-    not(debug_assertions),
-    ignore = "a release build with the server has no planted bugs"
-)]
-fn planted_bugs_of_a_rejoin_are_found() {
-    for (mutant, invariant) in [
-        ("rejoin_evicts_a_live_member", "I37"),
-        ("rejoin_without_proof_of_address", "I37"),
-        ("damaged_files_given_up_before_admission", "I37"),
-        ("rejoin_changes_the_member_id", "I31"),
-    ] {
-        let mut scenario = losses_in_turn();
-        scenario.steps.push(Step {
-            at_us: 7_000_000,
-            action: Action::Pause {
-                node: 0,
-                for_us: 1_800_000,
-            },
-        });
-        assert_eq!(
-            run_with(&scenario, Some(mutant)).broken(),
-            Some(invariant),
-            "{mutant}"
-        );
-    }
 }
 
 #[test]
@@ -91,7 +57,7 @@ fn frequent_losses_among_other_faults_break_no_invariant() {
             &mut scenario,
             times.map(|at_us| (at_us, rng.usize(..nodes), rng.u8(..3) > 0)),
         );
-        let outcome = run_with(&scenario, None);
+        let outcome = run(&scenario, Options::default());
         if let Some(violation) = outcome.violations.first() {
             let file = std::env::temp_dir().join(format!("raftkv-rejoin-{seed}.json"));
             panic!(

@@ -322,33 +322,3 @@ fn d01_d02_a_failing_disk_stops_the_log_and_loses_nothing_synced() {
         story.recover();
     }
 }
-
-/// The tests above detect each planted bug of the log.
-#[cfg(all(feature = "simulation", debug_assertions))]
-#[test]
-fn every_planted_bug_of_the_log_is_seen() {
-    use raftkv_raft::simulation::set_mutant;
-    let is_seen = |mutant: Option<&'static str>, seeds: u64| {
-        let search = move || {
-            set_mutant(mutant);
-            (0..seeds).any(|seed| {
-                let lives = || {
-                    live_and_crash(seed);
-                    super::damage::rot_is_refused(seed);
-                    super::damage::a_failed_sync_is_final(seed);
-                    if seed == 0 {
-                        super::damage::r48_a_damaged_or_missing_segment_is_cut_only_if_the_state_has_all_its_entries();
-                        super::survey::r98_a_newest_segment_that_was_cut_anywhere_is_damaged();
-                        super::survey::r98_an_identity_remembers_that_it_has_had_a_log();
-                    }
-                };
-                std::panic::catch_unwind(lives).is_err()
-            })
-        };
-        std::thread::spawn(search).join().unwrap()
-    };
-    assert!(!is_seen(None, 100), "there is something to be seen without any");
-    for (mutant, what) in crate::log::simulation::MUTANTS {
-        assert!(is_seen(Some(mutant), 400), "{mutant} ({what}) survives");
-    }
-}

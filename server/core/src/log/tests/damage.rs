@@ -92,7 +92,7 @@ fn r47_a_look_at_all_entries_finds_what_rotted_since_the_start() {
 }
 
 #[test]
-pub(super) fn r48_a_damaged_or_missing_segment_is_cut_only_if_the_state_has_all_its_entries() {
+fn r48_a_damaged_or_missing_segment_is_cut_only_if_the_state_has_all_its_entries() {
     let (disk, mut model) = proven_log(3);
     let mut log = open(&disk).log;
     log.append(&[model.commands(1, 9)]).unwrap();
@@ -139,7 +139,7 @@ pub(super) fn r48_a_damaged_or_missing_segment_is_cut_only_if_the_state_has_all_
 }
 
 /// A flipped bit in a proven batch of the newest segment is damage, never a torn tail.
-pub(super) fn rot_is_refused(seed: u64) {
+fn rot_is_refused(seed: u64) {
     let (disk, _) = proven_log(seed);
     let image = disk.durable_image();
     let newest = segments(&image).pop().unwrap();
@@ -166,7 +166,7 @@ fn r41_rot_below_the_proven_point_is_refused_with_what_to_do() {
 }
 
 /// The log trusts no sync after a failed one.
-pub(super) fn a_failed_sync_is_final(seed: u64) {
+fn a_failed_sync_is_final(seed: u64) {
     let disk = SimulatedDisk::new(seed);
     let mut model = Model::new();
     let mut log = create(&disk);

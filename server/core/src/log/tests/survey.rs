@@ -52,7 +52,7 @@ fn a_survey_changes_nothing() {
 }
 
 #[test]
-pub(super) fn r98_a_newest_segment_that_was_cut_anywhere_is_damaged() {
+fn r98_a_newest_segment_that_was_cut_anywhere_is_damaged() {
     for length in (512..16 << 10).step_by(256) {
         let (disk, _, newest) = six_entries();
         disk.open(&newest).unwrap().shrink(length).unwrap();
@@ -87,7 +87,7 @@ fn r98_only_an_announced_snapshot_can_be_ahead_of_the_log() {
 }
 
 #[test]
-pub(super) fn r98_an_identity_remembers_that_it_has_had_a_log() {
+fn r98_an_identity_remembers_that_it_has_had_a_log() {
     let (disk, mut log, _) = six_entries();
     let length_of_name = || disk.durable_image().files["identity"][10..12].to_vec();
     assert_eq!(length_of_name(), [2, 0], "release 0.1 can read it");

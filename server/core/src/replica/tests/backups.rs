@@ -56,7 +56,7 @@ fn holds(base: &TwinBase, key: &str) -> bool {
 }
 
 #[test]
-pub(super) fn everything_acknowledged_before_is_in_it_whoever_is_asked() {
+fn everything_acknowledged_before_is_in_it_whoever_is_asked() {
     // With large limits nothing would be flushed for a long time.
     let mut cluster = Cluster::ready(31);
     for number in 0..20 {
@@ -86,7 +86,7 @@ fn what_is_written_meanwhile_changes_nothing_of_it() {
 }
 
 #[test]
-pub(super) fn a_piece_that_was_asked_for_twice_is_never_taken_for_the_next() {
+fn a_piece_that_was_asked_for_twice_is_never_taken_for_the_next() {
     let mut cluster = Cluster::ready(35);
     assert!(cluster.call(0, put("k", "v")).outcome.is_ok());
     let first = begin(&mut cluster, 0).next.expect("parts follow");

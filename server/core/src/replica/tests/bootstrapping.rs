@@ -70,7 +70,7 @@ fn node_without_peers_forms_alone_at_once() {
 }
 
 #[test]
-pub(super) fn two_of_three_do_not_form_and_say_who_is_missing() {
+fn two_of_three_do_not_form_and_say_who_is_missing() {
     let mut cluster = three_unformed(2);
     cluster.start(0);
     cluster.start(1);

@@ -67,7 +67,7 @@ fn a_raise_names_each_old_or_absent_member_and_learner() {
 }
 
 #[test]
-pub(super) fn an_old_build_is_admitted_only_after_its_upgrade() {
+fn an_old_build_is_admitted_only_after_its_upgrade() {
     let mut cluster = with_old_builds(&[3]);
     assert_refused(&mut cluster, 0, add(name(4)), "node4 can apply only version 1");
     cluster.old_builds.clear();

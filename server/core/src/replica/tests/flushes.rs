@@ -86,7 +86,7 @@ fn many_small_writes_end_a_memtable() {
 }
 
 #[test]
-pub(super) fn r48_a_damaged_segment_is_cut_after_its_flush() {
+fn r48_a_damaged_segment_is_cut_after_its_flush() {
     let mut cluster = Cluster::ready(7);
     write_many(&mut cluster, &[0], 5);
     let (cause, through) = ("a segment is damaged".to_owned(), Index::new(5).unwrap());
@@ -168,7 +168,7 @@ fn a_quiet_cluster_stays_quiet_though_history_can_not_be_as_small_as_it_should()
 }
 
 #[test]
-pub(super) fn entries_that_depend_on_flushed_records_wait_for_them() {
+fn entries_that_depend_on_flushed_records_wait_for_them() {
     let mut cluster = ready();
     let Ok(Answer::Put { revision }) = cluster.call(0, put("guarded", "1")).outcome else {
         panic!("a put answers with its revision");

@@ -22,7 +22,7 @@ fn promoted_by_force(number: usize) -> Request {
 }
 
 #[test]
-pub(super) fn r64_forced_removal_is_proposed_and_completes_once_the_nodes_it_needs_are_back() {
+fn r64_forced_removal_is_proposed_and_completes_once_the_nodes_it_needs_are_back() {
     let mut cluster = three_and(Vec::new(), 290);
     let leader = cluster.leader().unwrap();
     let dead = cluster.follower();

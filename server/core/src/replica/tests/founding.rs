@@ -66,7 +66,7 @@ fn one_node_founds_a_cluster_within_a_second() {
 }
 
 #[test]
-pub(super) fn wiped_founders_hear_their_cluster_and_rejoin_it() {
+fn wiped_founders_hear_their_cluster_and_rejoin_it() {
     for seed in 0..8 {
         let (founders, size) = [(1, 3), (2, 5)][seed as usize % 2];
         let mut cluster = grown(founders, size, seed);
@@ -101,7 +101,7 @@ fn former_members_of_any_founder_must_answer_that_they_are_empty() {
 }
 
 #[test]
-pub(super) fn a_second_cluster_of_two_stops_when_it_hears_the_first() {
+fn a_second_cluster_of_two_stops_when_it_hears_the_first() {
     let mut cluster = grown(2, 5, 11);
     (2..5).for_each(|machine| cluster.isolate(machine));
     (0..2).for_each(|machine| cluster.wipe(machine));

@@ -612,7 +612,7 @@ fn peer_that_does_not_name_a_grown_node_back_is_not_let_in() {
 }
 
 #[test]
-pub(super) fn copy_of_a_data_directory_is_refused_while_the_original_lives() {
+fn copy_of_a_data_directory_is_refused_while_the_original_lives() {
     let mut elsewhere = config(3, &[1, 2, 3]);
     elsewhere.introduction.address = address(9);
     let mut cluster = three_and(vec![elsewhere], 270);
@@ -653,7 +653,7 @@ pub(super) fn copy_of_a_data_directory_is_refused_while_the_original_lives() {
 }
 
 #[test]
-pub(super) fn late_announcements_make_no_copy_of_a_moved_node() {
+fn late_announcements_make_no_copy_of_a_moved_node() {
     let mut cluster = three_and(Vec::new(), 273);
     cluster.run_for(Duration::from_secs(3));
     let former = cluster.node(2).replica.formed().expect("formed").core.presence();

@@ -21,8 +21,6 @@ mod members;
 mod memory;
 mod mode;
 mod past_by_age;
-#[cfg(all(feature = "simulation", debug_assertions))]
-mod planted;
 mod ranges;
 mod reachability;
 mod read_round_trips;

@@ -162,7 +162,7 @@ fn a_follower_without_answers_keeps_at_most_16_batches_in_flight() {
 }
 
 #[test]
-pub(super) fn a_read_is_not_confirmed_by_a_batch_that_left_before_it() {
+fn a_read_is_not_confirmed_by_a_batch_that_left_before_it() {
     let mut cluster = cluster_of(3, false);
     spread(&mut cluster, 3);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());

@@ -53,7 +53,7 @@ fn flushes_soon(settings: NodeConfig) -> NodeConfig {
 }
 
 #[test]
-pub(super) fn confirmed_read_waits_for_entries_that_are_not_applied_here_yet() {
+fn confirmed_read_waits_for_entries_that_are_not_applied_here_yet() {
     let settings = (1..=3).map(|number| flushes_soon(config(number, &[1, 2, 3])));
     let mut cluster = Cluster::new(settings.collect(), 9);
     (0..3).for_each(|machine| cluster.start(machine));

@@ -67,7 +67,7 @@ fn damage(cluster: &mut Cluster, machine: usize, files: DamagedFiles) {
 }
 
 #[test]
-pub(super) fn each_node_rejoins_in_turn_and_keeps_its_member_id() {
+fn each_node_rejoins_in_turn_and_keeps_its_member_id() {
     let mut cluster = Cluster::ready(1200);
     write(&mut cluster, 0, "before");
     let before = ids(&cluster, 0);
@@ -93,7 +93,7 @@ pub(super) fn each_node_rejoins_in_turn_and_keeps_its_member_id() {
 }
 
 #[test]
-pub(super) fn the_next_disk_can_be_lost_as_soon_as_a_node_is_ready() {
+fn the_next_disk_can_be_lost_as_soon_as_a_node_is_ready() {
     for seed in 0..4 {
         let mut cluster = Cluster::ready(1220 + seed);
         write(&mut cluster, 0, "before");
@@ -150,7 +150,7 @@ fn pose_as(cluster: &mut Cluster, machine: usize, answered: Option<u64>) {
 }
 
 #[test]
-pub(super) fn a_second_process_takes_no_place() {
+fn a_second_process_takes_no_place() {
     let mut cluster = three_and(vec![joiner(4, 1)], 1203);
     let (before, member) = (identities(&cluster), cluster.follower());
     // The bootstrap entry is the latest configuration.
@@ -177,7 +177,7 @@ pub(super) fn a_second_process_takes_no_place() {
 }
 
 #[test]
-pub(super) fn a_removed_member_stays_removed() {
+fn a_removed_member_stays_removed() {
     for by_id in [false, true] {
         let mut cluster = Cluster::ready(1204);
         let (leader, lost) = (cluster.leader().unwrap(), cluster.follower());
@@ -223,7 +223,7 @@ fn a_removed_peer_of_a_cluster_that_grows_by_its_flags_offers_itself_and_stays_o
 }
 
 #[test]
-pub(super) fn one_replacement_runs_at_a_time() {
+fn one_replacement_runs_at_a_time() {
     let all = [1, 2, 3, 4, 5];
     let mut cluster = Cluster::new(all.map(|number| config(number, &all)).into(), 1205);
     (0..5).for_each(|machine| cluster.start(machine));
@@ -283,7 +283,7 @@ fn a_dead_learner_at_another_address_gives_way_to_the_next_node() {
 }
 
 #[test]
-pub(super) fn the_fourth_loss_in_a_day_needs_an_operator() {
+fn the_fourth_loss_in_a_day_needs_an_operator() {
     let mut cluster = Cluster::ready(1206);
     // The second loss is that of a learner.
     begin_rejoin(&mut cluster, 2);
@@ -364,7 +364,7 @@ fn a_member_whose_disk_returns_in_time_loses_its_successor() {
 }
 
 #[test]
-pub(super) fn damaged_files_are_given_up_only_after_a_majority_has_agreed() {
+fn damaged_files_are_given_up_only_after_a_majority_has_agreed() {
     let mut cluster = Cluster::ready(1209);
     let (leader, lost) = (cluster.leader().unwrap(), cluster.follower());
     let other = 3 - leader - lost;
@@ -385,7 +385,7 @@ pub(super) fn damaged_files_are_given_up_only_after_a_majority_has_agreed() {
 }
 
 #[test]
-pub(super) fn two_empty_nodes_form_no_cluster_beside_an_intact_or_a_damaged_one() {
+fn two_empty_nodes_form_no_cluster_beside_an_intact_or_a_damaged_one() {
     let mut cluster = Cluster::ready(1210);
     (0..2).for_each(|machine| lose_disk(&mut cluster, machine));
     cluster.run_for(LONG);
@@ -453,7 +453,7 @@ fn nothing_happens_if_the_node_or_the_leader_does_not_repair() {
 }
 
 #[test]
-pub(super) fn a_second_cluster_of_one_is_given_up_only_without_keys() {
+fn a_second_cluster_of_one_is_given_up_only_without_keys() {
     for has_keys in [false, true] {
         let mut cluster = Cluster::new(vec![config(1, &[]), joiner(2, 1), joiner(3, 1)], 1212);
         (0..3).for_each(|machine| cluster.start(machine));

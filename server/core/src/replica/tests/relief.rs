@@ -160,7 +160,7 @@ fn assert_relieved(cluster: &mut Cluster, stuck: usize) {
 }
 
 #[test]
-pub(super) fn leader_whose_flush_hangs_hands_over_when_writes_need_it() {
+fn leader_whose_flush_hangs_hands_over_when_writes_need_it() {
     let is_seal = |event: &Event| matches!(event, Event::Sealed { .. });
     for results in [is_flush, is_seal] {
         let mut cluster = started(tiny);

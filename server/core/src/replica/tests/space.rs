@@ -252,7 +252,7 @@ fn problem(cluster: &Cluster, machine: usize) -> String {
 }
 
 #[test]
-pub(super) fn r104_puts_need_a_majority_with_room_and_deletes_do_not() {
+fn r104_puts_need_a_majority_with_room_and_deletes_do_not() {
     let mut cluster = filled(3, |_| {});
     let (leader, followers) = roles(&cluster);
     let report = |cluster: &mut Cluster, machine, bytes| {
@@ -348,7 +348,7 @@ fn with_stopped_follower(is_damaged: bool) -> (Cluster, usize) {
 }
 
 #[test]
-pub(super) fn r104_a_full_follower_stops_and_returns_after_deletes() {
+fn r104_a_full_follower_stops_and_returns_after_deletes() {
     let (mut cluster, full) = with_stopped_follower(false);
     let (leader, term) = (
         cluster.leader().unwrap(),

@@ -56,7 +56,7 @@ fn stale() -> Request {
 }
 
 #[test]
-pub(super) fn r79_a_change_of_users_in_the_log_keeps_local_reads_waiting_for_a_leader() {
+fn r79_a_change_of_users_in_the_log_keeps_local_reads_waiting_for_a_leader() {
     let (mut cluster, leader) = with_secret(900);
     // Both entries are in the last write, so the stored commit index is before them.
     cluster.enqueue(leader, changing(add(ROOT)), crate::replica::Hop::First, SECOND);
@@ -108,7 +108,7 @@ fn r79_a_node_without_a_leader_serves_local_reads_unless_root_exists() {
 }
 
 #[test]
-pub(super) fn r80_each_change_of_users_is_a_new_edition() {
+fn r80_each_change_of_users_is_a_new_edition() {
     let (mut cluster, leader) = with_secret(903);
     let mut edition = Edition::default();
     for (number, command) in (1..).zip([add(ROOT), enable(), AuthCommand::Disable]) {
@@ -182,7 +182,7 @@ fn r81_the_commit_index_is_stored_when_idle_and_at_a_stop() {
 }
 
 #[test]
-pub(super) fn r81_a_status_waits_for_the_replay_and_a_probe_does_not() {
+fn r81_a_status_waits_for_the_replay_and_a_probe_does_not() {
     let (mut cluster, leader) = with_secret(906);
     cluster.run_for(SECOND);
     restart_alone(&mut cluster, leader);

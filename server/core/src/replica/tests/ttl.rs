@@ -17,7 +17,7 @@ fn is_present(cluster: &Cluster, machine: usize, key: &str) -> bool {
 }
 
 #[test]
-pub(super) fn key_expires_on_all_nodes_without_any_request() {
+fn key_expires_on_all_nodes_without_any_request() {
     let mut cluster = Cluster::ready(1);
     assert!(
         cluster

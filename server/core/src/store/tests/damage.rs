@@ -132,7 +132,7 @@ fn reader_meets_damage((memtable, last): (u64, u64), ending: &str, offset: u64) 
 }
 
 #[test]
-pub(in crate::store) fn a_reader_gives_up_history_through_the_damaged_memtable_and_no_more() {
+fn a_reader_gives_up_history_through_the_damaged_memtable_and_no_more() {
     // The header of the first block, and its first entry.
     for offset in [70, 116, 130] {
         for memtable in [(1, 5), (2, 9), (3, 13)] {
@@ -259,7 +259,7 @@ fn a_value_of_the_state_and_a_forbidden_repair_stay_errors() {
 
 /// The leader proposes the oldest revision of its statistics to all members.
 #[test]
-pub(in crate::store) fn the_loss_stays_local() {
+fn the_loss_stays_local() {
     let mut applier = written();
     flip(applier.disk(), &value(7));
     last_refused(&applier);
@@ -290,7 +290,7 @@ fn borders(file: &[u8]) -> Vec<usize> {
 }
 
 #[test]
-pub(in crate::store) fn valid_bytes_from_another_place_are_damage() {
+fn valid_bytes_from_another_place_are_damage() {
     for seed in 0..200 {
         let (applier, rng) = (written(), &mut fastrand::Rng::with_seed(seed));
         let (files, ending) = (

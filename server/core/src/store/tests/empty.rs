@@ -101,21 +101,3 @@ fn a_put_ends_the_emptiness_of_its_range_whenever_that_was_found() {
     assert_eq!(put_beside_a_scan(), Some(key(2)));
     assert_eq!(put_after_a_scan(), Some(key(2)));
 }
-
-#[cfg(all(feature = "simulation", debug_assertions))]
-#[test]
-fn an_empty_range_that_outlives_a_put_is_seen() {
-    use raftkv_raft::simulation::set_mutant;
-    for (found, mutant) in [
-        (
-            put_beside_a_scan as fn() -> _,
-            "empty_range_reported_late_believed",
-        ),
-        (put_after_a_scan, "empty_range_outlives_a_put"),
-    ] {
-        set_mutant(Some(mutant));
-        let hidden = found();
-        set_mutant(None);
-        assert_eq!(hidden, None, "{mutant}");
-    }
-}

@@ -196,13 +196,3 @@ fn what_a_delete_took_away_is_known_as_long_as_the_delete_is_kept() {
     let before = before.expect("history can be read").flatten();
     assert!(matches!(before, Some(Slot::Live(stored)) if stored.value == Bytes::from("value").into()));
 }
-
-/// The test above must detect the planted bug.
-#[cfg(all(feature = "simulation", debug_assertions))]
-#[test]
-fn an_image_that_is_missing_is_seen() {
-    raftkv_raft::simulation::set_mutant(Some("image_of_the_oldest_kept_change_left_out"));
-    let outcome = std::panic::catch_unwind(what_a_delete_took_away_is_known_as_long_as_the_delete_is_kept);
-    raftkv_raft::simulation::set_mutant(None);
-    assert!(outcome.is_err());
-}

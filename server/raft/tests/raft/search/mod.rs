@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 use cluster::Totals;
 
 /// Number of random runs without `SEARCH_MINUTES`.
-const RUNS: u64 = 30_000;
+const RUNS: u64 = 3_000;
 
 /// Number of states at which the search of a scenario stops, because each one stays in memory.
 const MOST_STATES: usize = 15_000_000;

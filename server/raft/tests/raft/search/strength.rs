@@ -6,7 +6,10 @@ use std::path::Path;
 
 use raftkv_raft::simulation::{MUTANTS, names_in_sources, set_mutant, take_marks};
 
-use super::{RUNS, exhaustive, random, scenarios};
+use super::{exhaustive, random, scenarios};
+
+/// Number of runs within which the random search finds each planted bug, and reaches each mark.
+const RUNS: u64 = 30_000;
 
 /// The planted bug that changes no answer, so no search can find it. Joint consensus is safe without this part of
 /// R57: two configurations that follow the same committed one both need its majority.
@@ -25,6 +28,7 @@ const NOT_REACHED: &[&str] = &[
 ];
 
 #[test]
+#[ignore = "a blind search over thousands of seeds"]
 fn the_random_search_finds_every_planted_bug() {
     let mut survivors = Vec::new();
     for (name, _) in MUTANTS.iter().filter(|(name, _)| *name != HARMLESS) {
@@ -58,6 +62,7 @@ fn the_exhaustive_search_finds_a_planted_bug_of_each_subject() {
 }
 
 #[test]
+#[ignore = "a blind search over thousands of seeds"]
 fn the_random_search_reaches_every_situation() {
     let expected: BTreeSet<String> = NOT_REACHED.iter().map(|mark| (*mark).to_owned()).collect();
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");

@@ -39,8 +39,13 @@ pub(super) fn story(site: &mut Site, rng: &mut Rng) {
         }
         site.run_for(rng.u64(..2 * SECOND));
     }
+    end(site);
+}
+
+/// Ends all faults, and gives two clusters the time to hear of each other.
+pub(super) fn end(site: &mut Site) {
     site.cut_off(&[]);
-    all.for_each(|slot| site.start(slot));
+    (0..site.machines.len()).for_each(|slot| site.start(slot));
     site.run_for(checks::GRACE_US + 2 * SECOND);
     site.check_end();
 }

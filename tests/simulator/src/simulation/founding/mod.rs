@@ -5,6 +5,7 @@
 //! losses.rs       Can nodes that lose their disks found a second cluster?
 //! directories.rs  Can a copy of a directory pass for a move, or the reverse?
 //! renewals.rs     Does a lease outlive a renewal that no disk has?
+//! script.rs       a fixed order of moves, for a profile
 //! site.rs         machines, their flags, and the network
 //! checks.rs       the invariants of the first two
 //! ```
@@ -13,37 +14,43 @@ mod checks;
 mod directories;
 mod losses;
 mod renewals;
+mod script;
 mod site;
 
-use fastrand::Rng;
+use serde::Deserialize;
 
+use self::script::Script;
 use self::site::{Flags, Site};
 use super::observer::Violation;
 use super::queue::Micros;
 use super::random::{Stream, stream};
 use super::run::{Options, Outcome, Statistics, guarded};
 
-/// The planted bugs that only this world can find.
-pub(super) const MUTANTS: [&str; 12] = [
-    "entries_overtake_promises",
-    "forgotten_promises_taken_for_kept",
-    "new_leader_forgets_promises",
-    "promises_stamped_after_a_pause",
-    "renewal_answered_before_all_voters_know",
-    "restarted_leader_trusts_its_log",
-    "takeover_keeps_the_time_since_the_last_entry",
-    "copy_forgotten_by_the_members",
-    "copy_ignores_its_original",
-    "copy_inferred_from_announcements",
-    "founded_beside_known_members",
-    "second_cluster_of_several_serves_on",
-];
-
 const SECOND: Micros = 1_000_000;
+
+/// The events of a run.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Story {
+    Losses,
+    Directories,
+    Renewals,
+    Script(Script),
+}
 
 /// Runs the world of a seed, if it has one.
 #[must_use]
 pub fn run_founding(seed: u64, options: Options) -> Option<Outcome> {
+    let story = match seed % 8 {
+        0 | 4 => Story::Losses,
+        1 => Story::Directories,
+        2 | 6 => Story::Renewals,
+        _ => return None,
+    };
+    Some(run_story(&story, seed, options))
+}
+
+pub(super) fn run_story(story: &Story, seed: u64, options: Options) -> Outcome {
     let mut rng = stream(seed, Stream::Founding, 0);
     // Only five nodes can have two founders beside a majority of others.
     let size = rng.usize(2..=6).min(5);
@@ -52,22 +59,27 @@ pub fn run_founding(seed: u64, options: Options) -> Option<Outcome> {
         2 | 3 => Flags::Kubeadm,
         _ => Flags::Chart(rng.usize(1..=size)),
     };
-    let few = [1, 3, 3, 3, 5][(seed / 8 % 5) as usize];
-    let (flags, size, story): (_, _, fn(&mut Site, &mut Rng)) = match seed % 8 {
-        0 | 4 => (flags, size, losses::story),
-        1 => (Flags::Manual(3), 3, directories::story),
-        2 | 6 => (Flags::Manual(few), few, renewals::story),
-        _ => return None,
+    let few = [1, 3, 3, 3, 5][rng.usize(..5)];
+    let (flags, size) = match story {
+        Story::Losses => (flags, size),
+        Story::Directories => (Flags::Manual(3), 3),
+        Story::Renewals => (Flags::Manual(few), few),
+        Story::Script(script) => (Flags::Manual(script.founders), script.nodes),
     };
     let mut site = Site::new(flags, size, rng.fork(), options.trace);
-    let (panic, marks) = guarded(options.mutant, || story(&mut site, &mut rng));
+    let (panic, marks) = guarded(options.mutant, || match story {
+        Story::Losses => losses::story(&mut site, &mut rng),
+        Story::Directories => directories::story(&mut site, &mut rng),
+        Story::Renewals => renewals::story(&mut site, &mut rng),
+        Story::Script(script) => script.play(&mut site, &mut rng),
+    });
     let panic = panic.map(|what| Violation {
         invariant: "panic",
         at_us: site.now,
         node: None,
         what,
     });
-    Some(Outcome {
+    Outcome {
         trace_hash: site.trace.hash(),
         violations: site.checks.violation.into_iter().chain(panic).collect(),
         marks,
@@ -76,5 +88,5 @@ pub fn run_founding(seed: u64, options: Options) -> Option<Outcome> {
             ..Statistics::default()
         },
         swept_disk_calls: Vec::new(),
-    })
+    }
 }

@@ -27,12 +27,7 @@ pub(super) fn story(site: &mut Site, rng: &mut Rng) {
     site.grow();
     site.run_for(SECOND);
     let (all, ttl_us) = (0..site.machines.len(), rng.u64(1..=4) * SECOND);
-    site.write(&Command::GrantLease {
-        id: Some(LEASE),
-        ttl_ms: ttl_us / 1000,
-    });
-    site.run_for(SECOND / 10);
-    let renew = |site: &mut Site| site.write(&Command::RenewLeases { ids: vec![LEASE] });
+    grant(site, ttl_us);
     let stalls = rng.u8(..3);
     for slot in all.clone() {
         site.stall(slot, stalls == 0 || (stalls == 1 && rng.bool()));
@@ -41,8 +36,7 @@ pub(super) fn story(site: &mut Site, rng: &mut Rng) {
         renew(site);
         site.run_for(rng.u64(..ttl_us * 3 / 4));
     }
-    renew(site);
-    site.run_for(2 * site.delay_us);
+    renew_and_wait(site);
     if site
         .checks
         .lease
@@ -59,16 +53,12 @@ pub(super) fn story(site: &mut Site, rng: &mut Rng) {
     if rng.u8(..4) == 0 {
         site.cut_off(&[rng.usize(all.clone())]);
     }
-    renew(site);
-    site.run_for(2 * site.delay_us);
+    renew_and_wait(site);
     for _ in 0..rng.u8(1..=3) {
         let leader = site.leader().map(|(slot, _)| slot);
         match rng.u8(..7) {
             0 => site.now += rng.u64(..SECOND),
-            1 => site.write(&Command::Delete {
-                key: b"k",
-                condition: raftkv_protocol::Condition::Always,
-            }),
+            1 => write(site),
             2 => all
                 .clone()
                 .filter(|_| rng.u8(..4) > 0)
@@ -90,8 +80,39 @@ pub(super) fn story(site: &mut Site, rng: &mut Rng) {
         }
         site.run_for(log_uniform(rng, 100, 2 * SECOND));
     }
+    end(site, ttl_us);
+}
+
+pub(super) fn grant(site: &mut Site, ttl_us: Micros) {
+    site.write(&Command::GrantLease {
+        id: Some(LEASE),
+        ttl_ms: ttl_us / 1000,
+    });
+    site.run_for(SECOND / 10);
+}
+
+fn renew(site: &mut Site) {
+    site.write(&Command::RenewLeases { ids: vec![LEASE] });
+}
+
+/// Renews the lease, and runs for the round trip that the answer needs.
+pub(super) fn renew_and_wait(site: &mut Site) {
+    renew(site);
+    site.run_for(2 * site.delay_us);
+}
+
+/// Adds an entry with a later log time.
+pub(super) fn write(site: &mut Site) {
+    site.write(&Command::Delete {
+        key: b"k",
+        condition: raftkv_protocol::Condition::Always,
+    });
+}
+
+/// Ends all faults, and runs until the lease has ended.
+pub(super) fn end(site: &mut Site, ttl_us: Micros) {
     site.cut_off(&[]);
-    for slot in all {
+    for slot in 0..site.machines.len() {
         site.stall(slot, false);
         site.start(slot);
     }
@@ -111,7 +132,7 @@ pub(super) fn story(site: &mut Site, rng: &mut Rng) {
 }
 
 /// Restarts all followers, and kills their leader within the first round trips of their contact.
-fn fail_during_a_catch_up(site: &mut Site, rng: &mut Rng, leader: usize) {
+pub(super) fn fail_during_a_catch_up(site: &mut Site, rng: &mut Rng, leader: usize) {
     let followers = (0..site.machines.len()).filter(|slot| *slot != leader);
     for slot in followers.clone() {
         site.kill(slot);

@@ -16,9 +16,6 @@ const ASKED_US: u64 = 700_000;
 const DONE_US: u64 = 1_350_000;
 const LENGTH_US: u64 = 3_000_000;
 
-/// The leader of a joint configuration dies, and the next leader completes the change.
-const JOINT_BUG: &str = "X17_joint_left_by_its_own_leader_alone";
-
 /// Marks of a node that was admitted and became a voter.
 const CAME_TO_VOTE: &[&str] = &[
     "node let into a running cluster",
@@ -29,14 +26,15 @@ const CAME_TO_VOTE: &[&str] = &[
 pub(super) fn sweeps() -> Vec<Sweep> {
     vec![
         Sweep {
-            name: "a node joins as a learner, and becomes a voter once it has caught up",
+            name: "join",
+            what: "a node joins as a learner, and becomes a voter once it has caught up",
             scenario: joining(Promotion::CaughtUp),
             disks: &[3],
             marks: CAME_TO_VOTE,
-            finds: JOINT_BUG,
         },
         Sweep {
-            name: "a learner without automatic promotion is promoted on request",
+            name: "promotion",
+            what: "a learner without automatic promotion is promoted on request",
             scenario: joining(Promotion::Asked),
             disks: &[3],
             marks: &[
@@ -44,35 +42,35 @@ pub(super) fn sweeps() -> Vec<Sweep> {
                 "change of members proposed",
                 "joint configuration left",
             ],
-            finds: JOINT_BUG,
         },
         Sweep {
-            name: "a node whose disk was lost rejoins without an operator",
+            name: "rejoin",
+            what: "a node whose disk was lost rejoins without an operator",
             scenario: rejoining(),
             // The next sweep covers the disk of the new node.
             disks: &[],
             marks: &["member replaced without an operator", "joint configuration left"],
-            finds: JOINT_BUG,
         },
         Sweep {
-            name: "a node whose disk was lost is replaced",
+            name: "replacement",
+            what: "a node whose disk was lost is replaced",
             scenario: replacing(),
             disks: &[2],
             marks: CAME_TO_VOTE,
-            finds: JOINT_BUG,
         },
         Sweep {
-            name: "the leader is removed",
+            name: "removal",
+            what: "the leader is removed",
             scenario: removing_the_leader(),
             disks: &[],
             marks: &[
                 "leader hands over before it is removed",
                 "joint configuration left",
             ],
-            finds: JOINT_BUG,
         },
         Sweep {
-            name: "a cluster of one node grows to three",
+            name: "growth",
+            what: "a cluster of one node grows to three",
             scenario: growing(),
             disks: &[1, 2],
             marks: &[
@@ -80,7 +78,6 @@ pub(super) fn sweeps() -> Vec<Sweep> {
                 "learner promoted",
                 "joint configuration left",
             ],
-            finds: JOINT_BUG,
         },
     ]
 }

@@ -14,17 +14,22 @@ mod membership;
 mod snapshots;
 mod writes;
 
+use std::sync::OnceLock;
+
 use super::plan::{Boundary, CrashPoint, Ending, Plan, Swept};
 use super::run::{Options, Outcome, run};
 use super::schedule::{Action, Asked, NodeSet, Remains, Scenario, Step};
+use super::search::in_parallel;
 
 /// Time for which a killed process stays down, in microseconds.
 const DOWN_US: u64 = 50_000;
 
 /// Scripted scenario with the expectations of its sweep.
 pub struct Sweep {
-    /// Description of the scenario.
+    /// Name of the sweep.
     pub name: &'static str,
+    /// Description of the scenario.
+    pub what: &'static str,
     /// Scenario to run.
     pub scenario: Scenario,
     /// Nodes whose disk calls are boundaries, too.
@@ -32,25 +37,12 @@ pub struct Sweep {
     /// Marks that must occur in the run without a crash. They prove that the scenario matches its
     /// description.
     pub marks: &'static [&'static str],
-    /// Planted bug that this sweep finds, and the scenario without a crash does not.
-    pub finds: &'static str,
-}
-
-/// Number of boundaries in a completed sweep.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Crossed {
-    /// Number of effects with a crash, each tested twice.
-    pub effects: u64,
-    /// Number of disk calls with a crash, each tested twice.
-    pub disk_calls: u64,
 }
 
 /// Failure that ended a sweep.
 pub struct Failure {
     /// Scenario of the failing run.
     pub scenario: Scenario,
-    /// Outcome of the failing run.
-    pub outcome: Outcome,
     /// Description of the failure.
     pub what: String,
 }
@@ -64,62 +56,102 @@ pub fn all() -> Vec<Sweep> {
         .collect()
 }
 
+/// Returns the sweep with this name.
+#[must_use]
+pub fn named(name: &str) -> Option<Sweep> {
+    all().into_iter().find(|sweep| sweep.name == name)
+}
+
+/// A part of all crashes of a sweep.
+#[derive(Clone, Copy, Debug)]
+pub struct Sample {
+    /// One in this many crashes is tested.
+    pub stride: usize,
+    /// Selects the part. All remainders of a division by `stride` together give all crashes.
+    pub seed: u64,
+}
+
 impl Sweep {
-    /// Crashes at every `stride`-th boundary, until the first failure.
+    /// Tests a sample of the crashes on `jobs` threads, and returns their number.
     ///
     /// # Errors
-    /// Returns the failing scenario and its outcome.
-    pub fn run(&self, stride: usize, mutant: Option<&'static str>) -> Result<Crossed, Box<Failure>> {
-        let whole = self.run_one(self.scenario.clone(), mutant)?;
-        if let Some(mark) = self.marks.iter().find(|mark| !whole.marks.contains_key(*mark)) {
-            let what = format!("does not match its description: {mark:?} never occurred");
-            return Err(Box::new(Failure {
-                scenario: self.scenario.clone(),
-                outcome: whole,
-                what,
-            }));
-        }
-        let mut crossed = Crossed::default();
-        // There are far fewer calls to a disk than effects, so a failure among them is found sooner.
-        for &node in self.disks {
-            for call in (1..=whole.swept_disk_calls[node]).step_by(stride) {
-                self.crash_at(Boundary::DiskCall { node, call }, mutant)?;
-                crossed.disk_calls += 1;
+    /// Returns the first failing scenario.
+    pub fn run(
+        &self,
+        sample: Sample,
+        jobs: usize,
+        mutant: Option<&'static str>,
+    ) -> Result<usize, Box<Failure>> {
+        let crashes = Vec::from_iter(self.crash_points(mutant)?);
+        // Neighbours in this order lie far apart in time, so each part covers the whole scenario.
+        let part = (sample.seed % sample.stride as u64) as usize;
+        let bound = |part| crashes.len() * part / sample.stride;
+        let crashes = &crashes[bound(part)..bound(part + 1)];
+        let failure = OnceLock::new();
+        let open = crashes.iter().take_while(|_| failure.get().is_none());
+        in_parallel(open, jobs, |point| {
+            if let Err(failed) = run_one(self.crashing(*point), mutant) {
+                failure.get_or_init(|| failed);
             }
-        }
-        for effect in (1..=whole.statistics.swept_effects).step_by(stride) {
-            self.crash_at(Boundary::Effect(effect), mutant)?;
-            crossed.effects += 1;
-        }
-        Ok(crossed)
+        });
+        failure.into_inner().map_or(Ok(crashes.len()), Err)
     }
 
-    fn crash_at(&self, at: Boundary, mutant: Option<&'static str>) -> Result<(), Box<Failure>> {
-        for remains in [Remains::PageCache, Remains::Synced] {
-            let mut crashing = self.scenario.clone();
-            crashing.plan.crash_point = Some(CrashPoint {
+    /// Returns the scenario with each crash.
+    ///
+    /// # Errors
+    /// If the scenario fails without a crash, or does not match its description.
+    pub fn crashes(
+        &self,
+        mutant: Option<&'static str>,
+    ) -> Result<impl Iterator<Item = Scenario>, Box<Failure>> {
+        Ok(self.crash_points(mutant)?.map(|point| self.crashing(point)))
+    }
+
+    /// The order is scattered, so that a search soon meets each phase of the scenario.
+    fn crash_points(
+        &self,
+        mutant: Option<&'static str>,
+    ) -> Result<impl Iterator<Item = CrashPoint> + use<>, Box<Failure>> {
+        let whole = run_one(self.scenario.clone(), mutant)?;
+        let calls = |node: usize| whole.swept_disk_calls[node];
+        let mark = self.marks.iter().find(|mark| !whole.marks.contains_key(*mark));
+        let disk = self.disks.iter().find(|node| calls(**node) == 0);
+        let missing = (mark.map(|mark| format!("{mark:?}")))
+            .or(disk.map(|node| format!("a call to the disk of slot {node}")))
+            .or((whole.statistics.swept_effects == 0).then(|| "an effect".to_owned()));
+        if let Some(missing) = missing {
+            return Err(Box::new(Failure {
+                scenario: self.scenario.clone(),
+                what: format!("does not match its description: {missing} never occurred"),
+            }));
+        }
+        let on_disk = |&node| (1..=calls(node)).map(move |call| Boundary::DiskCall { node, call });
+        let effects = (1..=whole.statistics.swept_effects).map(Boundary::Effect);
+        let mut boundaries =
+            Vec::from_iter((0_usize..).zip(self.disks.iter().flat_map(on_disk).chain(effects)));
+        boundaries.sort_by_key(|(number, _)| number.reverse_bits());
+        Ok(boundaries.into_iter().flat_map(|(_, at)| {
+            [Remains::PageCache, Remains::Synced].map(|remains| CrashPoint {
                 at,
                 remains,
                 down_us: DOWN_US,
-            });
-            self.run_one(crashing, mutant)?;
-        }
-        Ok(())
+            })
+        }))
     }
 
-    fn run_one(&self, scenario: Scenario, mutant: Option<&'static str>) -> Result<Outcome, Box<Failure>> {
-        let outcome = run(&scenario, Options { mutant, trace: None });
-        match outcome.violations.first() {
-            None => Ok(outcome),
-            Some(violation) => {
-                let what = violation.to_string();
-                Err(Box::new(Failure {
-                    scenario,
-                    outcome,
-                    what,
-                }))
-            }
-        }
+    fn crashing(&self, point: CrashPoint) -> Scenario {
+        let mut scenario = self.scenario.clone();
+        scenario.plan.crash_point = Some(point);
+        scenario
+    }
+}
+
+fn run_one(scenario: Scenario, mutant: Option<&'static str>) -> Result<Outcome, Box<Failure>> {
+    let outcome = run(&scenario, Options::with(mutant));
+    match outcome.violations.first().map(ToString::to_string) {
+        Some(what) => Err(Box::new(Failure { scenario, what })),
+        None => Ok(outcome),
     }
 }
 

@@ -20,7 +20,8 @@ const MARKS: &[&str] = &[
 pub(super) fn sweeps() -> Vec<Sweep> {
     vec![
         Sweep {
-            name: "a follower that was down installs a snapshot",
+            name: "snapshot",
+            what: "a follower that was down installs a snapshot",
             scenario: after(Action::Crash {
                 node: 2,
                 remains: Remains::Synced,
@@ -28,17 +29,16 @@ pub(super) fn sweeps() -> Vec<Sweep> {
             }),
             disks: &[2],
             marks: MARKS,
-            finds: "X20_log_begun_anew_before_the_switch",
         },
         Sweep {
-            name: "a deposed leader installs a snapshot over a conflicting log",
+            name: "snapshot_over_a_conflict",
+            what: "a deposed leader installs a snapshot over a conflicting log",
             scenario: after(Action::Leader {
                 fault: LeaderFault::Isolated,
                 for_us: BACK_US - AWAY_US,
             }),
             disks: &[0, 1, 2],
             marks: MARKS,
-            finds: "X20_log_begun_anew_before_the_switch",
         },
     ]
 }

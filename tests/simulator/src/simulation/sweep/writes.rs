@@ -7,21 +7,22 @@ use crate::simulation::schedule::{Action, Remains, Scenario, Step};
 pub(super) fn sweeps() -> Vec<Sweep> {
     vec![
         Sweep {
-            name: "three nodes bootstrap, elect a leader and write; the leader dies and restarts",
+            name: "three_nodes",
+            what: "three nodes bootstrap, elect a leader and write; the leader dies and restarts",
             scenario: three_nodes(),
             disks: &[],
             marks: &["cluster founded"],
-            finds: "X03_vote_forgotten_at_restart",
         },
         Sweep {
-            name: "one node bootstraps alone and writes",
+            name: "one_node",
+            what: "one node bootstraps alone and writes",
             scenario: one_node(),
             disks: &[],
             marks: &["cluster founded"],
-            finds: "X10_log_sync_skipped",
         },
         Sweep {
-            name: "nearly every batch causes a flush, after which the log and the history are trimmed",
+            name: "flushes",
+            what: "nearly every batch causes a flush, after which the log and the history are trimmed",
             scenario: flushing(),
             disks: &[],
             marks: &[
@@ -29,14 +30,13 @@ pub(super) fn sweeps() -> Vec<Sweep> {
                 "log cut after the base",
                 "history given up through the log",
             ],
-            finds: "history_not_synced_before_ingest",
         },
         Sweep {
-            name: "history becomes too old while slow flushes write large values",
+            name: "trims",
+            what: "history becomes too old while slow flushes write large values",
             scenario: trimming(),
             disks: &[0],
             marks: &["memtable flushed", "history: generations trimmed"],
-            finds: "history_trimmed_before_the_ingest",
         },
     ]
 }

@@ -39,7 +39,8 @@ pub(super) struct Upgrades {
 impl Upgrades {
     pub(super) fn new(plan: &Plan) -> Upgrades {
         let mut rng = stream(plan.seed, Stream::Upgrades, 1);
-        let old = ClusterVersion(stream(plan.seed, Stream::Upgrades, 2).u8(1..ClusterVersion::HIGHEST.0));
+        let drawn = stream(plan.seed, Stream::Upgrades, 2).u8(1..ClusterVersion::HIGHEST.0);
+        let old = ClusterVersion(plan.old_version.unwrap_or(drawn));
         let build = |_| match plan.upgrade_pause_us > 0 && rng.bool() {
             true => old,
             false => ClusterVersion::HIGHEST,

@@ -176,27 +176,3 @@ fn rot_is_refused_or_harmless() {
     let refused = (0..150).filter(|seed| rot_is_refused(*seed)).count();
     assert!(refused > 60, "{refused}");
 }
-
-/// The tests above must detect each planted bug.
-#[cfg(all(feature = "simulation", debug_assertions))]
-#[test]
-fn every_planted_bug_of_history_is_seen() {
-    use raftkv_raft::simulation::set_mutant;
-    let is_seen = |mutant: Option<&'static str>, seeds: u64| {
-        let search = move || {
-            set_mutant(mutant);
-            let damaged = || {
-                crate::store::tests::damage::the_loss_stays_local();
-                crate::store::tests::damage::valid_bytes_from_another_place_are_damage();
-                crate::store::tests::damage::a_reader_gives_up_history_through_the_damaged_memtable_and_no_more();
-            };
-            std::panic::catch_unwind(damaged).is_err()
-                || (0..seeds).any(|seed| std::panic::catch_unwind(|| live_and_crash(seed)).is_err())
-        };
-        std::thread::spawn(search).join().unwrap()
-    };
-    assert!(!is_seen(None, 30), "the tests fail without a planted bug");
-    for (mutant, what) in super::super::simulation::MUTANTS {
-        assert!(is_seen(Some(mutant), 150), "{mutant} ({what}) survives");
-    }
-}

@@ -153,24 +153,3 @@ fn compacts(base: &LsmBase, seed: u64) -> bool {
 fn valid_bytes_from_another_place_are_neither_read_after_a_start_nor_sent_nor_merged() {
     assert_eq!(search(), None);
 }
-
-#[cfg(all(feature = "simulation", debug_assertions))]
-#[test]
-fn every_planted_bug_of_tables_is_seen() {
-    for (mutant, failure) in [
-        (
-            "table_not_verified_at_a_start",
-            "a read after a start has wrong rows",
-        ),
-        (
-            "table_not_verified_before_a_merge",
-            "a compaction has merged the table",
-        ),
-        ("table_not_verified_in_a_snapshot", "a snapshot has wrong rows"),
-    ] {
-        raftkv_raft::simulation::set_mutant(Some(mutant));
-        let found = search();
-        raftkv_raft::simulation::set_mutant(None);
-        assert_eq!(found.map(|(_, found)| found), Some(failure), "{mutant}");
-    }
-}

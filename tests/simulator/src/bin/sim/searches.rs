@@ -1,0 +1,187 @@
+//! Commands that look for violations, and replay them.
+
+use std::io::{BufWriter, IsTerminal, Write};
+use std::ops::Range;
+
+use raftkv_simulator::simulation::sweep::{self, Sample};
+use raftkv_simulator::simulation::{
+    Found, Options, Outcome, Profile, Scenario, marks, run, run_founding, run_worlds, search_until, shrink,
+    speed,
+};
+
+use crate::Arguments;
+
+/// `--marks` runs at least this number of seeds, and then more until every mark is reached.
+const LEAST_SEEDS: u64 = 2_500;
+const MOST_SEEDS: u64 = 5_000;
+
+/// A search ends when so many seeds have failed.
+const MOST_FAILURES: usize = 10;
+
+fn options(arguments: &Arguments) -> Options {
+    let output = || Box::new(BufWriter::new(std::io::stdout())) as Box<dyn Write>;
+    Options {
+        mutant: arguments.mutant,
+        trace: arguments.trace.then(output),
+    }
+}
+
+/// Prints the violations of a run, and returns whether it has none.
+fn has_held(outcome: &Outcome) -> bool {
+    println!("trace hash {:016x}", outcome.trace_hash);
+    for violation in &outcome.violations {
+        println!("{violation}");
+    }
+    outcome.violations.is_empty()
+}
+
+pub(crate) fn replay_seed(seed: u64, arguments: &Arguments) -> Result<bool, String> {
+    let Some(profile) = arguments.profile()? else {
+        return Ok(replay(&Scenario::from_seed(seed), arguments)
+            && run_founding(seed, options(arguments)).is_none_or(|outcome| has_held(&outcome)));
+    };
+    Ok(match profile.scenario(seed)? {
+        Some(scenario) => replay(&scenario, arguments),
+        None => has_held(&profile.run(seed, options(arguments))),
+    })
+}
+
+pub(crate) fn replay(scenario: &Scenario, arguments: &Arguments) -> bool {
+    if arguments.trace {
+        println!("{:#?}", scenario.plan);
+    }
+    let outcome = run(scenario, options(arguments));
+    println!("seed {}: {:?}", scenario.plan.seed, outcome.statistics);
+    let is_fine = has_held(&outcome);
+    if !is_fine {
+        save_shrunk(scenario, arguments);
+    }
+    is_fine
+}
+
+fn save_shrunk(scenario: &Scenario, arguments: &Arguments) {
+    let Some(file) = &arguments.save_schedule else {
+        return;
+    };
+    let smallest = shrink(scenario, arguments.mutant, 1_000);
+    let (from, to) = (scenario.steps.len(), smallest.steps.len());
+    match smallest.save(file) {
+        Ok(()) => println!("shrunk from {from} to {to} steps, saved as {}", file.display()),
+        Err(error) => eprintln!("{error}"),
+    }
+}
+
+pub(crate) fn search_seeds(seeds: Range<u64>, arguments: &Arguments) -> Result<bool, String> {
+    let (profile, is_over) = (arguments.profile()?, arguments.timer());
+    let run = |seed| match &profile {
+        Some(profile) => profile.run(seed, Options::with(arguments.mutant)),
+        None => run_worlds(seed, arguments.mutant),
+    };
+    let found = search(seeds, arguments, &|_| is_over(), &run);
+    if let Some((seed, _)) = found.failures.first()
+        && let Some(scenario) = profile.unwrap_or_else(Profile::default).scenario(*seed)?
+    {
+        save_shrunk(&scenario, arguments);
+    }
+    Ok(found.failures.is_empty())
+}
+
+pub(crate) fn check_marks(arguments: &Arguments) -> bool {
+    let is_enough = |found: &Found| found.runs >= LEAST_SEEDS && marks::missing(&found.marks).is_empty();
+    let found = search(0..MOST_SEEDS, arguments, &is_enough, &|seed| {
+        run_worlds(seed, None)
+    });
+    for (mark, count) in &found.marks {
+        println!("{count:>12}  {mark}");
+    }
+    let (all, missing) = (marks::all().len(), marks::missing(&found.marks));
+    for mark in &missing {
+        println!("       NEVER  {mark}");
+    }
+    println!("marks: {} of {all} reached", all - missing.len());
+    missing.is_empty() && found.failures.is_empty()
+}
+
+/// Searches with a count on the terminal, and prints the result.
+fn search(
+    seeds: Range<u64>,
+    arguments: &Arguments,
+    is_enough: &(dyn Fn(&Found) -> bool + Sync),
+    run: &(dyn Fn(u64) -> Outcome + Sync),
+) -> Found {
+    let is_watched = std::io::stderr().is_terminal();
+    let is_enough = |found: &Found| {
+        if is_watched {
+            eprint!("{} runs, {} failed\r", found.runs, found.failures.len());
+        }
+        found.failures.len() >= MOST_FAILURES || is_enough(found)
+    };
+    let found = search_until(seeds, arguments.jobs, &is_enough, run);
+    summarize(&found);
+    let profile = arguments.profile.iter().map(|name| format!(" --profile {name}"));
+    let flags = String::from_iter(profile.chain(arguments.mutant.map(|name| format!(" --mutant {name}"))));
+    for (seed, outcome) in &found.failures {
+        for violation in &outcome.violations {
+            println!("seed {seed}: {violation}");
+        }
+        println!("  replay: cargo sim --seed {seed}{flags} --trace");
+    }
+    found
+}
+
+fn summarize(found: &Found) {
+    let total = &found.total;
+    println!(
+        "{} runs, {:.1} simulated hours in {:.0} CPU seconds; {} elections, {} entries committed",
+        found.runs,
+        total.simulated_us as f64 / 3.6e9,
+        found.cpu_seconds,
+        total.elections,
+        total.entries,
+    );
+    println!(
+        "operations: {} answered, {} refused without effect, {} with an unknown outcome; {} runs lost their majority; {} failing seeds",
+        total.answered,
+        total.failed,
+        total.unknown,
+        total.quorums_lost,
+        found.failures.len()
+    );
+}
+
+pub(crate) fn sweep_all(arguments: &Arguments) -> bool {
+    let sample = Sample {
+        stride: arguments.stride.into(),
+        seed: arguments.first_seed,
+    };
+    let mut is_fine = true;
+    for sweep in sweep::all() {
+        match sweep.run(sample, arguments.jobs, arguments.mutant) {
+            Ok(crashes) => println!("{}: {crashes} crashes, no invariant broken", sweep.what),
+            Err(failure) => {
+                is_fine = false;
+                println!("{}: {:?}", sweep.what, failure.scenario.plan.crash_point);
+                println!("  {}", failure.what);
+                save_shrunk(&failure.scenario, arguments);
+            }
+        }
+    }
+    is_fine
+}
+
+pub(crate) fn measure_speed() -> bool {
+    match speed::measure(1_200) {
+        Ok(measured) => {
+            println!("{measured:?}");
+            println!(
+                "{:.1} simulated hours per CPU minute",
+                measured.hours_per_minute()
+            );
+            true
+        }
+        Err(violations) => {
+            violations.iter().for_each(|violation| println!("{violation}"));
+            false
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The table of planted bugs is complete, and its checks can fail. `tests/planted/run` runs its reproducers.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use raftkv_simulator::simulation::reproducers::{self, Reproducer, Row};
+use raftkv_simulator::simulation::{Profile, mutants, sweep};
+
+fn rows() -> Vec<Row> {
+    reproducers::read(&reproducers::table()).unwrap_or_else(|error| panic!("{error}"))
+}
+
+/// Returns the result of a line with a profile of one idle node, which has these further fields.
+fn reproduce(line: &str, fields: &str) -> Result<String, String> {
+    let idle = "[idle]\nnodes = 1\nlength_us = 300_000\nkinds = []\nwith = []\nending = 'Abrupt'";
+    Row::parse(line, &Profile::parse(&format!("{idle}\n{fields}"))?)?.reproduce(0)
+}
+
+#[test]
+fn each_planted_bug_has_a_reproducer() {
+    let listed = BTreeSet::from_iter(rows().iter().map(|row| row.bug));
+    let mut missing = mutants::known();
+    missing.retain(|(name, _)| !listed.contains(name));
+    assert_eq!(missing, [], "add them to tests/planted/bugs.txt");
+}
+
+#[test]
+fn each_sweep_finds_a_planted_bug() {
+    let rows = rows();
+    for sweep in sweep::all() {
+        let is_its = |row: &Row| matches!(row.reproducer, Reproducer::Sweep(_)) && row.name == sweep.name;
+        assert!(rows.iter().any(is_its), "{}", sweep.name);
+    }
+}
+
+#[test]
+fn each_invariant_of_the_table_is_a_rule_of_the_manual() {
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let rules = std::fs::read_to_string(workspace.join("docs/rules.md"));
+    let rules = rules.expect("the page");
+    let words = BTreeSet::from_iter(rules.split(|letter: char| !letter.is_alphanumeric()));
+    for row in rows().iter().filter(|row| row.invariant != "panic") {
+        assert!(words.contains(row.invariant.as_str()), "{}", row.invariant);
+    }
+}
+
+#[test]
+fn a_reproducer_needs_its_invariant_and_its_words() {
+    let found = |rest: &str| reproduce(&format!("X10_log_sync_skipped {rest}"), "");
+    assert!(
+        found("I11 profile idle").is_ok(),
+        "{:?}",
+        found("I11 profile idle")
+    );
+    for other in ["I23 profile idle", "I11 profile idle other words"] {
+        assert_eq!(found(other), Err("survives 50 seeds from 0".to_owned()));
+    }
+}
+
+#[test]
+fn a_run_that_also_fails_without_the_bug_proves_nothing() {
+    // No node can answer a client within a microsecond, so this cluster never comes to rest.
+    let fields = "[hasty]\nlike = 'idle'\nending = 'Settled'\nplan.workload.timeout_us = 1";
+    let error = reproduce("increment_done_twice I20 profile hasty", fields).expect_err("a broken run");
+    assert!(error.contains("also fails without the bug"), "{error}");
+}
+
+#[test]
+fn a_mistake_in_a_line_or_a_profile_is_named() {
+    let line = "increment_done_twice I7 profile idle";
+    for (line, fields, expected) in [
+        (
+            "increment_done_twice I7 profile",
+            "",
+            "expected BUG INVARIANT KIND NAME",
+        ),
+        ("typo I7 profile idle", "", "there is no planted bug typo"),
+        ("increment_done_twice I7 sweep idle", "", "there is no sweep idle"),
+        ("increment_done_twice I7 seed 7", "", "the kind seed is not"),
+        (
+            line,
+            "plan.store.typo = 1",
+            "profile idle: a plan has no field store.typo",
+        ),
+        (line, "typo = 1", "profile idle: unknown field `typo`"),
+        (line, "like = 'idle'", "leads in a circle"),
+        (line, "like = 'typo'", "there is no profile typo"),
+        (line, "schedule = 'typo.json'", "typo.json"),
+    ] {
+        let error = reproduce(line, fields).expect_err(expected);
+        assert!(error.contains(expected), "{error}");
+    }
+}
