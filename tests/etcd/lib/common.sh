@@ -90,12 +90,12 @@ from_page() {
 }
 
 # Benchmarks set the profile `packaged`.
-profile=release
+profile=debug
 need_raftkv() {
     if [ -z "${RAFTKV_BIN_DIR:-}" ]; then
         case $profile in
         packaged) packaging/compile ;;
-        *) cargo build --profile "$profile" --quiet --package raftkv-server --bin server --package raftkv-client --bin kvctl ;;
+        *) tests/build ;;
         esac
         export RAFTKV_BIN_DIR=$target/$profile
     fi
