@@ -13,19 +13,22 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  all:
-    runs-on: ubuntu-latest
-    timeout-minutes: 90
-    # The tests install Debian's packages, and mount small file systems.
-    container:
-      image: rust:1.95-bookworm
-      options: --privileged --init
-    steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
-        with:
-          node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-      - run: .ci/run
+  usual:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: lints
+            steps: format scripts alerts lints documentation
+          - name: simulator
+            steps: planted search
+          - name: tests
+            steps: tests
+          - name: suites
+            steps: etcd-clients clients manual s3 console packages
+    uses: ./.github/workflows/steps.yml
+    with:
+      name: ${{ matrix.name }}
+      steps: ${{ matrix.steps }}
+      minutes: 45

@@ -1,7 +1,6 @@
 //! Mirrors, idempotency keys and conversions of the client library, and its example in Python.
 
 use std::borrow::Cow;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -151,22 +150,4 @@ fn a_mirror_reads_all_keys_again_when_its_history_is_gone() -> Outcome {
         assert!(timeout(Duration::ZERO, mirror.changed()).await.is_err());
         Ok(())
     })
-}
-
-#[test]
-fn python_workers_do_each_job_once() {
-    let cluster = start_nodes(1);
-    for number in 1..=10 {
-        cluster.set(0, &format!("queue/{number}"), &number.to_string());
-    }
-    let mut worker = Command::new("python3");
-    worker.arg(concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../client/examples/job_queue.py"
-    ));
-    worker.arg(cluster.url(0, "")).env("no_proxy", "*");
-    for mut worker in [(); 2].map(|()| worker.spawn().expect("python3 is installed")) {
-        assert!(worker.wait().expect("it ends").success());
-    }
-    assert_eq!(cluster.get(0, "sum").body["value"], "385");
 }

@@ -1,0 +1,37 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  list:
+    runs-on: ubuntu-latest
+    outputs:
+      groups: ${{ steps.list.outputs.groups }}
+    steps:
+      - uses: actions/checkout@v4
+      # The long steps begin with `marks`. Those of the packages run as a part of the steps that need them.
+      - id: list
+        run: |
+          groups=$(.ci/run --list | sed -n '/^marks$/,$p' | cut -d / -f 1 | uniq | grep -v '^packaged' | jq -Rnc '[inputs]')
+          echo "groups=$groups" >>"$GITHUB_OUTPUT"
+
+  long:
+    name: ${{ matrix.group }}
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        group: ${{ fromJSON(needs.list.outputs.groups) }}
+    uses: ./.github/workflows/steps.yml
+    with:
+      name: ${{ matrix.group }}
+      steps: ${{ matrix.group }}
+      minutes: 300
+      # Each night searches other seeds, also without a new commit.
+      first-seed: ${{ github.run_number }}000000000
