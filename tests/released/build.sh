@@ -12,7 +12,7 @@ if [[ ! -d "$directory" ]]; then
     sources="$directory.sources"
     mkdir -p "$sources/programs"
     git archive "$commit" | tar -C "$sources" -xm
-    (cd "$sources" && cargo build --locked --target-dir target -p raftkv-server -p raftkv-client --bins) >&2
+    (cd "$sources" && CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --target-dir target -p raftkv-server -p raftkv-client --bins) >&2
     cp "$sources"/target/debug/{server,kvctl,kvbench} "$sources/programs"
     mv "$sources/programs" "$directory"
     rm -rf "$sources"

@@ -4,7 +4,7 @@ use super::{Reader, Window, WindowRead};
 use crate::disk::Disk;
 use crate::store::base::Base;
 
-/// Planted bugs with their effects. The simulator must find each one.
+/// Planted bugs with their effects.
 pub const MUTANTS: &[(&str, &str)] = &[
     (
         "watch_event_delivered_twice",

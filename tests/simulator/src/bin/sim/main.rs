@@ -68,7 +68,7 @@ struct Arguments {
     #[arg(long, value_name = "SEED", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..1 << 60))]
     first_seed: u64,
     /// End `--seeds` or `--mutants` after this time.
-    #[arg(long)]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     seconds: Option<u32>,
     /// Test one in this many crashes of a sweep.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]

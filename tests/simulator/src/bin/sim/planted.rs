@@ -51,12 +51,16 @@ pub(crate) fn measure_rates(seeds: u64, arguments: &Arguments) -> Result<bool, S
         let Reproducer::Profile(profile) = &row.reproducer else {
             unreachable!("only profiles are selected");
         };
-        let (shown, others) = row.count(profile, arguments.first_seed..arguments.first_seed + seeds);
-        let text = format!("{shown} of {seeds}; other invariants: {others:?}");
-        match shown as f64 >= LEAST_RATE * seeds as f64 {
-            true => Ok(text),
-            false => Err(text),
-        }
+        let measure = |seeds| {
+            let (shown, others) = row.count(profile, arguments.first_seed..arguments.first_seed + seeds);
+            let text = format!("{shown} of {seeds}; other invariants: {others:?}");
+            match shown as f64 >= LEAST_RATE * seeds as f64 {
+                true => Ok(text),
+                false => Err(text),
+            }
+        };
+        // Among so many profiles, one would often be below its true rate by chance.
+        measure(seeds).or_else(|_| measure(5 * seeds))
     }))
 }
 

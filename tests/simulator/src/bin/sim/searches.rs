@@ -157,6 +157,10 @@ pub(crate) fn sweep_all(arguments: &Arguments) -> bool {
     let mut is_fine = true;
     for sweep in sweep::all() {
         match sweep.run(sample, arguments.jobs, arguments.mutant) {
+            Ok(0) => {
+                is_fine = false;
+                println!("{}: no crash was tested; use a smaller --stride", sweep.what);
+            }
             Ok(crashes) => println!("{}: {crashes} crashes, no invariant broken", sweep.what),
             Err(failure) => {
                 is_fine = false;

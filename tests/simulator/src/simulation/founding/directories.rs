@@ -78,7 +78,7 @@ impl Site {
     }
 
     /// Restarts a follower from an older copy of its directory.
-    fn put_back_older(&mut self, slot: usize, rng: &mut Rng) {
+    pub(super) fn put_back_older(&mut self, slot: usize, rng: &mut Rng) {
         let (older, identity) = (self.machines[slot].log.clone(), self.machines[slot].identity);
         let leader = self.leader().filter(|(leader, _)| *leader != slot);
         self.run_for(SECOND + rng.u64(..SECOND));

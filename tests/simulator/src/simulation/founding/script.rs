@@ -35,6 +35,8 @@ enum Move {
     Wipe(Who),
     /// Wipes, and keeps the former directory beside the new one.
     MoveAside(Who),
+    /// Restarts from an older copy of the directory.
+    PutBackOlder(Who),
     CutOff(Who),
     FailDuringACatchUp,
 }
@@ -83,6 +85,7 @@ impl Move {
             Move::Start(who) => who.each(site, Site::start),
             Move::Wipe(who) => who.each(site, |site, slot| site.wipe(slot, false)),
             Move::MoveAside(who) => who.each(site, |site, slot| site.wipe(slot, true)),
+            Move::PutBackOlder(who) => who.each(site, |site, slot| site.put_back_older(slot, rng)),
             Move::CutOff(who) => site.cut_off(&who.slots(site)),
             Move::FailDuringACatchUp => {
                 Who::Leader.each(site, |site, slot| {
