@@ -263,15 +263,19 @@ async fn extracts_equal_the_model_after_kills_lost_answers_gaps_and_second_write
                 Target::Time(time_us) => (from.time_us..=to.time_us).contains(&time_us),
                 Target::Newest | Target::Pass(_) => true,
             });
-            // The revision of a full backup can exist before the time in its trailer.
-            let is_begun = |(from, _): &(Point, Point)| match target {
-                Target::Time(time_us) => world.model.borrow().revision_at(time_us) == from.revision,
+            // The revision of a full backup can exist before the time in its trailer, and the time at the end of an
+            // interval is rounded down to a millisecond.
+            let is_at_an_edge = |(from, to): &(Point, Point)| match target {
+                Target::Time(time_us) => {
+                    world.model.borrow().revision_at(time_us) == from.revision
+                        || time_us / 1000 == to.time_us / 1000
+                }
                 _ => false,
             };
             let is_exact = check(&storage, &world, target).await.is_none();
             assert!(
-                is_exact == is_listed || is_exact && intervals.iter().any(is_begun),
-                "{target}"
+                is_exact == is_listed || is_exact && intervals.iter().any(is_at_an_edge),
+                "{target}: exact: {is_exact}; intervals: {intervals:?}"
             );
             *(if is_listed { &mut exact } else { &mut refused }) += 1;
         }
