@@ -34,7 +34,7 @@ enum Move {
     Start(Who),
     Wipe(Who),
     /// Wipes, and keeps the former directory beside the new one.
-    MoveAside(Who),
+    SetAside(Who),
     /// Restarts from an older copy of the directory.
     PutBackOlder(Who),
     CutOff(Who),
@@ -84,7 +84,7 @@ impl Move {
             Move::Kill(who) => who.each(site, Site::kill),
             Move::Start(who) => who.each(site, Site::start),
             Move::Wipe(who) => who.each(site, |site, slot| site.wipe(slot, false)),
-            Move::MoveAside(who) => who.each(site, |site, slot| site.wipe(slot, true)),
+            Move::SetAside(who) => who.each(site, |site, slot| site.wipe(slot, true)),
             Move::PutBackOlder(who) => who.each(site, |site, slot| site.put_back_older(slot, rng)),
             Move::CutOff(who) => site.cut_off(&who.slots(site)),
             Move::FailDuringACatchUp => {
