@@ -44,8 +44,8 @@ mod watch;
 
 use raftkv_harness::{Cluster, Links};
 
-/// These tests wait most of the time, so four of them fill a processor.
-const TESTS_PER_PROCESSOR: usize = 4;
+/// These tests wait most of the time, so three of them fill a processor. More only delay each other.
+const TESTS_PER_PROCESSOR: usize = 3;
 
 /// Sets the default of `--test-threads`. The test runner has no setting for that, so this runs before its `main`.
 #[used]

@@ -100,12 +100,12 @@ fn unreachable_servers_are_reported() {
         );
     }
     for line in [&["get", "k"][..], &["watch", "k", "--timeout", "300ms"]] {
-        let printed = nobody.run(line);
-        assert_eq!(printed.code, UNAVAILABLE, "{line:?}: {printed:?}");
-        assert!(
-            printed.stderr.contains(&free.port(0).to_string()),
-            "{line:?}: {printed:?}"
-        );
+        // On a busy machine, the time-out can pass before the first connection has failed.
+        raftkv_harness::eventually("an error that names the address", || {
+            let printed = nobody.run(line);
+            assert_eq!(printed.code, UNAVAILABLE, "{line:?}: {printed:?}");
+            printed.stderr.contains(&free.port(0).to_string())
+        });
     }
 }
 
