@@ -10,9 +10,9 @@ fn rows() -> Vec<Row> {
     reproducers::read(&reproducers::table()).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Returns the result of a line with a profile of one idle node, which has these further fields.
+/// Returns the result of a line with the profile `idle`, which has no faults, and these further fields.
 fn reproduce(line: &str, fields: &str) -> Result<String, String> {
-    let idle = "[idle]\nnodes = 1\nlength_us = 300_000\nkinds = []\nwith = []\nending = 'Abrupt'";
+    let idle = "[idle]\nnodes = 3\nlength_us = 1_000_000\nkinds = []\nwith = []\nending = 'Abrupt'";
     Row::parse(line, &Profile::parse(&format!("{idle}\n{fields}"))?)?.reproduce(0)
 }
 
@@ -46,7 +46,7 @@ fn each_invariant_of_the_table_is_a_rule_of_the_manual() {
 
 #[test]
 fn a_reproducer_needs_its_invariant_and_its_words() {
-    let found = |rest: &str| reproduce(&format!("X10_log_sync_skipped {rest}"), "");
+    let found = |rest: &str| reproduce(&format!("X10_ack_before_durable {rest}"), "");
     assert!(
         found("I11 profile idle").is_ok(),
         "{:?}",
@@ -59,9 +59,10 @@ fn a_reproducer_needs_its_invariant_and_its_words() {
 
 #[test]
 fn a_run_that_also_fails_without_the_bug_proves_nothing() {
-    // No node can answer a client within a microsecond, so this cluster never comes to rest.
-    let fields = "[hasty]\nlike = 'idle'\nending = 'Settled'\nplan.workload.timeout_us = 1";
-    let error = reproduce("increment_done_twice I20 profile hasty", fields).expect_err("a broken run");
+    // A calm run permits no election.
+    let fields = "[disturbed]\nlike = 'idle'\nending = 'Calm'\nlength_us = 6_000_000\n\
+        steps = [{ at_us = 5_500_000, do.leader = { fault = 'Isolated', for_us = 400_000 } }]";
+    let error = reproduce("increment_done_twice I21 profile disturbed", fields).expect_err("a broken run");
     assert!(error.contains("also fails without the bug"), "{error}");
 }
 
