@@ -76,3 +76,17 @@ fn a_waiting_request_cannot_send_more_than_it_has_announced() {
         assert!(!cluster.node(0).output().contains("slow client"));
     });
 }
+
+#[test]
+fn each_call_of_a_connection_can_have_an_empty_data_frame() {
+    let cluster = crate::start_nodes(1);
+    block_on(async {
+        let mut sender = connect(&cluster).await;
+        for _ in 0..120 {
+            let (response, mut body) = begin_put(&mut sender);
+            body.send_data(Bytes::new(), false).unwrap();
+            body.send_data(framed_put(0).freeze(), true).unwrap();
+            assert!(!response.await.unwrap().headers().contains_key("grpc-status"));
+        }
+    });
+}
