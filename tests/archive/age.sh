@@ -14,11 +14,11 @@ exchange_with_age() {
     age-keygen "${@:2}" -o "$key" 2>/dev/null && age-keygen "${@:2}" -o "$other" 2>/dev/null
     prints '*a backup of*' kvctl backup "$file" --encrypt-to "$(age-keygen -y "$key")" --encrypt-to "$(age-keygen -y "$other")"
     age --decrypt --identity "$other" --output "$file.clear" "$file"
-    prints 'intact: 1 keys*' kvctl archive verify "$file.clear"
+    prints 'intact: 1 key *' kvctl archive verify "$file.clear"
     age --recipient "$(age-keygen -y "$key")" --output "$file.age" "$file.clear"
     # Two keys with their comments, and the line ends of Windows.
     sed 's/$/\r/' "$other" "$key" >"$key.both"
-    prints 'intact: 1 keys*' kvctl archive verify "$file.age" --key-file "$key.both"
+    prints 'intact: 1 key *' kvctl archive verify "$file.age" --key-file "$key.both"
     prints '*only member*' restore - --key-file "$key" <"$file.age"
     refuses 'another key' restore "$file.age" --key-file "$other"
 }

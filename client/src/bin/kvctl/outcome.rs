@@ -46,7 +46,7 @@ pub(crate) enum Trouble {
     DeletesAll,
     #[error("{0}")]
     Usage(&'static str),
-    #[error("the deletion stopped after {deleted} keys: {source}; run it again to delete the rest")]
+    #[error("the deletion stopped after {}: {source}; run it again to delete the rest", counted(*deleted, "key"))]
     DeletedPart { deleted: u64, source: Error },
     #[error("the editor {editor:?} failed ({status}); nothing was written")]
     Editor { editor: OsString, status: ExitStatus },
@@ -100,17 +100,19 @@ pub(crate) enum Trouble {
     #[error("nothing to import: give a file, or lines on standard input")]
     NoLines,
     #[error(
-        "line {line} is not a record like {{\"key\":\"a\",\"value\":\"1\"}}: {reason}; {imported} keys before it were imported"
+        "line {line} is not a record like {{\"key\":\"a\",\"value\":\"1\"}}: {reason}; the import has written {} before it",
+        counted(*imported, "key")
     )]
     NotAKey {
         line: u64,
         reason: String,
         imported: u64,
     },
-    #[error("{reason}; {imported} keys were imported")]
+    #[error("{reason}; the import has written {}", counted(*imported, "key"))]
     IncompleteInput { reason: String, imported: u64 },
     #[error(
-        "the import stopped before line {line}: {source}; {imported} keys were imported, and it can be run again"
+        "the import stopped before line {line}: {source}; it has written {}, and can be run again",
+        counted(*imported, "key")
     )]
     Import { line: u64, imported: u64, source: Error },
     #[error("the undo stopped after {keys}: {source}; to complete it, use {flags}")]
@@ -297,6 +299,11 @@ fn exit_of_code(code: ErrorCode) -> Exit {
         | ErrorCode::NotLeader
         | ErrorCode::NotServing => Exit::Unavailable,
     }
+}
+
+/// Formats a number with its noun, such as `1 key` or `2 keys`.
+pub(crate) fn counted<N: std::fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == N::from(1) { "" } else { "s" })
 }
 
 #[cfg(test)]

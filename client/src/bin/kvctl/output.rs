@@ -223,7 +223,7 @@ pub(crate) fn list_end(at: Option<Revision>, is_empty: bool) -> Vec<u8> {
 
 /// Formats a number of keys.
 pub(crate) fn number_of_keys(count: u64) -> String {
-    format!("{count} key{}", if count == 1 { "" } else { "s" })
+    crate::outcome::counted(count, "key")
 }
 
 /// Formats the number of keys in a listing.
@@ -313,8 +313,7 @@ pub(crate) fn deleted_range(format: Format, deleted: &DeletedRange) -> Vec<u8> {
     match format {
         Format::Text | Format::Table => match count {
             0 => Vec::new(),
-            1 => format!("deleted 1 key, revision {revision}\n").into_bytes(),
-            _ => format!("deleted {count} keys, revision {revision}\n").into_bytes(),
+            _ => format!("deleted {}, revision {revision}\n", number_of_keys(*count)).into_bytes(),
         },
         Format::Json => document(&json!({ "deleted": count, "revision": revision.0 })),
     }

@@ -96,13 +96,10 @@ fn an_administrator_sees_and_frees_what_a_user_holds() {
     let hash = listed[0].split(' ').next().expect("a name");
     assert!(hash.starts_with("hash:"), "{listed:?}");
     let released = ok(as_root(&cluster, &format!("quota release {hash}")));
-    assert_eq!(
-        released,
-        "1001 leases revoked, 1 keys deleted, 1 sessions closed\n"
-    );
+    assert_eq!(released, "1001 leases revoked, 1 key deleted, 1 session closed\n");
     assert_eq!(list(), ["billing 1 0 0"]);
     ok(as_user(&billing, &format!("lease renew {}", LeaseId(kept))));
-    assert!(ok(as_root(&cluster, "quota release billing")).starts_with("1 leases revoked"));
+    assert!(ok(as_root(&cluster, "quota release billing")).starts_with("1 lease revoked"));
     assert!(
         as_root(&cluster, "quota release biling")
             .stderr

@@ -370,7 +370,7 @@ fn a_deleted_folder_is_repaired_from_a_time_and_each_node_shows_the_lag() -> Out
     for (line, content) in [
         (
             &["archive", "extract", &archive.url, &archive.file][..],
-            "1 keys at revision 5",
+            "1 key at revision 5",
         ),
         (&["backup", &archive.file], "3 keys at revision"),
     ] {

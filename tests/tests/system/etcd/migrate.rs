@@ -102,7 +102,7 @@ fn keys_of_others_are_replaced_only_on_request() {
     to.set(0, "app/b", "added");
     assert_refused(
         &finish(&from, &to, &["-p", "app/"]),
-        "2 keys differ from etcd, the first is \"app/a\"",
+        "differs from etcd in 2 keys, the first is \"app/a\"",
     );
     block_on(async {
         let etcd = Etcd::of(&from, 0).await;

@@ -124,7 +124,7 @@ fn import_makes_no_temporary_key_permanent() {
         {"key":"e","value":"v","remaining_seconds":0}"#;
     let imported = kvctl.run_with_input(&["import"], input);
     assert_eq!(ok(run(&kvctl, "ls")), "a\nb\nc\n");
-    assert_says(&imported, 0, "left out 1 keys whose lease");
+    assert_says(&imported, 0, "left out 1 key whose lease");
     let listed: Value = serde_json::from_str(&ok(run(&kvctl, "get a b c --with-ttl -o json"))).expect("JSON");
     for index in 0..3 {
         let seconds = listed["kvs"][index]["remaining_seconds"].as_f64();

@@ -161,7 +161,7 @@ fn what_was_exported_is_imported_as_it_was() {
     ok(target.run(&["delete", "a/0001"]));
     assert_eq!(
         ok(target.run_with_input(&["import", "--if-absent"], written.as_bytes())),
-        "imported 1 keys, skipped 1201 existing keys\n"
+        "imported 1 key, skipped 1201 existing keys\n"
     );
     assert_eq!(ok(target.run(&["get", "a/0000"])), "changed\n");
     // A key that occurs twice gets the value of the last line.
@@ -171,8 +171,33 @@ fn what_was_exported_is_imported_as_it_was() {
     let wrong = target.run_with_input(&["import"], b"{\"key\":\"k\",\"value\":\"3\"}\n{\"key\":\"l\"}\n");
     assert_eq!(wrong.code, USAGE, "{wrong:?}");
     assert!(
-        wrong.stderr.contains("line 2") && wrong.stderr.contains("1 keys"),
+        wrong.stderr.contains("line 2") && wrong.stderr.contains("1 key before it"),
         "{wrong:?}"
     );
     assert_eq!(ok(target.run(&["get", "k"])), "3\n");
+}
+
+#[test]
+fn a_limit_shows_its_prefix_as_listings_do() {
+    let cluster = crate::start_nodes(1);
+    let set = ok(cluster
+        .kvctl()
+        .run(&["limit", "set", "--prefix", "größe/", "--rate", "5"]));
+    assert!(set.contains("größe/"), "{set}");
+    raftkv_harness::eventually("the limit in the status", || {
+        cluster
+            .kvctl()
+            .run(&["status"])
+            .stderr
+            .contains("prefix \"größe/\"")
+    });
+}
+
+#[test]
+fn the_setup_offers_no_flag_that_it_refuses() {
+    let help = ok(Kvctl::new(&[1]).run(&["auth", "setup", "--help"]));
+    assert!(
+        help.contains("--new-password-file") && !help.contains("--no-password"),
+        "{help}"
+    );
 }

@@ -139,7 +139,7 @@ fn a_command_whose_lease_is_revoked_is_ended_and_waiters_leave_when_they_are_ask
     wait_for_queue(&kvctl, "l", "1");
     assert_eq!(
         ok(kvctl.run(&["lease", "revoke", lease])),
-        "revoked, 1 keys deleted\n"
+        "revoked, 1 key deleted\n"
     );
     assert_eq!(holder.wait(soon()).code, OUTCOME_UNKNOWN);
 }
@@ -265,7 +265,7 @@ fn leases_are_granted_kept_alive_listed_and_revoked() {
 
     assert_eq!(
         ok(kvctl.run(&["lease", "revoke", &lease])),
-        "revoked, 1 keys deleted\n"
+        "revoked, 1 key deleted\n"
     );
     for line in [["lease", "get"], ["lease", "renew"], ["lease", "revoke"]] {
         let gone = kvctl.run(&[line[0], line[1], &lease]);

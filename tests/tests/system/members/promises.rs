@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use raftkv_harness::{Deadline, Exit, Node, PortBlock};
+use raftkv_harness::{Deadline, Exit, Kvctl, Node, PortBlock};
 
 use super::rejoin::{data_of, identity, restart_after, wait_for_reason, wait_for_rejoin, write_marker};
 use super::{GENEROUS, node_at, one_node, three_nodes};
@@ -114,4 +114,8 @@ fn a_copy_at_another_address_is_reported_and_leaves_its_original_in_place() {
         assert_eq!(identity(&nodes[2]), former);
     }
     assert!(second.ready().is_err());
+    let status = Kvctl::of([&second, &nodes[0]]).run(&["status"]).stdout;
+    let original = format!("127.0.0.1:{}", nodes[2].native_port());
+    let places = [&original, &address].map(|address| status.find(address));
+    assert!(places[0].is_some() && places[0] < places[1], "{status}");
 }

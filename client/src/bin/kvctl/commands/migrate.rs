@@ -31,7 +31,8 @@ use thiserror::Error;
 use raftkv_client::RuleSource;
 
 use crate::connection::Options;
-use crate::outcome::{Exit, Outcome, Trouble};
+use crate::outcome::{Exit, Outcome, Trouble, counted};
+use crate::output::escape::escaped;
 use crate::output::{self, progress};
 use comparison::Comparison;
 use destination::Destination;
@@ -97,7 +98,7 @@ pub(crate) enum MigrationError {
     #[error(
         "this cluster already has keys in the range, such as \"{}\": choose another --prefix, or replace and \
          delete them with --overwrite",
-        .0.escape_ascii()
+        escaped(.0)
     )]
     NotEmpty(Bytes),
     #[error("the unfinished migration came from another etcd cluster: check --from-etcd, or use --overwrite")]
@@ -107,12 +108,13 @@ pub(crate) enum MigrationError {
     #[error("etcd has compacted changes that were not copied yet: run again with --overwrite")]
     Compacted,
     #[error(
-        "{count} keys differ from etcd, the first is \"{}\": another program has written them here; --overwrite \
+        "this cluster differs from etcd in {}, the first is \"{}\": another program has written here; --overwrite \
          restores the state of etcd",
-        first.escape_ascii()
+        counted(*count, "key"),
+        escaped(first)
     )]
     Differs { count: u64, first: Bytes },
-    #[error("\"{}\" was written in etcd during --finish: stop its clients and run again", .0.escape_ascii())]
+    #[error("\"{}\" was written in etcd during --finish: stop its clients and run again", escaped(.0))]
     StillWritten(Bytes),
     #[error("a lease has ended here before the migration was complete: run again")]
     LeaseEnded,
@@ -128,9 +130,10 @@ pub(crate) enum MigrationError {
     #[error("this cluster is not on hold for a migration, so there is nothing to abandon")]
     NotHeld,
     #[error(
-        "{count} keys differ from revision {revision} of etcd, the first is \"{}\": compare the members of etcd \
+        "this cluster differs from revision {revision} of etcd in {}, the first is \"{}\": compare the members of etcd \
          with `etcdctl endpoint hashkv`; then begin again with a new cluster, or with --abandon and --overwrite",
-        first.escape_ascii()
+        counted(*count, "key"),
+        escaped(first)
     )]
     NotIdentical {
         count: usize,
@@ -303,7 +306,8 @@ impl Migration {
         }
         drop(comparison);
         self.destination.commit(revision).await?;
-        eprintln!("kvctl: copied {keys} keys as of revision {revision} of etcd, with {written} writes");
+        let (keys, written) = (counted(keys, "key"), counted(written, "write"));
+        eprintln!("kvctl: copied {keys} as of revision {revision} of etcd, with {written}");
         Ok(revision)
     }
 

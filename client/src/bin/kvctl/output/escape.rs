@@ -12,6 +12,11 @@ pub(crate) fn escaped(bytes: &[u8]) -> impl Display {
     Escaped(bytes)
 }
 
+/// Formats bytes like [`escaped`], between double quotes.
+pub(crate) fn in_quotes(bytes: &[u8]) -> String {
+    format!("\"{}\"", escaped(bytes).to_string().replace('"', "\\\""))
+}
+
 /// Formats bytes for a terminal: like [`escaped`], but line ends, tabs and backslashes stay unchanged.
 pub(crate) fn for_terminal(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());

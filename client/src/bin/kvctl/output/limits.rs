@@ -6,6 +6,8 @@ use bytes::Bytes;
 use raftkv_client::{Client, LimitScope, RateLimit};
 use serde_json::{Map, Value};
 
+use super::escape::in_quotes;
+
 /// Longest wait for the limits. They need a leader, and the commands that show them also work without one.
 const PATIENCE: Duration = Duration::from_secs(2);
 
@@ -28,7 +30,14 @@ impl InForce {
 
     /// One line for each limit.
     pub(crate) fn remarks(&self) -> impl Iterator<Item = String> {
-        let remark = |limit: &RateLimit| format!("limit: {}: {}, {}", limit.scope, limit.rates(), end(limit));
+        let remark = |limit: &RateLimit| {
+            format!(
+                "limit: {}: {}, {}",
+                subject(&limit.scope),
+                limit.rates(),
+                end(limit)
+            )
+        };
         self.0.iter().map(remark)
     }
 
@@ -38,6 +47,15 @@ impl InForce {
             document["limits"] = self.0.iter().map(object).collect();
         }
         document
+    }
+}
+
+/// Names a scope like its `Display`, but leaves letters outside of ASCII readable.
+pub(crate) fn subject(scope: &LimitScope) -> String {
+    match scope {
+        LimitScope::User(name) => format!("user {}", in_quotes(name.as_bytes())),
+        LimitScope::Prefix(prefix) => format!("prefix {}", in_quotes(prefix)),
+        other => other.to_string(),
     }
 }
 

@@ -111,7 +111,7 @@ fn no_file_is_readable_and_each_reader_names_the_missing_key() -> Outcome {
     archive.extract(&[&old.secret, &new.public]);
     assert!(!everything_in(Path::new(&archive.file)).contains("first-key"));
     let verify = || kvctl.run(&["archive", "verify", &archive.file, &old.secret, &new.secret]);
-    assert!(ok(verify()).contains("1 keys at revision 4"));
+    assert!(ok(verify()).contains("1 key at revision 4"));
     let file = fs::read(&archive.file)?;
     fs::write(&archive.file, &file[..file.len() - 1])?;
     assert_refused(&verify(), 4, "damaged or truncated");

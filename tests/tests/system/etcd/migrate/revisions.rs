@@ -105,7 +105,7 @@ fn the_finish_verifies_the_changes_that_an_interrupted_run_has_not() {
     });
     assert_refused(
         &finish_with(&from, &to, &[]),
-        "1 keys differ from revision 4 of etcd, the first is \"k\"",
+        "differs from revision 4 of etcd in 1 key, the first is \"k\"",
     );
     assert_eq!(to.set(0, "k", "own").status, 503);
 }

@@ -95,7 +95,7 @@ impl LimitArguments {
             Action::Remove(scope) => {
                 let scope = scope.parsed();
                 (
-                    format!("removed the limit of {scope}"),
+                    format!("removed the limit of {}", limits::subject(&scope)),
                     auth.remove_limit(scope).await?,
                 )
             }
@@ -123,7 +123,11 @@ impl Set {
         {
             mistyped::check_effect("limits", &KeySpan::prefix(prefix))?;
         }
-        let text = format!("{}: {} at each node", limit.scope, limit.rates());
+        let text = format!(
+            "{}: {} at each node",
+            limits::subject(&limit.scope),
+            limit.rates()
+        );
         let revision = auth.set_limit(limit).await?;
         if let Some(user) = &self.scope.user
             && is_unknown(auth, user).await

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::auth::{listing, name};
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{Outcome, Trouble, counted};
 use crate::output::{self, Format};
 
 /// Stands before the hash of a client whose name the cluster no longer has.
@@ -117,8 +117,12 @@ async fn release(client: &Client, owner: Owner, format: Format) -> Result<Outcom
     }
     output::write_change(&match format {
         Format::Text | Format::Table => {
-            format!("{leases} leases revoked, {deleted} keys deleted, {sessions} sessions closed\n")
-                .into_bytes()
+            let (leases, keys, sessions) = (
+                counted(leases, "lease"),
+                counted(deleted, "key"),
+                counted(sessions, "session"),
+            );
+            format!("{leases} revoked, {keys} deleted, {sessions} closed\n").into_bytes()
         }
         Format::Json => {
             output::document(&json!({ "leases": leases, "deleted": deleted, "sessions": sessions }))

@@ -60,7 +60,7 @@ use raftkv_client::command_line::parse_duration;
 use super::encryption::{EncryptTo, KeyFiles};
 use crate::connection::Options;
 use crate::input::times;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{Outcome, Trouble, counted};
 use crate::output::{self, Format};
 use crate::running::signals::{Asked, Signals};
 use plan::Target;
@@ -319,10 +319,8 @@ impl Extract {
         let (keys, point) = (output::number_of_keys(extracted.keys), extracted.point);
         eprintln!("kvctl: extracted {keys} as of {point}");
         if extracted.left_out > 0 {
-            let count = extracted.left_out;
-            eprintln!(
-                "kvctl: left out {count} keys that are attached to leases, or whose time to live is over"
-            );
+            let keys = counted(extracted.left_out, "key");
+            eprintln!("kvctl: left out {keys} with a lease, or whose time to live is over");
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use raftkv_client::{Client, KeySpan, KeyValue, Lifetime, Range, Revision};
 use serde_json::json;
 
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{Outcome, Trouble, counted};
 use crate::output::copy::Copy;
 use crate::output::{self, progress};
 
@@ -93,12 +93,15 @@ impl Export {
         copy.push(&last_line(exported, at))?;
         copy.finish()?;
         bar.finish_and_clear();
-        eprintln!("kvctl: exported {exported} keys as of revision {at}");
+        eprintln!("kvctl: exported {} as of revision {at}", counted(exported, "key"));
         if attached > 0 {
-            eprintln!("kvctl: left out {attached} keys that are attached to leases");
+            eprintln!("kvctl: left out {} attached to leases", counted(attached, "key"));
         }
         if expired > 0 {
-            eprintln!("kvctl: left out {expired} keys whose time to live is over");
+            eprintln!(
+                "kvctl: left out {} whose time to live is over",
+                counted(expired, "key")
+            );
         }
         if has_unknown {
             eprintln!(

@@ -24,7 +24,7 @@ use self::source::Source;
 use self::writer::{Counts, Writer};
 use super::encryption::KeyFiles;
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{Outcome, Trouble, counted};
 use crate::output::{self, Format, progress};
 
 /// Set keys from JSON: the output of export, consul kv export or etcdctl get -w json
@@ -182,14 +182,14 @@ fn temporary_trouble(source: &io::Error) -> Trouble {
 fn report_left_out(counts: &Counts) {
     if counts.expired > 0 {
         eprintln!(
-            "kvctl: left out {} keys whose time to live is over",
-            counts.expired
+            "kvctl: left out {} whose time to live is over",
+            counted(counts.expired, "key")
         );
     }
     if counts.without_lease > 0 {
         eprintln!(
-            "kvctl: left out {} keys whose lease is not available; --ignore-leases makes them permanent keys",
-            counts.without_lease
+            "kvctl: left out {} whose lease is not available; --ignore-leases makes them permanent keys",
+            counted(counts.without_lease, "key")
         );
     }
 }
@@ -199,10 +199,13 @@ fn printed(format: Format, counts: &Counts) -> Vec<u8> {
         imported, skipped, ..
     } = *counts;
     match format {
-        Format::Text | Format::Table if skipped > 0 => {
-            format!("imported {imported} keys, skipped {skipped} existing keys\n").into_bytes()
-        }
-        Format::Text | Format::Table => format!("imported {imported} keys\n").into_bytes(),
+        Format::Text | Format::Table if skipped > 0 => format!(
+            "imported {}, skipped {}\n",
+            counted(imported, "key"),
+            counted(skipped, "existing key")
+        )
+        .into_bytes(),
+        Format::Text | Format::Table => format!("imported {}\n", counted(imported, "key")).into_bytes(),
         Format::Json => {
             let left_out = counts.expired + counts.without_lease;
             output::document(&json!({ "imported": imported, "skipped": skipped, "left_out": left_out }))

@@ -162,7 +162,7 @@ impl Survey {
                 eprintln!("repair: {}: {repair}", status.name);
             }
             if !is_of_another(status, self.cluster) {
-                infos.insert(status.name.to_string(), node.info.as_ref());
+                infos.entry(status.name.to_string()).or_insert(node.info.as_ref());
             }
         }
         self.limits.remarks().for_each(|remark| eprintln!("{remark}"));
@@ -256,11 +256,17 @@ fn members(found: &[Found]) -> BTreeMap<String, Member> {
         .collect()
 }
 
+/// Returns whether a node takes no part in its cluster. It can be a suspended copy of a member, with that member's name.
+fn stands_aside(status: &NodeStatus) -> bool {
+    status.role == RoleName::Learner && !status.ready
+}
+
 /// Returns the addresses of members that have neither answered nor been asked.
 fn unasked(found: &[Found], members: &BTreeMap<String, Member>, given: &[String]) -> Vec<String> {
     let answered: BTreeSet<String> = found
         .iter()
         .filter_map(|found| found.outcome.as_ref().ok())
+        .filter(|status| !stands_aside(status))
         .map(|status| status.name.to_string())
         .collect();
     let was_asked = |address: &str| found.iter().any(|found| found.address == address);
@@ -273,13 +279,14 @@ fn unasked(found: &[Found], members: &BTreeMap<String, Member>, given: &[String]
         .collect()
 }
 
-/// Merges several addresses of one node into one entry. Nodes that answered come first, sorted by name.
+/// Merges several addresses of one node into one entry. Nodes that answered come first, sorted by name, and a copy
+/// follows its original.
 fn once_per_node(found: Vec<Found>) -> Vec<Found> {
     let (mut answered, mut silent): (Vec<Found>, Vec<Found>) =
         found.into_iter().partition(|found| found.outcome.is_ok());
     let node = |found: &Found| {
         let status = found.outcome.as_ref().ok();
-        status.map(|status| (status.name.clone(), status.cluster))
+        status.map(|status| (status.name.clone(), status.cluster, stands_aside(status)))
     };
     answered.sort_by_key(node);
     answered.dedup_by_key(|found| node(found));

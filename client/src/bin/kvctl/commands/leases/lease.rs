@@ -8,7 +8,7 @@ use raftkv_client::{Client, Lease, LeaseId, LeaseState};
 use serde_json::{Map, Value, json};
 
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{Outcome, Trouble, counted};
 use crate::output::escape::escaped;
 use crate::output::table::Table;
 use crate::output::{self, Format, Printed};
@@ -170,7 +170,9 @@ fn renewed(format: Format, lease: Lease) -> Vec<u8> {
 
 fn revoked(format: Format, id: LeaseId, deleted: u64) -> Vec<u8> {
     match format {
-        Format::Text | Format::Table => format!("revoked, {deleted} keys deleted\n").into_bytes(),
+        Format::Text | Format::Table => {
+            format!("revoked, {} deleted\n", counted(deleted, "key")).into_bytes()
+        }
         Format::Json => output::document(&json!({ "id": id.to_string(), "deleted": deleted })),
     }
 }

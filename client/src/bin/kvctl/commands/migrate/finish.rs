@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use super::comparison::Comparison;
 use super::leases::Leases;
 use super::{Migration, MigrationError};
-use crate::outcome::Trouble;
+use crate::outcome::{Trouble, counted};
 use crate::output::progress;
 
 /// The records of etcd that have a lease, by key.
@@ -43,8 +43,9 @@ impl Migration {
         let own = self.destination.close().await?;
 
         eprintln!(
-            "kvctl: verified {keys} keys as of revision {verified} of etcd, and created {} leases",
-            ttls.len()
+            "kvctl: verified {} as of revision {verified} of etcd, and created {}",
+            counted(keys, "key"),
+            counted(ttls.len(), "lease")
         );
         eprintln!("kvctl: this cluster is at revision {own}, and the revisions of etcd count as compacted");
         eprintln!(

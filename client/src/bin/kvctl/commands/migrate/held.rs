@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::MigrationError;
 use super::users::EtcdUsers;
 use crate::connection::Options;
-use crate::outcome::Trouble;
+use crate::outcome::{Trouble, counted};
 
 /// Size of the changes in one command. The cluster applies them without a pause.
 const STEP_BYTES: usize = 1 << 20;
@@ -190,9 +190,9 @@ impl Held {
         self.set_leases(&ttls).await?;
         self.release().await?;
         eprintln!(
-            "kvctl: this cluster accepts writes again, after revision {} of etcd; {} leases got a time to live of {ABANDONED_TTL:?}",
+            "kvctl: this cluster accepts writes again, after revision {} of etcd; {} got a time to live of {ABANDONED_TTL:?}",
             self.revision,
-            ttls.len()
+            counted(ttls.len(), "lease")
         );
         if self.progress.verified.is_none() {
             eprintln!("kvctl: warning: the copy was not verified, and can lack keys");

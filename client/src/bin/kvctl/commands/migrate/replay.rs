@@ -21,7 +21,7 @@ use super::snapshot::Snapshot;
 use super::source::Source;
 use super::users::{self, Protection};
 use super::{MigrationError, REPORT_INTERVAL};
-use crate::outcome::Trouble;
+use crate::outcome::{Trouble, counted};
 use crate::output::progress;
 
 /// Silence of etcd after which the changed keys are compared.
@@ -239,7 +239,8 @@ impl<'a> Replayer<'a> {
         self.conclude(differing).await?;
         if is_first {
             eprintln!(
-                "kvctl: verified {keys} keys with their revisions, as of revision {}",
+                "kvctl: verified {} with their revisions, as of revision {}",
+                counted(keys, "key"),
                 self.held.revision
             );
         }
@@ -309,7 +310,10 @@ impl<'a> Replayer<'a> {
         self.held.release().await?;
         users::enable(&self.held.client, &self.held.progress).await?;
         let revision = self.held.revision;
-        eprintln!("kvctl: verified all keys as of revision {revision} of etcd, and created {granted} leases");
+        eprintln!(
+            "kvctl: verified all keys as of revision {revision} of etcd, and created {}",
+            counted(granted, "lease")
+        );
         eprintln!("kvctl: this cluster accepts writes, and continues after revision {revision}");
         eprintln!("kvctl: later revisions of etcd are not copied: keep all its clients away from it");
         Ok(())

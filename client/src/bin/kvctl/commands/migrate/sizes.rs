@@ -7,6 +7,7 @@ use super::source::Source;
 use crate::connection::Options;
 use crate::connection::each::ask_members;
 use crate::outcome::Trouble;
+use crate::output::escape::escaped;
 use crate::output::progress;
 
 /// Largest write that the etcd API of a node accepts if the node does not report it, in bytes.
@@ -86,7 +87,7 @@ impl Sizes {
 
     /// Returns whether a record can be copied, and prints any problem.
     pub(super) fn fits(&self, key: &[u8], value: &[u8]) -> bool {
-        let name = key[..key.len().min(SHOWN_KEY_BYTES)].escape_ascii();
+        let name = escaped(&key[..key.len().min(SHOWN_KEY_BYTES)]);
         let more = if key.len() > SHOWN_KEY_BYTES { "..." } else { "" };
         let bytes = key.len() + value.len();
         let advice = match key.len() <= self.limits.key_bytes && value.len() <= MAX_VALUE_BYTES {

@@ -15,6 +15,7 @@ use super::sizes::Sizes;
 use super::source::Source;
 use super::users::{self, EtcdUsers};
 use crate::outcome::Trouble;
+use crate::output::escape::escaped;
 use crate::output::progress;
 
 /// A snapshot whose changes the destination accepts.
@@ -57,7 +58,7 @@ impl Snapshot {
             let reason = format!(
                 "\"{}\" at revision {revision} in the history of etcd is too large for this cluster; compact etcd at \
                  a later revision",
-                key[..key.len().min(100)].escape_ascii()
+                escaped(&key[..key.len().min(100)])
             );
             return Err(MigrationError::NewRevisions(reason).into());
         }

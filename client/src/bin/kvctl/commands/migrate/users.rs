@@ -4,7 +4,7 @@ use raftkv_client::{AuthImport, Client, RuleSource};
 use serde::{Deserialize, Serialize};
 
 use super::held::Progress;
-use crate::outcome::Trouble;
+use crate::outcome::{Trouble, counted};
 
 /// The state of authentication in a snapshot.
 #[derive(Clone, Copy, Deserialize, Serialize)]
@@ -42,7 +42,11 @@ pub(super) async fn copy(client: &Client, wanted: AuthImport) -> Result<(), Trou
     let (users, roles) = (wanted.users.len(), wanted.roles.len());
     if users + roles > 0 {
         auth.import(wanted).await?;
-        eprintln!("kvctl: copied {users} users and {roles} roles");
+        eprintln!(
+            "kvctl: copied {} and {}",
+            counted(users, "user"),
+            counted(roles, "role")
+        );
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ use crate::outcome::Trouble;
 ///
 /// Example: kvctl auth setup --new-password-file root.password
 #[derive(Args, Debug)]
+#[command(mut_arg("no_password", |flag| flag.hide(true)))]
 pub(super) struct Setup {
     #[command(flatten)]
     password: NewPassword,

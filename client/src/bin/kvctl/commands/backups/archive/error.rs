@@ -11,7 +11,7 @@ use super::format::Name;
 use super::passes::Unclear;
 use super::plan::Unusable;
 use super::sealing::Refusal;
-use crate::outcome::{Exit, Trouble};
+use crate::outcome::{Exit, Trouble, counted};
 
 /// Advice for an archive without a usable point.
 pub(super) const NEW_BACKUP: &str =
@@ -40,7 +40,7 @@ pub(crate) enum ArchiveError {
     LockedFile { path: PathBuf, reason: Locked },
     #[error("{problem}. Its public key, which `age-keygen -y KEY_FILE` prints, is {keys}")]
     NeedsKey { problem: String, keys: String },
-    #[error("{count} files were checked only by their checksums, such as {name}: {reason}")]
+    #[error("only the checksums were checked of {}, such as {name}: {reason}", counted(*count, "file"))]
     Unchecked {
         count: usize,
         name: Name,

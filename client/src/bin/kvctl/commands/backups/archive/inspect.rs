@@ -20,7 +20,7 @@ use super::format::{Name, Trailer};
 use super::key_sets;
 use super::plan::{Point, Target, intervals};
 use super::storage::Storage;
-use crate::outcome::Trouble;
+use crate::outcome::{Trouble, counted};
 use crate::output::{self, Format, progress};
 
 /// Reads the catalog of the whole archive.
@@ -309,7 +309,9 @@ pub(super) fn verify_file(path: &Path, keys: &SecretKeys, format: Format) -> Res
     })?;
     output::write(&match format {
         Format::Json => output::document(&json!({ "revision": revision.0, "keys": keys })),
-        Format::Text | Format::Table => format!("intact: {keys} keys at revision {revision}\n").into_bytes(),
+        Format::Text | Format::Table => {
+            format!("intact: {} at revision {revision}\n", counted(keys, "key")).into_bytes()
+        }
     })
 }
 

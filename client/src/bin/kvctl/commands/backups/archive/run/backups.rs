@@ -19,7 +19,7 @@ use crate::commands::backups::archive::format::{self, Folder, Header, Name, Trai
 use crate::commands::backups::archive::key_sets;
 use crate::commands::backups::archive::sealing::Place;
 use crate::commands::backups::archive::storage::{PART_BYTES, Storage, Upload};
-use crate::outcome::Trouble;
+use crate::outcome::{Trouble, counted};
 use crate::output::progress;
 
 /// Longest pause after a failed backup. Each attempt makes a node flush its memory.
@@ -189,7 +189,10 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
         let keep_from_us = last.time_us.min(local_us).saturating_sub(microseconds(keep));
         match expire(self.storage, keep_from_us, last.time_us.max(local_us)).await {
             Ok(0) => {}
-            Ok(count) => say(&format!("deleted {count} files that no kept time needs")),
+            Ok(count) => say(&format!(
+                "deleted {} that no kept time needs",
+                counted(count, "file")
+            )),
             Err(trouble) => say(&format!("old files remain for now: {trouble}")),
         }
     }
