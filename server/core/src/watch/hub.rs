@@ -214,11 +214,7 @@ impl Hub {
         connection.watches.insert(id);
         match begin.start {
             Start::From(next) => {
-                out.push(Effect::Send {
-                    to: vec![id],
-                    part: empty_part(PartKind::Progress, Revision(next.0 - 1)),
-                    charged: 0,
-                });
+                out.push(start_confirmed(id, next));
                 self.move_to(id, next);
             }
             Start::Snapshot(_) => {
@@ -343,9 +339,14 @@ impl Hub {
         };
         let mut due = watch.last_sent.after(progress);
         if due <= now {
-            if matches!(watch.phase, Phase::Live) && has_room {
-                watch.last_sent = now;
-                notified.push(id);
+            match watch.phase {
+                Phase::Live if has_room => {
+                    watch.last_sent = now;
+                    notified.push(id);
+                }
+                // A client resumes after `through`, so the head would move the start of its watch back.
+                Phase::Future { next } if has_room => out.push(start_confirmed(id, next)),
+                Phase::Live | Phase::Future { .. } | Phase::CatchingUp { .. } | Phase::Snapshot(_) => {}
             }
             due = now.after(progress);
         }
@@ -548,6 +549,15 @@ pub(super) fn empty_part(kind: PartKind, through: Revision) -> WatchPart {
         kind,
         through,
         events: Vec::new(),
+    }
+}
+
+/// Tells a watch that it has everything before `next`.
+fn start_confirmed(id: WatchId, next: Revision) -> Effect {
+    Effect::Send {
+        to: vec![id],
+        part: empty_part(PartKind::Progress, Revision(next.0 - 1)),
+        charged: 0,
     }
 }
 

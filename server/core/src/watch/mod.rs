@@ -28,7 +28,8 @@
 //! - All events of one revision are in one part, so no client ever resumes within one.
 //! - The memory of a watch does not grow with its lag: it has a position, credit, and an entry in an index. A
 //!   snapshot is released if its watch reads no page for [`HubSettings::held_state_idle`].
-//! - `through` is never ahead of the events sent: only live watches receive progress.
+//! - `through` is never ahead of the events sent: only live watches receive the head as progress. A watch that waits
+//!   for a future revision receives the one before its start.
 //!
 //! # Files
 //! ```text

@@ -386,8 +386,11 @@ impl Watches {
         let Some(shared) = part.filter(|_| !is_lost) else {
             return Ok(Some(header));
         };
-        watch.next = Some(Revision(shared.part.through.0 + 1));
-        if !is_first && (shared.part.events.is_empty() || !watch.omits_all) {
+        let next = Some(Revision(shared.part.through.0 + 1));
+        // In etcd a watch reports no progress before its start, because the header would name a future revision.
+        let is_waiting =
+            std::mem::replace(&mut watch.next, next) == next && shared.part.through > header.revision;
+        if !is_first && !is_waiting && (shared.part.events.is_empty() || !watch.omits_all) {
             watch.respond(header, shared, &mut self.unsent);
         }
         Ok(None)

@@ -292,3 +292,26 @@ fn watches_of_a_stream_begin_together_and_are_answered_in_order() {
     assert!(!deadline.has_passed());
     wait_for_metric(&cluster, "raftkv_watches 0");
 }
+
+#[test]
+fn only_a_native_watch_gets_progress_before_its_start() {
+    let cluster = crate::start_nodes_with(1, &["--watch-progress-notify-interval=100ms"]);
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        let start = etcd.put("a", "").await + 3;
+        let create = WatchCreateRequest {
+            progress_notify: true,
+            ..from(start)
+        };
+        let mut stream = etcd.watch(create).await;
+        let path = format!("/v1/watch?prefix=k&start_revision={start}&progress_ms=100");
+        let native = raftkv_harness::agent().get(cluster.url(0, &path)).call().unwrap();
+        let lines = std::io::BufRead::lines(std::io::BufReader::new(native.into_body().into_reader()));
+        let ids = lines.map(Result::unwrap).filter(|line| line.starts_with("id: "));
+        for id in ids.take(4) {
+            assert!(id.ends_with(&format!(".{}", start - 1)), "{id}");
+        }
+        let early = tokio::time::timeout(Duration::from_millis(100), next(&mut stream)).await;
+        assert!(early.is_err(), "{early:?}");
+    });
+}

@@ -192,6 +192,22 @@ fn progress_is_reported_to_an_idle_watch() {
 }
 
 #[test]
+fn a_watch_of_a_future_revision_gets_progress_that_keeps_its_start() {
+    let mut world = world();
+    let quiet = WatchRequest {
+        progress_ms: Some(500),
+        ..request(KeySpan::all())
+    };
+    let id = world.begin(1, quiet, Start::From(Revision(9)));
+    for _ in 0..2 {
+        world.now = world.hub.next_tick();
+        world.act(|hub, now, out| hub.tick(now, out));
+    }
+    assert_eq!(world.clients[&id].parts, [PartKind::Progress; 3]);
+    assert_eq!(world.clients[&id].next, 9);
+}
+
+#[test]
 fn a_snapshot_comes_in_pages_and_then_every_change_of_it() {
     let mut world = world();
     for key in 0..25 {
