@@ -256,8 +256,21 @@ END
     stop_all
 }
 
+keys_of_the_api_v2_are_named() {
+    ETCD_ENABLE_V2=true ETCD_SNAPSHOT_COUNT=5 start_cluster etcd 1 old
+    local keys=http://${address[old1]}/v2/keys key
+    # The first keys are in a snapshot file, and the last changes only in the log.
+    for key in a/{1..8} gone; do prints '*"action":"set"*' curl -sSf -X PUT "$keys/$key" -d value=1; done
+    prints '*"action":"delete"*' curl -sSf -X DELETE "$keys/gone"
+    stop_all TERM
+    swap old1
+    logs old1 'omits the keys of the API v2'
+    logs old1 '/a/1, /a/2, /a/3, /a/4, /a/5, /a/6, /a/7, /a/8"'
+    stop_all
+}
+
 check a_promoted_member_votes_and_its_etcd_is_awaited a_member_that_never_started_blocks_nobody_and_joins_later \
     two_of_three_restored_members_begin a_lost_member_is_given_up_but_no_majority different_data_is_outvoted \
     a_member_with_the_alarm_corrupt_is_not_the_source requests_that_an_alarm_has_refused_have_no_effect \
     changes_of_users_in_the_log_decide_about_later_writes a_lease_continues_at_its_checkpoint \
-    data_beyond_the_limits_is_refused_before_the_meeting_or_omitted
+    data_beyond_the_limits_is_refused_before_the_meeting_or_omitted keys_of_the_api_v2_are_named

@@ -19,7 +19,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::log::{self, ENTRY, Entry, MemberChange, Record, SNAPSHOT, STATE};
-use crate::{Database, Member, schema};
+use crate::{Database, Member, schema, version2};
 
 /// The members of a cluster, as one of them knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,6 +34,9 @@ pub struct Cluster {
     pub leaving: Vec<Member>,
     /// The members whose removal is known to be committed.
     pub removed: Vec<u64>,
+    /// The keys of the API v2 that may exist. That store also has the members, so one pass finds both.
+    #[doc(hidden)]
+    pub v2_keys: BTreeSet<String>,
 }
 
 /// Protobuf in the log and in a snapshot, JSON in the database.
@@ -136,6 +139,7 @@ struct Context {
 enum Event {
     Change(MemberChange),
     Start(u64, Attributes),
+    Write(version2::Write),
 }
 
 /// The membership according to the log.
@@ -168,7 +172,8 @@ impl History {
                 // A new leader overwrites entries that were not committed.
                 while self.events.pop_if(|(index, ..)| *index >= entry.index).is_some() {}
                 let event = match entry.kind {
-                    0 => start_in(entry.data),
+                    0 => start_in(entry.data.clone())
+                        .or_else(|| version2::Write::of(entry.data).map(Event::Write)),
                     _ => Some(Event::Change(MemberChange::decode(entry.data)?)),
                 };
                 self.events
@@ -239,6 +244,7 @@ struct State {
     index: u64,
     members: BTreeMap<u64, Member>,
     removed: BTreeSet<u64>,
+    v2_keys: BTreeSet<String>,
 }
 
 impl State {
@@ -253,6 +259,7 @@ impl State {
             index: stored.applied,
             members,
             removed: stored.removed.iter().copied().collect(),
+            v2_keys: BTreeSet::new(),
         }
     }
 
@@ -290,6 +297,7 @@ impl State {
             .flatten();
         Ok(Some(State {
             index: mark.index,
+            v2_keys: version2::keys_in(&store),
             members: configuration.ids().into_iter().map(member).collect(),
             removed: removed
                 .filter_map(|(id, _)| u64::from_str_radix(id, 16).ok())
@@ -403,6 +411,7 @@ impl Cluster {
                         (member.name, member.client_urls) = (attributes.name, attributes.client_urls);
                     }
                 }
+                Event::Write(write) => write.apply(index, &mut state.v2_keys),
                 Event::Change(_) | Event::Start(..) => {}
             }
         }
@@ -416,6 +425,7 @@ impl Cluster {
             configurations,
             leaving,
             removed: state.removed.into_iter().collect(),
+            v2_keys: state.v2_keys,
         })
     }
 }

@@ -8,6 +8,7 @@
 //! log.rs        reads the write-ahead log, which can be ahead of the database
 //! entry.rs      the request in an entry of the log
 //! cluster.rs    finds the members that etcd would use
+//! version2.rs   finds the keys of the API v2
 //! snapshot.rs   writes a snapshot
 //! ```
 //! Damage is reported as [`io::ErrorKind::InvalidData`], with its cause.
@@ -23,6 +24,7 @@ mod schema;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod version2;
 
 use std::io;
 

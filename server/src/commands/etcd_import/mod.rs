@@ -32,6 +32,7 @@ use super::restore::{self, NewFiles};
 use crate::config::{EtcdSettings, HostPort, InvalidAddress};
 use crate::disk::RealDisk;
 use crate::error::ServerError;
+use crate::logging::excerpt;
 use crate::startup::ServerSettings;
 use crate::store::history::History;
 use crate::transport::Tls;
@@ -42,6 +43,9 @@ pub(super) use loading::Source;
 use loading::unusable;
 use meeting::Report;
 use members::Plan;
+
+/// Number of omitted keys of the API v2 that the log names.
+const NAMED_V2_KEYS: usize = 20;
 
 /// The part that the other members of etcd's cluster have in an import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +126,7 @@ impl EtcdFiles {
         }
         let cluster =
             Cluster::read(&snapshots, &self.log, &mut source.database).map_err(unusable(&self.log))?;
+        warn_of_version_2(&cluster);
         let plan = Plan::new(
             (own, cluster),
             &source.corrupt_members()?,
@@ -187,6 +192,17 @@ impl EtcdFiles {
 
     fn refusal(&self, problem: String) -> ServerError {
         unusable(&self.member)(io::Error::other(problem))
+    }
+}
+
+fn warn_of_version_2(cluster: &Cluster) {
+    if !cluster.v2_keys.is_empty() {
+        let first: Vec<_> = cluster.v2_keys.iter().take(NAMED_V2_KEYS).map(excerpt).collect();
+        tracing::warn!(
+            keys = cluster.v2_keys.len(),
+            first = first.join(", "),
+            "the import omits the keys of the API v2, which raftkv does not serve; they stay in the files of etcd"
+        );
     }
 }
 
