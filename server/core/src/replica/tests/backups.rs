@@ -116,9 +116,9 @@ fn few_are_held_and_none_that_nobody_reads() {
         Some(ErrorCode::BadRequest)
     );
 
-    cluster.run_for(Duration::from_secs(40));
+    cluster.run_for(Duration::from_secs(8 * 60));
     piece(go_on(&mut cluster, 0, &places[1]));
-    cluster.run_for(Duration::from_secs(40));
+    cluster.run_for(Duration::from_secs(8 * 60));
     assert_eq!(
         code(&go_on(&mut cluster, 0, &places[0])),
         Some(ErrorCode::BadRequest)
@@ -135,8 +135,11 @@ fn operators_learn_whether_a_backup_was_read_to_its_end() {
     let mut cluster = Cluster::ready(36);
     assert!(cluster.call(0, put("k", "v")).outcome.is_ok());
     file(&mut cluster, 0);
-    begin(&mut cluster, 0).next.expect("parts follow");
-    cluster.run_for(Duration::from_secs(61));
+    let place = begin(&mut cluster, 0).next.expect("parts follow");
+    cluster.run_for(Duration::from_secs(180));
+    let after_a_pause = piece(go_on(&mut cluster, 0, &place));
+    after_a_pause.next.expect("parts follow");
+    cluster.run_for(Duration::from_secs(15 * 60 + 1));
     let reported = cluster
         .log_events
         .iter()

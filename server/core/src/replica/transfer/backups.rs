@@ -23,8 +23,10 @@ use crate::store::snapshot::{Position, backup_title_at, part_for_client, positio
 
 /// Maximum number of backups at the same time.
 const MOST_BACKUPS: usize = 2;
-/// Idle time after which a backup is closed.
-const UNUSED_FOR: Duration = Duration::from_secs(60);
+/// Idle time after which a backup is closed. Its reader can be a pipe that pauses.
+const UNUSED_FOR: Duration = Duration::from_secs(15 * 60);
+/// Time for which the last part can be requested again.
+const COMPLETE_FOR: Duration = Duration::from_secs(60);
 /// Idle time after which a backup is closed in favour of a new one. An active reader requests the next part
 /// much sooner.
 const YIELDS_AFTER: Duration = Duration::from_secs(5);
@@ -47,7 +49,10 @@ struct Backup {
 impl Backup {
     /// Time at which the backup can be closed, if no further part is requested.
     fn unused_at(&self) -> Time {
-        self.asked_at.after(UNUSED_FOR)
+        self.asked_at.after(match self.stage {
+            Stage::Complete => COMPLETE_FOR,
+            Stage::Flushing(_) | Stage::Opening | Stage::Held => UNUSED_FOR,
+        })
     }
 
     /// Closes the snapshot.
