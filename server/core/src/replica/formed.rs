@@ -29,10 +29,11 @@
 //! apply.rs           carries out a `Ready` of the consensus core
 //! repairing.rs       the start and the end of a repair
 //! pause_detector.rs  time in which the process did not run
-//! status.rs          readiness; statistics.rs has the numbers for monitoring
+//! status.rs          readiness; statistics.rs and alarms.rs are for monitoring
 //! invariants.rs      what holds after each poll
 //! ```
 
+pub(super) mod alarms;
 mod apply;
 mod invariants;
 mod pause_detector;

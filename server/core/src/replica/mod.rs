@@ -68,6 +68,7 @@ mod writing;
 
 /// The items of [`crate::internal`].
 pub(crate) mod unstable {
+    pub use crate::replica::formed::alarms::Alarms;
     pub use crate::replica::interface::{Found, Handled, Input, Replica, Start};
     pub use crate::replica::shared::mode::{Mode, Outage};
     pub use crate::replica::shared::outbox::ReadOptions;

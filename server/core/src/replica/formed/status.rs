@@ -19,7 +19,7 @@ impl Formed {
         let ready = shortage.is_none() && obstacle.is_none() && !backlog.prevents_readiness(role);
         let main = obstacle
             .or_else(|| backlog.delay_explanation())
-            .or_else(|| core.space.lack_of_voters())
+            .or_else(|| Some(self.peers.lack_of_room(core, now)?.explanation()))
             .or_else(|| hindrance(core))
             .or_else(|| backlog.explanation());
         let problems = [

@@ -8,6 +8,7 @@ use raftkv_raft::{self as raft, Time};
 
 use super::{Phase, Replica};
 use crate::replica::formed::Formed;
+use crate::replica::formed::alarms::Alarms;
 use crate::replica::forming::rejoin::Progress;
 use crate::replica::shared::mode::{Mode, Outage, SHUTTING_DOWN};
 use crate::replica::types::config::ReplicaSettings;
@@ -91,6 +92,12 @@ impl Replica {
     pub fn warnings(&self, now: Time) -> Vec<Warning> {
         let own = self.formed().into_iter().flat_map(|formed| formed.warnings(now));
         own.chain(self.reported.current(now)).collect()
+    }
+
+    /// The members with a nearly full disk or with other data.
+    #[must_use]
+    pub fn alarms(&self, now: Time) -> Alarms {
+        self.formed().map(|formed| formed.alarms(now)).unwrap_or_default()
     }
 
     /// The applied state, after a poll, if a watch can begin there without asking the leader. That state may lag, but

@@ -55,6 +55,10 @@ impl Rooms {
         self.report(now, node).is_some_and(|report| !report.is_low)
     }
 
+    fn has_low_member(&self, now: Time) -> bool {
+        self.0.keys().any(|node| self.is_low(now, *node))
+    }
+
     /// Describes the lack of a quorum with room. A voter without a report counts as having room.
     fn lack(&self, core: &Core, now: Time) -> Option<Lack> {
         let voters = core.raft.configuration();
@@ -97,10 +101,11 @@ impl Rooms {
     }
 }
 
-/// Returns whether a member answers this leader. Before its first answer in this term, any recent message counts.
+/// Returns whether a member answers this leader. Before its first answer in this term, and at a node that does not
+/// lead, any recent message counts.
 fn answers(core: &Core, now: Time, node: raft::NodeId) -> bool {
     let identity = NodeId(node.0);
-    let is_new = core.raft.progress(node).is_some_and(|it| it.last_heard.is_none());
+    let is_new = core.raft.progress(node).is_none_or(|it| it.last_heard.is_none());
     let heard = core.presences.last_heard(identity);
     core.is_alive(now, identity) || (is_new && heard.is_some_and(|heard| now.since(heard) < ALIVE))
 }
@@ -136,11 +141,22 @@ impl Peers {
         }
     }
 
+    /// Returns whether another member has reported a nearly full disk.
+    pub(in crate::replica) fn is_low(&self, now: Time, node: raft::NodeId) -> bool {
+        self.relief.rooms.is_low(now, node)
+    }
+
+    /// The reason why the leader refuses puts for the disks of other members. Each member gets the reports from which
+    /// the leader decides that.
+    pub(in crate::replica) fn lack_of_room(&self, core: &Core, now: Time) -> Option<Lack> {
+        let rooms = &self.relief.rooms;
+        rooms.has_low_member(now).then(|| rooms.lack(core, now))?
+    }
+
     /// Acts on the reports, if this node leads. Its LSM store holds the entries up to `flushed`.
     pub(in crate::replica) fn follow_rooms(&mut self, core: &mut Core, now: Time, flushed: Index) {
         let rooms = &mut self.relief.rooms;
-        let has_low_member = rooms.0.keys().any(|node| rooms.is_low(now, *node));
-        let acts = has_low_member && core.raft.role() == RoleName::Leader;
+        let acts = rooms.has_low_member(now) && core.raft.role() == RoleName::Leader;
         if !acts || mutant("puts_ignore_the_disks_of_followers") {
             rooms.0.values_mut().for_each(|report| report.behind = None);
             return core.space.follow_voters(now, None);

@@ -57,6 +57,21 @@ pub(crate) struct Lack {
     pub(crate) is_due_to_silence: bool,
 }
 
+impl Lack {
+    /// Names the voters for whose disks puts are refused, and the cure.
+    pub(crate) fn explanation(&self) -> String {
+        let start = match self.is_due_to_silence {
+            true => ", or start the voters that do not answer",
+            false => "",
+        };
+        format!(
+            "puts are refused, because no majority of the voters has room for them. Nearly full disks: {}. Reads \
+             and deletes still work. Free disk space there or delete keys{start}",
+            self.names
+        )
+    }
+}
+
 /// The disks of the voters, as their leader sees them.
 #[derive(Clone, Debug, Default)]
 struct Voters {
@@ -147,16 +162,7 @@ impl Space {
 
     /// Names the voters for whose disks this leader refuses puts, and the cure.
     pub(crate) fn lack_of_voters(&self) -> Option<String> {
-        let (lack, _) = self.voters.lack.as_ref()?;
-        let start = match lack.is_due_to_silence {
-            true => ", or start the voters that do not answer",
-            false => "",
-        };
-        Some(format!(
-            "puts are refused, because no majority of the voters has room for them. Nearly full disks: {}. Reads \
-             and deletes still work. Free disk space there or delete keys{start}",
-            lack.names
-        ))
+        self.voters.lack.as_ref().map(|(lack, _)| lack.explanation())
     }
 
     /// Records that a put was accepted.

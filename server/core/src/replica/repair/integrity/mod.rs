@@ -37,6 +37,11 @@ impl Integrity {
         self.scrub.status()
     }
 
+    /// Returns whether a member has reported another state than that of this node.
+    pub(crate) fn differs(&self, member: raftkv_raft::NodeId) -> bool {
+        self.divergence.odd().any(|(node, ..)| node == member)
+    }
+
     /// Warns of members with other data, and of the damage that the last check of the files has found.
     pub(crate) fn warnings(&self, core: &Core) -> Vec<Warning> {
         let differing = self.divergence.odd().filter_map(|(node, ..)| {
