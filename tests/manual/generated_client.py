@@ -10,20 +10,10 @@ from itertools import islice
 import httpx
 import schemathesis
 from raftkv_api import Client
-from raftkv_api.api.default import (
-    delete_v1_kv,
-    delete_v1_leases_id,
-    get_get,
-    get_status,
-    get_v1_history,
-    get_v1_kv,
-    get_v1_watch,
-    post_set,
-    post_v1_leases,
-    post_v1_leases_id_renew,
-    post_v1_txn,
-    post_v1_undo,
-)
+from raftkv_api.api.history import get_history, undo as run_undo
+from raftkv_api.api.keys import delete_range, get_key, list_keys, run_transaction, set_key, watch
+from raftkv_api.api.leases import grant_lease, renew_lease, revoke_lease
+from raftkv_api.api.node import get_status
 from raftkv_api.models import Compare, Grant, Operation, OperationPut, Set, Txn, Undo
 
 url = sys.argv[1]
@@ -40,19 +30,19 @@ client = Client(url, httpx_args={"event_hooks": {"response": [validate]}})
 
 
 def put(**fields):
-    return post_set.sync(client=client, body=Set(**fields))
+    return set_key.sync(client=client, body=Set(**fields))
 
 
 def get(key):
-    return get_get.sync(client=client, key=key)
+    return get_key.sync(client=client, key=key)
 
 
 def listing(prefix):
-    return {record.key: record.value for record in get_v1_kv.sync(client=client, prefix=prefix).kvs}
+    return {record.key: record.value for record in list_keys.sync(client=client, prefix=prefix).kvs}
 
 
 def grant():
-    return post_v1_leases.sync(client=client, body=Grant(ttl_seconds=600)).id
+    return grant_lease.sync(client=client, body=Grant(ttl_seconds=600)).id
 
 
 def keys():
@@ -68,14 +58,14 @@ def keys():
 def leases():
     lease = grant()
     assert put(key="workers/anna", value="10.0.0.7", lease=lease).revision == 5
-    assert post_v1_leases_id_renew.sync(lease, client=client).ttl_seconds == 600
-    assert delete_v1_leases_id.sync(lease, client=client).deleted == 1
+    assert renew_lease.sync(lease, client=client).ttl_seconds == 600
+    assert revoke_lease.sync(lease, client=client).deleted == 1
     assert get("workers/anna").code == "key_not_found"
 
 
 def watches():
     # The generated function waits for the end of the answer, so only its request is used.
-    request = get_v1_watch._get_kwargs(prefix="app/", start_revision=7)
+    request = watch._get_kwargs(prefix="app/", start_revision=7)
     with client.get_httpx_client().stream(**request) as stream:
         assert put(key="app/colour", value="yellow").revision == 7
         data = (json.loads(line.removeprefix("data: ")) for line in stream.iter_lines() if line.startswith("data: "))
@@ -91,19 +81,19 @@ def locks():
         compare=[Compare(key=f"report/{lease}", create_revision=token)],
         then=[Operation(put=OperationPut(key="app/report", value="done"))],
     )
-    assert post_v1_txn.sync(client=client, body=guarded).succeeded
-    delete_v1_leases_id.sync(lease, client=client)
-    assert not post_v1_txn.sync(client=client, body=guarded).succeeded
+    assert run_transaction.sync(client=client, body=guarded).succeeded
+    revoke_lease.sync(lease, client=client)
+    assert not run_transaction.sync(client=client, body=guarded).succeeded
 
 
 def undo():
     before = listing("app/")
-    deletion = delete_v1_kv.sync(client=client, prefix="app/")
+    deletion = delete_range.sync(client=client, prefix="app/")
     assert deletion.deleted == 3
-    changes = get_v1_history.sync(client=client, key="app/colour", limit=2).changes
+    changes = get_history.sync(client=client, key="app/colour", limit=2).changes
     assert changes[0].deleted and changes[1].value == "yellow"
     back = Undo(prefix="app/", to_revision=deletion.revision - 1, apply=True)
-    assert post_v1_undo.sync(client=client, body=back).restored == 3
+    assert run_undo.sync(client=client, body=back).restored == 3
     assert listing("app/") == before
 
 

@@ -24,6 +24,9 @@ use super::parameter::Parameter;
 
 /// One call.
 struct Call {
+    /// The tag and the id of its operation, after which generators name modules and functions. They never change.
+    group: &'static str,
+    name: &'static str,
     method: Method,
     /// The path as the router reads it: `{*key}` matches the rest of the path.
     path: &'static str,

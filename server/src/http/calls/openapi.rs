@@ -87,7 +87,10 @@ fn method(method: Method) -> HttpMethod {
 }
 
 fn operation(call: &Call, schemas: &mut Schemas) -> OperationBuilder {
-    let mut operation = OperationBuilder::new().summary(Some(call.about));
+    let mut operation = OperationBuilder::new()
+        .operation_id(Some(call.name))
+        .tag(call.group)
+        .summary(Some(call.about));
     for name in path_parameters(call.path) {
         let path = ParameterBuilder::new().name(name).parameter_in(ParameterIn::Path);
         let schema = plain(Type::String, "Percent-encoded.");
@@ -220,6 +223,19 @@ mod tests {
                 .collect();
             assert_eq!(named, expected, "{method} {path}");
         }
+    }
+
+    #[test]
+    fn each_operation_has_an_id_of_its_own_and_a_tag() {
+        let description = description();
+        let paths = description["paths"].as_object().expect("paths").values();
+        let operations = paths.flat_map(|path| path.as_object().expect("operations").values());
+        let tagged = operations.filter(|operation| operation["tags"][0].is_string());
+        let ids: BTreeSet<_> = tagged
+            .filter_map(|operation| operation["operationId"].as_str())
+            .collect();
+        assert_eq!(ids.len(), CALLS.len());
+        assert_eq!(description["paths"]["/get"]["get"]["operationId"], "get_key");
     }
 
     #[test]

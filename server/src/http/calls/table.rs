@@ -31,8 +31,15 @@ static LAST_EVENT_ID: RequestHeader = RequestHeader {
 };
 
 /// A call with default values for the other fields.
-const fn call(method: Method, path: &'static str, about: &'static str) -> Call {
+const fn call(
+    (group, name): (&'static str, &'static str),
+    method: Method,
+    path: &'static str,
+    about: &'static str,
+) -> Call {
     Call {
+        group,
+        name,
         method,
         path,
         about,
@@ -49,31 +56,42 @@ pub(super) static CALLS: &[Call] = &[
         parameters: &handlers::GET,
         answers: Content::Json(doc::Found::schema),
         handler: || get(handlers::get_key),
-        ..call(Method::Get, "/get", "Reads a key.")
+        ..call(("keys", "get_key"), Method::Get, "/get", "Reads a key.")
     },
     Call {
         headers: &[&IDEMPOTENCY_KEY],
         takes: Content::Json(doc::Set::schema),
         answers: Content::Json(doc::Written::schema),
         handler: || post(handlers::set_key),
-        ..call(Method::Post, "/set", "Sets a key.")
+        ..call(("keys", "set_key"), Method::Post, "/set", "Sets a key.")
     },
     Call {
         parameters: &handlers::DELETE,
         headers: &[&IDEMPOTENCY_KEY],
         answers: Content::Json(doc::Deleted::schema),
         handler: || delete(handlers::delete_key),
-        ..call(Method::Delete, "/delete", "Deletes a key.")
+        ..call(
+            ("keys", "delete_key"),
+            Method::Delete,
+            "/delete",
+            "Deletes a key.",
+        )
     },
     Call {
         answers: Content::Json(doc::Status::schema),
         handler: || get(handlers::status),
-        ..call(Method::Get, "/status", "The state of this node, and the members.")
+        ..call(
+            ("node", "get_status"),
+            Method::Get,
+            "/status",
+            "The state of this node, and the members.",
+        )
     },
     Call {
         answers: Content::Json(doc::Identity::schema),
         handler: || get(authentication::whoami),
         ..call(
+            ("users", "get_identity"),
             Method::Get,
             authentication::WHOAMI,
             "The name and the permissions of the client.",
@@ -85,9 +103,10 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::JsonOrLines(doc::Listing::schema),
         handler: || get(list::list),
         ..call(
+            ("keys", "list_keys"),
             Method::Get,
             "/v1/kv",
-            "Lists keys at one revision: a page if limit or cursor is given, otherwise all keys as a stream.",
+            "Lists keys at one revision: a page if limit or cursor is given, otherwise all keys as a stream, which breaks off if it fails.",
         )
     },
     Call {
@@ -96,6 +115,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::DeletedRange::schema),
         handler: || delete(list::delete),
         ..call(
+            ("keys", "delete_range"),
             Method::Delete,
             "/v1/kv",
             "Deletes all keys of a range in one transaction.",
@@ -106,9 +126,10 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::Usage::schema),
         handler: || get(list::usage::read),
         ..call(
+            ("keys", "get_usage"),
             Method::Get,
             "/v1/usage",
-            "Counts keys and bytes of each folder below a prefix. If a long count fails, its document is an error despite the status 200.",
+            "Counts keys and bytes of each folder below a prefix. If a long count fails, the transfer breaks off.",
         )
     },
     Call {
@@ -117,6 +138,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Octets,
         handler: || get(kv::read),
         ..call(
+            ("keys", "get_value"),
             Method::Get,
             "/v1/kv/{*key}",
             "Reads a key. The body is the value. The header fields are ETag, Raftkv-Create-Revision, Raftkv-Mod-Revision, Raftkv-Version and, with a lease, Raftkv-Lease.",
@@ -128,14 +150,24 @@ pub(super) static CALLS: &[Call] = &[
         takes: Content::Octets,
         answers: Content::Json(doc::Written::schema),
         handler: || put(kv::put),
-        ..call(Method::Put, "/v1/kv/{*key}", "Sets a key. The body is the value.")
+        ..call(
+            ("keys", "put_value"),
+            Method::Put,
+            "/v1/kv/{*key}",
+            "Sets a key. The body is the value.",
+        )
     },
     Call {
         parameters: &kv::DELETE,
         headers: &[&IF_MATCH, &IDEMPOTENCY_KEY],
         answers: Content::Json(doc::Deleted::schema),
         handler: || delete(kv::delete),
-        ..call(Method::Delete, "/v1/kv/{*key}", "Deletes a key.")
+        ..call(
+            ("keys", "delete_value"),
+            Method::Delete,
+            "/v1/kv/{*key}",
+            "Deletes a key.",
+        )
     },
     Call {
         headers: &[&IDEMPOTENCY_KEY],
@@ -143,6 +175,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::TxnResult::schema),
         handler: || post(txn::txn),
         ..call(
+            ("keys", "run_transaction"),
             Method::Post,
             "/v1/txn",
             "Checks conditions, then executes one of two lists of operations atomically.",
@@ -154,6 +187,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::Incremented::schema),
         handler: || post(txn::increment),
         ..call(
+            ("keys", "increment"),
             Method::Post,
             "/v1/increment",
             "Adds to a number. A key that does not exist counts as 0.",
@@ -164,6 +198,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::history::History::schema),
         handler: || get(history::history),
         ..call(
+            ("history", "get_history"),
             Method::Get,
             "/v1/history",
             "Lists the changes of a key in pages, newest first.",
@@ -174,6 +209,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::history::Diff::schema),
         handler: || get(history::diff),
         ..call(
+            ("history", "get_diff"),
             Method::Get,
             "/v1/diff",
             "Lists the keys that differ between two revisions, in pages.",
@@ -184,6 +220,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::history::Undone::schema),
         handler: || post(history::undo),
         ..call(
+            ("history", "undo"),
             Method::Post,
             "/v1/undo",
             "Puts one page of keys back to an earlier revision. A dry run without apply.",
@@ -193,19 +230,30 @@ pub(super) static CALLS: &[Call] = &[
         parameters: &leases::LIST,
         answers: Content::Json(doc::Leases::schema),
         handler: || get(leases::list),
-        ..call(Method::Get, "/v1/leases", "Lists leases in pages.")
+        ..call(
+            ("leases", "list_leases"),
+            Method::Get,
+            "/v1/leases",
+            "Lists leases in pages.",
+        )
     },
     Call {
         headers: &[&IDEMPOTENCY_KEY],
         takes: Content::Json(doc::Grant::schema),
         answers: Content::Json(doc::LeaseTtl::schema),
         handler: || post(leases::grant),
-        ..call(Method::Post, "/v1/leases", "Grants a lease.")
+        ..call(
+            ("leases", "grant_lease"),
+            Method::Post,
+            "/v1/leases",
+            "Grants a lease.",
+        )
     },
     Call {
         answers: Content::Json(doc::Lease::schema),
         handler: || get(leases::one),
         ..call(
+            ("leases", "get_lease"),
             Method::Get,
             "/v1/leases/{id}",
             "A lease and the keys attached to it.",
@@ -215,6 +263,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::Revoked::schema),
         handler: || delete(leases::revoke),
         ..call(
+            ("leases", "revoke_lease"),
             Method::Delete,
             "/v1/leases/{id}",
             "Revokes a lease and deletes its keys.",
@@ -224,6 +273,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::LeaseTtl::schema),
         handler: || post(leases::renew),
         ..call(
+            ("leases", "renew_lease"),
             Method::Post,
             "/v1/leases/{id}/renew",
             "Renews a lease for its full time to live.",
@@ -233,6 +283,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::Cluster::schema),
         handler: || get(cluster::read),
         ..call(
+            ("cluster", "get_cluster"),
             Method::Get,
             "/v1/cluster",
             "Status and metrics of all members, collected by this node.",
@@ -241,19 +292,30 @@ pub(super) static CALLS: &[Call] = &[
     Call {
         answers: Content::Json(doc::Members::schema),
         handler: || get(members::list),
-        ..call(Method::Get, "/v1/members", "Lists the members.")
+        ..call(
+            ("cluster", "list_members"),
+            Method::Get,
+            "/v1/members",
+            "Lists the members.",
+        )
     },
     Call {
         takes: Content::Json(doc::AddMember::schema),
         answers: Content::Json(doc::Members::schema),
         handler: || post(members::add),
-        ..call(Method::Post, "/v1/members", "Adds a node that asks to join.")
+        ..call(
+            ("cluster", "add_member"),
+            Method::Post,
+            "/v1/members",
+            "Adds a node that asks to join.",
+        )
     },
     Call {
         takes: Content::Json(doc::TransferLeader::schema),
         answers: Content::Json(doc::Members::schema),
         handler: || post(members::transfer_leader),
         ..call(
+            ("cluster", "transfer_leader"),
             Method::Post,
             "/v1/members/transfer-leader",
             "Transfers leadership.",
@@ -263,13 +325,19 @@ pub(super) static CALLS: &[Call] = &[
         parameters: &[&parameter::FORCE],
         answers: Content::Json(doc::Members::schema),
         handler: || delete(members::remove),
-        ..call(Method::Delete, "/v1/members/{name}", "Removes a member.")
+        ..call(
+            ("cluster", "remove_member"),
+            Method::Delete,
+            "/v1/members/{name}",
+            "Removes a member.",
+        )
     },
     Call {
         parameters: &[&parameter::FORCE],
         answers: Content::Json(doc::Members::schema),
         handler: || post(members::promote),
         ..call(
+            ("cluster", "promote_member"),
             Method::Post,
             "/v1/members/{name}/promote",
             "Promotes a learner to voter.",
@@ -280,6 +348,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::Members::schema),
         handler: || post(members::replace),
         ..call(
+            ("cluster", "replace_member"),
             Method::Post,
             "/v1/members/{name}/replace",
             "Replaces a member that lost its data by the node of the same name that asks to join.",
@@ -290,6 +359,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::top::Top::schema),
         handler: || get(top::read),
         ..call(
+            ("limits", "get_top"),
             Method::Get,
             "/v1/top",
             "The heaviest users, addresses or prefixes of the whole cluster during the next second. For administrators.",
@@ -300,6 +370,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::users::AuthChanged::schema),
         handler: || post(users::change_password),
         ..call(
+            ("users", "change_own_password"),
             Method::Post,
             users::OWN_PASSWORD,
             "Changes the password of the client's own user, and ends the user's logins by password.",
@@ -309,6 +380,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::users::UserList::schema),
         handler: || get(users::list_users),
         ..call(
+            ("users", "list_users"),
             Method::Get,
             users::USERS,
             "Lists the users with their roles. For administrators.",
@@ -319,6 +391,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::users::AuthChanged::schema),
         handler: || post(users::set_password),
         ..call(
+            ("users", "set_password"),
             Method::Post,
             users::ANY_PASSWORD,
             "Sets or removes the password of a user, and ends the user's logins by password. For administrators.",
@@ -328,6 +401,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::users::RoleList::schema),
         handler: || get(users::list_roles),
         ..call(
+            ("users", "list_roles"),
             Method::Get,
             users::ROLES,
             "Lists the roles with their permissions. For administrators.",
@@ -337,6 +411,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::users::TokenList::schema),
         handler: || get(users::list_tokens),
         ..call(
+            ("users", "list_tokens"),
             Method::Get,
             users::TOKENS,
             "Lists the named tokens without their secrets. For administrators.",
@@ -347,6 +422,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::users::IssuedToken::schema),
         handler: || post(users::issue_token),
         ..call(
+            ("users", "issue_token"),
             Method::Post,
             users::TOKENS,
             "Issues a token for a user. For administrators, over TLS or from a loopback address.",
@@ -357,6 +433,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::users::AuthChanged::schema),
         handler: || delete(users::revoke_token),
         ..call(
+            ("users", "revoke_token"),
             Method::Delete,
             users::TOKENS,
             "Revokes a named token. For administrators.",
@@ -365,13 +442,19 @@ pub(super) static CALLS: &[Call] = &[
     Call {
         answers: Content::Json(doc::limits::LimitList::schema),
         handler: || get(limits::list),
-        ..call(Method::Get, limits::PATH, "Lists the rate limits.")
+        ..call(
+            ("limits", "list_limits"),
+            Method::Get,
+            limits::PATH,
+            "Lists the rate limits.",
+        )
     },
     Call {
         takes: Content::Json(doc::limits::SetLimit::schema),
         answers: Content::Json(doc::limits::LimitList::schema),
         handler: || post(limits::set),
         ..call(
+            ("limits", "set_limit"),
             Method::Post,
             limits::PATH,
             "Adds or replaces the rate limit of a user, an address or a prefix.",
@@ -381,12 +464,18 @@ pub(super) static CALLS: &[Call] = &[
         parameters: &limits::REMOVE,
         answers: Content::Json(doc::limits::LimitList::schema),
         handler: || delete(limits::remove),
-        ..call(Method::Delete, limits::PATH, "Removes a rate limit.")
+        ..call(
+            ("limits", "remove_limit"),
+            Method::Delete,
+            limits::PATH,
+            "Removes a rate limit.",
+        )
     },
     Call {
         answers: Content::Json(doc::Scrub::schema),
         handler: || get(scrub::status),
         ..call(
+            ("cluster", "get_scrub"),
             Method::Get,
             "/v1/scrub",
             "State of the consistency check at this node.",
@@ -396,6 +485,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::Scrub::schema),
         handler: || post(scrub::start),
         ..call(
+            ("cluster", "start_scrub"),
             Method::Post,
             "/v1/scrub",
             "Starts a consistency check: the members compare all their data. Returns its state at the leader.",
@@ -405,6 +495,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Octets,
         handler: || get(backup::read).head(backup::head),
         ..call(
+            ("cluster", "get_backup"),
             Method::Get,
             "/v1/backup",
             "A backup of all data, with revisions, leases and history, for `raftkv restore`.",
@@ -416,6 +507,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Events,
         handler: || get(watch::watch),
         ..call(
+            ("keys", "watch"),
             Method::Get,
             watch::PATH,
             "Streams changes of keys as server-sent events.",
@@ -425,6 +517,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::Ready::schema),
         handler: || get(handlers::ready),
         ..call(
+            ("node", "get_readiness"),
             Method::Get,
             "/readyz",
             "Readiness: 200 if this node can serve, otherwise 503 with the reason.",
@@ -434,6 +527,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Json(doc::Healthy::schema),
         handler: || get(handlers::healthy),
         ..call(
+            ("node", "get_liveness"),
             Method::Get,
             "/healthz",
             "Liveness: 200 while the process works, with or without a quorum.",
@@ -443,6 +537,7 @@ pub(super) static CALLS: &[Call] = &[
         answers: Content::Text,
         handler: || get(handlers::metrics),
         ..call(
+            ("node", "get_metrics"),
             Method::Get,
             "/metrics",
             "Metrics of this node in the Prometheus text format.",
@@ -451,6 +546,11 @@ pub(super) static CALLS: &[Call] = &[
     Call {
         answers: Content::Json(doc::Description::schema),
         handler: || get(handlers::openapi),
-        ..call(Method::Get, "/openapi.json", "This description, in OpenAPI 3.1.")
+        ..call(
+            ("node", "get_description"),
+            Method::Get,
+            "/openapi.json",
+            "This description, in OpenAPI 3.1.",
+        )
     },
 ];
