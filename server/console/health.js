@@ -10,6 +10,9 @@ const MAX_SHARE_OF_FILES = 0.8;
 const MAX_ARCHIVE_LAG_SECONDS = 60;
 const RECENT_REPAIR_SECONDS = 86400;
 
+/** Warnings of a node that the console gives once for the cluster, from the metrics. */
+const OF_CLUSTER = /^(the archive lacks|a token in use) /;
+
 /** `spare` is the number of further voters that can fail. It is negative without a majority. */
 export function quorum(members) {
   const voters = members.filter(member => member.voter);
@@ -18,11 +21,13 @@ export function quorum(members) {
   return { voters: voters.length, reachable, majority, spare: reachable - majority };
 }
 
-/** The age of the continuous backup, or null without one. A node that the archiver has left reports too much. */
-export function archiveLag(members) {
-  const lags = members.map(member => member.metrics.get('archive_lag_seconds')).filter(Number.isFinite);
-  return lags.length ? Math.min(...lags) : null;
+function lowest(members, metric) {
+  const values = members.map(member => member.metrics.get(metric)).filter(Number.isFinite);
+  return values.length ? Math.min(...values) : null;
 }
+
+/** The age of the continuous backup, or null without one. A node that the archiver has left reports too much. */
+export const archiveLag = members => lowest(members, 'archive_lag_seconds');
 
 /** The number of rate limits in force. */
 export const rateLimits = members => Math.max(0, ...members.map(member => member.metrics.get('rate_limits') || 0));
@@ -61,10 +66,10 @@ function* memberWarnings(member, reported, nowSeconds) {
   if (metrics.get('disk_is_low')) {
     yield warning('bad', `The disk of ${id} is nearly full: ${size(metrics.get('disk_free_bytes'))} are free`,
       'Enlarge the disk, or delete keys with', 'kvctl delete --prefix PREFIX');
-  } else if (member.warning) {
+  } else if (member.warning && !OF_CLUSTER.test(member.warning)) {
     yield warning('warn', `${id}: ${member.warning}`, 'Check it with', 'kvctl status');
   }
-  for (const text of reported.filter(text => text !== member.warning)) {
+  for (const text of reported.filter(text => text !== member.warning && !OF_CLUSTER.test(text))) {
     yield warning('warn', `${id}: ${text}`, 'Check it with', 'kvctl status');
   }
   if (metrics.get('damaged_files_total')) {
@@ -114,6 +119,11 @@ export function* warnings({ self, members, leader, timeMs }) {
   if (lag > MAX_ARCHIVE_LAG_SECONDS) {
     yield warning('warn', `The archive lags by ${duration(lag)}`,
       'Check the log of kvctl archive run, and the restorable times with', 'kvctl archive status URL');
+  }
+  const tokenEnd = lowest(members, 'token_expires_timestamp_seconds');
+  if (tokenEnd) {
+    yield warning('warn', `A token in use expires in ${duration(Math.max(0, tokenEnd - timeMs / 1000))}`,
+      'The logs of the nodes name it. Give its client a new one, and revoke it. Find it with', 'kvctl token list');
   }
   if (rateLimits(members)) {
     yield warning('info', `The cluster has ${count(rateLimits(members), 'rate limit')}`,

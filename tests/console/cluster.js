@@ -190,6 +190,20 @@ export default () => {
     await ui.sees(/archive lags by 5 min.*kvctl archive status/, ui.role('status', 'Warnings'));
   });
 
+  it('a stale archive and a token that expires soon have one warning each', async test => {
+    const node = await sharedNode();
+    const ui = await open(test, node, 'cluster');
+    const [{ members: [member] }, status] = [await node.call('GET', '/v1/cluster'), await node.call('GET', '/status')];
+    const warnings = ['the archive lacks at least the last 900 s', 'a token in use expires at noon'];
+    const end = Math.round(Date.now() / 1000) + 3 * 86400;
+    const metrics = `${member.metrics}\nraftkv_archive_lag_seconds 900\nraftkv_token_expires_timestamp_seconds ${end}\n`;
+    await ui.page.route('**/status', route => route.fulfill({ json: { ...status, warnings } }));
+    await ui.page.route('**/v1/cluster', route =>
+      route.fulfill({ json: { time_ms: Date.now(), members: [{ ...member, metrics, warning: warnings[0] }] } }));
+    await ui.sees(/archive lags by 15 min.*A token in use expires in/, ui.role('status', 'Warnings'));
+    assert.doesNotMatch(await ui.role('status', 'Warnings').innerText(), /archive lacks|at noon/);
+  });
+
   it('a lock of an etcd client with a short lease id has its holder', async test => {
     const node = await sharedNode();
     await node.call('POST', '/v3/lease/grant', { ID: 255, TTL: 3600 });

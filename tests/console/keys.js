@@ -27,10 +27,32 @@ export default () => {
     await ui.sees('100,000 keys · 1 MiB; the largest 100 of 100,000 entries');
     await ui.click('Name');
     await ui.lists('.tree [aria-pressed=true]', ['Name']);
-    await ui.type('Prefix', 'many/09999');
+    await ui.type('Prefix or word', 'many/09999');
     await ui.click('Search');
     await ui.lists('.tree li a', names(99_990, 10));
     assert.ok(listings.length <= 8 && listings.every(url => /limit=\d{1,3}&/.test(url)), listings.join('\n'));
+  });
+
+  it('the search finds a word anywhere in a key', async test => {
+    const [node] = await startNodes(1);
+    const name = at => `filler/${String(at).padStart(5, '0')}`;
+    await node.setAll(6000, name);
+    for (const key of ['app/Größe/max', 'größen', 'z/y/größe']) await node.set(key, key);
+    const ui = await open(test, node, 'keys');
+    await ui.type('Prefix or word', 'RÖßE');
+    await ui.click('Search');
+    await ui.lists('.tree li a', ['app/Größe/max', 'größen', 'z/y/größe']);
+    await ui.follow('z/y/größe');
+    await ui.lists('.value', ['z/y/größe']);
+    await ui.isAccessible();
+    await ui.fitsPhone();
+    await ui.type('Prefix or word', 'fill');
+    await ui.click('Find anywhere in keys');
+    await ui.follow('Next page');
+    await ui.lists('.tree li a', Array.from({ length: 100 }, (_, at) => name(100 + at)));
+    await ui.type('Prefix or word', 'absent');
+    await ui.click('Search');
+    await ui.sees('No key contains this text');
   });
 
   it('a key is created, shown in each format, edited and deleted', async test => {
@@ -215,7 +237,7 @@ export default () => {
       assert.equal(await node.value(key), 'new');
       assert.ok(await ui.page.evaluate(() => document.body.scrollWidth <= innerWidth));
     }
-    await ui.type('Prefix', 'odd/\\xff');
+    await ui.type('Prefix or word', 'odd/\\xff');
     await ui.click('Search');
     await ui.lists('.tree li a', ['\\xff']);
   });

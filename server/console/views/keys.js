@@ -1,10 +1,11 @@
-// The tree of keys, one level at a time, by name or by size, beside the selected key.
+// The tree of keys, one level at a time, by name or by size, or the result of a search, beside the selected key.
 
 import { account, may, ranges } from '../account.js';
 import { collect, usage } from '../api.js';
 import { field, folderOf, fromText, parseKey, prefixEnd, showKey } from '../bytes.js';
 import { button, empty, fill, form, go, h, href, input, keyText, load, prose, title } from '../dom.js';
 import { count, size } from '../format.js';
+import { keysWith } from '../search.js';
 import { createKey } from './editor.js';
 import { deleteFolder, exportFolder } from './folder.js';
 import { keyPanel } from './key.js';
@@ -50,6 +51,13 @@ function permittedLevel(prefix) {
   return may('read', prefix) || !entries.length ? null : { entries };
 }
 
+/** Does the tree show anything for this text, or an error? */
+async function isPrefix(text) {
+  if (!may('read', text)) return permittedLevel(text) !== null;
+  const first = { prefix: text, limit: 1, keys_only: true };
+  return collect('v1/kv', 'kvs', first).then(({ kvs }) => kvs.length > 0, () => true);
+}
+
 function breadcrumbs(prefix, order) {
   const folders = [...folderOf(prefix).matchAll(/[^/]*\//g)].map(({ 0: name, index }) => [
     h('span', { 'aria-hidden': 'true' }, '›'),
@@ -66,7 +74,7 @@ function moveFocus(event) {
   next.firstChild.focus();
 }
 
-export function keysView({ prefix = '', from, key, order }, signal) {
+export function keysView({ prefix = '', word, from, key, order }, signal) {
   const isBySize = order === 'size';
   const summary = h('p.hint.total');
   const sizes = new Map();
@@ -93,7 +101,7 @@ export function keysView({ prefix = '', from, key, order }, signal) {
     const name = keyText(path.slice(folderOf(prefix).length) || path);
     sizes.set(path, h('span.hint'));
     if (isFolder) return h('li', h('a.folder', { href: href('keys', { prefix: path, order }) }, name), sizes.get(path));
-    const target = href('keys', { prefix, from, order, key: path });
+    const target = href('keys', { prefix, word, from, order, key: path });
     const onclick = event => choose(event, path);
     return h('li', h('a', { href: target, onclick, 'aria-current': path === key && 'true' }, name), sizes.get(path));
   }
@@ -106,33 +114,45 @@ export function keysView({ prefix = '', from, key, order }, signal) {
       isCut && `; the largest ${PAGE_ENTRIES} of ${count(found.entry_count, 'entry', 'entries')}`);
   }
 
+  function read() {
+    if (word) return keysWith(word, from ?? '', PAGE_ENTRIES, signal);
+    return permittedLevel(prefix) ?? (isBySize ? largestOfLevel(prefix, signal) : listLevel(prefix, from ?? prefix, signal));
+  }
+
   const list = load(h('div.stack'), async () => {
-    const { entries, next, found } = permittedLevel(prefix) ??
-      (await (isBySize ? largestOfLevel(prefix, signal) : listLevel(prefix, from ?? prefix, signal)));
-    if (!entries.length) return empty(prefix ? 'No key has this prefix.' : 'The store is empty.');
+    const { entries, next, found } = await read();
+    if (!entries.length && !next) {
+      return empty(word ? 'No key contains this text.' : prefix ? 'No key has this prefix.' : 'The store is empty.');
+    }
     const items = entries.map(entry);
     if (found) showSizes(found);
-    else if (may('read', prefix)) {
+    else if (!word && may('read', prefix)) {
       usage({ prefix, limit: SIZED_ENTRIES }, signal, SIZES_PATIENCE_MS)
         .then(showSizes, error => fill(summary, 'No sizes: ', prose(error.message)));
     }
     return [
       h('ul', { 'aria-label': 'Keys', onkeydown: moveFocus }, items),
       h('div.buttons',
-        from && h('a.button', { href: href('keys', { prefix }) }, 'First page'),
-        next && h('a.button', { href: href('keys', { prefix, from: next }) }, 'Next page')),
+        from && h('a.button', { href: href('keys', { prefix, word }) }, 'First page'),
+        next && h('a.button', { href: href('keys', { prefix, word, from: next }) },
+          word && entries.length < PAGE_ENTRIES ? 'Search on' : 'Next page')),
     ];
   });
 
-  const text = input({ value: showKey(prefix), placeholder: 'Prefix', 'aria-label': 'Prefix' });
-  const search = form(() => go(href('keys', { prefix: parseKey(text.value), order })),
-    h('div.fields', h('div.field', text), h('button', 'Search')));
+  const text = input({ value: showKey(word ?? prefix), placeholder: 'Prefix or word', 'aria-label': 'Prefix or word' });
+  async function find() {
+    const typed = parseKey(text.value);
+    const target = typed && !(await isPrefix(typed)) ? { word: typed } : { prefix: typed, order };
+    if (!signal.aborted) go(href('keys', target));
+  }
+  const search = form(find, h('div.fields', h('div.field', text), h('button', 'Search'),
+    button('Anywhere', () => go(href('keys', { word: parseKey(text.value) })), { label: 'Find anywhere in keys' })));
   const orderButton = (name, wanted) => h('button', {
     type: 'button',
     'aria-pressed': String(isBySize === (wanted === 'size')),
     onclick: () => go(href('keys', { prefix, order: wanted })),
   }, name);
-  const tools = may('read', prefix) && h('div.bar',
+  const tools = !word && may('read', prefix) && h('div.bar',
     h('div.switch', { role: 'group', 'aria-label': 'Order' }, orderButton('Name'), orderButton('Size', 'size')),
     button('Export', () => exportFolder(prefix), { kind: 'quiet', label: 'Export folder' }),
     prefix !== '' && may('write', prefix) &&

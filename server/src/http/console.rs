@@ -41,6 +41,7 @@ static FILES: &[File] = files![
     "main.js",
     "metrics.js",
     "monitor.js",
+    "search.js",
     "style.css",
     "value.js",
     "views/changes.js",

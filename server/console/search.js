@@ -1,0 +1,34 @@
+// Finds the keys that contain a word. The store has no index for that, so the page reads their names.
+
+import { ranges } from './account.js';
+import { collect } from './api.js';
+import { field, showKey } from './bytes.js';
+
+const KEYS_PER_REQUEST = 5000;
+/** Requests after which the user decides whether the search goes on. */
+const REQUESTS = 40;
+
+/**
+ * Returns up to `limit` readable keys from `start` on, whatever the case of their letters.
+ * `next` is the key at which the search continues, unless it has reached the end.
+ */
+export async function keysWith(word, start, limit, signal) {
+  const wanted = showKey(word).toLowerCase();
+  const entries = [];
+  let requests = 0;
+  for (const { from, to } of ranges('read').sort((a, b) => (a.from < b.from ? -1 : 1))) {
+    if (start < from) start = from;
+    while (to === null || start < to) {
+      if (signal.aborted || requests++ === REQUESTS) return { entries, next: start };
+      const { kvs, cursor } = await collect('v1/kv', 'kvs', { from: start, to, limit: KEYS_PER_REQUEST, keys_only: true });
+      for (const path of kvs.map(record => field(record, 'key'))) {
+        if (showKey(path).toLowerCase().includes(wanted) && entries.push({ path }) > limit) {
+          return { entries: entries.slice(0, limit), next: path };
+        }
+        start = `${path}\0`;
+      }
+      if (!cursor) break;
+    }
+  }
+  return { entries };
+}
