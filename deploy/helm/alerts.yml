@@ -127,9 +127,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} gets more new data than its disk takes in."
 
+      # A range needs two samples, and Prometheus takes one a minute by default.
       - alert: RaftkvOverloaded
-        expr: increase(raftkv_writes_refused_total[1m]) > 0
-        for: 2m
+        expr: increase(raftkv_writes_refused_total[3m]) > 0
+        for: 4m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} gets more work than it can apply, and refuses the clients that cause the most. kvctl top names them."
@@ -146,6 +147,12 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. Renewed files are read without a restart."
+
+      - alert: RaftkvTokenExpires
+        expr: min by (job) (raftkv_token_expires_timestamp_seconds) - time() < 14 * 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: "A token that a client of {{ $labels.job }} uses expires in {{ $value | humanizeDuration }}. The logs of the nodes name it. Give the client a new one, and revoke it."
 
       - alert: RaftkvFewFilesLeft
         expr: process_open_fds{job=~"raftkv.*"} / process_max_fds{job=~"raftkv.*"} > 0.8

@@ -53,7 +53,7 @@ pub use node_trust::{NodeTrustFlags, Switch, TlsVersion};
 pub(crate) use peers::refuse_shared_addresses;
 pub(crate) use proxies::Proxies;
 pub use repair_flags::RepairFlags;
-pub(crate) use sections::{NetworkSettings, RequestSettings};
+pub(crate) use sections::{EtcdMetrics, NetworkSettings, RequestSettings};
 pub(crate) use settings::{Setting, Source, VARIABLE_PREFIX};
 pub use settings::{Settings, Variables};
 pub use slow_log_flags::SlowLogFlags;

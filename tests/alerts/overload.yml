@@ -10,9 +10,10 @@ tests:
         values: '0 0 3 0.05x8 4x6 0x16'
     alert_rule_test:
       - {alertname: RaftkvOverloaded, eval_time: 3m, exp_alerts: []}
+      - {alertname: RaftkvOverloaded, eval_time: 5m, exp_alerts: []}
       - {alertname: RaftkvApplyBacklog, eval_time: 3m, exp_alerts: []}
       - alertname: RaftkvOverloaded
-        eval_time: 9m
+        eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: ticket, job: raftkv, instance: n1}
             exp_annotations:

@@ -11,6 +11,7 @@
 //! login/streams.rs   the present rights of a stream, and its end
 //! login_token.rs     signs and checks the tokens of logins by password
 //! login_expiry.rs    decides when those tokens expire
+//! expiring.rs        announces named tokens that are used shortly before their expiry
 //! key_renewal.rs     replaces a key of those tokens that backups may have
 //! passwords.rs       hashes and checks passwords
 //! throttle.rs        limits failed logins
@@ -29,6 +30,7 @@
 mod admission;
 pub(crate) mod audit;
 mod caller;
+mod expiring;
 mod file;
 mod key_renewal;
 mod limiter;

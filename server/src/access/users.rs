@@ -47,6 +47,7 @@ pub(crate) struct Users {
     pub(crate) load: LoadMeter,
     pub(crate) member_requests: MemberRequests,
     pub(super) known_logins: KnownLogins,
+    pub(super) token_uses: super::expiring::Uses,
     /// Log time of the last batch in which there were rate limits, in microseconds.
     log_time_us: AtomicU64,
     /// The leases as of the last batch, while a limit has the rate 0. A copy makes their next changes dearer.

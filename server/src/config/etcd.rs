@@ -29,7 +29,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
 use raftkv_protocol::NodeName;
 
-use super::{Settings, Variables};
+use super::{EtcdMetrics, Settings, Variables};
 pub(crate) use ports::{EtcdPorts, SelfSigned};
 
 /// Name of the program and of the subcommand.
@@ -73,6 +73,7 @@ pub struct EtcdSettings {
     initial_cluster: Option<String>,
     has_peer_tls: bool,
     pub(crate) ports: EtcdPorts,
+    pub(crate) metrics: EtcdMetrics,
     /// Cost of bcrypt for new passwords; `None`: the default.
     pub(crate) password_cost: Option<u32>,
     /// The error for a node without data. A member ignores the setting.

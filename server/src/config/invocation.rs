@@ -146,6 +146,8 @@ impl Invocation {
         mut settings: Settings,
     ) -> Result<Invocation, clap::Error> {
         small_volume::fit(&mut flags, &mut settings);
+        let proxies: Proxies = settings.flags()?;
+        settings.warnings.extend(proxies.warning());
         Ok(Invocation {
             program,
             describe: None,
@@ -153,7 +155,7 @@ impl Invocation {
             node_trust: settings.flags()?,
             limits: settings.flags()?,
             repair: settings.flags()?,
-            proxies: settings.flags()?,
+            proxies,
             settings,
             etcd: None,
             salvage: false,

@@ -11,7 +11,7 @@ use raftkv_protocol::Network;
 pub(crate) struct Proxies {
     /// Addresses or networks of HTTP proxies, separated by commas. In their requests, X-Forwarded-For names the
     /// client for shares, limits and logs. Each of them must set or extend that field. Default: none
-    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = |text: &str| text.trim().parse::<Network>())]
     trusted_proxies: Vec<Network>,
 }
 
@@ -20,6 +20,16 @@ impl Proxies {
         self.trusted_proxies
             .iter()
             .any(|network| network.contains(address))
+    }
+
+    /// Warns of a network that contains all addresses.
+    pub(super) fn warning(&self) -> Option<String> {
+        let mut networks = self.trusted_proxies.iter().map(Network::to_string);
+        let all = networks.find(|network| network.ends_with("/0"))?;
+        Some(format!(
+            "--trusted-proxies has {all}, so each client can choose its address for shares, limits and logs: list \
+             only the proxies"
+        ))
     }
 
     /// The client of a request from `peer` with these lines of `X-Forwarded-For`.
@@ -52,6 +62,19 @@ fn address_of(entry: &[u8]) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_can_have_spaces_and_all_addresses_get_a_warning() {
+        let read = |list: &str| {
+            let arguments = ["server", "--id", "n1", "--trusted-proxies", list];
+            crate::config::Invocation::read(arguments.map(Into::into).to_vec(), &Default::default()).unwrap()
+        };
+        let spaced = read("10.0.0.9, 10.1.0.0/24");
+        assert!(spaced.proxies.trusts([10, 1, 0, 7].into()) && spaced.settings.warnings.is_empty());
+        for all in ["0.0.0.0/0", "::/0"] {
+            assert!(read(&format!("10.0.0.9,{all}")).settings.warnings[0].contains(all));
+        }
+    }
 
     #[test]
     fn only_what_a_trusted_proxy_has_written_counts() {

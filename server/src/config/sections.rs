@@ -52,4 +52,14 @@ pub(crate) struct RequestSettings {
     pub(crate) flags: LimitFlags,
     pub(crate) bounds: Bounds,
     pub(crate) proxies: Arc<Proxies>,
+    /// `None`: the node was not started as etcd.
+    pub(crate) etcd_metrics: Option<EtcdMetrics>,
+}
+
+/// The values of etcd's `--metrics`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EtcdMetrics {
+    Basic,
+    /// Adds the histograms of the gRPC methods.
+    Extensive,
 }

@@ -26,8 +26,13 @@ use crate::runtime::{MemoryBudget, Transfer, within};
 
 const API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
-const GATEWAY_HAS_LEADER: HeaderName = HeaderName::from_static("grpc-metadata-hasleader");
 const TOKEN: HeaderName = HeaderName::from_static("token");
+
+// The gateway of etcd passes each field `Grpc-Metadata-NAME` on as the metadata `NAME`. etcd reads these four.
+const GATEWAY_API_VERSION: HeaderName = HeaderName::from_static("grpc-metadata-client-api-version");
+const GATEWAY_HAS_LEADER: HeaderName = HeaderName::from_static("grpc-metadata-hasleader");
+const GATEWAY_TOKEN: HeaderName = HeaderName::from_static("grpc-metadata-token");
+const GATEWAY_AUTHORIZATION: HeaderName = HeaderName::from_static("grpc-metadata-authorization");
 
 /// A call whose requests were not read yet.
 pub(super) struct Call {
@@ -46,11 +51,13 @@ impl Call {
         (encoding, method): (Encoding, &'static MethodName),
         request: Request<RequestBody>,
     ) -> Result<Call> {
-        let version = request.headers().get(API_VERSION);
+        let fields = request.headers();
+        let version = fields
+            .get(API_VERSION)
+            .or_else(|| fields.get(GATEWAY_API_VERSION));
         let mut count = service
             .calls
             .start(method, version.map(|version| version.as_bytes()));
-        let fields = request.headers();
         let has_leader = match encoding {
             Encoding::Grpc => HAS_LEADER,
             Encoding::Json => GATEWAY_HAS_LEADER,
@@ -62,7 +69,7 @@ impl Call {
             needs: None,
             requires_leader: fields.get(has_leader).is_some_and(|value| value == "true"),
         };
-        let is_whole = gzip::is_used(fields) || matches!(request.body(), RequestBody::Socket(_));
+        let is_whole = encoding == Encoding::Json || gzip::is_used(fields);
         Ok(Call {
             is_read: matches!(
                 method.method,
@@ -151,7 +158,10 @@ impl Call {
         self.session.needs = Some(Arc::default());
         let requests = in_time(
             &self.session,
-            pin!(self.body.all(&self.session, self.ending.is_endless)),
+            pin!(
+                self.body
+                    .all(&self.session, self.reply.count.method, self.ending.is_endless)
+            ),
         )
         .await;
         let responses = requests.map(|requests| handler(self.session.clone(), requests));
@@ -186,7 +196,9 @@ fn is_limited(method: &MethodName) -> bool {
 pub(crate) fn token(fields: &HeaderMap) -> Option<&[u8]> {
     let token = fields
         .get(TOKEN)
-        .or_else(|| fields.get(header::AUTHORIZATION))?
+        .or_else(|| fields.get(GATEWAY_TOKEN))
+        .or_else(|| fields.get(header::AUTHORIZATION))
+        .or_else(|| fields.get(GATEWAY_AUTHORIZATION))?
         .as_bytes();
     Some(token.strip_prefix(b"Bearer ").unwrap_or(token)).filter(|token| !token.is_empty())
 }
@@ -300,6 +312,16 @@ async fn begin_stream<R: Outgoing>(
             Poll::Pending => response,
         }
     });
+    let mut responses = responses.fuse();
+    let mut first = None;
+    // As in etcd, a renewal or a snapshot of the gateway that fails at once has the HTTP status of its error.
+    if reply.encoding == Encoding::Json && !ending.is_endless {
+        first = match responses.next().await {
+            Some(Err(status)) => return reply.refuse(&status),
+            first => first,
+        };
+    }
+    let responses = stream::iter(first).chain(responses);
     reply.many(responses, &session.service)
 }
 

@@ -23,15 +23,19 @@ const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 /// The hash that etcd reports for a store without keys. JSON would leave out a hash of 0.
 const EMPTY_HASH: u32 = 1_084_519_789;
 
-/// The alarms of this node, with their names.
-pub(super) fn alarms(statistics: &Statistics) -> impl Iterator<Item = (AlarmType, &'static str)> {
-    let raised = statistics.node.formed.iter().flat_map(|formed| {
-        [
-            formed.disk.is_low.then_some((AlarmType::NoSpace, "NOSPACE")),
-            formed.is_quarantined.then_some((AlarmType::Corrupt, "CORRUPT")),
-        ]
-    });
-    raised.flatten()
+/// The alarms of the cluster, each with its member and its name.
+fn alarms(statistics: &Statistics) -> impl Iterator<Item = (u64, AlarmType, &'static str)> {
+    let alarms = &statistics.alarms;
+    let no_space = alarms
+        .no_space
+        .iter()
+        .map(|id| (id.0, AlarmType::NoSpace, "NOSPACE"));
+    no_space.chain(
+        alarms
+            .corrupt
+            .iter()
+            .map(|id| (id.0, AlarmType::Corrupt, "CORRUPT")),
+    )
 }
 
 pub(super) async fn status(session: &Session, _: Empty) -> Result<StatusResponse> {
@@ -41,7 +45,7 @@ pub(super) async fn status(session: &Session, _: Empty) -> Result<StatusResponse
     let leader = members::known(&session.service).await?.1.leader;
     let leader = leader.filter(|_| session.service.node.state().leader_term().is_some());
     let no_leader = leader.is_none().then(|| errors::NO_LEADER.to_string());
-    let alarms = alarms(&statistics).map(|(_, name)| format!("memberID:{} alarm:{name}", header.node.0));
+    let alarms = alarms(&statistics).map(|(member, _, name)| format!("memberID:{member} alarm:{name}"));
     let size = statistics.data_bytes().cast_signed();
     Ok(StatusResponse {
         header: records::header(&header),
@@ -65,8 +69,8 @@ pub(super) async fn alarm(session: &Session, request: AlarmRequest) -> Result<Al
     let (header, _) = session.service.status().await?;
     let alarms = match AlarmAction::of(request.action) {
         Some(AlarmAction::Get) => alarms(&*session.service.statistics().await?)
-            .map(|(alarm, _)| AlarmMember {
-                member_id: header.node.0,
+            .map(|(member_id, alarm, _)| AlarmMember {
+                member_id,
                 alarm: alarm as i32,
             })
             .filter(|raised| [AlarmType::None as i32, raised.alarm].contains(&request.alarm))

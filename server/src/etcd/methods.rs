@@ -10,7 +10,7 @@ use raftkv_etcd::{CONTENT_TYPE, Code, Status};
 use raftkv_protocol::ErrorCode;
 
 use super::call::{Call, log_in, memory_of, without_valid_token};
-use super::pages::Page;
+use super::pages::{Page, no_version_2};
 use super::reply::Encoding;
 use super::requests::{RequestBody, discard_refused};
 use super::{
@@ -122,11 +122,16 @@ const REPLACEMENTS: [(&str, &str); 1] = [(
     "restart the nodes one by one with the former version, and check `kvctl status`",
 )];
 
-fn not_served(path: &str) -> Status {
+fn not_served(encoding: Encoding, path: &str) -> Status {
     let lower_case = path.to_ascii_lowercase();
     let advice = REPLACEMENTS.iter().find(|(word, _)| lower_case.contains(word));
+    // Clients of the gateway find its version by the status 404.
+    let code = match (encoding, advice) {
+        (Encoding::Json, None) => Code::NotFound,
+        _ => Code::Unimplemented,
+    };
     let advice = advice.map_or("docs/etcd.md lists the methods", |(_, advice)| advice);
-    errors::own(Code::Unimplemented, &format!("{path} is not served; {advice}"))
+    errors::own(code, &format!("{path} is not served; {advice}"))
 }
 
 /// The part of the etcd API that a request is for.
@@ -140,6 +145,8 @@ enum Target {
     Socket(&'static Method),
     Refused(Encoding, Status),
     Page(Page),
+    /// The API v2.
+    Version2,
 }
 
 impl Route {
@@ -151,6 +158,7 @@ impl Route {
         let is_grpc = content.is_some_and(|content| content.as_bytes().starts_with(CONTENT_TYPE.as_bytes()));
         let mut methods = METHODS.iter();
         let (encoding, method) = match first {
+            "v2" => return Some(Route(Target::Version2)),
             "v3" | "v3beta" | "v3alpha" => (
                 Encoding::Json,
                 methods.find(|method| method.gateway.contains(&rest)),
@@ -168,7 +176,7 @@ impl Route {
                 Target::Socket(method)
             }
             Some(_) => Target::Refused(encoding, errors::own(Code::Unimplemented, "this call needs POST")),
-            None => Target::Refused(encoding, not_served(path)),
+            None => Target::Refused(encoding, not_served(encoding, path)),
         }))
     }
 
@@ -201,16 +209,23 @@ impl Route {
                     method.call(service, from, Encoding::Json, request)
                 })
             }
-            Target::Refused(encoding, status) => {
-                let (service, mut request) = (service.clone(), RequestBody::of(request));
-                return Box::pin(async move {
-                    discard_refused(&mut request, &service.settings).await;
-                    encoding.refusal(&status)
-                });
-            }
+            Target::Refused(encoding, status) => return refuse(service, request, encoding.refusal(&status)),
+            Target::Version2 => return refuse(service, request, no_version_2()),
         };
         Box::pin(std::future::ready(response))
     }
+}
+
+fn refuse(
+    service: &Arc<Service>,
+    request: Request<Incoming>,
+    refusal: Response,
+) -> BoxFuture<'static, Response> {
+    let (service, mut request) = (service.clone(), RequestBody::of(request));
+    Box::pin(async move {
+        discard_refused(&mut request, &service.settings).await;
+        refusal
+    })
 }
 
 impl Method {
@@ -280,7 +295,7 @@ impl Method {
     ) -> BoxFuture<'static, Response> {
         match Call::new(service, from, (encoding, &self.name), request) {
             Ok(call) => (self.handler)(call),
-            Err(status) => Box::pin(std::future::ready(encoding.refusal(&status))),
+            Err(status) => Box::pin(std::future::ready(encoding.refusal_of(&self.name, &status))),
         }
     }
 }

@@ -4,12 +4,11 @@ use std::error::Error;
 use std::sync::Arc;
 
 use axum::Json;
-use axum::http::{StatusCode, Uri};
+use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use raftkv_protocol::RoleName;
 use serde_json::json;
 
-use super::cluster::alarms;
 use super::{CLUSTER_VERSION, Service, VERSION, errors};
 
 /// The result of a health check, with the reason of a failure.
@@ -70,10 +69,13 @@ impl Page {
 
     pub(super) async fn answer(self, service: Arc<Service>, uri: Uri) -> Response {
         match self {
-            Page::Version => Json(
-                json!({"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION, "storage": CLUSTER_VERSION}),
-            )
-            .into_response(),
+            // Scripts rely on the order of the fields.
+            Page::Version => {
+                let text = format!(
+                    r#"{{"etcdserver":"{VERSION}","etcdcluster":"{CLUSTER_VERSION}","storage":"{CLUSTER_VERSION}"}}"#
+                );
+                ([(header::CONTENT_TYPE, "application/json")], text).into_response()
+            }
             Page::Live if service.node.is_open() => "ok\n".into_response(),
             Page::Live => (StatusCode::SERVICE_UNAVAILABLE, errors::STOPPED.message).into_response(),
             Page::Health => {
@@ -91,6 +93,18 @@ impl Page {
             Page::Checks(checks) => report(&service, checks, &uri).await,
         }
     }
+}
+
+/// The answer to any request of the API v2, as an error of that API. Its code is that of an internal error: with "key not
+/// found", a client would take the store for empty.
+pub(super) fn no_version_2() -> Response {
+    let error = json!({
+        "errorCode": 300,
+        "message": "raftkv does not serve the API v2 of etcd",
+        "cause": "use a client of the API v3",
+        "index": 0,
+    });
+    (StatusCode::NOT_FOUND, Json(error)).into_response()
 }
 
 /// Runs the checks that are not excluded. Their lines are shown on request, and if one has failed.
@@ -165,10 +179,18 @@ async fn explained(service: &Service, health: Health) -> Health {
     }
 }
 
+/// Checks the alarms that affect this node. In etcd each alarm stops the writes of all members. Here the others serve
+/// on, and a load balancer has to keep them.
 async fn check_alarms(service: &Service, counts: impl Fn(&str) -> bool) -> Health {
     let statistics = service.statistics().await?;
-    let raised = alarms(&statistics).find(|(_, name)| counts(name));
-    raised.map_or(Ok(()), |(_, name)| Err(format!("ALARM {name}").into()))
+    let (alarms, own) = (&statistics.alarms, &statistics.member_id);
+    let mut raised = [
+        ("NOSPACE", alarms.refuses_puts || alarms.no_space.contains(own)),
+        ("CORRUPT", alarms.corrupt.contains(own)),
+    ]
+    .into_iter();
+    let raised = raised.find(|(name, is_raised)| *is_raised && counts(name));
+    raised.map_or(Ok(()), |(name, _)| Err(format!("ALARM {name}").into()))
 }
 
 /// The values of a query parameter.

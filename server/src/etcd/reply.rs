@@ -2,11 +2,12 @@
 
 use std::borrow::Cow;
 use std::convert::Infallible;
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, HttpBody};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
@@ -14,12 +15,12 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use raftkv_etcd::{CONTENT_TYPE, Code, Message, Status, write_frame};
 use raftkv_protocol::ErrorCode;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::outgoing::{Outgoing, Prepared, Style};
 use super::pieces::Pieces;
 use super::{Result, Service, errors};
-use crate::metrics::{CountedCall, RequestKind};
+use crate::metrics::{CountedCall, MethodName, RequestKind};
 use crate::permits::Permit;
 use crate::runtime::{MemoryBudget, Reservation, Transfer};
 
@@ -28,6 +29,15 @@ const BATCH_BYTES: usize = 32 << 10;
 
 /// Size from which a single response is encoded in pieces.
 const LARGE_BYTES: u32 = 128 << 10;
+
+/// Size above which etcd sends a single response of the gateway as one chunk, without a length. Some clients parse
+/// each chunk as a document, but of a body with a length each read of their socket.
+const UNCHUNKED_BYTES: usize = 2048;
+
+const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+
+/// The header of gRPC, as etcd's gateway passes it on.
+const METADATA_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 
 /// Form of the messages of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,18 +62,49 @@ impl Encoding {
         response
     }
 
-    /// The answer to a call that fails before its first response.
+    /// The answer to a call that has a response.
+    fn success(self, body: Body) -> Response {
+        let is_chunked = body.size_hint().lower() > UNCHUNKED_BYTES as u64;
+        let mut response = self.response(body);
+        if self == Encoding::Json {
+            let fields = response.headers_mut();
+            fields.insert(METADATA_CONTENT_TYPE, CONTENT_TYPE);
+            if is_chunked {
+                // In HTTP/1.0 and HTTP/2, hyper sends the length instead.
+                fields.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+            }
+        }
+        response
+    }
+
+    /// The answer to a request that is no call.
     pub(super) fn refusal(self, status: &Status) -> Response {
+        self.refusal_with(status, |status| json!(status.message))
+    }
+
+    /// The answer to a call that fails before its first response.
+    pub(super) fn refusal_of(self, method: &MethodName, status: &Status) -> Response {
+        match method.kind {
+            "unary" => self.refusal(status),
+            _ => self.refusal_with(status, error_of_stream),
+        }
+    }
+
+    fn refusal_with(self, status: &Status, error: fn(&Status) -> Value) -> Response {
         let mut response = self.response(Body::empty());
         let status = &explain_limit(status, response.headers_mut());
-        match self {
-            Encoding::Grpc => status.write(response.headers_mut()),
-            Encoding::Json => {
-                let error =
-                    json!({"error": status.message, "message": status.message, "code": status.code as u8});
-                *response.body_mut() = error.to_string().into();
-                *response.status_mut() = http_status(status.code);
-            }
+        if self == Encoding::Grpc {
+            status.write(response.headers_mut());
+            return response;
+        }
+        let body = json!({"error": error(status), "message": status.message, "code": status.code as u8});
+        *response.body_mut() = body.to_string().into();
+        *response.status_mut() = http_status(status.code);
+        // Some HTTP libraries treat the status 401 without this field as a violation of the protocol.
+        if status.code == Code::Unauthenticated
+            && let Ok(reason) = HeaderValue::try_from(&*status.message)
+        {
+            response.headers_mut().insert(header::WWW_AUTHENTICATE, reason);
         }
         response
     }
@@ -74,18 +115,23 @@ impl Encoding {
             Encoding::Grpc => Some(trailers(status)),
             Encoding::Json if status.code == Code::OK => None,
             Encoding::Json => {
-                let (code, http) = (status.code as u8, http_status(status.code));
-                let error = json!({"error": {
-                    "grpc_code": code,
-                    "code": code,
-                    "http_code": http.as_u16(),
-                    "http_status": http.canonical_reason(),
-                    "message": status.message,
-                }});
-                Some(Frame::data(format!("{error}\n").into()))
+                let line = json!({"error": error_of_stream(status)});
+                Some(Frame::data(format!("{line}\n").into()))
             }
         }
     }
+}
+
+/// The field `error` in a stream of the gateway.
+fn error_of_stream(status: &Status) -> Value {
+    let (code, http) = (status.code as u8, http_status(status.code));
+    json!({
+        "grpc_code": code,
+        "code": code,
+        "http_code": http.as_u16(),
+        "http_status": http.canonical_reason(),
+        "message": status.message,
+    })
 }
 
 /// The refusal of a stream of the gateway that would occupy one connection too many.
@@ -95,7 +141,9 @@ pub(super) fn no_permit() -> Status {
 }
 
 fn trailers(status: &Status) -> Frame<Bytes> {
-    let mut fields = HeaderMap::with_capacity(1);
+    let mut fields = HeaderMap::with_capacity(2);
+    // etcd also sends an empty one.
+    fields.insert(GRPC_MESSAGE, HeaderValue::from_static(""));
     explain_limit(status, &mut fields).write(&mut fields);
     Frame::trailers(fields)
 }
@@ -130,7 +178,7 @@ fn http_status(code: Code) -> StatusCode {
 /// The answer that a call still has to get.
 pub(super) struct Reply {
     pub(super) encoding: Encoding,
-    /// Each piece of the body has to consist of whole messages, for gzip or a WebSocket.
+    /// Each piece of the body has to consist of whole messages, for gzip or the gateway.
     pub(super) is_whole: bool,
     pub(super) count: CountedCall,
     pub(super) client: Transfer,
@@ -146,7 +194,7 @@ async fn with_room<R: Message>(response: R, mut held: Reservation) -> (R, Reserv
 impl Reply {
     pub(super) fn refuse(mut self, status: &Status) -> Response {
         self.count.code = status.code;
-        self.encoding.refusal(status)
+        self.encoding.refusal_of(self.count.method, status)
     }
 
     pub(super) async fn one<R: Message>(mut self, outcome: Result<R>) -> Response {
@@ -155,14 +203,14 @@ impl Reply {
             Err(status) => return self.refuse(&status),
         };
         self.count.code = Code::OK;
-        self.count.sent(held.bytes());
+        self.count.sent(held.bytes(), 0);
         if let Ok(length @ LARGE_BYTES..) = held.bytes().try_into()
             && let Some(pieces) = Pieces::of(&mut response, length, self.encoding)
         {
             // The rare case is boxed, because each call contains this future.
             return Box::pin(self.in_pieces(pieces, held)).await;
         }
-        self.encoding.response(match self.encoding {
+        self.encoding.success(match self.encoding {
             Encoding::Grpc => {
                 let mut data = BytesMut::new();
                 write_frame(&mut data, &response);
@@ -185,13 +233,17 @@ impl Reply {
                 whole.extend_from_slice(&piece);
                 tokio::task::yield_now().await;
             }
-            Box::new(std::iter::once(held.until_sent(whole.into(), &self.client)))
+            let whole = held.until_sent(whole.into(), &self.client);
+            if self.encoding == Encoding::Json {
+                return self.encoding.success(whole.into());
+            }
+            Box::new(std::iter::once(whole))
         } else {
             Box::new(held.until_all_sent(pieces, &self.client))
         };
         let frames = data.map(Frame::data).chain(self.encoding.end(&Status::OK));
         let body = StreamBody::new(stream::iter(frames.map(Ok::<_, Infallible>)));
-        self.encoding.response(Body::new(body))
+        self.encoding.success(Body::new(body))
     }
 
     /// Sends `responses` up to the first error. They are produced only as fast as the client reads.
@@ -221,15 +273,18 @@ impl Reply {
                 Ok((response, held))
             }
         });
+        // A snapshot is the only stream of the gateway whose responses are worthless without the last one.
+        let is_file = encoding == Encoding::Json && self.count.method.method == "Snapshot";
         let body = Streamed {
+            is_file,
             reply: self,
             responses: Some(responses.boxed()),
             shared: None,
             end: None,
             _permit: permit,
         };
-        let mut response = encoding.response(Body::new(body));
-        if is_endless_json {
+        let mut response = encoding.success(Body::new(body));
+        if is_endless_json && !is_file {
             response.extensions_mut().insert(EndsWithClient);
         }
         response
@@ -238,6 +293,8 @@ impl Reply {
 
 /// The body of a call with many responses.
 struct Streamed<S> {
+    /// An error fails the transfer, after its line.
+    is_file: bool,
     reply: Reply,
     /// `None` after the last response.
     responses: Option<S>,
@@ -265,19 +322,21 @@ impl<R: Message, S: Stream<Item = Result<(Prepared<R>, Reservation)>> + Unpin> S
 
 impl<R: Message, S: Stream<Item = Result<(Prepared<R>, Reservation)>> + Unpin> HttpBody for Streamed<S> {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = io::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<std::result::Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         if let Some(shared) = self.shared.take() {
             return Poll::Ready(Some(Ok(Frame::data(shared))));
         }
         let Some((response, mut held)) = ready!(self.poll_response(context)) else {
-            return Poll::Ready(self.end.take().map(Ok));
+            let has_failed = self.is_file && self.reply.count.code != Code::OK;
+            let failure = || has_failed.then(|| Err(io::Error::other("the snapshot is incomplete")));
+            return Poll::Ready(self.end.take().map(Ok).or_else(failure));
         };
-        let (encoding, mut data) = (self.reply.encoding, BytesMut::new());
+        let (encoding, mut data, mut messages) = (self.reply.encoding, BytesMut::new(), 1);
         self.shared = response.write(encoding, &mut data);
         // Some clients of the gateway parse each chunk as one document.
         while encoding == Encoding::Grpc
@@ -287,10 +346,11 @@ impl<R: Message, S: Stream<Item = Result<(Prepared<R>, Reservation)>> + Unpin> H
         {
             // Only the last response of a batch can be large.
             held = last;
+            messages += 1;
             self.shared = response.write(encoding, &mut data);
         }
         let sent = data.len() + self.shared.as_ref().map_or(0, Bytes::len);
-        self.reply.count.sent(sent);
+        self.reply.count.sent(sent, messages);
         let data = match self.shared.take_if(|_| data.is_empty()) {
             Some(shared) => shared,
             None => held.until_sent(data.freeze(), &self.reply.client),

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::breaking::Breaking;
 use crate::sync::{AtomicU64, Mutex, MutexGuard};
 use crate::transport::Usage;
 
@@ -31,6 +32,7 @@ pub(super) struct Activity {
     state: AtomicU64,
     /// The signal for the endless answer that is being sent.
     client: Mutex<ClientEnd>,
+    pub(super) breaking: Breaking,
 }
 
 /// The signal to the body of an endless answer that the client has closed the connection, or at least shut
@@ -96,6 +98,7 @@ impl Activity {
             began,
             state: AtomicU64::new(State::default().pack()),
             client: Mutex::default(),
+            breaking: Breaking::default(),
         }
     }
 

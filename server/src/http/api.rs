@@ -19,10 +19,11 @@ use super::error::HttpError;
 use super::history::UndoPlans;
 use super::idempotency::IdempotencyKey;
 use super::json::{self, Node};
+use super::key_total::KeyTotal;
 use super::query::Query;
 use crate::access::{AccessFile, Admitted, Grants, audit};
-use crate::config::LimitFlags;
-use crate::metrics::{self, RequestKind};
+use crate::config::{EtcdMetrics, LimitFlags};
+use crate::metrics::{self, HttpStatistics, RequestKind};
 use crate::permits::Permits;
 use crate::runtime::{NodeHandle, discard, within};
 use crate::transport::PortTls;
@@ -36,6 +37,9 @@ pub(super) struct Api {
     pub(super) request_timeout: Duration,
     pub(super) body_timeout: Duration,
     pub(super) counts: Counts,
+    /// Both are set under `server etcd`.
+    pub(super) etcd_metrics: Option<EtcdMetrics>,
+    pub(super) key_total: Option<Arc<KeyTotal>>,
     pub(super) survey: Arc<LatestSurvey>,
     pub(super) undo_plans: Arc<UndoPlans>,
     pub(super) tls: PortTls,
@@ -136,13 +140,25 @@ impl Api {
     pub(super) async fn metrics(&self) -> Result<String, Failure> {
         let mut statistics = self.node_handle.statistics(self.request_timeout).await?;
         self.counts.refusals().add_to(&mut statistics.requests);
-        let tls = self.tls.statistics();
-        let access = self.access.as_ref().map(|file| file.problems());
-        let limits = self.node_handle.state().users.applied().state().limits().len();
-        Ok(metrics::text(
-            *statistics,
-            self.counts.statistics(tls, access, limits),
-        ))
+        let keys = match self.key_total.clone() {
+            Some(total) => total.latest(statistics.node.status.revision).await,
+            None => None,
+        };
+        let users = &self.node_handle.state().users;
+        let mut http = HttpStatistics {
+            tls: self.tls.statistics(),
+            access: self.access.as_ref().map(|file| file.problems()),
+            rate_limits: users.applied().state().limits().len(),
+            token_expires: users
+                .expiring(self.access.as_deref())
+                .map(|tokens| tokens.first.time()),
+            keys,
+            ..self.counts.statistics()
+        };
+        if self.etcd_metrics == Some(EtcdMetrics::Basic) {
+            http.etcd_calls.omit_durations();
+        }
+        Ok(metrics::text(*statistics, http))
     }
 
     /// Reads a write with a JSON body. `example` is a correct body, for error messages.

@@ -38,6 +38,10 @@ impl<S: AsyncWrite + Unpin> Coalesced<S> {
         self.is_on = true;
     }
 
+    pub(super) fn get_ref(&self) -> &S {
+        &self.stream
+    }
+
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.unsent.is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, &self.unsent))? {

@@ -19,9 +19,11 @@ use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulConnection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::activity::{Activity, ClientEnd};
 use super::authority::AuthorityFilter;
+use super::breaking::Breaking;
 use super::coalesced::Coalesced;
 use super::content;
 use super::counts::Counts;
@@ -58,6 +60,8 @@ pub(super) struct Connection {
     pub(super) serving: StopGuard,
     /// The rules for a client of the API without TLS; `None`: it is another one.
     pub(super) plain: Option<Arc<EtcdPorts>>,
+    /// Time within which an HTTP/2 client has to send something, at least the answer to a ping; `None`: it gets no pings.
+    pub(super) longest_silence: Option<Duration>,
 }
 
 impl Connection {
@@ -85,6 +89,7 @@ impl Connection {
             transfer: transfer.clone(),
             ahead: None,
             filter: AuthorityFilter::default(),
+            silence: self.longest_silence.map(Silence::new),
         });
         let served = pin!(async {
             // With upgrades, the builder would ignore that a connection is restricted to HTTP/1.
@@ -165,6 +170,7 @@ fn noted(
             activity.begin_endless_answer(waiter.clone());
         }
         let is_last = !activity.is_multiplexed() && stop.has_begun();
+        let has_no_chunks = request.version() == Version::HTTP_10;
         let hosts = plain.as_ref().map_or(&[][..], |ports| &ports.plain_hosts);
         let mut answered = match plain::check_host(&request, hosts).and_then(|()| check(&request)) {
             Ok(()) => services.call(&credentials, &transfer, request),
@@ -184,6 +190,9 @@ fn noted(
                     .headers_mut()
                     .insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
+            if has_no_chunks && response.body().size_hint().exact().is_none() {
+                open.0.breaking.begin_unframed();
+            }
             let marks = response.extensions_mut();
             let ends_with = marks.remove::<EndsWithClient>().map(|_| ClientEnd::default());
             if let Some(client) = marks.remove::<ClientEnd>().or_else(|| ends_with.clone()) {
@@ -193,7 +202,7 @@ fn noted(
                 body,
                 ends_with,
                 pacing: Pacing::default(),
-                _open: open,
+                open,
             }))
         }
     })
@@ -239,16 +248,59 @@ fn add_proxy_fields(response: &mut Response<Body>) {
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// The byte stream of a connection.
-struct NotedStream<S> {
-    stream: Coalesced<S>,
+struct NotedStream {
+    stream: Coalesced<Box<dyn Transport>>,
     activity: Arc<Activity>,
     transfer: Transfer,
     /// The first byte of the next request, if it was read while checking whether the client still sends.
     ahead: Option<u8>,
     filter: AuthorityFilter,
+    silence: Option<Silence>,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> NotedStream<S> {
+/// The time-out of a ping at a full socket. hyper notices it too, but then waits until it has sent GOAWAY.
+struct Silence {
+    longest: Duration,
+    since: Instant,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl Silence {
+    fn new(longest: Duration) -> Silence {
+        Silence {
+            longest,
+            since: Instant::now(),
+            timer: None,
+        }
+    }
+
+    fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let end = self.since + self.longest;
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(end)));
+        if timer.deadline() != end {
+            timer.as_mut().reset(end);
+        }
+        timer.as_mut().poll(context)
+    }
+}
+
+impl NotedStream {
+    /// Passes on the result of a write. One that has to wait fails when the client has missed a ping.
+    fn unless_silent<T>(
+        &mut self,
+        written: Poll<io::Result<T>>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<T>> {
+        match &mut self.silence {
+            Some(silence) if written.is_pending() && self.filter.is_http2() => {
+                ready!(silence.poll_end(context));
+                let message = "the client neither reads nor answers a ping";
+                Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, message)))
+            }
+            _ => written,
+        }
+    }
+
     /// Checks during an endless answer whether the client has shut down its sending side; hyper does not read
     /// then.
     fn look_ahead(&mut self, context: &mut Context<'_>) -> io::Result<()> {
@@ -268,7 +320,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> NotedStream<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for NotedStream<S> {
+impl AsyncRead for NotedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -293,6 +345,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for NotedStream<S> {
             if self.filter.is_http2() {
                 self.activity.multiplex();
                 self.stream.turn_on();
+                if let Some(silence) = &mut self.silence {
+                    silence.since = Instant::now();
+                }
             }
             self.activity.received();
             self.transfer.add(received);
@@ -300,7 +355,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for NotedStream<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for NotedStream<S> {
+impl AsyncWrite for NotedStream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
@@ -310,7 +365,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for NotedStream<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let count = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, slices))?;
+        self.activity.breaking.before_write(&**self.stream.get_ref());
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
+        let count = ready!(self.unless_silent(written, context))?;
         self.transfer.add(count);
         Poll::Ready(Ok(count))
     }
@@ -320,7 +377,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for NotedStream<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+        let flushed = Pin::new(&mut self.stream).poll_flush(context);
+        ready!(self.unless_silent(flushed, context))?;
+        self.activity.breaking.after_flush()?;
         self.activity.sent();
         if self.activity.is_endless() && self.ahead.is_none() {
             self.look_ahead(context)?;
@@ -329,7 +388,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for NotedStream<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
+        Breaking::before_shutdown(&**self.stream.get_ref());
+        let ended = Pin::new(&mut self.stream).poll_shutdown(context);
+        self.unless_silent(ended, context)
     }
 }
 
@@ -339,7 +400,7 @@ struct NotedBody {
     /// Ends a body that cannot notice the end of its client.
     ends_with: Option<ClientEnd>,
     pacing: Pacing,
-    _open: OpenRequest,
+    open: OpenRequest,
 }
 
 impl HttpBody for NotedBody {
@@ -355,8 +416,17 @@ impl HttpBody for NotedBody {
         }
         ready!(self.pacing.poll_turn(context));
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        if let Some(Ok(frame)) = &frame {
-            self.pacing.sent(frame.data_ref().map_or(0, Bytes::len));
+        match &frame {
+            Some(Ok(frame)) => self.pacing.sent(frame.data_ref().map_or(0, Bytes::len)),
+            Some(Err(_)) if !self.open.0.is_multiplexed() => {
+                // hyper flushes next, and that ends the connection.
+                self.open.0.breaking.break_off();
+                self.body = Body::from_stream(futures_util::stream::pending::<io::Result<Bytes>>());
+                self.ends_with = None;
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            Some(Err(_)) | None => {}
         }
         Poll::Ready(frame)
     }

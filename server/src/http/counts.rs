@@ -8,9 +8,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 
 use super::error::Refused;
-use crate::access::Problems;
 use crate::etcd::method_names;
-use crate::metrics::{CallCounts, HttpStatistics, Refusals, Sharded, TlsStatistics};
+use crate::metrics::{CallCounts, HttpStatistics, Refusals, Sharded};
 
 /// Counters, shared by all clones.
 #[derive(Clone, Debug, Default)]
@@ -60,12 +59,7 @@ impl Counts {
     }
 
     /// The current values.
-    pub(super) fn statistics(
-        &self,
-        tls: Option<TlsStatistics>,
-        access: Option<Problems>,
-        rate_limits: usize,
-    ) -> HttpStatistics {
+    pub(super) fn statistics(&self) -> HttpStatistics {
         let mut answers = BTreeMap::new();
         for shard in self.0.answers.all() {
             for (status, count) in &*shard {
@@ -73,13 +67,11 @@ impl Counts {
             }
         }
         HttpStatistics {
-            tls,
-            access,
-            rate_limits,
             etcd_calls: self.0.etcd_calls.values(method_names()),
             connections: self.0.connections.load(Ordering::Relaxed),
             refused: self.0.refused.load(Ordering::Relaxed),
             answers: answers.into_iter().collect(),
+            ..HttpStatistics::default()
         }
     }
 }

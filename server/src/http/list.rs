@@ -8,7 +8,6 @@ pub(super) mod usage;
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
@@ -24,7 +23,7 @@ use super::api::{Api, Outcome, Shared, unexpected};
 use super::documents::{DeletedRange, Record};
 use super::error::HttpError;
 use super::idempotency::IdempotencyKey;
-use super::listing::{Encoder, Format, Listing, STREAMED_PAGE_BYTES};
+use super::listing::{Encoder, Format, STREAMED_PAGE_BYTES, streamed};
 use super::parameter::{self, Parameter};
 use super::query::{Query, refused};
 use super::read::{ReadOf, previous, shape};
@@ -117,7 +116,8 @@ pub(super) async fn answer(api: Arc<Api>, query: &Query<'_>, span: KeySpan, head
         (_, Extent::Whole) => {
             let fields = (answer::header_fields(&header), format.fields());
             let need = Extension(Need::Read(request.span.clone()));
-            let body = Body::new(Listing::new(api, request, page, format));
+            let encoder = Encoder::new(format, request.shape);
+            let body = streamed(api, request, page, encoder);
             (fields.0, fields.1, need, body).into_response()
         }
     };

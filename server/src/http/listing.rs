@@ -4,24 +4,23 @@
 //!
 //! ```text
 //! JSON      {"kvs":[ record , record ... ],"count":N,"cursor":null,"revision":R}
-//!           {"kvs":[ record , record ... ],"error":"...","code":"..."}       after an error: the list is incomplete
-//! NDJSON    one record per line; after an error the last line is {"error":"...","code":"..."}
+//! NDJSON    one record per line
 //! ```
+//! After an error the last line is `{"error":"...","code":"..."}`, and the transfer fails. A document stays open, so
+//! it is not valid JSON either.
 
-use std::convert::Infallible;
-use std::mem;
-use std::pin::Pin;
+use std::io;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
-use axum::body::HttpBody;
+use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
-use hyper::body::Frame;
-use raftkv_protocol::{Header, RangePage, RangeRequest, Shape};
+use futures_util::stream::{self, Stream, StreamExt};
+use raftkv_protocol::{RangePage, RangeRequest, Shape};
 
 use super::answer::json_bytes;
 use super::api::Api;
+use super::breaking;
 use super::documents::{self, Nullable, Record};
 use super::error::HttpError;
 use super::list::cursor_text;
@@ -130,20 +129,6 @@ impl Encoder {
         }
     }
 
-    /// Ends the listing with an error.
-    fn fail(&mut self, out: &mut Vec<u8>, error: &HttpError) {
-        self.head(out);
-        let json = error.json();
-        match self.format {
-            Format::Json => {
-                out.extend_from_slice(b"],");
-                out.extend_from_slice(&json.as_bytes()[1..]);
-            }
-            Format::Ndjson => out.extend_from_slice(json.as_bytes()),
-        }
-        out.push(b'\n');
-    }
-
     fn head(&mut self, out: &mut Vec<u8>) {
         if self.format == Format::Json && self.state == Written::Nothing {
             out.extend_from_slice(HEAD);
@@ -152,89 +137,79 @@ impl Encoder {
     }
 }
 
-type Asked = Pin<Box<dyn Future<Output = Result<(Header, RangePage), HttpError>> + Send>>;
+/// Turns the pages of a range into the pieces of a body.
+pub(super) trait PageWriter: Send + 'static {
+    /// The text of a page. The last one has no cursor.
+    fn write(&mut self, page: RangePage) -> Bytes;
 
-/// The state of a streamed listing.
-enum State {
-    /// A page that is not yet written.
-    Page(RangePage),
-    /// The next page is requested.
-    Asking(Asked),
-    /// Everything is written.
-    Over,
+    /// The text between the last page and the line of an error.
+    fn before_error(&self) -> &'static [u8];
 }
 
-/// The body of a streamed listing.
-pub(super) struct Listing {
+impl PageWriter for Encoder {
+    fn write(&mut self, page: RangePage) -> Bytes {
+        let mut out = Vec::with_capacity(STREAMED_PAGE_BYTES as usize / 4);
+        self.page(&mut out, &page);
+        if page.cursor.is_none() {
+            self.end(&mut out, &page);
+        }
+        out.into()
+    }
+
+    fn before_error(&self) -> &'static [u8] {
+        match self.format {
+            Format::Json => b"\n",
+            Format::Ndjson => b"",
+        }
+    }
+}
+
+/// The body that begins with `first`, the answer to `request`, and reads each further page when it is needed.
+pub(super) fn streamed(
     api: Arc<Api>,
     request: RangeRequest,
-    encoder: Encoder,
-    state: State,
-}
-
-impl Listing {
-    /// A listing that begins with `first`, the answer to `request`.
-    pub(super) fn new(api: Arc<Api>, request: RangeRequest, first: RangePage, format: Format) -> Listing {
-        Listing {
-            api,
-            encoder: Encoder::new(format, request.shape),
-            request,
-            state: State::Page(first),
-        }
-    }
-
-    /// Writes a page, and requests the next one or ends the listing.
-    fn write(&mut self, page: &RangePage) -> Vec<u8> {
-        let mut out = Vec::with_capacity(STREAMED_PAGE_BYTES as usize / 4);
-        self.encoder.page(&mut out, page);
-        if page.cursor.is_some() {
-            self.request.cursor.clone_from(&page.cursor);
-            let (api, request) = (self.api.clone(), self.request.clone());
-            self.state = State::Asking(Box::pin(async move { api.page(request).await }));
-        } else {
-            self.encoder.end(&mut out, page);
-        }
-        out
-    }
-}
-
-impl HttpBody for Listing {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        loop {
-            let out = match mem::replace(&mut self.state, State::Over) {
-                State::Over => return Poll::Ready(None),
-                State::Page(page) => self.write(&page),
-                State::Asking(mut asked) => {
-                    let Poll::Ready(answer) = asked.as_mut().poll(context) else {
-                        self.state = State::Asking(asked);
-                        return Poll::Pending;
-                    };
-                    match answer {
-                        Ok((_, page)) => self.write(&page),
-                        Err(error) => {
-                            let mut out = Vec::new();
-                            self.encoder.fail(&mut out, &error);
-                            out
-                        }
-                    }
-                }
-            };
-            // A page without records produces no bytes: continue with the next one.
-            if !out.is_empty() {
-                return Poll::Ready(Some(Ok(Frame::data(out.into()))));
+    first: RangePage,
+    writer: impl PageWriter,
+) -> Body {
+    let cursor = first.cursor.clone();
+    let rest = stream::try_unfold(cursor, move |cursor| {
+        let (api, request) = (
+            api.clone(),
+            RangeRequest {
+                cursor,
+                ..request.clone()
+            },
+        );
+        async move {
+            if request.cursor.is_none() {
+                return Ok::<_, HttpError>(None);
             }
+            let (_, page) = api.page(request).await?;
+            let cursor = page.cursor.clone();
+            Ok(Some((page, cursor)))
         }
-    }
+    });
+    Body::from_stream(written(stream::iter([Ok(first)]).chain(rest), writer))
+}
+
+fn written(
+    pages: impl Stream<Item = Result<RangePage, HttpError>>,
+    mut writer: impl PageWriter,
+) -> impl Stream<Item = io::Result<Bytes>> {
+    pages.flat_map(move |page| {
+        let (text, error) = match page {
+            Ok(page) => (writer.write(page), None),
+            Err(error) => (Bytes::from_static(writer.before_error()), Some(error)),
+        };
+        let end = stream::iter(error.as_ref().map(breaking::with_reason)).flatten();
+        // A page without records has no text.
+        stream::iter((!text.is_empty()).then_some(Ok(text))).chain(end)
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
     use raftkv_protocol::{ErrorCode, Revision};
 
     use super::super::documents::tests::kv;
@@ -255,17 +230,13 @@ mod tests {
 
     const RECORD: &str = r#"{"key":"a","value":"v","create_revision":2,"mod_revision":5,"version":3}"#;
 
-    fn written(format: Format, pages: &[RangePage], error: Option<&HttpError>) -> String {
-        let mut encoder = Encoder::new(format, Shape::Records);
-        let mut out = Vec::new();
-        for page in pages {
-            encoder.page(&mut out, page);
-        }
-        match error {
-            Some(error) => encoder.fail(&mut out, error),
-            None => encoder.end(&mut out, pages.last().expect("a page")),
-        }
-        String::from_utf8(out).expect("text")
+    /// The text of a listing, and `<failed>` where its transfer fails.
+    fn written(format: Format, pages: &[RangePage], error: Option<HttpError>) -> String {
+        let pages = stream::iter(pages.iter().cloned().map(Ok).chain(error.map(Err)));
+        let pieces = super::written(pages, Encoder::new(format, Shape::Records));
+        let pieces = pieces.map(|piece| piece.map_or_else(|_| b"<failed>".to_vec(), Vec::from));
+        let text = pieces.concat().now_or_never().expect("all pages are there");
+        String::from_utf8(text).expect("text")
     }
 
     #[test]
@@ -290,17 +261,15 @@ mod tests {
     }
 
     #[test]
-    fn what_went_wrong_on_the_way_ends_the_document() {
-        let error = HttpError::from_code(ErrorCode::Compacted, "gone");
+    fn an_error_is_the_last_line_and_fails_the_transfer() {
         let pages = [page(&[b"a"], Some(b"\x01"))];
-        assert_eq!(
-            written(Format::Json, &pages, Some(&error)),
-            format!(r#"{{"kvs":[{RECORD}],"error":"gone","code":"compacted"}}"#) + "\n"
-        );
-        assert_eq!(
-            written(Format::Ndjson, &pages, Some(&error)),
-            format!("{RECORD}\n{{\"error\":\"gone\",\"code\":\"compacted\"}}\n")
-        );
+        for (format, head) in [(Format::Json, r#"{"kvs":["#), (Format::Ndjson, "")] {
+            let error = HttpError::from_code(ErrorCode::Compacted, "gone");
+            assert_eq!(
+                written(format, &pages, Some(error)),
+                format!("{head}{RECORD}\n{{\"error\":\"gone\",\"code\":\"compacted\"}}\n<failed>")
+            );
+        }
     }
 
     #[test]

@@ -25,6 +25,7 @@
 //! - JSON documents are defined in [`documents`].
 //! - Errors are JSON with `error` (a sentence), a stable `code`, and the status that goes with it
 //!   ([`error`]).
+//! - A streamed answer is complete, or its transfer fails ([`breaking`]).
 //! - A value or key that is not UTF-8 is written as `value_base64` or `key_base64` (standard alphabet,
 //!   padded).
 //! - Keys in a query are percent-decoded to bytes, never lossily. `+` in a query is a space, as in the form
@@ -42,6 +43,7 @@ mod api;
 mod authentication;
 mod authority;
 mod backup;
+mod breaking;
 mod calls;
 mod cluster;
 mod coalesced;
@@ -59,11 +61,13 @@ mod hpack;
 mod idempotency;
 mod json;
 mod json_text;
+mod key_total;
 mod kv;
 mod leases;
 mod limits;
 mod list;
 mod listing;
+mod liveness;
 mod members;
 mod metered;
 mod newcomer;

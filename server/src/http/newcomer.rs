@@ -8,6 +8,7 @@ use std::io;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::net::TcpStream;
 
 use super::tls::Transport;
 use crate::runtime::Stop;
@@ -19,7 +20,11 @@ const PREFACE: &[u8] = b"PRI ";
 /// that tries its endpoints in turn soon goes on.
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
 
-impl Transport for BufReader<Box<dyn Transport>> {}
+impl Transport for BufReader<Box<dyn Transport>> {
+    fn tcp(&self) -> Option<&TcpStream> {
+        self.get_ref().tcp()
+    }
+}
 
 /// Returns the connection when it may be served.
 ///

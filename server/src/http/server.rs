@@ -19,6 +19,8 @@ use super::cluster::LatestSurvey;
 use super::connection::Connection;
 use super::counts::Counts;
 use super::executor::Executor;
+use super::key_total::KeyTotal;
+use super::liveness::Checked;
 use super::services::Services;
 use super::sockets::{Accepted, HttpSocket, Sockets};
 use super::threads;
@@ -109,7 +111,10 @@ impl HttpServer {
         let (drain, end) = (steps.drain.clone(), steps.end.clone());
         let of_api = ports.iter().filter(|port| port.served == Served::All);
         let connections: usize = of_api.map(|port| port.max_connections).sum();
+        let etcd_metrics = settings.requests.etcd_metrics;
         let api = Arc::new(Api {
+            etcd_metrics,
+            key_total: etcd_metrics.map(|_| KeyTotal::new(node_handle.clone(), bounds.request_timeout)),
             node_handle,
             limits: settings.requests.limits,
             flags,
@@ -193,6 +198,7 @@ struct Entrance {
     services: Services,
     proxies: Arc<Proxies>,
     counts: Counts,
+    longest_silence: Option<Duration>,
 }
 
 impl Entrance {
@@ -211,6 +217,8 @@ impl Entrance {
         // A client that shuts down its sending side after the request, as `nc -N` does, still gets its
         // answer.
         http.http1().half_close(true);
+        // Some clients of etcd know `Content-Length` and `Transfer-Encoding` only in this spelling.
+        http.http1().title_case_headers(true);
         http.http2()
             .max_concurrent_streams(MAX_STREAMS)
             // A client may cancel all its calls at once.
@@ -236,6 +244,7 @@ impl Entrance {
             services: Services::new(api, served, stop, memory),
             proxies,
             counts: api.counts.clone(),
+            longest_silence: api.flags.pings().map(|(interval, timeout)| interval + timeout),
         }
     }
 
@@ -310,12 +319,13 @@ async fn serve(
             stop: stop.clone(),
             serving: stop.guard(),
             plain: plain.clone(),
+            longest_silence: entrance.longest_silence,
         };
         let tls = has_tls.then(|| tls.clone().expect("an address with TLS has a certificate"));
         let (access, open) = (access.clone(), entrance.counts.connection());
         let task = end.spawn(async move {
             let stream: Box<dyn Transport> = match stream {
-                Accepted::Tcp(stream) => Box::new(stream),
+                Accepted::Tcp(stream) => Box::new(Checked::new(stream)),
                 Accepted::Unix(stream) => Box::new(stream),
             };
             if let Err(error) = run(tls, access.as_ref(), stream, connection).await {

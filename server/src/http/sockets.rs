@@ -11,9 +11,6 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use super::connection::Client;
 use crate::transport::socket;
 
-/// Time-out of a client that does not read its answer: it is gone, or only occupies a connection.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// Pause after a failed accept (mostly too many open files): an immediate retry would only use CPU time.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -59,7 +56,6 @@ impl Listener {
                 let (stream, _) = ready!(listener.poll_accept(context))?;
                 // Without these options the connection is only slower, or is closed later.
                 let _ = socket::configure(&stream);
-                let _ = socket::expect_reader(&stream, ANSWER_TIMEOUT);
                 Accepted::Tcp(stream)
             }
             Listener::Unix(listener) => Accepted::Unix(ready!(listener.poll_accept(context))?.0),

@@ -100,6 +100,7 @@ impl Rote {
                 },
                 flags: LimitFlags::default(),
                 proxies: Default::default(),
+                etcd_metrics: None,
                 bounds: Bounds {
                     // Only requests to the node's thread itself have this timeout: this node never sends its
                     // statistics.

@@ -35,15 +35,13 @@ pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'stat
     }
 }
 
-impl Transport for TcpStream {
-    fn tcp(&self) -> Option<&TcpStream> {
-        Some(self)
-    }
-}
-
 impl Transport for UnixStream {}
 
-impl Transport for TlsStream<Box<dyn Transport>> {}
+impl Transport for TlsStream<Box<dyn Transport>> {
+    fn tcp(&self) -> Option<&TcpStream> {
+        self.get_ref().0.tcp()
+    }
+}
 
 /// Performs the TLS handshake and checks the certificate of the client.
 ///

@@ -11,8 +11,14 @@
 //! `id` is history epoch and revision, such as `4716528137460213.17`. Only the last event of a revision has
 //! one, so a client that reconnects with `Last-Event-ID` gets exactly what it missed, or `compacted` if the
 //! history has changed. Comments keep idle connections open.
+//!
+//! A watch has no regular end, and all revisions before its `error` are whole. Only an error within the snapshot also
+//! fails the transfer.
+
+mod snapshot;
 
 use std::fmt::Write;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -23,13 +29,15 @@ use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use hyper::body::Frame;
 use raftkv_protocol::{
-    ErrorCode, EventFilter, Failure, HistoryEpoch, KeySpan, Limits, PartKind, Request, Revision, Shape,
-    WatchEvent, WatchPart, WatchRequest, WatchStart, WhenSlow,
+    ErrorCode, EventFilter, Failure, Header, HistoryEpoch, KeySpan, Limits, PartKind, Request, Revision,
+    Shape, WatchEvent, WatchPart, WatchRequest, WatchStart, WhenSlow,
 };
 use tokio::time::{Instant, Sleep, sleep};
 
+use self::snapshot::{Continued, Rest};
 use super::activity::ClientEnd;
 use super::answer::header_fields;
 use super::api::{Api, Outcome, Shared};
@@ -90,7 +98,7 @@ pub(super) fn refusal(headers: &HeaderMap, error: HttpError) -> Response {
 const EVENT_STREAM: HeaderValue = HeaderValue::from_static("text/event-stream");
 
 /// Begins a watch and returns its stream.
-async fn begin(api: &Api, uri: &Uri, headers: &HeaderMap) -> Outcome {
+async fn begin(api: &Arc<Api>, uri: &Uri, headers: &HeaderMap) -> Outcome {
     let request = parse(uri.query(), headers, &api.limits)?;
     // `NodeHandle::watch` does not check the rights of the client.
     api.admitted(Request::Watch(request.clone()))?;
@@ -101,12 +109,13 @@ async fn begin(api: &Api, uri: &Uri, headers: &HeaderMap) -> Outcome {
         let message = "limit of watches over HTTP reached: use another node, or the native protocol";
         refusing(Failure::new(ErrorCode::Overloaded, message))
     })?;
+    let snapshot = (request.start == WatchStart::Snapshot).then(|| Rest::new(api.clone(), request.clone()));
     let mut set = api
         .node_handle
         .watch(request, api.request_timeout)
         .map_err(refusing)?;
     let first = set.next_part().await.ok_or_else(|| HttpError::from(stopping()))?;
-    let (fields, epoch) = (header_fields(&first.header), first.header.epoch);
+    let fields = header_fields(&first.header);
     let part = first
         .outcome
         .map_err(|failure| HttpError::from(*failure).given_by(first.header))?;
@@ -114,11 +123,13 @@ async fn begin(api: &Api, uri: &Uri, headers: &HeaderMap) -> Outcome {
     let stream = Events {
         set,
         client: client.clone(),
-        unsent: Some((epoch, part)),
+        unsent: Some((first.header, part)),
+        snapshot,
+        continued: None,
         owed_bytes: 0,
         keep_alive: Box::pin(sleep(KEEP_ALIVE)),
         is_client_checked: false,
-        is_over: false,
+        end: None,
         _place: place,
     };
     let kind = [(header::CONTENT_TYPE, EVENT_STREAM)];
@@ -244,46 +255,53 @@ fn span(query: &Query<'_>, limits: &Limits) -> Result<KeySpan, HttpError> {
 /// The body of the answer. It takes the next part of the watch when the previous one is written.
 struct Events {
     set: WatchSet,
-    unsent: Option<(HistoryEpoch, Arc<SharedPart>)>,
+    unsent: Option<(Header, Arc<SharedPart>)>,
+    /// What is left of the snapshot, while the watch sends it.
+    snapshot: Option<Rest>,
+    /// The next page of a snapshot that the watch has given up.
+    continued: Option<BoxFuture<'static, Result<Continued, HttpError>>>,
     /// Bytes that were written but not yet returned as credit.
     owed_bytes: u64,
     keep_alive: Pin<Box<Sleep>>,
     client: ClientEnd,
     /// The client has shut down its sending side, and comments are sent more often.
     is_client_checked: bool,
-    is_over: bool,
+    end: Option<End>,
     _place: Permit,
+}
+
+/// What follows the event `error`.
+#[derive(Clone, Copy)]
+enum End {
+    Regular,
+    Broken,
 }
 
 impl HttpBody for Events {
     type Data = Bytes;
-    type Error = std::convert::Infallible;
+    type Error = io::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        if self.is_over {
-            return Poll::Ready(None);
+        match self.end {
+            Some(End::Regular) => return Poll::Ready(None),
+            Some(End::Broken) => {
+                return Poll::Ready(Some(Err(io::Error::other("the snapshot is incomplete"))));
+            }
+            None => {}
         }
         self.give_credit();
         if self.client.has_come() && !self.is_client_checked {
             self.is_client_checked = true;
             self.keep_alive.as_mut().reset(Instant::now());
         }
-        let text = if let Some((epoch, part)) = self.unsent.take() {
-            self.text_of(epoch, &part)
-        } else {
-            match self.set.poll_part(context) {
-                Poll::Ready(Some(received)) => match received.outcome {
-                    Ok(part) => self.text_of(received.header.epoch, &part),
-                    Err(failure) => self.end_with(&HttpError::from(*failure)),
-                },
-                Poll::Ready(None) => self.end_with(&HttpError::from(stopping())),
-                Poll::Pending => {
-                    std::task::ready!(self.keep_alive.as_mut().poll(context));
-                    Bytes::from_static(b": alive\n\n")
-                }
+        let text = match self.poll_text(context) {
+            Poll::Ready(text) => text,
+            Poll::Pending => {
+                std::task::ready!(self.keep_alive.as_mut().poll(context));
+                Bytes::from_static(b": alive\n\n")
             }
         };
         let pause = if self.is_client_checked {
@@ -297,6 +315,44 @@ impl HttpBody for Events {
 }
 
 impl Events {
+    fn poll_text(&mut self, context: &mut Context<'_>) -> Poll<Bytes> {
+        if let Some((header, part)) = self.unsent.take() {
+            return Poll::Ready(self.text_of(header, &part));
+        }
+        if let Some(continued) = &mut self.continued {
+            let outcome = std::task::ready!(continued.as_mut().poll(context));
+            return Poll::Ready(self.text_of_page(outcome));
+        }
+        let Some(received) = std::task::ready!(self.set.poll_part(context)) else {
+            return Poll::Ready(self.end_with(&HttpError::from(stopping())));
+        };
+        let failure = match received.outcome {
+            Ok(part) => return Poll::Ready(self.text_of(received.header, &part)),
+            Err(failure) => *failure,
+        };
+        match self.snapshot.take_if(|rest| rest.continues_after(&failure)) {
+            Some(rest) => {
+                self.continued = Some(Box::pin(rest.next_page()));
+                self.poll_text(context)
+            }
+            None => Poll::Ready(self.end_with(&HttpError::from(failure))),
+        }
+    }
+
+    fn text_of_page(&mut self, outcome: Result<Continued, HttpError>) -> Bytes {
+        let Continued { epoch, part, next } = match outcome {
+            Ok(continued) => continued,
+            Err(error) => return self.end_with(&error),
+        };
+        match next {
+            snapshot::Next::Page(rest) => self.continued = Some(Box::pin(rest.next_page())),
+            snapshot::Next::Changes(set) => (self.set, self.continued, self.owed_bytes) = (set, None, 0),
+        }
+        let mut text = String::new();
+        write_part(&mut text, epoch, &part);
+        text.into()
+    }
+
     /// Returns credit for the data written, so that the same amount can follow.
     fn give_credit(&mut self) {
         if self.owed_bytes * 2 >= u64::from(CREDIT_BYTES) {
@@ -306,18 +362,23 @@ impl Events {
     }
 
     /// The text of a part, which all its receivers share.
-    fn text_of(&mut self, epoch: HistoryEpoch, shared: &SharedPart) -> Bytes {
+    fn text_of(&mut self, header: Header, shared: &SharedPart) -> Bytes {
+        self.snapshot.take_if(|_| shared.part.kind != PartKind::Snapshot);
+        if let Some(rest) = &mut self.snapshot {
+            rest.note_sent(&header, &shared.part);
+        }
         self.owed_bytes += shared.credit_bytes;
         let encoded = shared.encoded(Form::EventStream, || {
             let mut text = String::new();
-            write_part(&mut text, epoch, &shared.part);
+            write_part(&mut text, header.epoch, &shared.part);
             (text.into(), 0)
         });
         encoded.message.clone()
     }
 
     fn end_with(&mut self, error: &HttpError) -> Bytes {
-        self.is_over = true;
+        let is_in_snapshot = self.snapshot.is_some() || self.continued.is_some();
+        self.end = Some(if is_in_snapshot { End::Broken } else { End::Regular });
         let mut text = String::new();
         write_event(&mut text, "error", None, &error.json());
         text.into()

@@ -9,7 +9,7 @@ use raftkv_etcd::{Code, VERSION};
 use raftkv_protocol::{ErrorCode, RoleName};
 
 use super::writer::Writer;
-use super::{Durations, EventCounts, RequestKind, Sharded, Statistics};
+use super::{Durations, EventCounts, HttpStatistics, RequestKind, Sharded, Statistics};
 
 /// The labels of a gRPC method.
 #[derive(Debug, PartialEq, Eq)]
@@ -39,6 +39,10 @@ const CODES: [Code; 14] = [
     Code::Unavailable,
     Code::Unauthenticated,
 ];
+
+/// The directions of messages.
+const RECEIVED: usize = 0;
+const SENT: usize = 1;
 
 impl MethodName {
     fn labels(&self) -> Vec<(&'static str, &'static str)> {
@@ -71,9 +75,56 @@ pub(crate) struct CallStatistics {
     health_checks: [u64; 2],
     received_bytes: u64,
     sent_bytes: u64,
+    /// Received and sent messages of streams. Those of other calls follow from their counts.
+    messages: Vec<(&'static MethodName, [u64; 2])>,
+    /// Conditions and ranges that transactions have read.
+    txn_reads: u64,
+}
+
+/// The value of a method, which is created if it has none.
+fn of_method<'a, T: Default>(
+    values: &'a mut Vec<(&'static MethodName, T)>,
+    method: &'static MethodName,
+) -> &'a mut T {
+    let known = values.iter().position(|(known, _)| std::ptr::eq(*known, method));
+    let place = known.unwrap_or_else(|| {
+        values.push((method, T::default()));
+        values.len() - 1
+    });
+    &mut values[place].1
 }
 
 impl CallStatistics {
+    /// Leaves out the histograms of the methods, as etcd does by default.
+    pub(crate) fn omit_durations(&mut self) {
+        self.durations.clear();
+    }
+
+    /// The number of calls of the methods with this name that have succeeded.
+    fn succeeded(&self, method: &str) -> u64 {
+        let counts = self.counts.iter();
+        let counts = counts.filter(|count| count.method.method == method && count.code == Some(Code::OK));
+        counts.map(|count| count.calls).sum()
+    }
+
+    /// The received or the sent messages of each method.
+    fn messages(&self, direction: usize) -> impl Iterator<Item = (Vec<(&'static str, &'static str)>, u64)> {
+        let single = self.counts.iter().filter(move |count| match direction {
+            RECEIVED => count.code.is_none() && count.method.kind != "bidi_stream",
+            _ => count.code == Some(Code::OK) && count.method.kind == "unary",
+        });
+        let single = single.map(|count| (count.method, count.calls));
+        let streamed = self
+            .messages
+            .iter()
+            .map(move |(method, counts)| (*method, counts[direction]));
+        summed(
+            single
+                .chain(streamed)
+                .map(|(method, count)| (method.labels(), count)),
+        )
+    }
+
     fn count(&mut self, more: CallCount) {
         match self.counts.iter_mut().find(|count| {
             std::ptr::eq(count.method, more.method)
@@ -82,18 +133,6 @@ impl CallStatistics {
             Some(count) => count.calls += more.calls,
             None => self.counts.push(more),
         }
-    }
-
-    fn durations_of(&mut self, method: &'static MethodName) -> &mut Durations {
-        let known = self
-            .durations
-            .iter()
-            .position(|(known, _)| std::ptr::eq(*known, method));
-        let place = known.unwrap_or_else(|| {
-            self.durations.push((method, Durations::default()));
-            self.durations.len() - 1
-        });
-        &mut self.durations[place].1
     }
 }
 
@@ -132,13 +171,19 @@ impl CallCounts {
                 calls: 0,
             };
             sum.counts.push(none(None, Some(CLIENT_VERSIONS[0])));
+            sum.messages.push((method, [0; 2]));
             sum.counts.extend(CODES.map(|code| none(Some(code), None)));
         }
         for shard in self.0.all() {
             shard.counts.iter().for_each(|count| sum.count(count.clone()));
             for (method, durations) in &shard.durations {
-                sum.durations_of(method).add(durations);
+                of_method(&mut sum.durations, method).add(durations);
             }
+            for (method, [received, sent]) in &shard.messages {
+                let messages = of_method(&mut sum.messages, method);
+                *messages = [messages[RECEIVED] + received, messages[SENT] + sent];
+            }
+            sum.txn_reads += shard.txn_reads;
             for outcome in 0..2 {
                 sum.ranges[outcome].add(&shard.ranges[outcome]);
                 sum.health_checks[outcome] += shard.health_checks[outcome];
@@ -158,6 +203,16 @@ impl CallCounts {
     pub(crate) fn received(&self, bytes: usize) {
         self.0.own().received_bytes += bytes as u64;
     }
+
+    /// Counts a request of a call that has many.
+    pub(crate) fn received_in_stream(&self, method: &'static MethodName) {
+        of_method(&mut self.0.own().messages, method)[RECEIVED] += 1;
+    }
+
+    /// Counts the conditions and ranges of a transaction.
+    pub(crate) fn read_in_txn(&self, reads: usize) {
+        self.0.own().txn_reads += reads as u64;
+    }
 }
 
 /// A call under way. Dropping it counts its end with `code`.
@@ -170,9 +225,13 @@ pub(crate) struct CountedCall {
 }
 
 impl CountedCall {
-    /// Counts the size of responses.
-    pub(crate) fn sent(&self, bytes: usize) {
-        self.counts.0.own().sent_bytes += bytes as u64;
+    /// Counts the size of responses, and their number in a stream.
+    pub(crate) fn sent(&self, bytes: usize, streamed: u64) {
+        let mut statistics = self.counts.0.own();
+        statistics.sent_bytes += bytes as u64;
+        if streamed > 0 {
+            of_method(&mut statistics.messages, self.method)[SENT] += streamed;
+        }
     }
 }
 
@@ -186,7 +245,10 @@ impl Drop for CountedCall {
             calls: 1,
         });
         let took = self.began.elapsed();
-        statistics.durations_of(self.method).record(took);
+        // These calls wait for other clients, and etcd's alert would take that for a slow server.
+        if !matches!(self.method.method, "Lock" | "Campaign") {
+            of_method(&mut statistics.durations, self.method).record(took);
+        }
         if self.method.method == "Range" {
             statistics.ranges[usize::from(self.code == Code::OK)].record(took);
         }
@@ -215,7 +277,8 @@ impl Statistics {
 }
 
 impl Writer<'_> {
-    pub(super) fn etcd(&mut self, statistics: &Statistics, calls: &CallStatistics) -> fmt::Result {
+    pub(super) fn etcd(&mut self, statistics: &Statistics, http: &HttpStatistics) -> fmt::Result {
+        let calls = &http.etcd_calls;
         let status = &statistics.node.status;
         let last = statistics
             .node
@@ -302,7 +365,15 @@ impl Writer<'_> {
             "Last write and sync of a flush to the LSM store.",
             &statistics.work.flush_ends,
         )?;
+        if let Some(keys) = http.keys {
+            self.gauge(
+                "etcd_debugging_mvcc_keys_total",
+                "Number of keys at the last count.",
+                keys,
+            )?;
+        }
         self.etcd_member(statistics)?;
+        self.etcd_version_2()?;
         self.etcd_work(&statistics.events, calls)?;
         self.peers(&statistics.peers)?;
         self.calls(calls)
@@ -333,9 +404,31 @@ impl Writer<'_> {
         )
     }
 
+    /// The template of Zabbix needs these counters, which stay at 0 without the API v2.
+    fn etcd_version_2(&mut self) -> fmt::Result {
+        for name in [
+            "etcd_debugging_store_reads_total",
+            "etcd_debugging_store_writes_total",
+            "etcd_debugging_store_expires_total",
+        ] {
+            self.counter(name, "Operations of the API v2, which is not served.", 0_u64)?;
+        }
+        Ok(())
+    }
+
     fn etcd_work(&mut self, events: &EventCounts, calls: &CallStatistics) -> fmt::Result {
         self.counter("etcd_mvcc_put_total", "Applied puts.", events.puts)?;
         self.counter("etcd_mvcc_delete_total", "Deleted keys.", events.deletes)?;
+        self.counter(
+            "etcd_mvcc_range_total",
+            "Ranges and conditions that calls of the etcd API have read.",
+            calls.succeeded("Range") + calls.succeeded("RangeStream") + calls.txn_reads,
+        )?;
+        self.counter(
+            "etcd_mvcc_txn_total",
+            "Calls of Txn that have succeeded.",
+            calls.succeeded("Txn"),
+        )?;
         self.counter(
             "etcd_server_slow_apply_total",
             "Batches that applied log entries and took more than 100 ms.",
@@ -374,6 +467,16 @@ impl Writer<'_> {
             "etcd_network_client_grpc_sent_bytes_total",
             "Size of the responses of the etcd API.",
             calls.sent_bytes,
+        )?;
+        self.counters(
+            "grpc_server_msg_received_total",
+            "Requests of the etcd API.",
+            calls.messages(RECEIVED),
+        )?;
+        self.counters(
+            "grpc_server_msg_sent_total",
+            "Responses of the etcd API.",
+            calls.messages(SENT),
         )?;
         self.histograms(
             "grpc_server_handling_seconds",

@@ -65,7 +65,7 @@ impl Collector for StatisticsCollector {
         to.access(self.http.access.as_ref())?;
         to.work(&statistics.work)?;
         to.files(&statistics.store)?;
-        to.etcd(statistics, &self.http.etcd_calls)?;
+        to.etcd(statistics, &self.http)?;
         to.process(&self.process)
     }
 }
@@ -433,6 +433,11 @@ impl Writer<'_> {
     }
 
     fn http(&mut self, http: &HttpStatistics) -> fmt::Result {
+        self.time(
+            "raftkv_token_expires_timestamp_seconds",
+            "First expiry of a token that clients use at this node, if it is within 14 days, in seconds since 1970.",
+            http.token_expires,
+        )?;
         self.gauge(
             "raftkv_rate_limits",
             "Number of rate limits in force.",
@@ -555,6 +560,11 @@ impl Writer<'_> {
                 "process_resident_memory_bytes",
                 "Resident memory.",
                 process.resident_bytes,
+            ),
+            (
+                "process_virtual_memory_bytes",
+                "Virtual memory.",
+                process.virtual_bytes,
             ),
             ("process_threads", "Threads.", process.threads),
             ("process_open_fds", "Open files and sockets.", process.open_files),

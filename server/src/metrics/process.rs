@@ -13,6 +13,7 @@ pub(super) struct Process {
     /// CPU time of the running threads in seconds, by their names.
     pub(super) thread_cpu_s: BTreeMap<String, f64>,
     pub(super) resident_bytes: Option<u64>,
+    pub(super) virtual_bytes: Option<u64>,
     pub(super) threads: Option<u64>,
     pub(super) open_files: Option<u64>,
     pub(super) most_open_files: Option<u64>,
@@ -30,6 +31,7 @@ impl Process {
             cpu: cpu_time(),
             thread_cpu_s: thread_cpu_s(),
             resident_bytes: field(&status, "VmRSS:").map(|kib| kib * 1024),
+            virtual_bytes: field(&status, "VmSize:").map(|kib| kib * 1024),
             threads: field(&status, "Threads:"),
             open_files: fs::read_dir("/proc/self/fd")
                 .ok()

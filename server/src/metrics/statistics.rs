@@ -8,6 +8,7 @@ use super::etcd::CallStatistics;
 use super::peers::PeerCounts;
 use super::{Durations, EventCounts, Requests};
 use crate::access::Problems;
+use crate::internal::Alarms;
 use crate::replica::{Backlog, NodeStatistics, Warning};
 use crate::store::IdempotencyKeys;
 
@@ -24,6 +25,8 @@ pub(crate) struct Statistics {
     pub(crate) member_id: MemberId,
     /// Dangers to the data.
     pub(crate) warnings: Vec<Warning>,
+    /// The members with a nearly full disk or with other data.
+    pub(crate) alarms: Alarms,
     /// `None` until the node belongs to a cluster.
     pub(crate) idempotency_keys: Option<IdempotencyKeys>,
     /// Time of the last progress of each repair in `info`.
@@ -55,6 +58,10 @@ pub(crate) struct HttpStatistics {
     pub(crate) access: Option<Problems>,
     /// Number of rate limits in force.
     pub(crate) rate_limits: usize,
+    /// First expiry of the tokens in use that expire soon.
+    pub(crate) token_expires: Option<SystemTime>,
+    /// Number of keys; `None`: they are not counted.
+    pub(crate) keys: Option<u64>,
     /// Number of open connections.
     pub(crate) connections: usize,
     /// Connections refused at the connection limit.

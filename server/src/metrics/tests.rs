@@ -118,6 +118,7 @@ fn leader() -> Statistics {
         },
         info,
         warnings: vec![crate::replica::WarningKind::OnlyVoter.warning("alone")],
+        alarms: Default::default(),
         idempotency_keys: Some(crate::store::IdempotencyKeys {
             count: 25,
             window: Duration::from_secs(26),
@@ -155,6 +156,8 @@ fn http() -> HttpStatistics {
         }),
         access: Some(crate::access::Problems::default()),
         rate_limits: 2,
+        token_expires: Some(SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_001)),
+        keys: Some(27),
         connections: 16,
         refused: 19,
         answers: vec![(200, 17), (404, 18)],
@@ -263,6 +266,18 @@ fn each_metric_that_the_alerts_name_exists() {
     assert!(named.len() > 10, "{named:?}");
     let unknown: Vec<_> = named.iter().filter(|name| !names.contains(**name)).collect();
     assert!(unknown.is_empty(), "{unknown:?}");
+}
+
+#[test]
+fn each_alert_is_tested_at_the_default_interval_of_prometheus() {
+    let tests = include_str!("../../../tests/alerts/default_interval.yml");
+    let alerts = RULES
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- alert: "));
+    let untested: Vec<_> = alerts
+        .filter(|alert| !tests.contains(&format!("alertname=\"{alert}\"")))
+        .collect();
+    assert!(untested.is_empty(), "{untested:?}");
 }
 
 #[test]

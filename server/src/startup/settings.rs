@@ -78,6 +78,7 @@ impl ServerSettings {
                 flags,
                 bounds: config.bounds,
                 proxies: invocation.map_or_else(Arc::default, |given| Arc::new(given.proxies.clone())),
+                etcd_metrics: etcd.map(|etcd| etcd.metrics),
             },
             logins: flags.logins,
             password_cost: etcd.and_then(|etcd| etcd.password_cost),

@@ -112,6 +112,8 @@ impl NodeContext {
             Some(file) => info.warnings.extend(file.warnings()),
             None => {}
         }
+        let expiring = self.users.expiring(self.access.as_deref());
+        info.warnings.extend(expiring.map(|tokens| tokens.to_string()));
         if has_users && self.tls.is_none() {
             info.warnings.push(PORT_UNPROTECTED.to_owned());
         } else if !self.users.may_miss_users() {

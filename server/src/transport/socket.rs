@@ -19,11 +19,18 @@ const KEPT_BUFFER_BYTES: usize = 1 << 20;
 /// Idle time after which TCP checks whether the other side still exists.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(30);
 
+/// Interval and number of these checks. So an idle connection ends a minute after its last packet.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEPALIVE_PROBES: u32 = 3;
+
 /// Sets the options of all connections: small frames are sent at once, and a machine that has disappeared is
 /// noticed eventually.
 pub(crate) fn configure(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE_TIME);
+    let keepalive = socket2::TcpKeepalive::new()
+        .with_time(KEEPALIVE_TIME)
+        .with_interval(KEEPALIVE_INTERVAL)
+        .with_retries(KEEPALIVE_PROBES);
     socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 

@@ -298,12 +298,14 @@ impl Worker {
         if let Some(wanted) = self.hub.next_page() {
             work = Work::Left;
             let state = self.states.get(&wanted.watch);
-            let page = state
-                .expect("the state is held while it is read")
-                .watch_page(&wanted)?;
+            let state = state.expect("the state is held while it is read");
+            let page = state.watch_page(&wanted)?;
+            // The header of a page names the revision of its snapshot, so that a receiver can list the rest.
+            let latest = std::mem::replace(&mut self.header.revision, state.revision());
             self.hub
                 .page_read(self.clock.now(), wanted.watch, page, &mut self.output);
             self.carry_out();
+            self.header.revision = latest;
         }
         Ok(work)
     }

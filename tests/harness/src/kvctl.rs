@@ -91,7 +91,9 @@ impl Kvctl {
         child.wait_with_output().expect("a child can be waited for")
     }
 
-    fn command(&self, arguments: &[&str]) -> Command {
+    /// Returns the command of a run, whose standard output and error are pipes.
+    #[must_use]
+    pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&Binaries::get().kvctl);
         command
             .args(arguments)

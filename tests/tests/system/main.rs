@@ -39,6 +39,7 @@ mod process;
 mod program;
 mod protocols;
 mod storage;
+mod streamed;
 mod upgrade;
 mod watch;
 

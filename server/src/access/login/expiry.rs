@@ -22,6 +22,7 @@ impl Login {
 
     /// Checks that the token is good for a further request, and restarts its idle time.
     pub(crate) fn use_token(&self) -> Result<(), LoginError> {
+        self.note_use();
         let expiry = &self.caller.users.login_expiry;
         let is_valid = match &self.token {
             Some(Proof::Refused) => self.caller.rules() == RuleSource::None,

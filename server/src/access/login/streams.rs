@@ -121,6 +121,7 @@ impl Login {
                     }
                 }
                 let login = former.renewed().ok()?;
+                login.note_use();
                 Some((login.clone(), (login, false, users, file)))
             })
         });

@@ -7,8 +7,8 @@ use raftkv_protocol::parse_duration;
 use super::InvalidEtcdSetting;
 use super::sources::Value;
 
-/// The time that etcd uses for a `--auth-token-ttl` of 0, and for `jwt` without `ttl`.
-const DEFAULT_SECONDS: u64 = 300;
+/// The time that etcd uses without `--auth-token-ttl` or with 0, and for `jwt` without `ttl`.
+pub(super) const DEFAULT_SECONDS: u64 = 300;
 
 /// A setting of raftkv with its seconds, and the value from which it comes.
 type Expiry = (&'static str, u64, Value);

@@ -77,6 +77,17 @@ fn the_table_has_each_flag_of_etcd_once() {
 }
 
 #[test]
+fn progress_logins_and_metrics_have_the_defaults_of_etcd() {
+    let plain = read("").unwrap();
+    assert_eq!(plain.limits.watch_progress_notify_interval, 600_000);
+    assert_eq!(plain.limits.logins.login_idle_seconds, Some(300));
+    assert_eq!(plain.etcd.unwrap().metrics, EtcdMetrics::Basic);
+    let chosen = read("RAFTKV_LOGIN_IDLE_SECONDS=7 --metrics extensive").unwrap();
+    assert_eq!(chosen.limits.logins.login_idle_seconds, Some(7));
+    assert_eq!(chosen.etcd.unwrap().metrics, EtcdMetrics::Extensive);
+}
+
+#[test]
 fn the_manual_has_each_row_of_the_table() {
     let row = |(names, rule): &(&str, Rule)| {
         let names: Vec<_> = names

@@ -11,12 +11,13 @@ use std::time::Duration;
 use super::sources::{Given, Value};
 use super::table::Rule;
 use super::{EtcdPorts, EtcdSettings, InvalidEtcdSetting, SUBDIRECTORY, numbers};
-use crate::config::{Setting, Source};
+use crate::config::{EtcdMetrics, Setting, Source};
 
 type Result<T> = std::result::Result<T, InvalidEtcdSetting>;
 
 const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+const DEFAULT_PROGRESS_MS: u64 = 600_000;
 
 /// Size of history relative to etcd's quota. History stores previous values too, and is deleted by whole files.
 const HISTORY_PER_QUOTA: u64 = 4;
@@ -95,6 +96,7 @@ pub(super) fn translate(given: Given) -> Result<Translation> {
             .filter(|list| list != DEFAULT_CLUSTER),
         has_peer_tls: false,
         ports: EtcdPorts::default(),
+        metrics: translator.metrics(),
         password_cost: translator.password_cost()?,
         first_start,
     };
@@ -106,8 +108,9 @@ pub(super) fn translate(given: Given) -> Result<Translation> {
     translator.keepalive("grpc-keepalive-timeout");
     translator.history()?;
     let tokens = (translator.take("auth-token"), translator.take("auth-token-ttl"));
-    if let Some((name, seconds, from)) = super::auth_token::expiry(tokens, &mut translator.notes)? {
-        translator.set(name, seconds, &from);
+    match super::auth_token::expiry(tokens, &mut translator.notes)? {
+        Some((name, seconds, from)) => translator.set(name, seconds, &from),
+        None => translator.set_default("login-idle-seconds", super::auth_token::DEFAULT_SECONDS),
     }
     translator.logging()?;
     translator.slow_log("warning-unary-request-duration", "slow-call");
@@ -225,6 +228,21 @@ impl Translator {
         Ok(first_start)
     }
 
+    /// As in etcd, any other value than `extensive` means `basic`.
+    fn metrics(&mut self) -> EtcdMetrics {
+        let Some(level) = self.take("metrics") else {
+            return EtcdMetrics::Basic;
+        };
+        if level.text == "extensive" {
+            return EtcdMetrics::Extensive;
+        }
+        self.notes.push(format!(
+            "{} has no effect with the value {}",
+            level.origin, level.text
+        ));
+        EtcdMetrics::Basic
+    }
+
     fn password_cost(&mut self) -> Result<Option<u32>> {
         let Some(cost) = self.take("bcrypt-cost") else {
             return Ok(None);
@@ -247,6 +265,7 @@ impl Translator {
                 self.set_default("request-timeout-ms", 5000 + 2 * milliseconds);
             }
         }
+        self.set_default("watch-progress-notify-interval", DEFAULT_PROGRESS_MS);
         let former = self.take("experimental-watch-progress-notify-interval");
         if let Some(value) = self.take("watch-progress-notify-interval").or(former) {
             // The YAML file has numbers of nanoseconds.

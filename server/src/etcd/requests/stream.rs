@@ -12,6 +12,7 @@ use crate::etcd::gzip::Inflater;
 use crate::etcd::reply::{Encoding, no_permit};
 use crate::etcd::session::Session;
 use crate::etcd::{Result, errors};
+use crate::metrics::{CallCounts, MethodName};
 
 /// Size up to which the requests of a stream are read ahead of its handler, unless a single one can be larger.
 const READ_AHEAD_BYTES: usize = 4 << 20;
@@ -22,6 +23,7 @@ impl Unread {
     pub(in crate::etcd) async fn all<M: Message>(
         self,
         session: &Session,
+        method: &'static MethodName,
         is_endless: bool,
     ) -> Result<Requests<M>> {
         let is_json = self.encoding == Encoding::Json;
@@ -41,6 +43,8 @@ impl Unread {
         });
         let task = tokio::spawn(self.read_ahead(session.clone(), ahead.clone(), is_json && !is_endless));
         let mut requests = Requests {
+            calls: session.service.calls.clone(),
+            method,
             first: None,
             source: Some(Source(ahead, task.abort_handle())),
         };
@@ -193,6 +197,8 @@ impl ReadAhead {
 
 /// The requests of a stream. Each is decoded when the handler takes it.
 pub(in crate::etcd) struct Requests<M> {
+    calls: CallCounts,
+    method: &'static MethodName,
     /// A request that was read before the handler began.
     first: Option<Box<M>>,
     /// `None` after the last request.
@@ -218,8 +224,9 @@ impl<M: Message> Requests<M> {
             return Ok(None);
         };
         let request = ahead.next().await?;
-        if request.is_none() {
-            self.source = None;
+        match request {
+            Some(_) => self.calls.received_in_stream(self.method),
+            None => self.source = None,
         }
         Ok(request)
     }

@@ -46,17 +46,23 @@ pub(super) async fn txn(session: &Session, request: TxnRequest) -> Result<TxnRes
     if session.has_users() {
         check_reads(session, &request)?;
     }
-    match can_write(&request) {
-        true => write(session, &request).await,
+    let response = match can_write(&request) {
+        true => write(session, &request).await?,
         false => {
             let response = Box::pin(read::read(session, &request)).await?;
             // The read may have waited for a change of rights. After this error the call is admitted anew.
-            match session.login.is_outdated() {
-                true => Err(errors::STOPPED),
-                false => Ok(response),
+            if session.login.is_outdated() {
+                return Err(errors::STOPPED);
             }
+            response
         }
-    }
+    };
+    let ranges = response.responses.iter().filter(|op| op.response_range.is_some());
+    session
+        .service
+        .calls
+        .read_in_txn(request.compare.len() + ranges.count());
+    Ok(response)
 }
 
 /// Checks that a user may read all keys of the conditions and ranges. The native rule is weaker: it lets the

@@ -86,7 +86,7 @@ documents! {
         count: Option<u64> = "Number of keys in this answer.",
         cursor: Option<Nullable<String>> = "Cursor of the next page; null: this is the last page.",
         revision: Option<u64> = "The revision of the state that is listed.",
-        error: Option<String> = "Reason for the early end of the listing, which is incomplete.",
+        error: Option<String> = "Only from servers up to 0.5: the reason for the early end of the listing. Later ones break off the transfer.",
         code: Option<String> = "The code of that error.",
     }
     answer Usage<'a> {

@@ -2,10 +2,7 @@
 //!
 //! The count of a large range takes long. Its answer begins at once, and has a space for each page before the
 //! document. So proxies keep the connection, and the count ends when the client has gone. A later error takes the
-//! place of the document.
-
-use std::convert::Infallible;
-use std::sync::Arc;
+//! place of the document, and the transfer fails.
 
 use axum::Extension;
 use axum::body::Body;
@@ -15,10 +12,9 @@ use bytes::Bytes;
 use raftkv_protocol::{RangePage, RangeRequest, UsageRanking};
 
 use crate::http::answer::{self, json_bytes};
-use crate::http::api::{Api, Outcome, Shared};
+use crate::http::api::{Outcome, Shared};
 use crate::http::documents::{Octets, Usage, UsageEntry};
-use crate::http::error::HttpError;
-use crate::http::listing::Format;
+use crate::http::listing::{Format, PageWriter, streamed};
 use crate::http::parameter::{self, Parameter};
 use crate::http::query::{Query, refused};
 use crate::http::read::ReadOf;
@@ -60,46 +56,27 @@ pub(in crate::http) async fn read(Extension(api): Shared, uri: Uri) -> Outcome {
     let (header, page) = api.page(request.clone()).await?;
     let (basis, at) = (page.basis, ReadState::of(&page));
     let need = Extension(Need::Read(request.span.clone()));
-    let count = Count {
-        api,
-        request,
-        ranking: UsageRanking::new(limit as usize),
-    };
-    let body = match count.add(page) {
-        (document, None) => Body::from(document),
-        (_, rest) => Body::from_stream(futures_util::stream::unfold(rest, |rest| async move {
-            let (text, rest) = rest?.step().await;
-            Some((Ok::<_, Infallible>(text), rest))
-        })),
+    let mut count = Count(Some(UsageRanking::new(limit as usize)));
+    let body = match page.cursor {
+        None => Body::from(count.write(page)),
+        Some(_) => streamed(api, request, page, count),
     };
     let response = (answer::header_fields(&header), Format::Json.fields(), need, body).into_response();
     Ok(answer::with_state(response, basis, Some(at)))
 }
 
-/// A count with the request for its next page.
-struct Count {
-    api: Arc<Api>,
-    request: RangeRequest,
-    ranking: UsageRanking,
-}
+/// The sums of the pages so far; `None`: the document is written.
+struct Count(Option<UsageRanking>);
 
-impl Count {
-    /// Reads the next page. Returns the next part of the answer, and the count if it continues.
-    async fn step(self) -> (Bytes, Option<Count>) {
-        let page: Result<_, HttpError> = self.api.page(self.request.clone()).await;
-        match page {
-            Ok((_, page)) => self.add(page),
-            Err(error) => (format!("{}\n", error.json().trim_end()).into(), None),
-        }
-    }
-
-    fn add(mut self, page: RangePage) -> (Bytes, Option<Count>) {
-        self.ranking.add(page.usage.unwrap_or_default().into_vec());
+impl PageWriter for Count {
+    fn write(&mut self, page: RangePage) -> Bytes {
+        let mut ranking = self.0.take().expect("no page follows the last one");
+        ranking.add(page.usage.unwrap_or_default().into_vec());
         if page.cursor.is_some() {
-            self.request.cursor = page.cursor;
-            return (Bytes::from_static(b" "), Some(self));
+            self.0 = Some(ranking);
+            return Bytes::from_static(b" ");
         }
-        let usage = self.ranking.finish(page.at);
+        let usage = ranking.finish(page.at);
         let entries = usage.entries.iter().map(|entry| UsageEntry {
             key: Octets::of(&entry.key),
             folder: entry.is_folder,
@@ -113,6 +90,10 @@ impl Count {
             bytes: usage.bytes,
             revision: usage.at.0,
         };
-        (json_bytes(&document).into(), None)
+        json_bytes(&document).into()
+    }
+
+    fn before_error(&self) -> &'static [u8] {
+        b""
     }
 }

@@ -56,6 +56,7 @@ impl NodeLoop {
             info: self.node.info(),
             member_id: self.node.member_id(),
             warnings: self.node.warnings(self.clock.now()),
+            alarms: self.node.alarms(self.clock.now()),
             idempotency_keys: self.node.idempotency_keys(self.clock.now()),
             repair_times: self.repairs.times(),
             store: self.store.statistics(),

@@ -139,6 +139,48 @@ fn a_node_without_tokens_ignores_the_passwords_of_a_proxy() {
 }
 
 #[test]
+fn a_token_that_expires_soon_is_announced_from_its_use_until_its_revocation() {
+    const METRIC: &str = "raftkv_token_expires_timestamp_seconds";
+    let soon = Expiry::at(SystemTime::now() + Duration::from_secs(3600)).expect("a time");
+    let ops = line("ops", "rkv_ops");
+    let mut node = Protected::start(
+        1,
+        &[
+            format!("{} expires={soon}", line("alice", "rkv_alice")),
+            ops.clone(),
+        ],
+    );
+    let warnings = |node: &Protected| node.cluster.kvctl().run(&["status", "--token", "rkv_ops"]).stderr;
+    assert_eq!(node.cluster.node(0).metric(METRIC), None);
+    assert_eq!(node.get("/get?key=app/a", &[ALICE]).0, 404);
+    let seconds = soon
+        .time()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .expect("a time");
+    assert_eq!(node.cluster.node(0).metric(METRIC), Some(seconds.as_secs_f64()));
+    assert!(warnings(&node).contains(&format!("a token in use expires at {soon}")));
+    let log = node.cluster.node_mut(0).log_until("a token in use expires soon");
+    assert!(log.contains("alice") && !log.contains("rkv_alice"), "{log}");
+    write_rules(&node.file, &[ops]);
+    eventually("the end of the warning", || !warnings(&node).contains("token"));
+    assert_eq!(node.cluster.node(0).metric(METRIC), None);
+}
+
+#[test]
+fn a_token_of_a_user_that_expires_soon_is_announced_after_a_native_call() {
+    let mut cluster = start_nodes_with(1, &[]);
+    cluster.enable_users();
+    let kvctl = cluster.kvctl();
+    let run = |token: &str, line: &str| kvctl.run(&Vec::from_iter(line.split(' ').chain(["--token", token])));
+    let root = cluster.token().expect("a token").to_owned();
+    let token = run(&root, "token issue root --name nightly --expires 2d").stdout;
+    assert!(!run(&root, "status").stderr.contains("token"));
+    assert_eq!(run(token.trim(), "set a 1").code, Some(0));
+    assert!(run(&root, "status").stderr.contains("a token in use expires at"));
+    cluster.node_mut(0).log_until("nightly");
+}
+
+#[test]
 fn revocation_and_expiry_end_open_watches() {
     for reason in ["revoked", "expired"] {
         let node = Protected::start(1, &[line("alice", "rkv_alice")]);

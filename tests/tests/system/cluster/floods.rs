@@ -86,7 +86,7 @@ fn a_flood_of_range_transactions_is_refused_before_the_log_and_another_client_ov
             done += 1;
         } else {
             assert!(
-                answer.starts_with("HTTP/1.1 429") && answer.contains("retry-after: 1"),
+                answer.starts_with("HTTP/1.1 429") && answer.contains("Retry-After: 1"),
                 "{answer}"
             );
             refused += 1;

@@ -112,6 +112,35 @@ fn a_client_that_does_not_answer_a_ping_loses_its_connection() {
     assert!(ended.is_ok(), "{ended:?}");
 }
 
+#[test]
+fn a_client_that_does_not_answer_a_ping_loses_its_connection_although_its_socket_is_full() {
+    let cluster = start_nodes_with(
+        1,
+        &["--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=2s"],
+    );
+    let value = "v".repeat(1 << 20);
+    for key in 0..12 {
+        assert_eq!(cluster.set(0, &format!("k{key}"), &value).status, 200);
+    }
+    block_on(async {
+        let tcp = TcpStream::connect(("127.0.0.1", cluster.node(0).http_port())).await;
+        let handshake = h2::client::Builder::new()
+            .initial_window_size(1 << 30)
+            .initial_connection_window_size(1 << 30)
+            .handshake::<_, bytes::Bytes>(tcp.unwrap());
+        let (mut sender, connection) = handshake.await.unwrap();
+        tokio::spawn(connection);
+        let request = ureq::http::Request::get("http://localhost/v1/kv?prefix=k").body(());
+        let (response, _body) = sender.send_request(request.unwrap(), true).unwrap();
+        let response = response.await.unwrap();
+        assert_eq!(response.status(), 200);
+        // The wait blocks the runtime, so the client hangs. The other connection asks for the metric.
+        eventually("the end of the connection", || {
+            cluster.node(0).metric(r#"raftkv_connections{protocol="http"}"#) == Some(1.0)
+        });
+    });
+}
+
 /// A request for the lock or election `l`.
 const JOIN: &str = r#"{"name":"bA==","lease":2}"#;
 

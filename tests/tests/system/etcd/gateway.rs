@@ -112,3 +112,11 @@ fn both_encodings_refuse_deep_nesting_and_an_operation_with_two_requests() {
         assert_eq!(outcome.err().map(|status| status.message).as_deref(), error);
     }
 }
+
+#[test]
+fn a_client_of_the_api_v2_gets_an_error_in_its_own_form() {
+    let cluster = start_nodes(1);
+    let reply = get(&cluster.url(0, "/v2/keys/a"));
+    assert!(reply.status == 404 && reply.body["errorCode"] == 300, "{reply:?}");
+    assert!(reply.body["message"].as_str().unwrap().contains("API v2"));
+}

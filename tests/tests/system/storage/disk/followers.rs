@@ -1,6 +1,7 @@
 //! Followers whose disks are smaller than that of the leader.
 
-use raftkv_harness::{Cluster, Deadline, Links, incompressible, wait_for};
+use raftkv_harness::{Cluster, Deadline, Links, eventually, get, incompressible, post, wait_for};
+use serde_json::json;
 
 use super::{PATIENCE_SECONDS, SmallDisk, WITH_RESERVE, free_mib, leave_mib};
 
@@ -45,6 +46,28 @@ fn assert_all_run(cluster: &Cluster) {
     }
 }
 
+/// The disks of the last two nodes are nearly full.
+fn assert_alarms_at_each_node(cluster: &Cluster) {
+    let call = |node, path| post(&cluster.url(node, path), "{}").body;
+    let alarm = |node| {
+        let member = &call(node, "/v3/maintenance/status")["header"]["member_id"];
+        json!({"memberID": member, "alarm": "NOSPACE"})
+    };
+    let expected = [1, 2].map(alarm);
+    for node in 0..3 {
+        eventually("both alarms", || {
+            let listed = call(node, "/v3/maintenance/alarm");
+            let alarms = listed["alarms"].as_array().map_or(&[][..], Vec::as_slice);
+            alarms.len() == 2 && expected.iter().all(|alarm| alarms.contains(alarm))
+        });
+        let health = get(&cluster.url(node, "/health"));
+        assert!(
+            health.status == 503 && health.body["reason"] == "ALARM NOSPACE",
+            "{health:?}"
+        );
+    }
+}
+
 #[test]
 fn puts_are_refused_when_a_majority_has_no_room_and_deletes_bring_the_cluster_back() {
     let Some((cluster, disks)) = start(&[1, 2], 2 * RESERVE_MIB) else {
@@ -61,6 +84,7 @@ fn puts_are_refused_when_a_majority_has_no_room_and_deletes_bring_the_cluster_ba
         refusal.contains("no majority of the voters has room"),
         "{refusal}"
     );
+    assert_alarms_at_each_node(&cluster);
     assert!(keys >= 10 && disks.iter().all(|disk| free_mib(disk) >= RESERVE_MIB / 8));
     for number in 0..keys {
         wait_for("a delete", Deadline::seconds(PATIENCE_SECONDS), || {
