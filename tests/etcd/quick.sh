@@ -3,7 +3,7 @@
 # With --list it prints their paths and its own instead.
 source "$(dirname "$0")/lib/common.sh"
 
-scripts=(compare etcdctl security users logins migrate migrate-revisions data past runbooks settings python-etcd3gw python-grpc node go)
+scripts=(compare wire etcdctl security users logins migrate migrate-revisions data past runbooks settings python-etcd3gw python-grpc node go)
 [ "${1:-}" != --list ] || { printf 'tests/etcd/%s.sh\n' quick "${scripts[@]}" && exit; }
 
 need_raftkv
