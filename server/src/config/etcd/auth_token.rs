@@ -78,8 +78,8 @@ mod tests {
     fn the_times_of_tokens_are_those_of_etcd() {
         let jwt = "--auth-token jwt,priv-key=/opt/bitnami/etcd/certs/token/jwt-token.pem,sign-method=RS256";
         for (flags, expected) in [
-            ("", (None, None)),
-            ("--auth-token simple", (None, None)),
+            ("", (None, Some(300))),
+            ("--auth-token simple", (None, Some(300))),
             ("--auth-token-ttl 20", (None, Some(20))),
             ("--auth-token simple,ttl=1s --auth-token-ttl 0", (None, Some(300))),
             (jwt, (Some(300), None)),
