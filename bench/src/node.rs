@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use raftkv_core::internal::{Found, Input, Output, ReadOptions, Replica, Start};
-use raftkv_core::replica::{Effect, Event, Hop, NodeConfig, RetentionConfig, ScrubConfig, Token};
+use raftkv_core::replica::{Hop, NodeConfig, RetentionConfig, ScrubConfig, Token};
 use raftkv_core::store::StoreConfig;
 use raftkv_protocol::{Address, CheckedCommand, Introduction, Limits, NodeId, NodeName, Request};
 use raftkv_raft::{Config, Time};
@@ -84,10 +84,10 @@ impl Single {
                 return answers;
             }
             for output in self.outputs.drain(..) {
-                let event = match output {
-                    Output::Effect(Effect::Write(write)) => Event::Persisted(write.number),
-                    Output::Effect(Effect::CreateLog { .. }) => Event::LogCreated,
-                    Output::Effect(Effect::Answer { response, .. }) => {
+                let input = match output {
+                    Output::Write(write) => Input::Persisted(write.number),
+                    Output::CreateLog { .. } => Input::LogCreated,
+                    Output::Answer { response, .. } => {
                         assert!(black_box(response).outcome.is_ok(), "a put succeeds");
                         answers += 1;
                         continue;
@@ -98,7 +98,7 @@ impl Single {
                         continue;
                     }
                 };
-                self.node.handle(self.now, event.into());
+                self.node.handle(self.now, input);
             }
         }
     }

@@ -29,6 +29,7 @@ const LAYERS: &[&[&str]] = &[
     &["load", "permits"],
     &["sync"],
     // The crate raftkv-core: the node without threads and connections.
+    &["jobs"],
     &["life"],
     &["recovery"],
     &["data_directory"],

@@ -29,6 +29,6 @@ pub use error::ServerError;
 pub use logging::{
     complain, end_process_on_panic, flush_logging, init_logging, log_last_words, name_log_lines,
 };
-use raftkv_core::{client, internal, life, rate_limits, rights, shares};
+use raftkv_core::{client, internal, jobs, life, rate_limits, rights, shares};
 pub use raftkv_core::{cold_files, data_directory, disk, log, membership, recovery, replica, store, watch};
 pub use startup::{Listeners, Server, ServerHandle, run, run_flags, run_invocation};

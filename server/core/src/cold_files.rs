@@ -35,8 +35,7 @@ pub fn check_cold_files<D: Disk>(
     check_and_locate(log, base, history, rest).map(|(checked, _)| checked)
 }
 
-/// Like [`check_cold_files`], but also locates the damage of the log, for
-/// [`Node::files_checked`](crate::replica::Node::files_checked). Its description is the first one.
+/// Like [`check_cold_files`], but also locates the damage of the log. Its description is the first one.
 pub fn check_and_locate<D: Disk>(
     log: &LogReader<D>,
     base: &impl Base,

@@ -12,6 +12,8 @@ mod identity_file;
 #[doc(hidden)]
 pub mod internal;
 #[doc(hidden)]
+pub mod jobs;
+#[doc(hidden)]
 pub mod life;
 pub mod log;
 pub mod membership;

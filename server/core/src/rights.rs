@@ -20,7 +20,7 @@ use raftkv_raft::simulation::planted;
 use raftkv_raft::{RoleName, Time};
 
 use crate::internal::Replica;
-use crate::replica::Node;
+
 use crate::store::AuthState;
 
 /// The keys and calls that a client may use.
@@ -249,7 +249,9 @@ pub struct Edition {
 impl Edition {
     /// The edition after a poll of the node; `None`: it equals this one.
     #[must_use]
-    pub fn next(&self, node: &Node, now: Time) -> Option<Edition> {
+    #[deprecated(note = "it belongs to `Node`, which is deprecated")]
+    #[allow(deprecated)]
+    pub fn next(&self, node: &crate::replica::Node, now: Time) -> Option<Edition> {
         self.after_poll(&node.replica, now)
     }
 

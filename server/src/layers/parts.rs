@@ -7,7 +7,7 @@ use super::{code_lines, is_of_name, modules_of, sources};
 
 /// The modules of `replica` from top to bottom, with the meaning of [`super::LAYERS`].
 const REPLICA: &[&[&str]] = &[
-    &["node"],
+    &["released"],
     &["interface"],
     &["formed"],
     &["forming", "repair"],

@@ -9,7 +9,7 @@ use raftkv_tls::Stream;
 
 use super::ListenerContext;
 use crate::access::Standing;
-use crate::replica::Event;
+use crate::internal::Input;
 use crate::transport::handshake::{self, Incoming};
 use crate::transport::socket::{self, Read};
 use crate::transport::{Tls, inquire, receiver};
@@ -47,7 +47,7 @@ pub(super) async fn serve(
         .peer_address(peer)
         .filter(|_| is_gone && is_intended)
     {
-        shared.local_events.push(Event::PeerReset(address));
+        shared.local_events.push(Input::PeerReset(address));
     }
     ended
 }
@@ -71,7 +71,7 @@ async fn serve_candidate(
             if let Message::Peer(message) = Message::decode(frame).map_err(handshake::invalid)?
                 && tls.known().is_open_to_candidates(&subject, &message)
             {
-                shared.local_events.push(Event::Peer(message));
+                shared.local_events.push(Input::Peer(message));
             } else {
                 inquire(&shared.context, &subject);
             }

@@ -6,22 +6,23 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_protocol::RequestId;
-use raftkv_raft::{Fetch, WriteNumber};
+use raftkv_raft::WriteNumber;
 use tokio::sync::oneshot;
 
-use crate::cold_files::FilesChecked;
 use crate::disk::{DataDirectoryError, RealDisk, SmallFileError};
-use crate::log::{Log, LogDamage, LogError};
+use crate::internal::Input;
+use crate::jobs::{FetchFailure, Incident};
+use crate::log::{Log, LogError};
 use crate::metrics::Statistics;
-use crate::replica::{Event, Warning, WarningKind};
+use crate::replica::{Warning, WarningKind};
 use crate::store::{StoreError, StoreNumber};
 use crate::sync::{Mutex, Notify};
 use crate::watch::ConnectionId;
 
 /// Message from another thread to the event loop.
 pub(crate) enum LoopEvent {
-    /// An event for the node.
-    Event(Event),
+    /// An input of the replica.
+    Input(Input),
     /// Log writes up to this one are durable. Contains the duration of the last write with its sync, if it
     /// was one.
     Persisted {
@@ -38,10 +39,8 @@ pub(crate) enum LoopEvent {
     Top(super::TopQuestion),
     /// The log of a new node is durable.
     LogMade(Log<RealDisk>),
-    /// A fetch has met this damage. The node stops with the error unless it can cut the segment.
-    FetchDamaged(Fetch, LogDamage, LogError),
-    /// The immutable files were verified.
-    FilesChecked(FilesChecked, Option<LogDamage>),
+    /// A read of the log has failed.
+    FetchFailed(Box<FetchFailure>),
     /// The log has failed: the node stops at once, without further answers.
     LogFailed(LogError),
     /// A job on the files of this store has failed. Unless a repair begins, the node stops at once, without further
@@ -49,10 +48,6 @@ pub(crate) enum LoopEvent {
     StoreFailed(Option<StoreNumber>, StoreError),
     /// A check has found damage that no reader has met yet. The node repairs this store if it can.
     StoreDamaged(StoreNumber, StoreError),
-    /// The description of the damage, with the file that the engine's error does not name.
-    DamageLocated(String),
-    /// See [`Input::Rechecked`](crate::internal::Input::Rechecked).
-    Rechecked(Result<Option<raftkv_raft::Index>, String>),
     /// The fetched store has become the current one.
     Switched(StoreNumber),
     /// A quarantine or a record of damage could not be stored: the node stops at once, without further answers.
@@ -120,6 +115,24 @@ impl EventQueue {
     /// Shows a danger to the data in the status and the metrics, for an hour.
     pub(crate) fn warn(&self, kind: WarningKind, text: String) {
         self.send(LoopEvent::Warning(kind.warning(text)));
+    }
+
+    /// Passes on the result of a job.
+    pub(crate) fn input(&self, input: Input) {
+        self.send(LoopEvent::Input(input));
+    }
+
+    /// Runs a job, and reports what it has met.
+    pub(crate) fn with_incidents<T>(&self, job: impl FnOnce(&mut Vec<Incident>) -> T) -> T {
+        let mut incidents = Vec::new();
+        let result = job(&mut incidents);
+        for incident in incidents {
+            self.send(match incident {
+                Incident::HistoryGivenUp { warning, .. } => LoopEvent::Warning(warning),
+                Incident::Damage(store, error) => LoopEvent::StoreFailed(Some(store), error),
+            });
+        }
+        result
     }
 
     pub(crate) fn send(&self, loop_event: LoopEvent) {

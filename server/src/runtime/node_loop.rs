@@ -36,9 +36,10 @@ use super::slow_log::SlowLog;
 use super::watch_registry::WatchRegistry;
 use crate::error::ServerError;
 use crate::internal::{Handled, Input, Output, Replica};
+use crate::jobs::Part;
 use crate::metrics::{EventCounts, Requests, WorkStatistics};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent, WallClock, Work};
-use crate::replica::{Effect, Event, Token};
+use crate::replica::Token;
 use crate::transport::{Forward, ForwardLinks, NodeContext, PeerLinks, Probes};
 use crate::workers::{LogWorkers, SnapshotWorkers, StoreWorkers, WatchKey};
 
@@ -200,10 +201,10 @@ impl NodeLoop {
         self.follow_history();
         let now = self.clock.now();
         if let Some(origin_us) = self.wall_clock.changed(now) {
-            self.node.handle(now, Event::WallClock { origin_us }.into());
+            self.node.handle(now, Input::WallClock { origin_us });
         }
         for input in self.inputs.drain(..) {
-            if matches!(input, Input::Request { .. } | Input::Event(Event::Shutdown)) {
+            if matches!(input, Input::Request { .. } | Input::Shutdown) {
                 self.last_request = now;
             }
             self.node.handle(now, input);
@@ -220,17 +221,7 @@ impl NodeLoop {
         self.note_applied(now);
         self.slow_log.note_batch((now, self.answered_at), &self.node);
         for output in outputs.drain(..) {
-            match output {
-                Output::Effect(effect) => self.carry_out(effect)?,
-                Output::Send { to, message } => self.peers.send(&to, Message::Node(message)),
-                Output::RecordDamage(record) => self.snapshots.record_damage(self.context.identity, *record),
-                Output::SwitchStore(store) => self.snapshots.switch(store),
-                Output::ReleaseAside { wanted_bytes } => self.snapshots.release_aside(wanted_bytes),
-                Output::Recheck => self.snapshots.recheck(),
-                Output::Probe { member, address } => self.probes.start(self.context.clone(), member, address),
-                Output::LogWarning(line) => tracing::warn!("{line}"),
-                Output::Restart(restart) => self.leave(restart),
-            }
+            self.carry_out(output)?;
         }
         self.outputs = outputs;
         self.publish_removal();
@@ -265,12 +256,12 @@ impl NodeLoop {
         self.event_queue.take_into(&mut loop_events);
         for loop_event in loop_events.drain(..) {
             match loop_event {
-                LoopEvent::Event(event) => self.inputs.push(Input::Event(event)),
+                LoopEvent::Input(input) => self.inputs.push(input),
                 LoopEvent::Persisted { last, took } => {
                     if let Some(took) = took {
                         self.work.log_writes.record(took);
                     }
-                    self.inputs.push(Input::Event(Event::Persisted(last)));
+                    self.inputs.push(Input::Persisted(last));
                 }
                 LoopEvent::Took(Work::FlushMemtable, took) => self.work.flushes.record(took),
                 LoopEvent::Took(Work::FlushEnd, took) => self.work.flush_ends.record(took),
@@ -281,24 +272,17 @@ impl NodeLoop {
                 LoopEvent::Top(question) => self.take_top_question(question),
                 LoopEvent::LogMade(log) => {
                     self.log.start(log)?;
-                    self.inputs.push(Input::Event(Event::LogCreated));
+                    self.inputs.push(Input::LogCreated);
                 }
-                LoopEvent::FetchDamaged(fetch, damage, error) => {
-                    if self.handle(Input::FetchDamaged { fetch, damage }) == Handled::Unrepairable {
-                        return Err(error.into());
+                LoopEvent::FetchFailed(failure) => {
+                    if failure.damage.map(|damage| self.handle(damage)) != Some(Handled::Accepted) {
+                        return Err(failure.error.into());
                     }
-                }
-                LoopEvent::FilesChecked(checked, of_log) => {
-                    self.handle(Input::FilesChecked { checked, of_log });
                 }
                 LoopEvent::LogFailed(error) => return Err(error.into()),
                 LoopEvent::StoreFailed(store, error) => self.store_failed(store, error)?,
                 // Without a repair the node continues, with the warning of the check.
                 LoopEvent::StoreDamaged(store, error) => drop(self.store_failed(Some(store), error)),
-                LoopEvent::DamageLocated(cause) => {
-                    self.handle(Input::DamageLocated { cause });
-                }
-                LoopEvent::Rechecked(result) => self.inputs.push(Input::Rechecked(result)),
                 LoopEvent::Switched(store) => self.switched(store)?,
                 LoopEvent::QuarantineFailed(error) => return Err(error.into()),
                 LoopEvent::DirectoryLost(error) => return Err(error.into()),
@@ -313,7 +297,7 @@ impl NodeLoop {
                     tracing::info!("stopping: new requests are refused, pending ones are answered");
                     self.context.begin_stop();
                     self.shutdown_until = Some(self.clock.now().after(shutdown_timeout));
-                    self.inputs.push(Input::Event(Event::Shutdown));
+                    self.inputs.push(Input::Shutdown);
                 }
                 LoopEvent::Stop => {}
             }
@@ -322,22 +306,22 @@ impl NodeLoop {
         Ok(())
     }
 
-    fn carry_out(&mut self, effect: Effect) -> Result<(), ServerError> {
-        match effect {
-            Effect::Send { to, message } => self.peers.send(&to, Message::Peer(message)),
-            Effect::Write(write) => self.log.write(write),
-            Effect::Fetch(fetch) => self.log.fetch(fetch),
-            Effect::CreateLog {
+    fn carry_out(&mut self, output: Output) -> Result<(), ServerError> {
+        match output {
+            Output::Send { to, message } => self.peers.send(&to, Message::Peer(message)),
+            Output::Write(write) => self.log.write(write),
+            Output::Fetch(fetch) => self.log.fetch(fetch),
+            Output::CreateLog {
                 membership,
                 bootstrap,
                 hard_state,
             } => {
                 self.log.create(membership.cluster, bootstrap, hard_state);
             }
-            Effect::Answer { token, response } => self.answer(token, response),
-            Effect::BeginWatch(begin) => self.begin_watch(*begin)?,
-            Effect::EndWatches(failure) => self.watches.watch_sender().end_all(failure),
-            Effect::Forward {
+            Output::Answer { token, response } => self.answer(token, response),
+            Output::BeginWatch(begin) => self.begin_watch(*begin)?,
+            Output::EndWatches(failure) => self.watches.watch_sender().end_all(failure),
+            Output::Forward {
                 token,
                 to,
                 request,
@@ -354,66 +338,44 @@ impl NodeLoop {
                     },
                 );
             }
-            Effect::LogEvent(log_event) => self.log_event(&log_event),
-            Effect::Quarantine(quarantine) => self.log.quarantine(*quarantine)?,
-            Effect::Lookup { .. }
-            | Effect::ReadPage { .. }
-            | Effect::Scrub { .. }
-            | Effect::CheckFiles
-            | Effect::ReleaseState(_)
-            | Effect::Record(_)
-            | Effect::Seal { .. }
-            | Effect::FlushMemtable { .. }
-            | Effect::Discard(_)
-            | Effect::TrimHistory { .. }
-            | Effect::CutLog { .. } => self.carry_out_for_store(effect),
-            Effect::SendBulk { .. }
-            | Effect::OpenSnapshot(_)
-            | Effect::ReadPart { .. }
-            | Effect::CloseSnapshot(_)
-            | Effect::TakePart { .. }
-            | Effect::AbandonSnapshot
-            | Effect::Install { .. } => return self.carry_out_for_snapshot(effect),
-        }
-        Ok(())
-    }
-
-    fn carry_out_for_store(&mut self, effect: Effect) {
-        match effect {
-            Effect::Lookup { lookup, keys, ranges } => self.store.look_up(lookup, keys, ranges),
-            Effect::Record(events) => self.record(events),
-            Effect::ReadPage { job, .. } => self.store.ranges().read(job),
-            Effect::Scrub { job, .. } => self.store.ranges().scrub(job),
-            Effect::CheckFiles => {
+            Output::LogEvent(log_event) => self.log_event(&log_event),
+            Output::Quarantine(quarantine) => self.log.quarantine(*quarantine)?,
+            Output::SendNode { to, message } => self.peers.send(&to, Message::Node(message)),
+            Output::Probe { member, address } => self.probes.start(self.context.clone(), member, address),
+            Output::LogWarning(line) => tracing::warn!("{line}"),
+            Output::Restart(restart) => self.leave(restart),
+            Output::RecordDamage(record) => self.snapshots.record_damage(self.context.identity, *record),
+            Output::SwitchStore(store) => self.snapshots.switch(store),
+            Output::ReleaseAside { wanted_bytes } => self.snapshots.release_aside(wanted_bytes),
+            Output::Recheck => self.snapshots.recheck(),
+            Output::Lookup { lookup, keys, ranges } => self.store.look_up(lookup, keys, ranges),
+            Output::Record(events) => self.record(events),
+            Output::ReadPage { job, .. } => self.store.ranges().read(job),
+            Output::Scrub { job, .. } => self.store.ranges().scrub(job),
+            Output::CheckFiles => {
                 // A member always has a log.
                 if let Some(log) = self.log.reader() {
                     self.store.check_files(log);
                 }
             }
-            Effect::ReleaseState(number) => self.store.ranges().release(number),
-            Effect::Seal { memtable, .. } => self.store.seal(memtable),
-            Effect::FlushMemtable {
+            Output::ReleaseState(number) => self.store.ranges().release(number),
+            Output::Seal { memtable, .. } => self.store.seal(memtable),
+            Output::FlushMemtable {
                 immutable,
                 most_image_bytes,
                 ..
             } => self.store.flush_memtable(immutable, most_image_bytes),
-            Effect::Discard(released) => self.store.discard(released),
-            Effect::TrimHistory { oldest_kept } => self.trim_history(oldest_kept),
-            Effect::CutLog { keep_from } => self.log.cut(keep_from),
-            other => unreachable!("not for the store: {other:?}"),
-        }
-    }
-
-    fn carry_out_for_snapshot(&mut self, effect: Effect) -> Result<(), ServerError> {
-        match effect {
-            Effect::SendBulk { to, message } => {
+            Output::Discard(released) => self.store.discard(released),
+            Output::TrimHistory { oldest_kept } => self.trim_history(oldest_kept),
+            Output::CutLog { keep_from } => self.log.cut(keep_from),
+            Output::SendBulk { to, message } => {
                 self.note_sent_part(&message);
                 self.bulk.send(&to, Message::Peer(message));
             }
-            Effect::OpenSnapshot(snapshot) => self.snapshots.open(snapshot, self.store.files().clone()),
-            Effect::ReadPart { snapshot, position } => self.snapshots.read(snapshot, position),
-            Effect::CloseSnapshot(snapshot) => self.snapshots.close(snapshot),
-            Effect::TakePart {
+            Output::OpenSnapshot(snapshot) => self.snapshots.open(snapshot, self.store.files().clone()),
+            Output::ReadPart { snapshot, position } => self.snapshots.read(snapshot, position),
+            Output::CloseSnapshot(snapshot) => self.snapshots.close(snapshot),
+            Output::TakePart {
                 from,
                 snapshot,
                 last,
@@ -421,17 +383,24 @@ impl NodeLoop {
             } => {
                 self.note_received_part(part.len() as u64);
                 let intact = (!self.node.is_state_damaged()).then(|| self.store.files().clone());
-                self.snapshots.take((from, snapshot), last, part, intact);
+                self.snapshots.take(
+                    Part {
+                        from,
+                        snapshot,
+                        last,
+                        bytes: part,
+                    },
+                    intact,
+                );
             }
-            Effect::AbandonSnapshot => {
+            Output::AbandonSnapshot => {
                 self.end_received_parts();
                 self.snapshots.abandon();
             }
-            Effect::Install { install, store } => {
+            Output::Install { install, store } => {
                 let former = self.use_received(store)?;
                 self.log.install(install, self.snapshots.switch_to(store, former));
             }
-            other => unreachable!("not about snapshots: {other:?}"),
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use crate::internal::{Input, Replica, ReplicaSettings, Restart, Start};
 use crate::life::{RealDirectory, Recheck};
 use crate::native::{self, ListenerContext};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent};
-use crate::replica::{Event, WarningKind};
+use crate::replica::WarningKind;
 use crate::runtime::{
     Calls, Clients, Inbox, Leaving, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, SlowLog,
     WatchRegistry,
@@ -116,7 +116,7 @@ fn assemble(setup: NodeSetup) -> Result<Parts, ServerError> {
     let (clock, context) = (Clock::start(), Rc::new(setup.context));
     let local_events = Rc::new(LocalEvents::beside(&event_queue));
     context.set_former_members(storage.former_members());
-    let mut log_events = LogEventWriter::new(full_path(&storage.place.directory));
+    let mut log_events = LogEventWriter::new(full_path(storage.disk.path()));
     if let Some(membership) = &storage.membership {
         log_events.know(membership);
         context.know_members(membership);
@@ -143,7 +143,12 @@ fn assemble(setup: NodeSetup) -> Result<Parts, ServerError> {
         node,
         clock,
         log,
-        snapshots: SnapshotWorkers::start(storage.place, storage.store.number, &event_queue)?,
+        snapshots: SnapshotWorkers::start(
+            storage.directory,
+            storage.reserve_bytes,
+            storage.store.number,
+            &event_queue,
+        )?,
         store: StoreWorkers::start(storage.store, &event_queue)?,
         watch_thread,
         watches: Rc::new(WatchRegistry::new(watch_sender, bounds)),
@@ -175,7 +180,7 @@ fn make_node(settings: ReplicaSettings, storage: &mut Storage, clock: Clock) -> 
         seed: getrandom::u64().map_err(ServerError::Randomness)?,
         now: clock.now(),
     })?;
-    if let Some(warning) = etcd_data::warning(&storage.place.directory) {
+    if let Some(warning) = etcd_data::warning(storage.disk.path()) {
         let until = Time::NEVER;
         node.handle(clock.now(), Input::Warning { warning, until });
     }
@@ -287,7 +292,7 @@ fn measure_space(disk: RealDisk, event_queue: EventQueue) -> impl FnMut() + Send
         Err(error) => event_queue.send(LoopEvent::DirectoryLost(error)),
         Ok(Ok(bytes)) => {
             is_reported = false;
-            event_queue.send(LoopEvent::Event(Event::FreeSpace { bytes }));
+            event_queue.input(Input::FreeSpace { bytes });
         }
         Ok(Err(error)) => {
             if !std::mem::replace(&mut is_reported, true) {

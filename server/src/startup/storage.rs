@@ -15,7 +15,7 @@ use crate::replica::{Origin, Restored};
 use crate::store::base::Base;
 use crate::store::history::History;
 use crate::store::{current_store, flush_metadata_in};
-use crate::workers::{Place, StoreFiles};
+use crate::workers::StoreFiles;
 
 /// Content of the data directory; see [`Opened`].
 pub(crate) struct Storage {
@@ -24,8 +24,9 @@ pub(crate) struct Storage {
     /// The log; `None`: the node belongs to no cluster yet.
     pub(crate) log: Option<Log<RealDisk>>,
     pub(crate) store: StoreFiles,
-    /// Location and settings for new stores.
-    pub(crate) place: Place,
+    pub(crate) directory: RealDirectory,
+    /// Disk space that a received snapshot leaves free.
+    pub(crate) reserve_bytes: u64,
     pub(crate) restored: Option<Restored>,
     /// Membership of the last known configuration entry.
     pub(crate) membership: Option<Membership>,
@@ -60,7 +61,7 @@ impl From<Purpose> for Occasion {
 
 impl Storage {
     fn new(config: &StorageSettings, opened: Opened<RealDirectory>) -> Result<Storage, ServerError> {
-        let disk = opened.directory.disk;
+        let disk = opened.directory.disk.clone();
         let history_lost = opened.history_lost_before.map(|oldest| {
             format!("the history files are missing: all keys are intact, but this node cannot read before revision {oldest}")
         });
@@ -76,12 +77,8 @@ impl Storage {
                 history: opened.history,
                 disk: disk.clone(),
             },
-            place: Place {
-                disk: disk.clone(),
-                directory: disk.path().to_owned(),
-                base: config.base.clone(),
-                reserve_bytes: config.reserve_bytes,
-            },
+            directory: opened.directory,
+            reserve_bytes: config.reserve_bytes,
             membership: opened
                 .restored
                 .as_ref()

@@ -19,8 +19,9 @@ use tokio::sync::Notify;
 use super::dial::{Dialer, Dialled};
 use super::handshake::{self, Incoming};
 use super::socket::{self, Read};
+use crate::internal::Input;
 use crate::queues::{Clock, LocalEvents};
-use crate::replica::{Event, ForwardOutcome, Token};
+use crate::replica::{ForwardOutcome, Token};
 
 /// Maximum size of unsent requests. Beyond it the leader does not keep up, and clients receive an error.
 const MAX_UNSENT_BYTES: usize = 16 << 20;
@@ -63,7 +64,7 @@ impl ForwardLinks {
         }
     }
 
-    /// Forwards a request. The outcome arrives as [`Event::Forwarded`].
+    /// Forwards a request. The outcome arrives as [`Input::Forwarded`].
     pub(crate) fn forward(&self, to: Address, node: Option<NodeId>, forward: Forward) {
         let link = self.link((to, node));
         if link.push(forward, self.clock.now()) {
@@ -264,7 +265,7 @@ impl ForwardLink {
     }
 
     fn report(&self, token: Token, outcome: ForwardOutcome) {
-        self.queue.push(Event::Forwarded { token, outcome });
+        self.queue.push(Input::Forwarded { token, outcome });
     }
 }
 

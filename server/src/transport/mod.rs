@@ -4,7 +4,7 @@
 //! Nodes exchange messages that are sent to an address and may be lost, duplicated or late. Each direction
 //! has its own connection: a node sends on the one it opened, and reads from the one the other node opened.
 //! If the other side's process ends an established connection, in either direction, the node receives
-//! [`Event::PeerReset`](crate::replica::Event::PeerReset): so a killed leader is noticed long before the
+//! `Input::PeerReset`: so a killed leader is noticed long before the
 //! election timeout. A connection closed by this side, or lost in a silent network, causes no such event.
 //!
 //! The transport never sends a message twice, and keeps none for a peer that can not be reached.

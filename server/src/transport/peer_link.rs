@@ -19,9 +19,9 @@ use super::dial::{Dialer, Dialled};
 use super::handshake::{self, HandshakeError};
 use super::peer_queue::PeerQueue;
 use super::socket::{self, Read, ReadBuffer};
+use crate::internal::Input;
 use crate::metrics::PeerTraffic;
 use crate::queues::LocalEvents;
-use crate::replica::Event;
 
 /// Limit for encoded and unsent bytes. Beyond it messages stay in the queue, which can still drop them.
 const ENCODED_BYTES: usize = 1 << 20;
@@ -278,7 +278,7 @@ impl PeerLink {
         self.state.borrow_mut().disconnect();
         tracing::debug!(peer = %self.address, %error, "a connection to a peer ended");
         if is_proven && socket::is_reset(&error) {
-            queue.push(Event::PeerReset(self.address.clone()));
+            queue.push(Input::PeerReset(self.address.clone()));
         }
     }
 

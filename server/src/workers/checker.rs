@@ -7,7 +7,6 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use super::store_workers::StoreFiles;
-use crate::cold_files::check_and_locate;
 use crate::disk::RealDisk;
 use crate::log::LogReader;
 use crate::queues::{EventQueue, LoopEvent};
@@ -99,10 +98,10 @@ fn for_scrub(
             bytes * 1_000_000 / CHECKED_BYTES_PER_SECOND,
         ))
     };
-    let Some((checked, of_log)) = check_and_locate(log, &files.base, &files.history, &mut rest) else {
+    let Some(checked) = files.check(log, &mut rest) else {
         return Ok(());
     };
-    event_queue.send(LoopEvent::FilesChecked(checked, of_log));
+    event_queue.input(checked);
     // The list of tables comes first, and only the next start would read it.
     if let Err(error) = files.base.check_files(&mut |_| ControlFlow::Break(()))
         && !files.history.absorbs(&error, &files.base)

@@ -13,9 +13,11 @@ use super::panic_guard::PanicGuard;
 use crate::data_directory::quarantine;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
-use crate::log::{Log, LogConfig, LogError, LogOwner, LogReader, LogReport, LogThread};
+use crate::internal::Input;
+use crate::jobs;
+use crate::log::{Log, LogConfig, LogOwner, LogReader, LogReport, LogThread};
 use crate::queues::{EventQueue, LoopEvent};
-use crate::replica::{Event, Quarantine};
+use crate::replica::Quarantine;
 
 /// Settings that the threads need from the start.
 #[derive(Clone, Debug)]
@@ -71,7 +73,7 @@ impl LogWorkers {
                     last,
                     took: writing_since.take().map(|since| since.elapsed()),
                 },
-                Ok(LogReport::Cut(base)) => LoopEvent::Event(Event::LogCut { base }),
+                Ok(LogReport::Cut(base)) => LoopEvent::Input(Input::LogCut { base }),
                 Err(error) => LoopEvent::LogFailed(error),
             });
         };
@@ -186,15 +188,8 @@ fn spawn_reader(
     let read = move || {
         let _guard = PanicGuard::new("log reader", event_queue.clone());
         for fetch in wanted {
-            match reader.read(fetch.from, fetch.to, fetch.max_bytes) {
-                Ok(entries) => event_queue.send(LoopEvent::Event(Event::Fetched { fetch, entries })),
-                // The entries were compacted meanwhile, which is a regular answer.
-                Err(LogError::NotInLog { .. }) => event_queue.send(LoopEvent::Event(Event::FetchGone(fetch))),
-                Err(error) => match reader.damage(&error) {
-                    Some(damage) => event_queue.send(LoopEvent::FetchDamaged(fetch, damage, error)),
-                    None => return event_queue.send(LoopEvent::LogFailed(error)),
-                },
-            }
+            event_queue
+                .send(jobs::fetch(&reader, fetch).map_or_else(LoopEvent::FetchFailed, LoopEvent::Input));
         }
     };
     std::thread::Builder::new()
@@ -260,8 +255,8 @@ mod tests {
         let mut loop_events = Vec::new();
         event_queue.take_into(&mut loop_events);
         let [
-            LoopEvent::Event(Event::FetchGone(gone)),
-            LoopEvent::Event(Event::Fetched { entries, .. }),
+            LoopEvent::Input(Input::FetchGone(gone)),
+            LoopEvent::Input(Input::Fetched { entries, .. }),
         ] = &loop_events[..]
         else {
             panic!("expected a fetch gone and one that brought its entry");

@@ -12,8 +12,9 @@ use bytes::Bytes;
 
 use super::pool::{Pool, Queue};
 use crate::error::ServerError;
+use crate::internal::Input;
 use crate::queues::{EventQueue, LoopEvent};
-use crate::replica::{Event, LookupNumber};
+use crate::replica::LookupNumber;
 use crate::store::base::{Base, BaseView};
 use crate::store::{BaseRecords, ScanWanted, StoreError};
 use crate::sync::Mutex;
@@ -78,7 +79,7 @@ impl<V: BaseView> LookupWorkers<V> {
             event_queue,
             move |job, queue, event_queue| {
                 if let Some((lookup, found)) = reader.work(job, queue)? {
-                    event_queue.send(LoopEvent::Event(Event::LookedUp { lookup, found }));
+                    event_queue.input(Input::LookedUp { lookup, found });
                 }
                 Ok(())
             },
@@ -230,7 +231,7 @@ mod tests {
                 waited.expect("all keys are read at the same time");
                 event_queue.take_into(&mut events);
             }
-            let [LoopEvent::Event(Event::LookedUp { lookup, found })] = &events[..] else {
+            let [LoopEvent::Input(Input::LookedUp { lookup, found })] = &events[..] else {
                 panic!("one result for each lookup");
             };
             assert_eq!(*lookup, LookupNumber(number));

@@ -1,5 +1,5 @@
 //! Threads that may wait for a disk, so that the event loop never does. Each has a queue of jobs, and reports
-//! to the event loop through [`EventQueue`](crate::queues::EventQueue).
+//! to the event loop through [`EventQueue`](crate::queues::EventQueue). The work itself is in [`crate::jobs`].
 //!
 //! ```text
 //! log_workers.rs       write, read and create the Raft log
@@ -7,7 +7,6 @@
 //! lookup_workers.rs    look up records
 //! range_workers.rs     read pages and historical states, scrub
 //! checker.rs           verifies the files of the open store
-//! recheck.rs           verifies a state that has failed
 //! compactor.rs         merges tables of the LSM store
 //! snapshot_workers.rs  send and receive snapshots
 //! watch_worker.rs      finds and encodes the events of each watch; watch_sender.rs is its queue
@@ -36,7 +35,7 @@ mod panic_guard;
 mod periodic;
 mod pool;
 mod range_workers;
-mod recheck;
+
 mod snapshot_workers;
 mod store_workers;
 mod watch_parts;
@@ -47,7 +46,7 @@ pub(crate) mod watch_worker;
 pub(crate) use log_workers::{LogListener, LogSetup, LogWorkers};
 pub(crate) use periodic::Periodic;
 pub(crate) use range_workers::page_readers;
-pub(crate) use snapshot_workers::{Place, SnapshotWorkers};
+pub(crate) use snapshot_workers::SnapshotWorkers;
 pub(crate) use store_workers::{StoreFiles, StoreWorkers};
 #[cfg(test)]
 pub(crate) use watch_parts::SharedParts;

@@ -10,10 +10,8 @@ use super::pool::Pool;
 use super::store_workers::StoreFiles;
 use crate::config::available_cores;
 use crate::error::ServerError;
-use crate::queues::{EventQueue, LoopEvent};
-use crate::replica::Event;
-use crate::store::base::LsmView;
-use crate::store::{PageJob, PageNumber, PageReader, ScrubJob, StoreError};
+use crate::queues::EventQueue;
+use crate::store::{PageJob, PageNumber, PageReader, ScrubJob};
 
 enum RangeJob {
     Read(Box<PageJob>),
@@ -41,8 +39,8 @@ impl RangeWorkers {
         let most_threads = 2 * page_readers() + 1;
         let (pool, thread) = Pool::start("range", most_threads, event_queue, move |job, _, event_queue| {
             match job {
-                RangeJob::Read(job) => event_queue.send(LoopEvent::Event(read_page(&files, &reader, *job)?)),
-                RangeJob::Scrub(job) => event_queue.send(LoopEvent::Event(scrubbed(&files, *job)?)),
+                RangeJob::Read(job) => event_queue.input(files.read_page(&reader, *job)?),
+                RangeJob::Scrub(job) => event_queue.input(files.scrub(*job)?),
                 RangeJob::Release(number) => reader.release(number),
             }
             Ok(())
@@ -61,22 +59,4 @@ impl RangeWorkers {
     pub(crate) fn release(&self, number: PageNumber) {
         self.0.push(RangeJob::Release(number));
     }
-}
-
-fn read_page(files: &StoreFiles, reader: &PageReader<LsmView>, job: PageJob) -> Result<Event, StoreError> {
-    let page = job.page;
-    let outcome = match reader.open(&files.base, job.source)? {
-        Ok(state) => reader.read(&files.history, state, (page, job.keep), &job.wanted)?,
-        Err(outcome) => outcome,
-    };
-    Ok(Event::PageRead { page, outcome })
-}
-
-fn scrubbed(files: &StoreFiles, job: ScrubJob) -> Result<Event, StoreError> {
-    let scrub = job.scrub;
-    let outcome = match job.open(&files.base)? {
-        Ok((state, wanted)) => Ok(wanted.read(&state)?),
-        Err(overtaken) => Err(overtaken),
-    };
-    Ok(Event::Scrubbed { scrub, outcome })
 }

@@ -25,16 +25,15 @@ use super::panic_guard::PanicGuard;
 use super::range_workers::RangeWorkers;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
+use crate::internal::Input;
+use crate::life::RealDirectory;
 use crate::log::LogReader;
 use crate::metrics::StoreStatistics;
 use crate::queues::{EventQueue, LoopEvent, Work};
-use crate::replica::{Event, LookupNumber, WarningKind};
+use crate::replica::LookupNumber;
 use crate::store::base::{Base, LsmBase, LsmView};
-use crate::store::history::{EventBlock, History};
-use crate::store::snapshot::copy_metadata;
-use crate::store::{
-    ImmutableMemtable, MemtableNumber, Pressure, ScanWanted, StoreError, StoreNumber, flush_memtable,
-};
+use crate::store::history::EventBlock;
+use crate::store::{ImmutableMemtable, MemtableNumber, Pressure, ScanWanted, StoreError};
 
 /// Size of the queued events at which they are written. They are only synced at the end of their memtable.
 const WRITE_EVENTS_AT_BYTES: u64 = 512 << 10;
@@ -67,13 +66,7 @@ enum FlushJob {
 }
 
 /// Files of one store.
-#[derive(Clone)]
-pub(crate) struct StoreFiles {
-    pub(crate) number: StoreNumber,
-    pub(crate) base: LsmBase,
-    pub(crate) history: History<RealDisk>,
-    pub(crate) disk: RealDisk,
-}
+pub(crate) type StoreFiles = crate::jobs::StoreFiles<RealDirectory>;
 
 /// Threads of the store with their queues.
 pub(crate) struct StoreWorkers {
@@ -205,7 +198,7 @@ impl StoreWorkers {
         &self.ranges
     }
 
-    /// Verifies this log and the history; [`Event::FilesChecked`] reports damage.
+    /// Verifies this log and the history; `Input::FilesChecked` reports damage.
     pub(crate) fn check_files(&self, log: LogReader<RealDisk>) {
         let _ = self.checks.send(Check::Scrub(log));
     }
@@ -280,13 +273,7 @@ fn keep_history(
             // The first of several queued jobs writes all events.
             HistoryJob::Write if history.pending_bytes() < WRITE_EVENTS_AT_BYTES => {}
             HistoryJob::Write => history.write_pending()?,
-            HistoryJob::Seal(memtable) => {
-                history.seal(memtable)?;
-                event_queue.send(LoopEvent::Event(Event::Sealed {
-                    store: files.number,
-                    memtable,
-                }));
-            }
+            HistoryJob::Seal(memtable) => event_queue.input(files.seal(memtable)?),
             HistoryJob::Trim(oldest_kept) => history.trim(oldest_kept)?,
         }
     }
@@ -318,47 +305,24 @@ impl Flusher {
         most_image_bytes: Option<u64>,
         event_queue: &EventQueue,
     ) -> Result<(), StoreError> {
-        let images = self
-            .files
-            .history
-            .image_writer(immutable.number(), most_image_bytes)?;
         let began = Instant::now();
         let mut since = began;
         let mut rest = |bytes| {
             std::thread::sleep(self.pressure.rest(bytes, since.elapsed()));
             since = Instant::now();
         };
-        let report = flush_memtable(immutable, &self.files.base, images, &mut rest)?;
-        copy_metadata(&self.files.disk, self.files.number, immutable.flush_metadata())?;
+        let flushed = event_queue.with_incidents(|incidents| {
+            self.files
+                .flush(immutable, most_image_bytes, &mut rest, incidents)
+        })?;
         event_queue.send(LoopEvent::Took(Work::FlushEnd, since.elapsed()));
-        self.files.history.finish_repair(&self.files.base)?;
-        tracing::debug!(
-            memtable = immutable.number().0,
-            rows = report.rows,
-            bytes = report.bytes,
-            "flushed a memtable to disk"
-        );
-        if let Some(oldest_kept) = report.past_given_up {
-            tracing::warn!(
-                oldest_kept = oldest_kept.0,
-                "not enough disk space for overwritten records: older history was removed from this node"
-            );
-            event_queue.warn(WarningKind::HistoryLost, format!(
-                "the disk had no space for the history before revision {oldest_kept}, so this node has removed it: \
-                 free disk space"
-            ));
-        }
         // Measured before the next memtable becomes immutable, because a parallel compaction may have used
         // much space since the last measurement.
         if let Ok(bytes) = self.files.history.free_bytes() {
-            event_queue.send(LoopEvent::Event(Event::FreeSpace { bytes }));
+            event_queue.input(Input::FreeSpace { bytes });
         }
         event_queue.send(LoopEvent::Took(Work::FlushMemtable, began.elapsed()));
-        event_queue.send(LoopEvent::Event(Event::MemtableFlushed {
-            store: self.files.number,
-            memtable: immutable.number(),
-            history: self.files.history.statistics(),
-        }));
+        event_queue.input(flushed);
         tell_tombstones(&self.files.base, event_queue);
         // Without the compaction thread the LSM store only grows; the thread has reported the reason for its
         // end.
@@ -369,5 +333,5 @@ impl Flusher {
 
 pub(super) fn tell_tombstones(base: &LsmBase, event_queue: &EventQueue) {
     let rows = base.tombstones();
-    event_queue.send(LoopEvent::Event(Event::Tombstones { rows }));
+    event_queue.input(Input::Tombstones { rows });
 }

@@ -31,6 +31,13 @@ pub trait Directory: Clone {
     /// Opens or creates a store. That deletes the files which its list does not name.
     fn open_base(&self, store: StoreNumber) -> Result<Self::Base, StoreError>;
 
+    /// Creates a store with the rows of `current`, without the disk space for a copy.
+    fn fork_base(&self, current: &Self::Base, store: StoreNumber) -> Result<Self::Base, StoreError>;
+    /// Reads a whole store that is not open. That can take minutes, so it does not keep the lock of the directory.
+    fn verify_base(self, store: StoreNumber) -> Result<(), StoreError>;
+    /// Frees the files that only closed views of a store have needed.
+    fn release_views(base: &Self::Base) -> Result<(), StoreError>;
+
     /// The names of all entries.
     fn entries(&self) -> io::Result<Vec<String>> {
         self.disk().list()
@@ -85,5 +92,19 @@ impl Directory for RealDirectory {
 
     fn open_base(&self, store: StoreNumber) -> Result<LsmBase, StoreError> {
         LsmBase::open(&self.path().join(base_directory(store)), &self.base)
+    }
+
+    fn fork_base(&self, current: &LsmBase, store: StoreNumber) -> Result<LsmBase, StoreError> {
+        current.fork(&self.path().join(base_directory(store)), &self.base)
+    }
+
+    fn verify_base(self, store: StoreNumber) -> Result<(), StoreError> {
+        let path = self.path().join(base_directory(store));
+        drop(self);
+        LsmBase::verify(&path)
+    }
+
+    fn release_views(base: &LsmBase) -> Result<(), StoreError> {
+        base.let_go().map(drop)
     }
 }

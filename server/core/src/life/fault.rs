@@ -109,7 +109,7 @@ impl Fault {
     }
 
     /// Names the damage as a running node does.
-    pub(super) fn store_damage(&self) -> String {
+    pub(crate) fn store_damage(&self) -> String {
         match self {
             Fault::Store(error) => error.damage(),
             other => other.cause(),

@@ -20,7 +20,8 @@
 //! files.rs          the list of a node's files, and their move into a folder
 //! recovery_mark.rs  the progress of a recovery or a restore
 //! fault.rs          what a survey can find wrong
-//! directory.rs      the interface to a real or simulated directory
+//! directory.rs      the interface to a directory, and the real one
+//! simulated.rs      the one in memory
 //! ```
 
 mod decide;
@@ -28,13 +29,17 @@ mod directory;
 mod fault;
 mod files;
 mod open;
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
 pub mod recovery_mark;
+#[cfg(any(test, feature = "simulation"))]
+mod simulated;
 mod survey;
 #[cfg(test)]
 mod tests;
 
 use raftkv_protocol::{NodeId, NodeName};
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, planted};
 
 use self::decide::{Step, decide};
 use self::recovery_mark::{RecoveryMark, Stage};
@@ -47,11 +52,21 @@ pub use directory::{Directory, RealDirectory};
 pub use fault::Fault;
 pub use files::{base_directory, move_aside, release_aside, remove_files, store_of_base};
 pub use open::{Opened, Recheck};
+#[cfg(any(test, feature = "simulation"))]
+pub use simulated::SimulatedDirectory;
 pub use survey::members_in;
 
 /// Planted bugs of this module with their effects. See [`raftkv_raft::simulation`].
 #[cfg(any(test, feature = "simulation"))]
 pub const MUTANTS: &[(&str, &str)] = &[
+    (
+        "log_dropped_by_the_repair",
+        "a node drops the log after its damaged state (R82)",
+    ),
+    (
+        "X22_wiped_disk_keeps_identity",
+        "the identity follows from the name, so a node with a wiped disk has its old one (R44)",
+    ),
     (
         "survey_opens_the_engine",
         "a start opens the LSM store, which deletes unlisted files, before it has checked them (R95)",
@@ -109,6 +124,7 @@ pub fn start<D: Directory>(
     mut left: Option<Left>,
     fresh: NodeId,
 ) -> Result<Opened<D>, Fault> {
+    planted!("X22_wiped_disk_keeps_identity" => let fresh = NodeId(crc32c::crc32c(settings.name.to_string().as_bytes()).into()));
     let (mut found, mut tried) = (Found::default(), Tried::default());
     let disk = directory.disk();
     loop {

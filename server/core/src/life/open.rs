@@ -2,7 +2,7 @@
 
 use raftkv_protocol::{Member, NodeId, Revision};
 use raftkv_raft::Index;
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, planted};
 
 use super::decide::{Step, decide};
 use super::files::{self, SCRATCH, store_of_base};
@@ -182,6 +182,7 @@ pub(super) fn without_state<D: Directory>(
     let recovered = survey.log.take().expect("the log is intact").open()?;
     let log;
     (restored.log, log) = RestoredLog::of(recovered);
+    planted!("log_dropped_by_the_repair" => let log = super::planted::drop_log(log, &mut restored));
     restored.quarantine = survey.quarantine.take();
     remove_leftovers(directory, &survey, |other| other >= store)?;
     let (base, _) = state(directory, store)?;

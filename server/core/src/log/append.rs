@@ -4,7 +4,7 @@ use std::io;
 
 use raftkv_protocol::ClusterVersion;
 use raftkv_raft::simulation::{mark, planted};
-use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Index, Write};
+use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Index, Install, Write};
 
 use super::batch::{BatchBuffer, most_batch_bytes};
 use super::error::{LogError, io_error};
@@ -205,6 +205,24 @@ impl<D: Disk> Log<D> {
             made::note_in_identity(&log.disk, log.owner.node)?;
             log.write_mark(Some(last.index))
         })
+    }
+
+    /// Replaces state and log by a snapshot. `switch` durably makes it the current state. That comes before the change of
+    /// the log, because a start can complete a log that is behind its state, but not the reverse (R49).
+    pub(crate) fn install(
+        &mut self,
+        install: &Install,
+        switch: impl FnOnce() -> Result<(), String>,
+    ) -> Result<(), LogError> {
+        self.announce_snapshot(install.last)?;
+        planted!("X20_log_begun_anew_before_the_switch" => self.begin_anew(install.last, install.hard_state)?);
+        switch().map_err(|what| LogError::Io {
+            action: "switching to a received snapshot, the store of",
+            file: "the data directory".to_owned(),
+            source: std::io::Error::other(what),
+        })?;
+        planted!("X20_log_begun_anew_before_the_switch" => return Ok(()));
+        self.begin_anew(install.last, install.hard_state)
     }
 
     fn write_mark(&mut self, announced: Option<Index>) -> Result<(), LogError> {

@@ -3,6 +3,10 @@
 /// Planted bugs of this module with their effects. See [`raftkv_raft::simulation`].
 pub const MUTANTS: &[(&str, &str)] = &[
     (
+        "X20_log_begun_anew_before_the_switch",
+        "the log is restarted after a snapshot that is not yet the current state (R49)",
+    ),
+    (
         "X10_log_sync_skipped",
         "the log reports a batch as synced without syncing it (R34)",
     ),

@@ -1,7 +1,7 @@
 //! The log's thread with its queue: all waiting writes become one batch with one sync.
 //!
-//! This module only takes jobs from the queue, calls the log and reports the results. The simulator uses an
-//! executor of its own instead.
+//! This module only takes jobs from the queue, calls the log and reports the results. The simulator makes the
+//! same calls at times of its own.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -237,13 +237,7 @@ impl<D: Disk> Writer<D> {
 
     fn install(&mut self, job: InstallJob) -> Result<(), LogError> {
         let InstallJob { install, switch } = job;
-        self.log.announce_snapshot(install.last)?;
-        switch().map_err(|what| LogError::Io {
-            action: "switching to a received snapshot, the store of",
-            file: "the data directory".to_owned(),
-            source: io::Error::other(what),
-        })?;
-        self.log.begin_anew(install.last, install.hard_state)?;
+        self.log.install(&install, switch)?;
         (self.report)(Ok(LogReport::Persisted(install.number)));
         Ok(())
     }

@@ -48,7 +48,7 @@ use std::time::Duration;
 
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{Address, ErrorCode, GroupId, NodeId, PeerMessage, RaftMessage, Response};
-use raftkv_raft::simulation::{mark, planted};
+use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, Entry, RestoreError, Time};
 
 use self::pause_detector::PauseDetector;
@@ -64,6 +64,7 @@ use super::repair::discarding::Discarding;
 use super::repair::integrity::Integrity;
 use super::repair::state_repair::StateRepair;
 use super::shared::core::Core;
+use super::shared::input::Handled;
 use super::shared::outbox::{Asked, Outbox};
 use super::shared::translate;
 use super::shared::waits::Work;
@@ -80,7 +81,8 @@ use super::types::restart::Restart;
 use super::writing::backlog::{Backlog, Delays};
 use super::writing::forwarding::{Forwarded, Forwards};
 use super::writing::writes::Writes;
-use super::{Effect, Event, FormedStatistics, LogEvent, Restored, ScrubStatus, Warning};
+use super::{FormedStatistics, LogEvent, Restored, ScrubStatus, Warning};
+use crate::replica::{Input, Output};
 use crate::store::history::HistoryStatistics;
 use crate::store::{MemtableNumber, StoreNumber};
 
@@ -154,9 +156,7 @@ impl Formed {
         })
     }
 
-    pub(super) fn handle_message(&mut self, now: Time, message: NodeMessage, out: &mut Outbox) {
-        self.pause_detector.look_around(&mut self.core, now);
-        planted!("damaged_node_stops_voting" if self.core.is_damaged => return);
+    fn handle_message(&mut self, now: Time, message: NodeMessage, out: &mut Outbox) {
         let (peers, core) = (&mut self.peers, &mut self.core);
         match message {
             NodeMessage::Rejoin(message) => peers.rejoin_requested(core, now, &message, out),
@@ -196,61 +196,69 @@ impl Formed {
         }
     }
 
-    pub(super) fn handle(&mut self, now: Time, event: Event, out: &mut Outbox) {
+    pub(super) fn handle(&mut self, now: Time, input: Input, out: &mut Outbox) -> Handled {
         self.pause_detector.look_around(&mut self.core, now);
-        let Some(event) = self.pass_to_repair(now, event, out) else {
-            return;
+        let Some(input) = self.pass_to_repair(now, input, out) else {
+            return Handled::Accepted;
         };
-        match event {
-            Event::Peer(PeerMessage::Raft(message)) => self.step(now, message, out),
-            Event::Peer(PeerMessage::Introduce(theirs)) => {
+        let mut is_repairable = true;
+        match input {
+            Input::Message(message) => self.handle_message(now, message, out),
+            Input::Peer(PeerMessage::Raft(message)) => self.step(now, message, out),
+            Input::Peer(PeerMessage::Introduce(theirs)) => {
                 self.peers.meet(&mut self.core, now, &theirs, None, out)
             }
-            Event::Peer(PeerMessage::Bootstrap(_)) => mark("founding ignored by a formed node"),
-            Event::Peer(PeerMessage::Membership(message)) => {
+            Input::Peer(PeerMessage::Bootstrap(_)) => mark("founding ignored by a formed node"),
+            Input::Peer(PeerMessage::Membership(message)) => {
                 self.peers.step(&mut self.core, now, &message, out)
             }
-            Event::PeerReset(address) => self.peer_reset(now, &address),
-            Event::Persisted(number) => {
+            Input::PeerReset(address) => self.peer_reset(now, &address),
+            Input::Persisted(number) => {
                 self.core.raft.persisted(now, number);
                 self.receiving.persisted(&self.core, number, out);
             }
-            Event::Fetched { fetch, entries } => self.fetched(now, fetch, Some(entries), out),
-            Event::FetchGone(fetch) => self.fetched(now, fetch, None, out),
-            Event::Forwarded { token, outcome } => {
+            Input::Fetched { fetch, entries } => self.fetched(now, fetch, Some(entries), out),
+            Input::FetchGone(fetch) => self.fetched(now, fetch, None, out),
+            Input::Forwarded { token, outcome } => {
                 if let Some(request) = self.forwards.answered(&self.core, token, outcome, out) {
                     self.not_forwarded(now, request, out);
                 }
             }
-            Event::LookedUp { lookup, found } => {
+            Input::LookedUp { lookup, found } => {
                 self.lookups.looked_up(&mut self.core, now, lookup, found, out)
             }
-            Event::PageRead { page, outcome } => self.page_read(now, page, outcome, out),
-            Event::Scrubbed { scrub, outcome } => {
+            Input::PageRead { page, outcome } => self.page_read(now, page, outcome, out),
+            Input::Scrubbed { scrub, outcome } => {
                 self.integrity
                     .scrubbed(&mut self.core, now, (scrub, outcome), out)
             }
-            Event::FilesChecked(checked) => self.integrity.files_checked(now, checked, out),
-            Event::Sealed { store, memtable } => self.flushes.sealed(&self.core, now, (store, memtable), out),
-            Event::MemtableFlushed {
+            Input::FilesChecked { mut checked, of_log } => {
+                // The first description is that of the log. Damage that a cut removes needs no warning.
+                if of_log.is_some_and(|damage| self.log_damaged(damage, None)) {
+                    checked.damage.drain(..checked.damage.len().min(1));
+                }
+                self.integrity.files_checked(now, checked, out);
+            }
+            Input::Sealed { store, memtable } => self.flushes.sealed(&self.core, now, (store, memtable), out),
+            Input::MemtableFlushed {
                 store,
                 memtable,
                 history,
             } => self.flushed(now, (store, memtable), &history, out),
-            Event::Tombstones { rows } => self.writes.tombstones_counted(rows),
-            Event::SnapshotOpened { snapshot, last } => {
+            Input::Tombstones { rows } => self.writes.tombstones_counted(rows),
+            Input::SnapshotOpened { snapshot, last } => {
                 out.snapshot_reads.answered();
                 if !self.backups.opened(&self.core, snapshot, last, out) {
                     self.sendings.opened(&mut self.core, now, snapshot, last, out);
                 }
             }
-            Event::PartRead { snapshot, part } => {
+            Input::PartRead { snapshot, part } => {
                 out.snapshot_reads.answered();
                 if !self.backups.part_read(&self.core, snapshot, part.as_ref(), out) {
                     self.sendings.part_read(&mut self.core, now, snapshot, part, out);
                 }
             }
-            Event::PartTaken {
+            Input::PartTaken {
                 from,
                 snapshot,
                 taken,
@@ -260,16 +268,32 @@ impl Formed {
                     .part_taken(&mut self.core, now, (from, snapshot), taken, out);
                 new.into_iter().for_each(|new| self.replace_state(now, new, out));
             }
-            Event::LogCut { base } => {
+            Input::LogCut { base } => {
                 self.flushes.log_cut(&mut self.core, base);
                 self.sendings.log_cut(&mut self.core, now, base.index, out);
             }
-            Event::FreeSpace { bytes } => self.space_measured(now, bytes, out),
-            Event::Request { .. } | Event::LogCreated | Event::WallClock { .. } | Event::Shutdown => {
-                unreachable!("requests, log creation, wall-clock time and shutdown are handled by the node")
+            Input::FreeSpace { bytes } => self.space_measured(now, bytes, out),
+            Input::StateDamaged { cause } => is_repairable = self.state_damaged(&cause, out),
+            Input::FetchDamaged { fetch, damage } => is_repairable = self.log_damaged(damage, Some(fetch)),
+            Input::DamageLocated { cause } => self.repair.describe(cause),
+            Input::Rechecked(result) => self.repair.rechecked(&self.core, now, result),
+            Input::StoreSwitched => self.state_switched(now, out),
+            Input::HistoryRepair(repair) => self.history_repair(&repair, out),
+            Input::KeepReplaced(is_wanted) => self.core.store.keep_replaced(is_wanted),
+            Input::ProbeAnswered(member) => self.reachability.answered(&self.core, now, member, out),
+            Input::Request { .. }
+            | Input::Warning { .. }
+            | Input::LogCreated
+            | Input::WallClock { .. }
+            | Input::Shutdown => {
+                unreachable!("the replica takes these in every phase")
             }
         }
         self.end_requests(out);
+        match is_repairable {
+            true => Handled::Accepted,
+            false => Handled::Unrepairable,
+        }
     }
 
     fn space_measured(&mut self, now: Time, bytes: u64, out: &mut Outbox) {
@@ -341,7 +365,7 @@ impl Formed {
         if !released.is_empty() {
             mark("flushed memtable released");
             self.ranges.release_kept_states(out);
-            out.push(Effect::Discard(released));
+            out.push(Output::Discard(released));
         }
     }
 
@@ -466,9 +490,7 @@ impl Formed {
         if is_caught_up {
             self.repair.caught_up();
         }
-        if cfg!(debug_assertions) {
-            self.assert_invariants(now);
-        }
+        self.assert_invariants(now);
         self.reachability.poll(&self.core, now, out);
         let progress = (is_caught_up, is_stopping);
         self.starting.poll(&self.core, now, progress, out)

@@ -7,8 +7,7 @@
 //!     carry out every output, in order
 //! ```
 //! There is no clock, randomness or I/O in this folder: time and a seed are arguments, and everything else
-//! leaves as an output. That interface is unstable, so that it can grow. Other programs use [`Node`], which
-//! takes an [`Event`] and gives an [`Effect`].
+//! leaves as an output. That interface is unstable, so that it can grow. The deprecated [`Node`] is an adapter around it.
 //!
 //! # Invariants
 //! - A node that has a log keeps it. A node without a log has no vote and serves no requests.
@@ -26,7 +25,7 @@
 //! Imports lead only downwards, and parts in one group do not import each other. `server/src/layers/parts.rs`
 //! tests that.
 //! ```text
-//! node.rs      the released interface, an adapter
+//! released/    the deprecated interface, an adapter
 //!
 //! interface/   Replica: its start, inputs and outputs
 //!
@@ -46,17 +45,17 @@
 //!
 //! shared/      consensus, store, members and mode, which all parts see
 //!
-//! types/       settings, events and outputs
+//! types/       settings and outputs
 //! ```
 
 mod formed;
 mod forming;
 mod interface;
-mod node;
 mod peers;
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
 mod reading;
+mod released;
 mod repair;
 mod shared;
 mod storage;
@@ -69,9 +68,9 @@ mod writing;
 /// The items of [`crate::internal`].
 pub(crate) mod unstable {
     pub use crate::replica::formed::alarms::Alarms;
-    pub use crate::replica::interface::{Found, Handled, Input, Replica, Start};
+    pub use crate::replica::interface::{Found, Replica, Start};
+    pub use crate::replica::shared::input::{Handled, Input, ReadOptions};
     pub use crate::replica::shared::mode::{Mode, Outage};
-    pub use crate::replica::shared::outbox::ReadOptions;
     pub use crate::replica::shared::witnesses::FOUNDING_WAIT;
     pub use crate::replica::types::config::ReplicaSettings;
     pub use crate::replica::types::output::Output;
@@ -82,25 +81,27 @@ pub use formed::statistics::{
     FollowerStatistics, FormedStatistics, LogStatistics, MemtablesStatistics, NodeStatistics,
 };
 pub use forming::rejoin::{DamagedFiles, DataLoss};
-pub use node::Node;
 #[cfg(any(test, feature = "simulation"))]
 pub use planted::MUTANTS;
+#[allow(deprecated)]
+pub use released::{Effect, Event, Node};
 pub use repair::integrity::{CompletePass, ScrubStatus};
+pub(crate) use shared::input::Input;
 pub use shared::restoring::Origin;
 pub use shared::space::DiskStatistics;
 pub use shared::status::NO_LEADER_FOR_CHANGE;
 pub use shared::warnings::{Warning, WarningKind};
 pub use transfer::backups::place_after_history;
+pub use types::carried::{
+    ForwardOutcome, Hop, LookupNumber, PartTaken, ReceivedState, SnapshotNumber, Token, WatchBegin,
+};
 pub use types::config::{
     HistoryDefaults, MemoryDefaults, NodeConfig, Restored, RestoredLog, RestoredState, RetentionConfig,
     ScrubConfig,
 };
 pub use types::damage_record::DamageRecord;
-pub use types::event::{
-    Effect, Event, ForwardOutcome, Hop, LookupNumber, PartTaken, ReceivedState, SnapshotNumber, Token,
-    WatchBegin,
-};
 pub use types::log_event::{LogEvent, Trouble};
+pub(crate) use types::output::Output;
 pub use types::quarantine::{Finding, Hashes, Quarantine};
 pub use writing::backlog::Backlog;
 pub use writing::throttle::{FlushRate, Throttle};

@@ -5,6 +5,7 @@ use std::thread::JoinHandle;
 use super::NodeLoop;
 use crate::error::ServerError;
 use crate::internal::{Handled, Input};
+use crate::jobs::ReceivedStore;
 use crate::store::{StoreError, StoreNumber};
 use crate::workers::StoreWorkers;
 
@@ -52,7 +53,7 @@ impl NodeLoop {
     pub(super) fn use_received(&mut self, store: StoreNumber) -> Result<Vec<JoinHandle<()>>, ServerError> {
         self.end_received_parts();
         let received = self.snapshots.take_received(store);
-        let (files, revision) = received.ok_or(ServerError::SnapshotLost)?;
+        let ReceivedStore { files, revision, .. } = received.ok_or(ServerError::SnapshotLost)?;
         let former = self.store.retire();
         // Messages of the previous threads refer to a store that no longer exists.
         self.watches.watch_sender().replaced(files.clone(), revision);

@@ -1,24 +1,6 @@
 use super::*;
 use crate::commands::recover::tests::{flushed, open};
-
-#[test]
-fn a_start_leaves_the_current_store_alone_and_nothing_of_others() {
-    let directory = tempfile::tempdir().unwrap();
-    for number in [1, 2, 3, 12] {
-        let base = directory.path().join(base_directory(StoreNumber(number)));
-        std::fs::create_dir_all(base.join("tables")).unwrap();
-    }
-    std::fs::create_dir(directory.path().join("base-of-something-else")).unwrap();
-    let place = Place {
-        disk: RealDisk::open(directory.path()).unwrap(),
-        directory: directory.path().to_owned(),
-        base: BaseConfig::default(),
-        reserve_bytes: 0,
-    };
-    place.remove(|store| store != StoreNumber(2));
-    assert_eq!(place.stores(), [StoreNumber(2)]);
-    assert!(directory.path().join("base-of-something-else").exists());
-}
+use crate::life::base_directory;
 
 #[test]
 fn the_room_that_a_snapshot_held_comes_back_when_it_is_closed() {

@@ -8,32 +8,6 @@ use raftkv_raft::simulation as core;
 use super::search::{in_parallel, run_worlds};
 use super::speed::thread_cpu_seconds;
 
-/// Planted bug of the simulator itself: an operator inserts an empty disk and restores the old identity of
-/// the node on it (R44).
-pub(crate) const WIPED_DISK_KEEPS_IDENTITY: &str = "X22_wiped_disk_keeps_identity";
-
-/// Planted bug of the simulated disks: they perform the steps of the real ones in a different order.
-pub(crate) const LOG_BEGUN_BEFORE_THE_SWITCH: &str = "X20_log_begun_anew_before_the_switch";
-
-/// Planted bug of the simulated start: it discards the log together with a damaged state.
-pub(crate) const LOG_DROPPED_BY_THE_REPAIR: &str = "log_dropped_by_the_repair";
-
-/// Planted bugs of the simulator.
-const OWN: &[(&str, &str)] = &[
-    (
-        LOG_DROPPED_BY_THE_REPAIR,
-        "a node drops the log after its damaged state (R82)",
-    ),
-    (
-        WIPED_DISK_KEEPS_IDENTITY,
-        "a node with a wiped disk rejoins under its old identity (R44)",
-    ),
-    (
-        LOG_BEGUN_BEFORE_THE_SWITCH,
-        "the log is restarted after a snapshot that is not yet the current state (R49)",
-    ),
-];
-
 /// Returns name and description of all planted bugs.
 #[must_use]
 pub fn known() -> Vec<(&'static str, &'static str)> {
@@ -46,7 +20,6 @@ pub fn known() -> Vec<(&'static str, &'static str)> {
         raftkv_core::watch::MUTANTS,
         raftkv_core::recovery::MUTANTS,
         raftkv_core::life::MUTANTS,
-        OWN,
     ];
     lists.into_iter().flatten().copied().collect()
 }

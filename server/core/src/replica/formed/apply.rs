@@ -7,7 +7,7 @@ use raftkv_raft::{EntryId, Envelope, Ready, Time, Transition};
 use super::Formed;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::translate;
-use crate::replica::{Effect, LogEvent};
+use crate::replica::{LogEvent, Output};
 use crate::store::{Applied, PREFETCHED_AT_ONCE};
 
 impl Formed {
@@ -29,13 +29,13 @@ impl Formed {
             self.flushes.note_written();
             self.commit_writes.note_written(&write);
             // Pushed before the messages, so that the disk starts while they are encoded.
-            out.push(Effect::Write(write));
+            out.push(Output::Write(write));
         }
         for envelope in ready.messages {
             self.send_envelope(envelope, out);
         }
         for fetch in ready.fetches {
-            out.push(Effect::Fetch(fetch));
+            out.push(Output::Fetch(fetch));
         }
         self.unapplied.extend(ready.committed);
         self.apply_waiting(now, out);
@@ -55,7 +55,7 @@ impl Formed {
         }
         if let Some(address) = self.core.address_of(envelope.to) {
             let message = translate::to_wire(self.core.members.current().cluster, envelope);
-            out.push(Effect::Send {
+            out.push(Output::Send {
                 to: address.clone(),
                 message: PeerMessage::Raft(message),
             });
@@ -115,7 +115,7 @@ impl Formed {
             if self.core.store.ends_events_before(entry)
                 && let Some(events) = self.core.store.take_events()
             {
-                out.push(Effect::Record(events));
+                out.push(Output::Record(events));
             }
             let Applied::Done(outcome) = self.core.store.apply(entry) else {
                 self.lookups
@@ -137,7 +137,7 @@ impl Formed {
         self.writes.progressed(now, last, waited);
         self.core.clock.applied(last, self.core.store.log_time_us(), now);
         if let Some(events) = self.core.store.take_events() {
-            out.push(Effect::Record(events));
+            out.push(Output::Record(events));
         }
         self.flushes.batch_applied(&self.core, out);
         self.core.raft.applied(last);

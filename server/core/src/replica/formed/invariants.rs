@@ -1,4 +1,5 @@
-//! What holds between the parts of a node after each poll. Debug builds assert it, and with them the simulator.
+//! What holds between the parts of a node after each poll. Every build asserts it: a node that stops loses less
+//! than one that continues with a wrong state.
 
 use raftkv_raft::Time;
 

@@ -11,7 +11,7 @@ use crate::replica::shared::core::Ending;
 use crate::replica::shared::mode::DAMAGED;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::transfer::receiving::NewState;
-use crate::replica::{DamageRecord, Event};
+use crate::replica::{DamageRecord, Input};
 use crate::store::history::HistoryRepair;
 
 impl Formed {
@@ -60,21 +60,21 @@ impl Formed {
     }
 
     /// Handles the events of the repair, and drops the results of work on a damaged state. Returns all others.
-    pub(super) fn pass_to_repair(&mut self, now: Time, event: Event, out: &mut Outbox) -> Option<Event> {
+    pub(super) fn pass_to_repair(&mut self, now: Time, event: Input, out: &mut Outbox) -> Option<Input> {
         match event {
             _ if !self.core.is_damaged => return Some(event),
-            Event::Forwarded { token, outcome } if self.repair.awaits(token) => {
+            Input::Forwarded { token, outcome } if self.repair.awaits(token) => {
                 self.repair.answered(&mut self.core, now, outcome, out);
             }
-            Event::PartTaken { snapshot, taken, .. } if self.repair.is_taking(snapshot) => {
+            Input::PartTaken { snapshot, taken, .. } if self.repair.is_taking(snapshot) => {
                 self.repair.part_taken(&self.core, now, taken, out);
             }
-            Event::Sealed { .. }
-            | Event::MemtableFlushed { .. }
-            | Event::Scrubbed { .. }
-            | Event::LookedUp { .. } => {}
+            Input::Sealed { .. }
+            | Input::MemtableFlushed { .. }
+            | Input::Scrubbed { .. }
+            | Input::LookedUp { .. } => {}
             other => {
-                planted!("damaged_node_stops_voting" if matches!(other, Event::Peer(_)) => return None);
+                planted!("damaged_node_stops_voting" if matches!(other, Input::Peer(_) | Input::Message(_)) => return None);
                 return Some(other);
             }
         }

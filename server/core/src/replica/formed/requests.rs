@@ -17,7 +17,7 @@ use crate::replica::shared::core::Ending;
 use crate::replica::shared::outbox::{Asked, Outbox, Ticket};
 use crate::replica::writing::forwarding::Forwarded;
 use crate::replica::writing::writes::WaitingWrite;
-use crate::replica::{Effect, LogEvent};
+use crate::replica::{LogEvent, Output};
 use crate::store::{PREFETCHED_AT_ONCE, PageNumber, PageOutcome};
 
 impl Formed {
@@ -163,7 +163,7 @@ impl Formed {
                 self.writes.end_unproposed(&self.core, &explanation, out);
                 self.writes.end_proposed(&self.core, &explanation, out);
                 let failure = Failure::new(ErrorCode::NotServing, explanation);
-                out.push(Effect::EndWatches(failure));
+                out.push(Output::EndWatches(failure));
             }
             Some(Ending::SetAside { reason }) => {
                 self.refuse_reads(&reason, out);
@@ -176,7 +176,7 @@ impl Formed {
     /// Ends all watches, and the reads that wait for their confirmation.
     pub(super) fn refuse_reads(&mut self, explanation: &str, out: &mut Outbox) {
         let failure = Failure::new(ErrorCode::NotServing, explanation);
-        out.push(Effect::EndWatches(failure));
+        out.push(Output::EndWatches(failure));
         self.reads.end(&self.core, explanation, out);
     }
 

@@ -16,7 +16,7 @@ use raftkv_protocol::{Command, ErrorCode, ROOT, Request, ScrubCommand, WatchStar
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{Entry, EntryKind, Fetch, FetchPurpose, Index, Time};
 
-use crate::replica::Effect;
+use crate::replica::Output;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::{Asked, Outbox};
 
@@ -232,7 +232,7 @@ fn examine_after(core: &Core, index: Index, out: &mut Outbox) -> Knowledge {
         return Knowledge::Alone;
     }
     mark("end of the log searched for changes of users");
-    out.push(Effect::Fetch(Fetch {
+    out.push(Output::Fetch(Fetch {
         purpose: own_purpose(core),
         from: index.next(),
         to,

@@ -34,7 +34,7 @@ use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::restoring::{is_waiting, lists};
 use crate::replica::types::config::ReplicaSettings;
 use crate::replica::types::log_event::Repeated;
-use crate::replica::{DataLoss, Effect, LogEvent};
+use crate::replica::{DataLoss, LogEvent, Output};
 
 /// Approximate interval between introductions. Their repetition lets nodes start in any order and messages
 /// get lost.
@@ -420,7 +420,7 @@ impl Bootstrapping {
             introduction: self.ours.clone(),
             way: JoinRequestPath::Direct,
         };
-        out.push(Effect::Send {
+        out.push(Output::Send {
             to: to.clone(),
             message: PeerMessage::Membership(MembershipMessage::JoinRequest(join_request)),
         });
@@ -602,7 +602,7 @@ impl Bootstrapping {
             heard,
             ..self.ours.clone()
         };
-        out.push(Effect::Send {
+        out.push(Output::Send {
             to: to.clone(),
             message: PeerMessage::Introduce(ours),
         });

@@ -9,7 +9,7 @@ use raftkv_protocol::{
 };
 use raftkv_raft::Time;
 
-use crate::replica::Event;
+use crate::replica::Input;
 use crate::replica::shared::core::Core;
 use crate::store::StoreNumber;
 
@@ -150,8 +150,8 @@ impl Progress {
     }
 
     /// Counts the data in an event.
-    pub(crate) fn count(&mut self, event: &Event) {
-        let (Event::Peer(PeerMessage::Raft(message)), false) = (event, self.0.step == RepairStep::Done)
+    pub(crate) fn count(&mut self, event: &Input) {
+        let (Input::Peer(PeerMessage::Raft(message)), false) = (event, self.0.step == RepairStep::Done)
         else {
             return;
         };

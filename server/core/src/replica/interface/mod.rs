@@ -25,7 +25,7 @@ use super::shared::outbox::Outbox;
 use super::shared::warnings::Reported;
 use super::types::config::ReplicaSettings;
 use super::types::output::Output;
-pub use input::{Handled, Input};
+
 pub use start::{Found, Start};
 
 /// The deterministic part of a node, with or without a cluster.
@@ -36,9 +36,9 @@ pub struct Replica {
     phase: Phase,
     /// Whether a graceful shutdown has begun.
     is_stopping: bool,
-    /// See [`Event::WallClock`](super::Event::WallClock).
+    /// See `Input::WallClock`.
     wall_origin_us: Option<u64>,
-    /// See [`Input::Warning`].
+    /// See `Input::Warning`.
     reported: Reported,
     /// The repair of a node that has lost its log and was admitted again.
     rejoin: Option<Progress>,

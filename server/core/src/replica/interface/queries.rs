@@ -280,7 +280,7 @@ impl Replica {
         Some(self.store()?.idempotency_keys(self.log_time_us(now)?))
     }
 
-    /// The receiver of an [`Effect::Forward`](crate::replica::Effect::Forward) to this address; `None`: no member is
+    /// The receiver of an [`Output::Forward`](crate::replica::Effect::Forward) to this address; `None`: no member is
     /// there.
     #[must_use]
     pub fn receiver_at(&self, address: &Address) -> Option<NodeId> {

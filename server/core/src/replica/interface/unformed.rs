@@ -8,69 +8,50 @@ use super::{Author, Phase, Replica};
 use crate::replica::formed::Formed;
 use crate::replica::forming::bootstrap::Bootstrapped;
 use crate::replica::forming::rejoin::Progress;
-use crate::replica::{Effect, Event, LogEvent};
+use crate::replica::{Input, LogEvent, Output};
 
 impl Replica {
-    pub(super) fn handle_unformed(&mut self, now: Time, event: Event) {
+    pub(super) fn handle_unformed(&mut self, now: Time, event: Input) {
         let Phase::Bootstrapping(bootstrapping) = &mut self.phase else {
             return;
         };
         match event {
-            Event::Peer(PeerMessage::Introduce(theirs)) => {
+            Input::Peer(PeerMessage::Introduce(theirs)) => {
                 bootstrapping.meet(now, &theirs, None, &mut self.out)
             }
-            Event::Peer(PeerMessage::Bootstrap(bootstrap)) => {
+            Input::Peer(PeerMessage::Bootstrap(bootstrap)) => {
                 if let Some(bootstrapped) = bootstrapping.accept(&bootstrap) {
                     self.create_log(bootstrapped, Author::Another);
                 }
             }
-            Event::Peer(PeerMessage::Membership(MembershipMessage::Admit(admission))) => {
+            Input::Peer(PeerMessage::Membership(MembershipMessage::Admit(admission))) => {
                 if let Some(bootstrapped) = bootstrapping.admit(&admission) {
                     mark("node let into a running cluster");
                     self.rejoin = bootstrapping.rejoining.cause().map(Progress::new);
                     self.create_log(bootstrapped, Author::Another);
                 }
             }
-            Event::Peer(PeerMessage::Membership(MembershipMessage::MembershipStatus(reply))) => {
+            Input::Peer(PeerMessage::Membership(MembershipMessage::MembershipStatus(reply))) => {
                 bootstrapping.membership_status(&reply)
             }
-            Event::Peer(PeerMessage::Membership(MembershipMessage::Version(message))) => {
+            Input::Peer(PeerMessage::Membership(MembershipMessage::Version(message))) => {
                 bootstrapping.version_received(now, &message)
             }
-            Event::Peer(PeerMessage::Membership(MembershipMessage::Present(presence))) => {
+            Input::Peer(PeerMessage::Membership(MembershipMessage::Present(presence))) => {
                 bootstrapping.called(now, &presence, &mut self.out)
             }
-            Event::Peer(PeerMessage::Membership(
+            Input::Peer(PeerMessage::Membership(
                 MembershipMessage::JoinRequest(_) | MembershipMessage::Room(_) | MembershipMessage::Urls(_),
             )) => mark("membership message to an unformed node dropped"),
-            Event::Peer(PeerMessage::Raft(_)) => mark("consensus message to an unformed node dropped"),
-            // Results of an earlier process of this node, or connections of peers: irrelevant before there is
-            // a log.
-            Event::PeerReset(_)
-            | Event::Persisted(_)
-            | Event::Fetched { .. }
-            | Event::FetchGone(_)
-            | Event::Forwarded { .. }
-            | Event::LookedUp { .. }
-            | Event::PageRead { .. }
-            | Event::Scrubbed { .. }
-            | Event::FilesChecked(_)
-            | Event::Sealed { .. }
-            | Event::SnapshotOpened { .. }
-            | Event::PartRead { .. }
-            | Event::PartTaken { .. }
-            | Event::MemtableFlushed { .. }
-            | Event::Tombstones { .. }
-            | Event::LogCut { .. }
-            | Event::FreeSpace { .. } => {}
-            Event::Request { .. } | Event::LogCreated | Event::WallClock { .. } | Event::Shutdown => {
-                unreachable!("handled for all phases alike")
-            }
+            Input::Peer(PeerMessage::Raft(_)) => mark("consensus message to an unformed node dropped"),
+            Input::Message(message) => bootstrapping.step(now, message, &mut self.out),
+            // The others are results of an earlier process, or concern a state or a member. A node without a log has neither.
+            _ => {}
         }
     }
 
     pub(super) fn create_log(&mut self, bootstrapped: Bootstrapped, author: Author) {
-        self.out.push(Effect::CreateLog {
+        self.out.push(Output::CreateLog {
             membership: bootstrapped.membership.clone(),
             bootstrap: bootstrapped.entry.clone(),
             hard_state: bootstrapped.hard_state(),

@@ -28,7 +28,7 @@ use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::TELL_INTERVAL;
 use crate::replica::shared::witnesses::{CALL_INTERVAL, Needed, Witnesses};
-use crate::replica::{Effect, LogEvent};
+use crate::replica::{LogEvent, Output};
 
 /// Age in log time up to which a new cluster gives way to a single member.
 const YOUNG: Duration = Duration::from_secs(3600);
@@ -93,7 +93,7 @@ impl Peers {
                 && *to != ours.address
             {
                 self.claims.next_call = Some(now.after(CALL_INTERVAL));
-                out.push(Effect::Send {
+                out.push(Output::Send {
                     to: to.clone(),
                     message: PeerMessage::Membership(MembershipMessage::Present(core.presence())),
                 });

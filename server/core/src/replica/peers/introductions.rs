@@ -16,7 +16,7 @@ use crate::replica::shared::members::may_grow;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::restoring::{is_waiting, others};
 use crate::replica::types::log_event::Repeated;
-use crate::replica::{Effect, LogEvent, Warning, WarningKind};
+use crate::replica::{LogEvent, Output, Warning, WarningKind};
 
 /// Interval between messages to peers that the flags list and the stored membership does not.
 const JOIN_REQUEST_INTERVAL: Duration = Duration::from_secs(10);
@@ -159,7 +159,7 @@ impl Peers {
             return;
         }
         match self.way_in(core, theirs) {
-            Some(message) => out.push(Effect::Send {
+            Some(message) => out.push(Output::Send {
                 to: theirs.address.clone(),
                 message,
             }),
@@ -260,7 +260,7 @@ impl Peers {
                 cluster: membership.cluster,
                 configuration: bootstrap.to_vec(),
             };
-            out.push(Effect::Send {
+            out.push(Output::Send {
                 to: member.address.clone(),
                 message: PeerMessage::Bootstrap(found),
             });

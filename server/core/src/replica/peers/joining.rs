@@ -18,7 +18,7 @@ use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, RoleName, Time};
 
 use super::Peers;
-use crate::replica::Effect;
+use crate::replica::Output;
 use crate::replica::peers::new_nodes::send_version;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::members::may_grow;
@@ -120,7 +120,7 @@ impl Peers {
             self.joining.note(now, theirs);
         }
         match self.way_in(core, theirs) {
-            Some(message) => out.push(Effect::Send {
+            Some(message) => out.push(Output::Send {
                 to: theirs.address.clone(),
                 message,
             }),
@@ -142,7 +142,7 @@ impl Peers {
                 introduction: theirs.clone(),
                 way: JoinRequestPath::Relayed,
             };
-            out.push(Effect::Send {
+            out.push(Output::Send {
                 to: to.clone(),
                 message: PeerMessage::Membership(MembershipMessage::JoinRequest(join_request)),
             });
@@ -158,7 +158,7 @@ impl Peers {
             cluster: core.members.current().cluster,
             membership_status: MembershipStatus::Removed,
         };
-        out.push(Effect::Send {
+        out.push(Output::Send {
             to: to.clone(),
             message: PeerMessage::Membership(MembershipMessage::MembershipStatus(reply)),
         });
@@ -232,7 +232,7 @@ impl Peers {
         }
         for (identity, to) in self.silent_learners(core) {
             if let Some(message) = self.admission(core, identity) {
-                out.push(Effect::Send { to, message });
+                out.push(Output::Send { to, message });
             }
         }
     }

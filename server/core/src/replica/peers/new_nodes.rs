@@ -10,7 +10,7 @@ use std::time::Duration;
 use raftkv_protocol::{Address, ClusterVersion, MembershipMessage, NodeId, PeerMessage, VersionMessage};
 use raftkv_raft::Time;
 
-use crate::replica::Effect;
+use crate::replica::Output;
 use crate::replica::shared::outbox::Outbox;
 
 /// Time for which a report counts; not shorter than that of the message which it precedes.
@@ -45,7 +45,7 @@ impl NewNodes {
 
 /// Sends a message about versions. The connection drops it if the receiver is a released build.
 pub(crate) fn send_version(to: &Address, message: VersionMessage, out: &mut Outbox) {
-    out.push(Effect::Send {
+    out.push(Output::Send {
         to: to.clone(),
         message: PeerMessage::Membership(MembershipMessage::Version(message)),
     });

@@ -15,7 +15,7 @@ use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::{
     ALIVE, Part, Seen, TELL_INTERVAL, Verdict, is_only_voter, lease_drift_ppm,
 };
-use crate::replica::{Effect, LogEvent};
+use crate::replica::{LogEvent, Output};
 
 /// Interval between the announcements of a member that does not participate.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
@@ -41,7 +41,7 @@ impl Peers {
         };
         if let Some(to) = other_process.filter(|to| **to != presence.address) {
             // If this node is a copy, its original answers there.
-            out.push(Effect::Send {
+            out.push(Output::Send {
                 to: to.clone(),
                 message: PeerMessage::Membership(MembershipMessage::Present(presence.clone())),
             });
@@ -52,7 +52,7 @@ impl Peers {
         // Members that moved at the same time as this node may be at the addresses in the flags.
         for to in self.meeting.unlisted_peers() {
             let message = MembershipMessage::Present(presence.clone());
-            out.push(Effect::Send {
+            out.push(Output::Send {
                 to: to.clone(),
                 message: PeerMessage::Membership(message),
             });
@@ -69,7 +69,7 @@ impl Peers {
             let to = core.address_of(raft::NodeId(other.0));
             if let Some(to) = to.filter(|to| **to != ours.address) {
                 for message in [MembershipMessage::Present(presence.clone()), room.clone()] {
-                    out.push(Effect::Send {
+                    out.push(Output::Send {
                         to: to.clone(),
                         message: PeerMessage::Membership(message),
                     });
@@ -175,7 +175,7 @@ impl Peers {
             membership_status,
         };
         let message = MembershipMessage::MembershipStatus(reply);
-        out.push(Effect::Send {
+        out.push(Output::Send {
             to: presence.address.clone(),
             message: PeerMessage::Membership(message),
         });

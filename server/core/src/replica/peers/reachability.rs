@@ -65,7 +65,7 @@ impl Reachability {
         self.answers.retain(|member, _| silent.contains(member));
         for member in silent {
             if let Some(address) = core.address_of(raft::NodeId(member.0)).cloned() {
-                out.output(Output::Probe { member, address });
+                out.push(Output::Probe { member, address });
             }
         }
     }
@@ -79,7 +79,7 @@ impl Reachability {
         self.answers.insert(member, Answers { first, last: now });
         let is_news = !was_known && self.misses_this_node(core, now, member);
         if is_news && let Some(explanation) = self.explanation(core, now) {
-            out.output(Output::LogWarning(explanation));
+            out.push(Output::LogWarning(explanation));
         }
     }
 

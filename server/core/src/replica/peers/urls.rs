@@ -8,7 +8,7 @@ use raftkv_raft::{self as raft, ChangeChecks, RoleName, Time};
 
 use super::Peers;
 use super::changes::propose_with_roster;
-use crate::replica::Effect;
+use crate::replica::Output;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 
@@ -23,7 +23,7 @@ impl Peers {
         if core.raft.role() == RoleName::Leader {
             self.urls_received(core, &report);
         } else if let Some(leader) = core.leader_address() {
-            out.push(Effect::Send {
+            out.push(Output::Send {
                 to: leader.clone(),
                 message: PeerMessage::Membership(MembershipMessage::Urls(report)),
             });

@@ -13,7 +13,7 @@ use raftkv_protocol::Revision;
 use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
 
-use crate::replica::Effect;
+use crate::replica::Output;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::store::PageNumber;
@@ -70,7 +70,7 @@ impl KeptStates {
         let is_refused = self.of_revision(revision).is_some() || core.space.is_low();
         let held_bytes = held_bytes.filter(|held_bytes| *held_bytes <= most_bytes && !is_refused);
         let Some(held_bytes) = held_bytes else {
-            return out.push(Effect::ReleaseState(number));
+            return out.push(Output::ReleaseState(number));
         };
         let kept = self;
         while kept.states.len() >= MOST || kept.held_bytes().saturating_add(held_bytes) > most_bytes {
@@ -78,7 +78,7 @@ impl KeptStates {
                 break;
             };
             mark("kept state gives way to another");
-            out.push(Effect::ReleaseState(oldest.number));
+            out.push(Output::ReleaseState(oldest.number));
         }
         kept.states.push_back(KeptState {
             number,
@@ -95,7 +95,7 @@ impl KeptStates {
         if let Some(at) = states.iter().position(|state| state.revision == revision)
             && let Some(ended) = states.remove(at)
         {
-            out.push(Effect::ReleaseState(ended.number));
+            out.push(Output::ReleaseState(ended.number));
         }
     }
 
@@ -103,7 +103,7 @@ impl KeptStates {
     pub(crate) fn poll(&mut self, now: Time, out: &mut Outbox) {
         let states = &mut self.states;
         while let Some(oldest) = states.pop_front_if(|oldest| oldest.until <= now) {
-            out.push(Effect::ReleaseState(oldest.number));
+            out.push(Output::ReleaseState(oldest.number));
         }
     }
 
@@ -111,7 +111,7 @@ impl KeptStates {
     pub(crate) fn release(&mut self, out: &mut Outbox) {
         for state in self.states.drain(..) {
             mark("kept state released before its time");
-            out.push(Effect::ReleaseState(state.number));
+            out.push(Output::ReleaseState(state.number));
         }
     }
 }

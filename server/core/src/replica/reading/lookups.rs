@@ -16,7 +16,7 @@ use super::reads::{PendingRead, Wanted};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::expiry::Expiry;
 use crate::replica::shared::outbox::{Outbox, Ticket};
-use crate::replica::{Effect, LookupNumber};
+use crate::replica::{LookupNumber, Output};
 use crate::store::{BaseRecords, Looked};
 
 /// Minimum time between a read by lease and the second check of the lease.
@@ -188,7 +188,7 @@ impl Lookups {
         keys.dedup();
         self.for_reads.insert(lookup, batch);
         let ranges = None;
-        out.push(Effect::Lookup { lookup, keys, ranges });
+        out.push(Output::Lookup { lookup, keys, ranges });
     }
 
     /// Starts a lookup for the committed entries, unless one is in progress.
@@ -210,7 +210,7 @@ impl Lookups {
         let (keys, ranges) = (missing.keys.into_iter().collect(), missing.ranges);
         let lookup = self.number();
         self.for_entries = Some((lookup, through));
-        out.push(Effect::Lookup { lookup, keys, ranges });
+        out.push(Output::Lookup { lookup, keys, ranges });
     }
 
     /// Handles the result of a lookup.

@@ -28,7 +28,7 @@ use super::kept_states::KeptStates;
 use super::page_read::{Target, future};
 use super::reads::{PendingRead, Wanted};
 use crate::client::ClientKey;
-use crate::replica::Effect;
+use crate::replica::Output;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::expiry::Expiry;
 use crate::replica::shared::outbox::{Outbox, Ticket};
@@ -265,7 +265,7 @@ impl Ranges {
         core.store.expect_empty_ranges();
         let store = core.store_number;
         let job = Box::new(job);
-        out.push(Effect::ReadPage { store, job });
+        out.push(Output::ReadPage { store, job });
     }
 
     /// Chooses the source of a page, and whether to keep the snapshot view for the next one.

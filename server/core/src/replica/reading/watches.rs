@@ -9,7 +9,7 @@ use raftkv_raft::simulation::mark;
 use super::reads::{PendingRead, Wanted};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::{Outbox, Ticket};
-use crate::replica::{Effect, WatchBegin};
+use crate::replica::{Output, WatchBegin};
 use crate::watch::compacted;
 
 /// Time without a known leader after which watches end. The node may be disconnected and miss all changes, so
@@ -85,7 +85,7 @@ impl Watches {
             Sight::Clear => Sight::Fading(now.after(BLIND_AFTER)),
             Sight::Fading(at) if now >= at => {
                 mark("watches ended, no leader is known");
-                out.push(Effect::EndWatches(Failure::new(ErrorCode::NoLeader, BLIND)));
+                out.push(Output::EndWatches(Failure::new(ErrorCode::NoLeader, BLIND)));
                 Sight::Blind
             }
             same => same,
@@ -114,7 +114,7 @@ impl Watches {
         mark("watch begun");
         let snapshot = (request.start == WatchStart::Snapshot).then(|| core.store.pin());
         out.answer_by(ticket, |token| {
-            Effect::BeginWatch(Box::new(WatchBegin {
+            Output::BeginWatch(Box::new(WatchBegin {
                 token,
                 header: core.header(),
                 request,

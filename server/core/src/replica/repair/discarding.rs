@@ -9,7 +9,7 @@ use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{Fetch, Index, Time};
 
 use crate::log::LogDamage;
-use crate::replica::Effect;
+use crate::replica::Output;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::storage::flushes::FlushCycle;
@@ -107,7 +107,7 @@ impl Discarding {
         cut.ask_at = now.after(CUT_INTERVAL);
         if flushes.in_base() >= cut.damage.through || mutant("damaged_log_cut_before_its_flush") {
             let keep_from = cut.damage.through.next();
-            out.push(Effect::CutLog { keep_from });
+            out.push(Output::CutLog { keep_from });
         }
     }
 

@@ -25,7 +25,7 @@ use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::types::damage_record::MOST_REPAIRS;
 use crate::replica::types::output::Output;
-use crate::replica::{DamageRecord, Effect, ReceivedState};
+use crate::replica::{DamageRecord, ReceivedState};
 use crate::store::StoreNumber;
 use fetching::Fetching;
 use recheck::Recheck;
@@ -200,7 +200,7 @@ impl StateRepair {
             self.switch = Some(fetched.received.store);
             Stage::Switching(fetched)
         } else {
-            out.push(Effect::AbandonSnapshot);
+            out.push(Output::AbandonSnapshot);
             self.fetching
                 .failed(core, now, fetched.from, "its state does not fit this node's log");
             Stage::Fetching

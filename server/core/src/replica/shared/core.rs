@@ -27,7 +27,7 @@ use super::space::Space;
 use super::waits::Waits;
 use crate::replica::types::config::ReplicaSettings;
 use crate::replica::{
-    Effect, NodeConfig, Quarantine, ReceivedState, Restored, RestoredState, SnapshotNumber,
+    NodeConfig, Output, Quarantine, ReceivedState, Restored, RestoredState, SnapshotNumber,
 };
 use crate::store::{PageNumber, Store, StoreNumber};
 
@@ -216,7 +216,7 @@ impl Core {
                     },
                 );
             }
-            None => out.push(Effect::Send {
+            None => out.push(Output::Send {
                 to: to.clone(),
                 message: PeerMessage::Introduce(ours),
             }),
@@ -300,8 +300,8 @@ impl Core {
         });
         let to = address.clone();
         out.push(match is_bulk {
-            true => Effect::SendBulk { to, message },
-            false => Effect::Send { to, message },
+            true => Output::SendBulk { to, message },
+            false => Output::Send { to, message },
         });
     }
 

@@ -3,6 +3,7 @@
 //! ```text
 //! core.rs       consensus, store, members and settings
 //! mode.rs       whether the node votes, applies and serves
+//! input.rs      the inputs of a replica
 //! outbox.rs     outputs of the current batch, and tickets of pending requests
 //! status.rs     headers and refusals
 //! members.rs    configurations in the log
@@ -20,6 +21,7 @@
 
 pub(super) mod core;
 pub(super) mod expiry;
+pub(super) mod input;
 pub(super) mod log_clock;
 pub(super) mod members;
 pub(super) mod mode;

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{Address, Request, Response, Revision};
 use raftkv_raft::Time;
 
+use super::input::ReadOptions;
 use super::waits::Jobs;
-use crate::client::ClientKey;
 use crate::replica::types::output::Output;
-use crate::replica::{Effect, Hop, LogEvent, Token};
+use crate::replica::{Hop, LogEvent, Token};
 
 /// A pending request. The ticket cannot be copied and its answer consumes it, so no request is answered twice.
 #[derive(Debug)]
@@ -44,16 +43,6 @@ pub(crate) struct Asked {
     pub(crate) read: ReadOptions,
 }
 
-/// The parts of a read that its released [`Request`] cannot carry.
-#[derive(Debug, Default)]
-pub struct ReadOptions {
-    /// The client of a request for a page. Clients share the read threads.
-    pub client: ClientKey,
-    /// Further keys of a linearizable or stale [`Request::Get`]. The answer may then be a range: it covers the first
-    /// `count` of all keys, at least one, and has the records of those that exist, in the same order.
-    pub further_keys: Option<Box<[Bytes]>>,
-}
-
 /// Outputs that the next poll returns.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
@@ -67,22 +56,18 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    pub(crate) fn push(&mut self, effect: Effect) {
-        match effect {
-            Effect::Fetch(_) => self.log_reads.asked(),
-            Effect::OpenSnapshot(_) | Effect::ReadPart { .. } => self.snapshot_reads.asked(),
+    pub(crate) fn push(&mut self, output: Output) {
+        match output {
+            Output::Fetch(_) => self.log_reads.asked(),
+            Output::OpenSnapshot(_) | Output::ReadPart { .. } => self.snapshot_reads.asked(),
             _ => {}
         }
-        self.output(Output::Effect(effect));
+        self.outputs.push(output);
     }
 
     pub(crate) fn send(&mut self, to: &Address, message: NodeMessage) {
         let to = to.clone();
-        self.output(Output::Send { to, message });
-    }
-
-    pub(crate) fn output(&mut self, output: Output) {
-        self.outputs.push(output);
+        self.push(Output::SendNode { to, message });
     }
 
     /// Puts these outputs before all others of the batch.
@@ -93,7 +78,7 @@ impl Outbox {
     }
 
     pub(crate) fn log_event(&mut self, log_event: LogEvent) {
-        self.push(Effect::LogEvent(log_event));
+        self.push(Output::LogEvent(log_event));
     }
 
     /// Issues the ticket of a request that has arrived.
@@ -115,14 +100,14 @@ impl Outbox {
     /// Ends a request with its response.
     pub(crate) fn answer(&mut self, ticket: Ticket, response: Response) {
         self.shown_revision = self.shown_revision.max(response.header.revision);
-        self.answer_by(ticket, |token| Effect::Answer { token, response });
+        self.answer_by(ticket, |token| Output::Answer { token, response });
     }
 
-    /// Ends a request with an effect that takes over its token.
+    /// Ends a request with an output that takes over its token.
     #[allow(clippy::needless_pass_by_value, reason = "the answer consumes the ticket")]
-    pub(crate) fn answer_by(&mut self, ticket: Ticket, effect: impl FnOnce(Token) -> Effect) {
+    pub(crate) fn answer_by(&mut self, ticket: Ticket, output: impl FnOnce(Token) -> Output) {
         self.waiting -= 1;
-        self.output(Output::Effect(effect(ticket.token)));
+        self.push(output(ticket.token));
     }
 
     /// Number of pending requests.

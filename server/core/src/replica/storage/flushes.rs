@@ -28,7 +28,7 @@ use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::types::config::RetentionConfig;
 use crate::replica::writing::throttle::FlushRate;
-use crate::replica::{Effect, LogEvent};
+use crate::replica::{LogEvent, Output};
 use crate::store::history::HistoryStatistics;
 use crate::store::{ImmutableMemtable, MemtableNumber, StoreNumber};
 
@@ -284,11 +284,11 @@ impl FlushCycle {
         self.log_bytes = 0;
         self.log_writes = 0;
         self.mark(core.applied());
-        out.push(Effect::Seal {
+        out.push(Output::Seal {
             store: core.store_number,
             memtable: immutable.number(),
         });
-        planted!("log_cut_before_the_flush" => out.push(Effect::CutLog { keep_from: core.applied() }));
+        planted!("log_cut_before_the_flush" => out.push(Output::CutLog { keep_from: core.applied() }));
         self.phase = Phase::Sealing(immutable);
     }
 
@@ -347,7 +347,7 @@ impl FlushCycle {
             return;
         }
         let immutable = immutable.clone();
-        out.push(Effect::FlushMemtable {
+        out.push(Output::FlushMemtable {
             store: core.store_number,
             immutable: immutable.clone(),
             most_image_bytes: core
@@ -456,7 +456,7 @@ impl FlushCycle {
         };
         let keep_from = self.keep_from(flushed, needs, &retention);
         if keep_from > self.log_base.next() {
-            out.push(Effect::CutLog { keep_from });
+            out.push(Output::CutLog { keep_from });
         }
     }
 
@@ -539,7 +539,7 @@ impl FlushCycle {
         let oldest_kept = core.store.oldest_kept();
         if oldest_kept > self.trimmed {
             self.trimmed = oldest_kept;
-            out.push(Effect::TrimHistory { oldest_kept });
+            out.push(Output::TrimHistory { oldest_kept });
         }
     }
 }

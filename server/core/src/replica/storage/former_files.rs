@@ -33,7 +33,7 @@ impl FormerFiles {
         let own = core.members.as_of(core.applied()).member(core.raft.id());
         if is_caught_up || own.is_some_and(|own| own.voter) {
             self.not_before = now.after(INTERVAL);
-            out.output(Output::ReleaseAside {
+            out.push(Output::ReleaseAside {
                 wanted_bytes: core.space.enough_bytes(),
             });
         }

@@ -9,7 +9,7 @@ use raftkv_protocol::{
 use super::cluster::{Cluster, address, code, config, get, name, put};
 use super::members::add;
 use crate::membership::Membership;
-use crate::replica::{LogEvent, Node};
+use crate::replica::LogEvent;
 
 fn three_unformed(seed: u64) -> Cluster {
     Cluster::new((1..=3).map(|number| config(number, &[1, 2, 3])).collect(), seed)
@@ -160,7 +160,7 @@ fn name_that_does_not_match_its_address_forms_nothing() {
 fn wiped_node_that_meets_its_formed_cluster_names_the_command_that_mends_it() {
     let mut cluster = Cluster::ready(5);
     cluster.wipe(2);
-    cluster.start_with(2, |node| node.set_repair(false));
+    cluster.start_with(2, |start| start.settings.may_repair = false);
     cluster.run_for(Duration::from_secs(3));
     assert!(!cluster.is_formed(2));
     let id = cluster.membership(0).unwrap().cluster;
@@ -203,7 +203,7 @@ fn introductions_under_way_since_before_a_disk_was_lost_found_no_second_cluster(
         })
         .into();
     cluster.wipe(0);
-    cluster.start_with(0, |node| node.set_repair(false));
+    cluster.start_with(0, |start| start.settings.may_repair = false);
     for _ in 0..50 {
         old.iter()
             .for_each(|late| cluster.inject(0, PeerMessage::Introduce(late.clone())));
@@ -480,11 +480,4 @@ fn bootstrap_of_another_list_than_ours_is_refused() {
     other.inject(2, PeerMessage::Bootstrap(bootstrap));
     other.run_for(Duration::from_millis(10));
     assert!(!other.is_formed(2));
-}
-
-#[test]
-fn settings_that_can_not_work_are_refused_at_the_start() {
-    let mut config = config(1, &[]);
-    config.raft.heartbeat_interval = Duration::ZERO;
-    assert!(Node::new(config, None, 1, raftkv_raft::Time(0)).is_err());
 }

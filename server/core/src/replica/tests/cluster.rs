@@ -5,17 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::internal::{Message, NodeMessage};
+use raftkv_protocol::internal::Message;
 use raftkv_protocol::{Address, Command, Request, Response, decode_command};
 use raftkv_raft::{self as raft, Entry, EntryId, EntryKind, HardState, Index, RoleName, Term, Time, Write};
 
 use crate::cold_files::FilesChecked;
+use crate::data_directory::origin;
+use crate::internal::{Found, Handled, ReadOptions, Replica, Restart, Start};
+use crate::jobs::Part;
 use crate::membership::Membership;
 use crate::recovery::configuration_at;
-use crate::replica::{Effect, Event, ForwardOutcome, Hop, LogEvent, Node, NodeConfig, Token};
+use crate::replica::{ForwardOutcome, Hop, Input, LogEvent, NodeConfig, Output, Token};
+use crate::store::BaseRecords;
 use crate::store::base::{Base, Row};
 use crate::store::history::HistoryStatistics;
-use crate::store::snapshot::{Position, Source};
 
 mod disk;
 mod distant;
@@ -30,7 +33,9 @@ pub(super) use self::requests::{address, code, config, delete, found, get, name,
 
 struct Machine {
     config: NodeConfig,
-    node: Option<Node>,
+    node: Option<Replica>,
+    /// The outputs that this cluster does not carry out.
+    unanswered: Vec<Output>,
     disk: Disk,
     /// Whether writes are kept back without a report, as on a stalled disk.
     stalled: bool,
@@ -48,9 +53,8 @@ pub(super) enum Rot {
 }
 
 enum Delivery {
-    Event(Event),
-    /// A message that the adapter has no released form for.
-    Message(NodeMessage),
+    Input(Input),
+
     /// Forwarded request: origin, its token there, the request, and its deadline.
     Forwarded(usize, Token, Request, Time),
 }
@@ -89,7 +93,7 @@ pub(super) struct Cluster {
     /// Machine whose process does not run, with the events that wait for it.
     asleep: Option<usize>,
     postponed: Vec<Delivery>,
-    unreported: Vec<Event>,
+    unreported: Vec<Input>,
     /// Machines that were asked to hash records, with the first key.
     pub(super) scrubs: Vec<(usize, Bytes)>,
     /// Number of snapshot parts that were read.
@@ -97,6 +101,8 @@ pub(super) struct Cluster {
     /// Number of log writes of each machine.
     pub(super) syncs: BTreeMap<usize, usize>,
     next_token: u64,
+    /// The options of the next request.
+    next_read: ReadOptions,
 }
 
 const DELAY: Duration = Duration::from_micros(200);
@@ -107,6 +113,7 @@ impl Cluster {
         let machine = |(number, config)| Machine {
             config,
             node: None,
+            unanswered: Vec::new(),
             disk: Disk::default(),
             stalled: false,
             holds_creation: false,
@@ -140,6 +147,7 @@ impl Cluster {
             parts: 0,
             syncs: BTreeMap::new(),
             next_token: 1,
+            next_read: ReadOptions::default(),
         }
     }
 
@@ -157,17 +165,22 @@ impl Cluster {
         self.start_with(machine, |_| {});
     }
 
-    pub(super) fn start_with(&mut self, machine: usize, prepare: impl FnOnce(&mut Node)) {
-        let now = self.now;
+    pub(super) fn start_with(&mut self, machine: usize, prepare: impl FnOnce(&mut Start)) {
         let m = &mut self.machines[machine];
         m.seed += 1_000_000;
-        let mut node = Node::new(m.config.clone(), m.disk.restored(), m.seed, now).unwrap();
-        node.set_history_defaults(self.history_defaults);
-        if let Some(origin) = crate::data_directory::origin::load(&m.disk.files).unwrap() {
-            node.set_origin(now, origin);
-        }
-        prepare(&mut node);
-        m.node = Some(node);
+        let mut start = Start {
+            settings: m.config.clone().into(),
+            restored: m.disk.restored(),
+            found: Found {
+                origin: origin::load(&m.disk.files.disk).unwrap(),
+                ..Found::default()
+            },
+            seed: m.seed,
+            now: self.now,
+        };
+        start.settings.history_defaults = self.history_defaults;
+        prepare(&mut start);
+        m.node = Some(Replica::new(start).unwrap());
         self.settle(machine);
     }
 
@@ -176,7 +189,7 @@ impl Cluster {
         self.machines[machine].node = None;
         self.machines[machine].unwritten.clear();
         self.in_flight.retain(|_, (to, delivery)| {
-            *to != machine || matches!(delivery, Delivery::Event(Event::Peer(_)) | Delivery::Message(_))
+            *to != machine || matches!(delivery, Delivery::Input(Input::Peer(_) | Input::Message(_)))
         });
         let lost: Vec<_> = self
             .forwarded
@@ -191,7 +204,7 @@ impl Cluster {
                 let outcome = ForwardOutcome::Lost;
                 self.deliver_soon(
                     origin,
-                    Delivery::Event(Event::Forwarded {
+                    Delivery::Input(Input::Forwarded {
                         token: origin_token,
                         outcome,
                     }),
@@ -200,8 +213,8 @@ impl Cluster {
         }
         for other in 0..self.machines.len() {
             if other != machine {
-                let reset = Event::PeerReset(self.machines[machine].config.introduction.address.clone());
-                self.deliver_soon(other, Delivery::Event(reset));
+                let reset = Input::PeerReset(self.machines[machine].config.introduction.address.clone());
+                self.deliver_soon(other, Delivery::Input(reset));
             }
         }
     }
@@ -267,7 +280,7 @@ impl Cluster {
         m.stalled = false;
         for write in std::mem::take(&mut m.unwritten) {
             self.machines[machine].disk.write(&write);
-            self.deliver_soon(machine, Delivery::Event(Event::Persisted(write.number)));
+            self.deliver_soon(machine, Delivery::Input(Input::Persisted(write.number)));
         }
     }
 
@@ -290,7 +303,7 @@ impl Cluster {
     pub(super) fn end_silence_of_base(&mut self) {
         let machine = self.silent_base.take().expect("one is silent");
         for event in std::mem::take(&mut self.unreported) {
-            self.deliver_soon(machine, Delivery::Event(event));
+            self.deliver_soon(machine, Delivery::Input(event));
         }
     }
 
@@ -300,19 +313,60 @@ impl Cluster {
     }
 
     pub(super) fn advertise(&mut self, machine: usize, urls: raftkv_protocol::Urls) {
-        self.machines[machine].node.as_mut().unwrap().advertise(urls);
+        self.machines[machine]
+            .node
+            .as_mut()
+            .unwrap()
+            .change_settings(|settings| settings.urls = urls);
     }
 
     pub(super) fn shut_down(&mut self, machine: usize) {
-        self.handle(machine, Event::Shutdown);
+        self.handle(machine, Input::Shutdown);
     }
 
-    pub(super) fn node(&self, machine: usize) -> &Node {
+    pub(super) fn node(&self, machine: usize) -> &Replica {
         self.machines[machine].node.as_ref().expect("the node is up")
     }
 
-    pub(super) fn node_mut(&mut self, machine: usize) -> &mut Node {
+    pub(super) fn node_mut(&mut self, machine: usize) -> &mut Replica {
         self.machines[machine].node.as_mut().expect("a running node")
+    }
+
+    /// Calls the released interface of a machine's replica.
+    #[allow(deprecated)]
+    pub(super) fn as_released<T>(
+        &mut self,
+        machine: usize,
+        call: impl FnOnce(&mut crate::replica::Node) -> T,
+    ) -> T {
+        let replica = self.machines[machine].node.take().expect("a running node");
+        let mut node = crate::replica::Node::around(replica, self.now);
+        let result = call(&mut node);
+        self.machines[machine].node = Some(node.replica);
+        result
+    }
+
+    pub(super) fn into_replica(mut self, machine: usize) -> Replica {
+        self.machines[machine].node.take().expect("a running node")
+    }
+
+    pub(super) fn take_unanswered(&mut self, machine: usize) -> Vec<Output> {
+        std::mem::take(&mut self.machines[machine].unanswered)
+    }
+
+    /// Returns whether the node cannot continue with its directory, for another reason than its removal.
+    pub(super) fn is_superseded(&self, machine: usize) -> bool {
+        self.node(machine)
+            .restart()
+            .is_some_and(|restart| restart != Restart::Removed)
+    }
+
+    pub(super) fn damage_state(&mut self, machine: usize) {
+        let (now, cause) = (self.now, "a bad file".to_owned());
+        assert_eq!(
+            self.node_mut(machine).handle(now, Input::StateDamaged { cause }),
+            Handled::Accepted
+        );
     }
 
     pub(super) fn is_up(&self, machine: usize) -> bool {
@@ -336,7 +390,7 @@ impl Cluster {
     /// The leader that a majority follows.
     pub(super) fn leader(&self) -> Option<usize> {
         let leads = |machine: &usize| {
-            let raft = self.machines[*machine].node.as_ref().and_then(Node::raft);
+            let raft = self.machines[*machine].node.as_ref().and_then(Replica::raft);
             raft.is_some_and(|raft| raft.role() == RoleName::Leader && raft.has_committed_in_term())
         };
         let leaders = (0..self.machines.len()).filter(|machine| !self.isolated.contains(machine));
@@ -383,11 +437,12 @@ impl Cluster {
         let token = Token(self.next_token * 16 + machine as u64);
         self.next_token += 1;
         let deadline = self.now.after(patience);
-        let event = Event::Request {
+        let event = Input::Request {
             token,
             request,
             hop,
             deadline,
+            read: std::mem::take(&mut self.next_read),
         };
         let now = self.now;
         if let Some(node) = &mut self.machines[machine].node {
@@ -453,7 +508,7 @@ impl Cluster {
         } else {
             self.now = self.now.max(deadline);
             self.settle(machine);
-            let next = self.machines[machine].node.as_ref().map(Node::next_deadline);
+            let next = self.machines[machine].node.as_ref().map(Replica::next_deadline);
             assert!(
                 next.is_none_or(|next| next > self.now),
                 "a node that has acted must not ask to be called at once"
@@ -466,8 +521,8 @@ impl Cluster {
             return self.postponed.push(delivery);
         }
         match delivery {
-            Delivery::Event(event) => self.handle(to, event),
-            Delivery::Message(message) => self.handle_message(to, message),
+            Delivery::Input(event) => self.handle(to, event),
+
             Delivery::Forwarded(origin, origin_token, request, deadline) => {
                 let patience = deadline.since(self.now);
                 let token = self.enqueue(to, request, Hop::Last, patience);
@@ -475,18 +530,18 @@ impl Cluster {
                 if self.breaks_forwards {
                     self.forwarded.remove(&token);
                     let outcome = ForwardOutcome::Lost;
-                    let event = Event::Forwarded {
+                    let event = Input::Forwarded {
                         token: origin_token,
                         outcome,
                     };
-                    self.deliver_soon(origin, Delivery::Event(event));
+                    self.deliver_soon(origin, Delivery::Input(event));
                 }
                 self.settle(to);
             }
         }
     }
 
-    fn handle(&mut self, machine: usize, event: Event) {
+    fn handle(&mut self, machine: usize, event: Input) {
         let now = self.now;
         if let Some(node) = &mut self.machines[machine].node {
             node.handle(now, event);
@@ -513,29 +568,26 @@ impl Cluster {
         for effect in effects {
             self.carry_out(machine, effect);
         }
-        self.send_dropped(machine);
     }
 
-    fn carry_out(&mut self, machine: usize, effect: Effect) {
+    fn carry_out(&mut self, machine: usize, effect: Output) {
         match effect {
-            Effect::Send { to, message }
-                if message.features() & raftkv_protocol::CLUSTER_VERSIONS != 0
-                    && self.involves_old_build(machine, &to) => {}
-            Effect::Send { to, message } => self.send(machine, &to, Message::Peer(message)),
-            Effect::Write(write) => {
+            Output::SendNode { to, message } => self.send(machine, &to, Message::Node(message)),
+            Output::Send { to, message } => self.send(machine, &to, Message::Peer(message)),
+            Output::Write(write) => {
                 *self.syncs.entry(machine).or_default() += 1;
                 if self.machines[machine].stalled {
                     self.machines[machine].unwritten.push(write);
                     return;
                 }
                 self.machines[machine].disk.write(&write);
-                self.deliver_soon(machine, Delivery::Event(Event::Persisted(write.number)));
+                self.deliver_soon(machine, Delivery::Input(Input::Persisted(write.number)));
             }
-            Effect::Fetch(fetch) => {
+            Output::Fetch(fetch) => {
                 let entries = self.machines[machine].disk.read(fetch);
-                self.deliver_soon(machine, Delivery::Event(Event::Fetched { fetch, entries }));
+                self.deliver_soon(machine, Delivery::Input(Input::Fetched { fetch, entries }));
             }
-            Effect::CreateLog {
+            Output::CreateLog {
                 bootstrap,
                 hard_state,
                 ..
@@ -543,11 +595,11 @@ impl Cluster {
                 if !self.machines[machine].holds_creation {
                     assert!(self.machines[machine].disk.log.is_none(), "a log is made once");
                     self.machines[machine].disk.log = Some((hard_state, vec![bootstrap]));
-                    self.deliver_soon(machine, Delivery::Event(Event::LogCreated));
+                    self.deliver_soon(machine, Delivery::Input(Input::LogCreated));
                 }
             }
-            Effect::Answer { token, response } => self.take_answer(token, response),
-            Effect::Forward {
+            Output::Answer { token, response } => self.take_answer(token, response),
+            Output::Forward {
                 token,
                 to,
                 request,
@@ -561,31 +613,34 @@ impl Cluster {
                     Some(to) => self.deliver_soon(to, Delivery::Forwarded(machine, token, request, deadline)),
                     None => {
                         let outcome = ForwardOutcome::NotSent;
-                        self.deliver_soon(machine, Delivery::Event(Event::Forwarded { token, outcome }));
+                        self.deliver_soon(machine, Delivery::Input(Input::Forwarded { token, outcome }));
                     }
                 }
             }
-            Effect::LogEvent(log_event) => self.log_events.push((machine, log_event)),
-            Effect::Quarantine(quarantine) => self.machines[machine].disk.quarantine(&quarantine),
-            Effect::Lookup { .. }
-            | Effect::ReadPage { .. }
-            | Effect::Scrub { .. }
-            | Effect::CheckFiles
-            | Effect::ReleaseState(_)
-            | Effect::Record(_)
-            | Effect::Seal { .. }
-            | Effect::FlushMemtable { .. }
-            | Effect::TrimHistory { .. }
-            | Effect::CutLog { .. }
-            | Effect::Discard(_) => self.carry_out_for_store(machine, effect),
-            Effect::SendBulk { to, message } => self.send(machine, &to, Message::Peer(message)),
-            Effect::OpenSnapshot(_)
-            | Effect::ReadPart { .. }
-            | Effect::CloseSnapshot(_)
-            | Effect::TakePart { .. }
-            | Effect::AbandonSnapshot
-            | Effect::Install { .. } => self.carry_out_for_snapshot(machine, effect),
-            Effect::BeginWatch(_) | Effect::EndWatches(_) => {}
+            Output::LogEvent(log_event) => self.log_events.push((machine, log_event)),
+            Output::Quarantine(quarantine) => {
+                crate::data_directory::quarantine::store(&self.machines[machine].disk.files.disk, &quarantine)
+                    .unwrap()
+            }
+            Output::Lookup { .. }
+            | Output::ReadPage { .. }
+            | Output::Scrub { .. }
+            | Output::CheckFiles
+            | Output::ReleaseState(_)
+            | Output::Record(_)
+            | Output::Seal { .. }
+            | Output::FlushMemtable { .. }
+            | Output::TrimHistory { .. }
+            | Output::CutLog { .. }
+            | Output::Discard(_) => self.carry_out_for_store(machine, effect),
+            Output::SendBulk { to, message } => self.send(machine, &to, Message::Peer(message)),
+            Output::OpenSnapshot(_)
+            | Output::ReadPart { .. }
+            | Output::CloseSnapshot(_)
+            | Output::TakePart { .. }
+            | Output::AbandonSnapshot
+            | Output::Install { .. } => self.carry_out_for_snapshot(machine, effect),
+            other => self.machines[machine].unanswered.push(other),
         }
     }
 
@@ -594,114 +649,105 @@ impl Cluster {
         self.machines[machine].disk.pages.kept()
     }
 
-    fn carry_out_for_snapshot(&mut self, machine: usize, effect: Effect) {
+    fn carry_out_for_snapshot(&mut self, machine: usize, effect: Output) {
         let reserve_bytes = self.settings(machine).retention.reserve_bytes;
         let disk = &mut self.machines[machine].disk;
+        let incidents = &mut Vec::new();
         let event = match effect {
-            Effect::OpenSnapshot(snapshot) => {
-                let source = Source::open(&disk.base, &disk.history).unwrap();
-                let source = source.map(|source| source.with_parts_of(200));
-                let last = source.as_ref().map(Source::last);
-                disk.sources.extend(source.map(|source| (snapshot, source)));
-                Event::SnapshotOpened { snapshot, last }
-            }
-            Effect::ReadPart { snapshot, position } => {
-                let source = disk.sources.get_mut(&snapshot).expect("it is held");
-                let position = Position::decode(&position).expect("a position");
-                let part = source.part(&position).unwrap();
+            Output::OpenSnapshot(snapshot) => disk
+                .outgoing
+                .open(snapshot, disk.files.clone(), incidents)
+                .unwrap(),
+            Output::ReadPart { snapshot, position } => {
                 self.parts += 1;
-                Event::PartRead { snapshot, part }
+                disk.outgoing.read(snapshot, &position, incidents).unwrap()
             }
-            Effect::CloseSnapshot(snapshot) => return drop(disk.sources.remove(&snapshot)),
-            Effect::TakePart {
+            Output::CloseSnapshot(snapshot) => return disk.outgoing.close(snapshot).unwrap(),
+            Output::TakePart {
                 from,
                 snapshot,
                 last,
-                part,
+                part: bytes,
             } => {
-                let taken = disk.take_part((from, snapshot), last, &part, reserve_bytes);
-                Event::PartTaken {
+                let part = Part {
                     from,
                     snapshot,
-                    taken,
-                }
+                    last,
+                    bytes,
+                };
+                disk.incoming
+                    .take(&part, Some(&disk.files), reserve_bytes, incidents)
+                    .unwrap()
             }
-            Effect::AbandonSnapshot => {
-                (disk.incoming, disk.received) = (None, None);
-                return;
-            }
-            Effect::Install { install, store } => {
+            Output::AbandonSnapshot => return disk.incoming.give_up(),
+            Output::Install { install, store } => {
                 disk.install(&install, store);
-                Event::Persisted(install.number)
+                Input::Persisted(install.number)
             }
             other => unreachable!("not about snapshots: {other:?}"),
         };
-        self.deliver_soon(machine, Delivery::Event(event));
+        self.deliver_soon(machine, Delivery::Input(event));
     }
 
-    fn carry_out_for_store(&mut self, machine: usize, effect: Effect) {
+    fn carry_out_for_store(&mut self, machine: usize, effect: Output) {
         let disk = &mut self.machines[machine].disk;
         let event = match effect {
-            Effect::Lookup { lookup, keys, ranges } => {
-                let found = disk.look_up(&keys, ranges);
+            Output::Lookup { lookup, keys, ranges } => {
+                let found = BaseRecords::read(&disk.files.base.view().unwrap(), &keys, ranges).unwrap();
                 self.lookups += 1;
-                let event = Event::LookedUp { lookup, found };
+                let event = Input::LookedUp { lookup, found };
                 if self.silent_base == Some(machine) {
                     return self.unreported.push(event);
                 }
                 event
             }
-            Effect::ReadPage { store, job } => {
-                assert_eq!(store, disk.store, "pages are read from the current store");
-                let event = disk.read_page(*job);
+            Output::ReadPage { store, job } => {
+                assert_eq!(store, disk.files.number, "pages are read from the current store");
+                let event = disk.files.read_page(&disk.pages, *job).unwrap();
                 if self.silent_base == Some(machine) {
                     return self.unreported.push(event);
                 }
                 event
             }
-            Effect::Scrub { store, job } => {
-                assert_eq!(store, disk.store, "records are read from the current store");
+            Output::Scrub { store, job } => {
+                assert_eq!(
+                    store, disk.files.number,
+                    "records are read from the current store"
+                );
                 self.scrubs.push((machine, job.wanted.from.clone()));
-                let scrub = job.scrub;
-                let state = job.open(&disk.base).unwrap();
-                let outcome = state.map(|(state, wanted)| wanted.read(&state).unwrap());
-                Event::Scrubbed { scrub, outcome }
+                disk.files.scrub(*job).unwrap()
             }
-            Effect::CheckFiles => Event::FilesChecked(disk.checked.clone()),
-            Effect::ReleaseState(number) => return disk.pages.release(number),
-            Effect::Record(events) => return disk.history.push(events),
-            Effect::Seal { store, memtable } => {
-                disk.history.seal(memtable).unwrap();
-                Event::Sealed { store, memtable }
-            }
-            Effect::FlushMemtable {
-                store,
+            Output::CheckFiles => Input::FilesChecked {
+                checked: disk.checked.clone(),
+                of_log: None,
+            },
+            Output::ReleaseState(number) => return disk.pages.release(number),
+            Output::Record(events) => return disk.files.history.push(events),
+            Output::Seal { memtable, .. } => disk.files.seal(memtable).unwrap(),
+            Output::FlushMemtable {
                 immutable,
                 most_image_bytes,
-            } => {
-                disk.flush_memtable(&immutable, most_image_bytes);
-                Event::MemtableFlushed {
-                    store,
-                    memtable: immutable.number(),
-                    history: disk.history.statistics(),
-                }
-            }
-            Effect::TrimHistory { oldest_kept } => return disk.history.trim(oldest_kept).unwrap(),
-            Effect::CutLog { keep_from } => match disk.cut(keep_from) {
-                Some(base) => Event::LogCut { base },
+                ..
+            } => disk
+                .files
+                .flush(&immutable, most_image_bytes, &mut |_| {}, &mut Vec::new())
+                .unwrap(),
+            Output::TrimHistory { oldest_kept } => return disk.files.history.trim(oldest_kept).unwrap(),
+            Output::CutLog { keep_from } => match disk.cut(keep_from) {
+                Some(base) => Input::LogCut { base },
                 None => return,
             },
-            Effect::Discard(_) => return,
+            Output::Discard(_) => return,
             other => unreachable!("not for the store: {other:?}"),
         };
-        self.deliver_soon(machine, Delivery::Event(event));
+        self.deliver_soon(machine, Delivery::Input(event));
     }
 
     /// Last entry that was cut from the node's log, and the extent of its history.
     pub(super) fn kept(&self, machine: usize) -> (EntryId, HistoryStatistics) {
         let disk = &self.machines[machine].disk;
         let (_, entries) = disk.log.as_ref().expect("a formed node has a log");
-        (entries[0].id, disk.history.statistics())
+        (entries[0].id, disk.files.history.statistics())
     }
 
     /// Makes the node's state deviate from its log.
@@ -717,7 +763,7 @@ impl Cluster {
 
     /// Removes a key's record from the machine's LSM store, or changes its value (`Rot::Changed`).
     pub(super) fn rot(&mut self, machine: usize, key: &str, rot: Rot) {
-        let base = &self.machines[machine].disk.base;
+        let base = &self.machines[machine].disk.files.base;
         let stored = crate::store::record_in(&base.view().unwrap(), key.as_bytes()).unwrap();
         let mut value = Vec::new();
         stored.expect("it is stored").borrowed().encode(&mut value);
@@ -738,30 +784,29 @@ impl Cluster {
     }
 
     /// Delivers an event to a node.
-    pub(super) fn tell(&mut self, machine: usize, event: Event) {
+    pub(super) fn tell(&mut self, machine: usize, event: Input) {
         self.handle(machine, event);
     }
 
     /// Reports damage in its log to a node.
     pub(super) fn damage_log(&mut self, machine: usize, damage: crate::log::LogDamage) {
-        let node = self.machines[machine].node.as_mut().expect("the node runs");
-        node.files_checked(self.now, FilesChecked::default(), Some(damage));
-        self.settle(machine);
+        let (checked, of_log) = (FilesChecked::default(), Some(damage));
+        self.handle(machine, Input::FilesChecked { checked, of_log });
     }
 
     /// Reports the free disk space to a node.
     pub(super) fn measure(&mut self, machine: usize, bytes: u64) {
-        self.handle(machine, Event::FreeSpace { bytes });
+        self.handle(machine, Input::FreeSpace { bytes });
     }
 
     fn take_answer(&mut self, token: Token, response: Response) {
         if let Some((origin, origin_token)) = self.forwarded.remove(&token) {
             let outcome = ForwardOutcome::Answered(response.clone());
-            let event = Event::Forwarded {
+            let event = Input::Forwarded {
                 token: origin_token,
                 outcome,
             };
-            self.deliver_soon(origin, Delivery::Event(event));
+            self.deliver_soon(origin, Delivery::Input(event));
         }
         let former = self.answers.insert(token, response);
         assert!(

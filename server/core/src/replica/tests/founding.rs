@@ -23,7 +23,7 @@ fn start(cluster: &mut Cluster, machine: usize, former: &[usize]) {
         founding_wait: FOUNDING_WAIT,
         ..config.into()
     };
-    cluster.start_as_server(machine, settings);
+    cluster.start_with(machine, |start| start.settings = settings);
 }
 
 /// A cluster that has grown from its founders to `size` voters, with the key `old`.
@@ -115,7 +115,7 @@ fn a_second_cluster_of_two_stops_when_it_hears_the_first() {
             code(&cluster.call(machine, put("k", "v"))),
             Some(ErrorCode::NotServing)
         );
-        assert!(!cluster.node(machine).is_superseded());
+        assert!(!cluster.is_superseded(machine));
     }
     // The operator follows the advice, for one node after the other.
     for machine in 0..2 {
@@ -150,7 +150,7 @@ fn a_restored_node_without_peers_serves_only_beside_a_minority() {
         cluster.run_for(Duration::from_millis(20));
     }
     assert!(why_not_ready(&cluster, 0).contains("both could accept writes"));
-    assert!(!cluster.node(0).is_superseded());
+    assert!(!cluster.is_superseded(0));
     cluster.wipe(1);
     start(&mut cluster, 1, &[]);
     cluster.run_until("it serves", |cluster| is_ready(cluster, 0));
@@ -193,7 +193,7 @@ fn restored_nodes_form_one_cluster_with_any_flags_and_in_any_order() {
         for _ in 0..100 {
             cluster.run_for(Duration::from_millis(100));
             for machine in 0..3 {
-                if cluster.node(machine).is_superseded() {
+                if cluster.is_superseded(machine) {
                     cluster.wipe(machine);
                     start(&mut cluster, machine, former);
                 }

@@ -57,7 +57,7 @@ fn a_lost_disk_learns_the_command_that_works_in_all_places() {
         settings.introduction.identity.0 += 1000;
         settings
     });
-    cluster.start_with(1, |node| node.set_repair(false));
+    cluster.start_with(1, |start| start.settings.may_repair = false);
     cluster.run_for(Duration::from_secs(3));
     let why = why_not_ready(&cluster, 1);
     assert!(why.contains("kvctl member replace node2"), "{why}");

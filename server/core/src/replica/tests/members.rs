@@ -184,7 +184,7 @@ fn learner_is_ready_only_while_it_hears_a_leader() {
             .unwrap()
             .starts_with("no leader is known")
     );
-    let node = &cluster.node(3).replica;
+    let node = cluster.node(3);
     assert_eq!(
         (node.leader_term(cluster.now), node.local_watch_start()),
         (None, None)
@@ -376,7 +376,7 @@ fn lost_disk_is_replaced_under_the_same_name_and_address() {
         let old = cluster.settings(lost).introduction.identity;
         cluster.wipe(lost);
         // The flags are unchanged.
-        cluster.start_with(lost, |node| node.set_repair(false));
+        cluster.start_with(lost, |start| start.settings.may_repair = false);
         // In some runs before the leader misses the old node.
         cluster.run_for(Duration::from_millis(250 * seed));
         let why = why_not_ready(&cluster, lost);
@@ -656,7 +656,7 @@ fn copy_of_a_data_directory_is_refused_while_the_original_lives() {
 fn late_announcements_make_no_copy_of_a_moved_node() {
     let mut cluster = three_and(Vec::new(), 273);
     cluster.run_for(Duration::from_secs(3));
-    let former = cluster.node(2).replica.formed().expect("formed").core.presence();
+    let former = cluster.node(2).formed().expect("formed").core.presence();
     let mut settings = cluster.settings(2).clone();
     settings.introduction.address = address(9);
     cluster.kill(2);
@@ -676,7 +676,7 @@ fn the_only_voter_goes_on_when_nobody_speaks_of_a_rival_any_more() {
     let mut cluster = Cluster::new(vec![config(1, &[])], 271);
     cluster.start(0);
     cluster.run_until("it is ready", |cluster| is_ready(cluster, 0));
-    let formed = cluster.node(0).replica.formed().expect("formed");
+    let formed = cluster.node(0).formed().expect("formed");
     let verdict = MembershipStatusReply {
         to: cluster.node(0).identity(),
         incarnation: formed.core.presences.incarnation(),
@@ -701,7 +701,7 @@ fn late_replies_do_not_undo_a_removal() {
     cluster.isolate(removed);
     let duplicate = MembershipStatus::Duplicate { address: address(9) };
     for membership_status in [duplicate, MembershipStatus::Welcome] {
-        let formed = cluster.node(removed).replica.formed().expect("formed");
+        let formed = cluster.node(removed).formed().expect("formed");
         let reply = MembershipStatusReply {
             to: cluster.node(removed).identity(),
             incarnation: formed.core.presences.incarnation(),
@@ -712,7 +712,7 @@ fn late_replies_do_not_undo_a_removal() {
         cluster.inject(removed, message);
         cluster.run_for(Duration::from_secs(6));
     }
-    let formed = cluster.node(removed).replica.formed().expect("formed");
+    let formed = cluster.node(removed).formed().expect("formed");
     assert!(!formed.core.presences.takes_part());
     assert!(cluster.node(removed).is_removed());
 }

@@ -25,7 +25,7 @@ fn node(defaults: MemoryDefaults) -> Cluster {
         ..config(1, &[1])
     };
     let mut cluster = Cluster::new(vec![config], 7);
-    cluster.start_with(0, |node| node.set_memory_defaults(defaults));
+    cluster.start_with(0, |start| start.settings.memory_defaults = defaults);
     cluster.run_until("the node is ready", Cluster::all_ready);
     cluster
 }

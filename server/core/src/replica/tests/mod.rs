@@ -1,6 +1,5 @@
 //! Scenarios of whole nodes on a small deterministic harness. The large simulation is in the `tests` crate.
 
-mod adapter;
 mod archiving;
 mod backlog;
 mod backups;
@@ -26,6 +25,7 @@ mod reachability;
 mod read_round_trips;
 mod reads;
 mod rejoins;
+mod released;
 mod relief;
 mod renewals;
 mod reservations;

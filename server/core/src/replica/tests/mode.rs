@@ -8,7 +8,7 @@ use super::flushes::write_many;
 use crate::internal::{Mode, Outage};
 
 fn mode(cluster: &Cluster, machine: usize) -> Mode {
-    cluster.node(machine).replica.mode()
+    cluster.node(machine).mode()
 }
 
 /// Checks that a node has this mode, and gives one reason in its refusals and in its status.
@@ -54,7 +54,7 @@ fn a_damaged_node_votes() {
     let damaged = cluster.follower();
     assert_eq!(mode(&cluster, damaged).outage, None);
     cluster.isolate(damaged);
-    assert!(cluster.node_mut(damaged).state_damaged("a bad file"));
+    cluster.damage_state(damaged);
     assert_outage(
         &mut cluster,
         damaged,
@@ -77,7 +77,7 @@ fn a_diverged_node_votes_and_applies_until_it_is_also_damaged() {
         with(Outage::Diverged, true, true),
         ErrorCode::NoLeader,
     );
-    assert!(cluster.node_mut(odd).state_damaged("a bad file"));
+    cluster.damage_state(odd);
     assert_outage(
         &mut cluster,
         odd,

@@ -9,7 +9,7 @@ use raftkv_protocol::{
 };
 
 use super::cluster::{Cluster, code, config, delete, put};
-use crate::replica::{Event, NodeConfig, RetentionConfig};
+use crate::replica::{Input, NodeConfig, RetentionConfig};
 use crate::store::history::HistoryLimits;
 
 const NEW_YEAR_US: u64 = 1_767_225_600_000_000;
@@ -43,7 +43,7 @@ fn start(cluster: &mut Cluster, machine: usize) {
     cluster.start(machine);
     cluster.tell(
         machine,
-        Event::WallClock {
+        Input::WallClock {
             origin_us: NEW_YEAR_US,
         },
     );
@@ -174,7 +174,7 @@ fn a_node_warns_while_its_clock_differs_much_from_that_of_the_leader() {
         (leader, NEW_YEAR_US + 3_600_000_000, &followers),
         (leader, NEW_YEAR_US, &[]),
     ] {
-        cluster.tell(machine, Event::WallClock { origin_us });
+        cluster.tell(machine, Input::WallClock { origin_us });
         cluster.run_for(3 * SECOND);
         cluster.call(leader, put("key", "value"));
         assert_eq!(warning(&mut cluster), expected, "{machine} at {origin_us}");

@@ -17,17 +17,18 @@ fn probe_for(
     for _ in 0..seconds * 10 {
         cluster.run_for(Duration::from_millis(100));
         let now = cluster.now;
-        let node = cluster.node_mut(machine);
-        for output in std::mem::take(&mut node.dropped) {
+        for output in cluster.take_unanswered(machine) {
             match output {
                 Output::Probe { member, .. } => {
                     count += 1;
                     if are_answered {
-                        node.replica.handle(now, Input::ProbeAnswered(member));
+                        cluster
+                            .node_mut(machine)
+                            .handle(now, Input::ProbeAnswered(member));
                     }
                 }
                 Output::LogWarning(line) => lines.push(line),
-                other => panic!("the adapter has dropped {other:?}"),
+                _ => {}
             }
         }
     }

@@ -61,8 +61,8 @@ fn begin_rejoin(cluster: &mut Cluster, machine: usize) {
 }
 
 fn damage(cluster: &mut Cluster, machine: usize, files: DamagedFiles) {
-    cluster.start_with(machine, |node| {
-        node.set_loss(DataLoss::new("a bit", files, Vec::new()))
+    cluster.start_with(machine, |start| {
+        start.found.loss = Some(DataLoss::new("a bit", files, Vec::new()))
     });
 }
 
@@ -124,7 +124,7 @@ fn an_identity_without_its_log_is_given_up() {
     let lost = cluster.follower();
     cluster.lose_log(lost);
     cluster.start(lost);
-    cluster.run_until("it is told so", |cluster| cluster.node(lost).is_superseded());
+    cluster.run_until("it is told so", |cluster| cluster.is_superseded(lost));
     assert!(!cluster.is_formed(lost));
 }
 
@@ -372,11 +372,11 @@ fn damaged_files_are_given_up_only_after_a_majority_has_agreed() {
     cluster.wipe(lost);
     damage(&mut cluster, lost, DamagedFiles::InPlace);
     cluster.run_for(LONG);
-    assert!(!cluster.node(lost).is_superseded());
+    assert!(!cluster.is_superseded(lost));
     assert!(why_not_ready(&cluster, lost).starts_with("a bit, so this node rejoins"));
 
     cluster.resume_disk(other);
-    cluster.run_until("it is admitted", |cluster| cluster.node(lost).is_superseded());
+    cluster.run_until("it is admitted", |cluster| cluster.is_superseded(lost));
     assert!(!cluster.is_formed(lost));
     cluster.kill(lost);
     damage(&mut cluster, lost, DamagedFiles::Aside);
@@ -395,7 +395,7 @@ fn two_empty_nodes_form_no_cluster_beside_an_intact_or_a_damaged_one() {
     cluster.wipe(2);
     damage(&mut cluster, 2, DamagedFiles::InPlace);
     cluster.run_for(LONG);
-    assert!((0..3).all(|machine| !cluster.is_formed(machine) && !cluster.node(machine).is_superseded()));
+    assert!((0..3).all(|machine| !cluster.is_formed(machine) && !cluster.is_superseded(machine)));
 }
 
 #[test]
@@ -443,7 +443,9 @@ fn nothing_happens_if_the_node_or_the_leader_does_not_repair() {
         cluster.wipe(2);
         (0..2).for_each(|machine| cluster.kill(machine));
         for machine in 0..3 {
-            cluster.start_with(machine, |node| node.set_repair((machine == 2) == is_leader_off));
+            cluster.start_with(machine, |start| {
+                start.settings.may_repair = (machine == 2) == is_leader_off
+            });
         }
         cluster.run_for(LONG);
         assert_eq!(identities(&cluster), before);
@@ -471,6 +473,6 @@ fn a_second_cluster_of_one_is_given_up_only_without_keys() {
         cluster.rejoin(0);
         cluster.run_for(LONG);
         assert!(why_not_ready(&cluster, 0).contains("both could accept writes"));
-        assert_eq!(cluster.node(0).is_superseded(), !has_keys);
+        assert_eq!(cluster.is_superseded(0), !has_keys);
     }
 }

@@ -8,7 +8,7 @@ use raftkv_raft::Transition;
 use super::cluster::{Cluster, code, config, name, put, put_if};
 use super::flushes::{tiny, write_many};
 use super::snapshots::{hashes_agree, installs};
-use crate::replica::{Event, LogEvent, NodeConfig};
+use crate::replica::{Input, LogEvent, NodeConfig};
 
 const HARDLY_ANY: u64 = 1 << 20;
 const PLENTY: u64 = 1 << 40;
@@ -131,12 +131,12 @@ fn started(settings: impl Fn(usize) -> NodeConfig) -> Cluster {
     cluster
 }
 
-fn is_flush(event: &Event) -> bool {
-    matches!(event, Event::MemtableFlushed { .. })
+fn is_flush(event: &Input) -> bool {
+    matches!(event, Input::MemtableFlushed { .. })
 }
 
-fn is_snapshot_read(event: &Event) -> bool {
-    matches!(event, Event::SnapshotOpened { .. } | Event::PartRead { .. })
+fn is_snapshot_read(event: &Input) -> bool {
+    matches!(event, Input::SnapshotOpened { .. } | Input::PartRead { .. })
 }
 
 /// Sends ten writes of new keys each second, without waiting for their answers.
@@ -161,7 +161,7 @@ fn assert_relieved(cluster: &mut Cluster, stuck: usize) {
 
 #[test]
 fn leader_whose_flush_hangs_hands_over_when_writes_need_it() {
-    let is_seal = |event: &Event| matches!(event, Event::Sealed { .. });
+    let is_seal = |event: &Input| matches!(event, Input::Sealed { .. });
     for results in [is_flush, is_seal] {
         let mut cluster = started(tiny);
         let stuck = cluster.leader().unwrap();
@@ -196,7 +196,7 @@ fn leader_whose_lookup_hangs_hands_over() {
     let mut cluster = started(tiny);
     let stuck = cluster.leader().unwrap();
     write_many(&mut cluster, &[stuck], 30);
-    cluster.slow_down(stuck, |event| matches!(event, Event::LookedUp { .. }), FOR_GOOD);
+    cluster.slow_down(stuck, |event| matches!(event, Input::LookedUp { .. }), FOR_GOOD);
     cluster.ask(stuck, put_if("never written", "v", Condition::Absent));
     assert_relieved(&mut cluster, stuck);
 }
@@ -206,7 +206,7 @@ fn leader_whose_listing_hangs_hands_over() {
     let mut cluster = started(tiny);
     let stuck = cluster.leader().unwrap();
     write_many(&mut cluster, &[stuck], 30);
-    cluster.slow_down(stuck, |event| matches!(event, Event::PageRead { .. }), FOR_GOOD);
+    cluster.slow_down(stuck, |event| matches!(event, Input::PageRead { .. }), FOR_GOOD);
     cluster.ask(stuck, Request::Range(RangeRequest::new(KeySpan::all())));
     assert_relieved(&mut cluster, stuck);
     let reason = cluster.node(stuck).status(cluster.now).not_ready_because;
@@ -229,7 +229,7 @@ fn leader_that_cannot_read_for_a_lagging_follower_hands_over() {
         settings.raft.tail_bytes = 100;
         settings
     };
-    let is_log_read: fn(&Event) -> bool = |event| matches!(event, Event::Fetched { .. });
+    let is_log_read: fn(&Input) -> bool = |event| matches!(event, Input::Fetched { .. });
     for (settings, results) in [(short_tail, is_log_read), (tiny, is_snapshot_read)] {
         let mut cluster = started(settings);
         let (stuck, lagging) = (cluster.leader().unwrap(), lagging(&mut cluster));

@@ -116,7 +116,7 @@ fn a_reservation_is_in_no_quorum_and_admits_only_its_address_once() {
     let mut anew = joiner(2, 1);
     anew.introduction.identity.0 += 1000;
     cluster.reconfigure(1, anew);
-    cluster.start_with(1, |node| node.set_repair(false));
+    cluster.start_with(1, |start| start.settings.may_repair = false);
     cluster.run_for(Duration::from_secs(3));
     assert!(why_not_ready(&cluster, 1).contains("kvctl member replace node2"));
 }

@@ -36,7 +36,7 @@ fn restart_with(cluster: &mut Cluster, machine: usize, mut flags: NodeConfig) {
 }
 
 fn is_superseded(cluster: &Cluster, machine: usize) -> bool {
-    cluster.is_up(machine) && cluster.node(machine).is_superseded()
+    cluster.is_up(machine) && cluster.is_superseded(machine)
 }
 
 /// Empties superseded directories like the server, until all machines are voters of one cluster.

@@ -296,7 +296,7 @@ fn d10_a_snapshot_does_not_end_a_quarantine_and_a_wiped_directory_does() {
     let mut config = cluster.settings(rotten).clone();
     config.join = Some(address(good[0] + 1));
     cluster.reconfigure(rotten, config);
-    cluster.start_with(rotten, |node| node.set_repair(false));
+    cluster.start_with(rotten, |start| start.settings.may_repair = false);
     cluster.run_until("it sends a join request", |cluster| {
         cluster
             .log_events

@@ -332,7 +332,7 @@ fn with_stopped_follower(is_damaged: bool) -> (Cluster, usize) {
     let missed = match is_damaged {
         true => {
             let (now, cause) = (cluster.now, "a table is damaged".to_owned());
-            let replica = &mut cluster.node_mut(full).replica;
+            let replica = cluster.node_mut(full);
             replica.handle(now, Input::StateDamaged { cause });
             delete("large9")
         }
@@ -385,12 +385,12 @@ fn r104_former_files_are_given_up_below_the_reserve_unless_the_state_is_damaged(
     let mut cluster = filled(1, |_| {});
     let (_, [intact, damaged]) = roles(&cluster);
     let (now, cause) = (cluster.now, "a table is damaged".to_owned());
-    let replica = &mut cluster.node_mut(damaged).replica;
+    let replica = cluster.node_mut(damaged);
     replica.handle(now, Input::StateDamaged { cause });
     for (machine, bytes, requests) in [(intact, RESERVE, 0), (intact, RESERVE - 1, 1), (damaged, 0, 0)] {
         cluster.measure(machine, bytes);
-        let outputs = cluster.node(machine).dropped.iter();
+        let outputs = cluster.take_unanswered(machine);
         let is_request = |output: &&Output| matches!(output, Output::ReleaseAside { .. });
-        assert_eq!(outputs.filter(is_request).count(), requests);
+        assert_eq!(outputs.iter().filter(is_request).count(), requests);
     }
 }

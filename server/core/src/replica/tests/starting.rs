@@ -113,9 +113,9 @@ fn r80_each_change_of_users_is_a_new_edition() {
     let mut edition = Edition::default();
     for (number, command) in (1..).zip([add(ROOT), enable(), AuthCommand::Disable]) {
         change(&mut cluster, leader, command);
-        edition = edition.next(cluster.node(leader), cluster.now).unwrap();
+        edition = edition.after_poll(cluster.node(leader), cluster.now).unwrap();
         assert_eq!(edition.number(), number);
-        assert!(edition.next(cluster.node(leader), cluster.now).is_none());
+        assert!(edition.after_poll(cluster.node(leader), cluster.now).is_none());
     }
 }
 
@@ -147,7 +147,7 @@ fn r80_a_page_of_a_stream_depends_only_on_its_keys_and_its_login() {
     }
     let edition = |cluster: &Cluster| {
         Edition::default()
-            .next(cluster.node(leader), cluster.now)
+            .after_poll(cluster.node(leader), cluster.now)
             .unwrap()
     };
     let guard = edition(&cluster).users().guard(Some("alice"), None);

@@ -1,6 +1,7 @@
 //! Transactions over ranges have the same result on every node, whatever it has flushed and however it got
 //! its state.
 
+use crate::replica::Input;
 use std::time::Duration;
 
 use raftkv_protocol::{
@@ -11,7 +12,6 @@ use super::cluster::{Cluster, config, put};
 use super::flushes::{tiny, write_many};
 use super::snapshots::{hashes_agree, installs};
 use super::tenure::write;
-use crate::replica::Event;
 
 const KEYS: Keys<'_> = Keys::Range {
     from: b"key",
@@ -102,7 +102,7 @@ fn every_node_does_the_same_whatever_it_has_flushed() {
 fn a_range_that_takes_long_to_read_delays_no_other_write() {
     let mut cluster = Cluster::ready(80);
     let leader = cluster.leader().expect("a leader");
-    cluster.tell(leader, Event::Tombstones { rows: 1 << 20 });
+    cluster.tell(leader, Input::Tombstones { rows: 1 << 20 });
     cluster.silence_base(leader);
     let deletion = cluster.ask(leader, delete_some(1));
     assert!(cluster.call(leader, put("other", "v")).outcome.is_ok());

@@ -18,7 +18,7 @@ use crate::replica::reading::archiving::other_history;
 use crate::replica::reading::reads::{PendingRead, Wanted};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::{Outbox, Ticket};
-use crate::replica::{Effect, Hop, LogEvent, SnapshotNumber};
+use crate::replica::{Hop, LogEvent, Output, SnapshotNumber};
 use crate::store::snapshot::{Position, backup_title_at, part_for_client, positions_of};
 
 /// Maximum number of backups at the same time.
@@ -57,7 +57,7 @@ impl Backup {
 
     /// Closes the snapshot.
     fn close(self, out: &mut Outbox) {
-        out.push(Effect::CloseSnapshot(self.snapshot));
+        out.push(Output::CloseSnapshot(self.snapshot));
         if self.stage != Stage::Complete {
             out.log_event(LogEvent::BackupEnded {
                 backup: self.snapshot,
@@ -145,7 +145,7 @@ impl Backups {
         };
         backup.asked_at = now;
         let snapshot = backup.snapshot;
-        out.push(Effect::ReadPart {
+        out.push(Output::ReadPart {
             snapshot,
             position: position.encode(),
         });
@@ -165,7 +165,7 @@ impl Backups {
     pub(crate) fn begin(&mut self, core: &mut Core, now: Time, ticket: Ticket, out: &mut Outbox) {
         let is_complete = |backup: &mut Backup| backup.stage == Stage::Complete && backup.asked.is_none();
         for complete in self.0.extract_if(.., is_complete) {
-            out.push(Effect::CloseSnapshot(complete.snapshot));
+            out.push(Output::CloseSnapshot(complete.snapshot));
         }
         if core.space.is_low() {
             return out.answer(ticket, core.refusal(ErrorCode::NoSpace, NO_ROOM));
@@ -226,7 +226,7 @@ impl Backups {
                 continue;
             }
             backup.stage = Stage::Opening;
-            out.push(Effect::OpenSnapshot(backup.snapshot));
+            out.push(Output::OpenSnapshot(backup.snapshot));
         }
     }
 

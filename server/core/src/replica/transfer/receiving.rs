@@ -13,8 +13,8 @@ use super::shortage::{Attempt, Waiting};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::members::Members;
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::types::event::{PartTaken, ReceivedState};
-use crate::replica::{Effect, LogEvent, SnapshotNumber};
+use crate::replica::types::carried::{PartTaken, ReceivedState};
+use crate::replica::{LogEvent, Output, SnapshotNumber};
 use crate::store::StoreNumber;
 use crate::store::snapshot::{Position, announced_bytes, positions_of};
 
@@ -106,7 +106,7 @@ impl Receiving {
         };
         let is_needless = |it: &mut Incoming| !it.is_taking && held >= it.offer.last.index;
         if self.current.take_if(is_needless).is_some() {
-            out.push(Effect::AbandonSnapshot);
+            out.push(Output::AbandonSnapshot);
         }
     }
 
@@ -145,7 +145,7 @@ impl Receiving {
             return;
         }
         incoming.attempt.size_bytes = incoming.attempt.size_bytes.or_else(|| announced_bytes(part));
-        out.push(Effect::TakePart {
+        out.push(Output::TakePart {
             from: offer.from,
             snapshot,
             last: offer.last,
@@ -176,7 +176,7 @@ impl Receiving {
             PartTaken::Broken(what) if Reason::NoRoom.is_stated_by(what) => {
                 self.waiting = Some(Waiting::after(incoming.attempt, self.waiting, now));
                 self.current = None;
-                out.push(Effect::AbandonSnapshot);
+                out.push(Output::AbandonSnapshot);
                 park(core, (offer, snapshot), out);
             }
             PartTaken::Broken(what) => {
@@ -207,7 +207,7 @@ impl Receiving {
     ) -> Option<NewState> {
         (self.current, self.waiting) = (None, None);
         let Ok(members) = Members::received(&received.flush_metadata) else {
-            out.push(Effect::AbandonSnapshot);
+            out.push(Output::AbandonSnapshot);
             reply(
                 core,
                 (offer, snapshot),
@@ -220,7 +220,7 @@ impl Receiving {
         let configuration = members.current().configuration();
         match core.raft.install(now, offer, configuration) {
             SnapshotVerdict::Refused => {
-                out.push(Effect::AbandonSnapshot);
+                out.push(Output::AbandonSnapshot);
                 reply(
                     core,
                     (offer, snapshot),
@@ -230,7 +230,7 @@ impl Receiving {
                 );
             }
             SnapshotVerdict::Held => {
-                out.push(Effect::AbandonSnapshot);
+                out.push(Output::AbandonSnapshot);
                 reply(
                     core,
                     (offer, snapshot),
@@ -260,7 +260,7 @@ impl Receiving {
         if let Some((number, _, _)) = &mut self.installing {
             *number = install.number;
         }
-        out.push(Effect::Install { install, store });
+        out.push(Output::Install { install, store });
     }
 
     /// Notifies the sender once the snapshot is durable, that is when all writes up to `number` are.

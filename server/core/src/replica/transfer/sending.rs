@@ -16,7 +16,7 @@ use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::translate::wire_entry_id;
 use crate::replica::storage::flushes::Need;
-use crate::replica::{Effect, LogEvent, SnapshotNumber};
+use crate::replica::{LogEvent, Output, SnapshotNumber};
 use crate::store::snapshot::Position;
 
 /// Least time after which a part without a reply is sent again.
@@ -140,7 +140,7 @@ impl Sendings {
         };
         self.by_peer.insert(wanted.to, sending);
         mark("snapshot wanted by a peer");
-        out.push(Effect::OpenSnapshot(snapshot));
+        out.push(Output::OpenSnapshot(snapshot));
     }
 
     pub(crate) fn opened(
@@ -152,7 +152,7 @@ impl Sendings {
         out: &mut Outbox,
     ) {
         let Some(sending) = self.of(snapshot) else {
-            out.push(Effect::CloseSnapshot(snapshot));
+            out.push(Output::CloseSnapshot(snapshot));
             return;
         };
         let peer = sending.wanted.to;
@@ -162,7 +162,7 @@ impl Sendings {
         sending.last = Some(last);
         let position = sending.position.clone();
         out.log_event(LogEvent::SnapshotStarted { peer, last });
-        out.push(Effect::ReadPart { snapshot, position });
+        out.push(Output::ReadPart { snapshot, position });
     }
 
     pub(crate) fn part_read(
@@ -262,7 +262,7 @@ impl Sendings {
                 if is_news {
                     sending.position = wanted.clone();
                     sending.phase = Phase::Reading;
-                    out.push(Effect::ReadPart {
+                    out.push(Output::ReadPart {
                         snapshot,
                         position: wanted,
                     });
@@ -309,7 +309,7 @@ impl Sendings {
 
     fn stop_sending_to(&mut self, peer: raft::NodeId, out: &mut Outbox) {
         if let Some(sending) = self.by_peer.remove(&peer) {
-            out.push(Effect::CloseSnapshot(sending.snapshot));
+            out.push(Output::CloseSnapshot(sending.snapshot));
         }
     }
 
@@ -317,7 +317,7 @@ impl Sendings {
     pub(crate) fn stop(&mut self, out: &mut Outbox) {
         self.delivered.clear();
         for sending in std::mem::take(&mut self.by_peer).into_values() {
-            out.push(Effect::CloseSnapshot(sending.snapshot));
+            out.push(Output::CloseSnapshot(sending.snapshot));
         }
     }
 

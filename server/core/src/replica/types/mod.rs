@@ -2,17 +2,17 @@
 //!
 //! ```text
 //! config.rs         settings and restored state
-//! event.rs          events and effects
-//! output.rs         effects, and the outputs that were added later
+//! output.rs         the outputs
+//! carried.rs        the values that inputs and outputs carry
 //! log_event.rs      log events for operators
 //! damage_record.rs  what a data directory remembers about damage
 //! quarantine.rs     the report of a diverged replica
 //! restart.rs        the reasons for which a node starts again
 //! ```
 
+pub(super) mod carried;
 pub(super) mod config;
 pub(super) mod damage_record;
-pub(super) mod event;
 pub(super) mod log_event;
 pub(super) mod output;
 pub(super) mod quarantine;

@@ -16,7 +16,7 @@ use crate::replica::peers::PendingChange;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::expiry::Expiry;
 use crate::replica::shared::outbox::{Outbox, Ticket};
-use crate::replica::{Effect, ForwardOutcome, Token};
+use crate::replica::{ForwardOutcome, Output, Token};
 
 /// Maximum time to wait for answers of a former leader once another node leads: it may be disconnected and
 /// never answer. A longer election timeout extends it.
@@ -150,7 +150,7 @@ impl Forwards {
     /// Sends a pending request to the leader.
     pub(crate) fn send(&mut self, to: Address, request: Forwarded, out: &mut Outbox) {
         let (token, deadline) = (request.ticket().token(), request.ticket().deadline);
-        out.push(Effect::Forward {
+        out.push(Output::Forward {
             token,
             to,
             request: request.request(),

@@ -5,11 +5,12 @@ use std::io::Write;
 use std::time::Duration;
 
 use fastrand::Rng;
-use raftkv_core::internal::{FOUNDING_WAIT, Found, Input, Output, Replica, ReplicaSettings, Start};
+use raftkv_core::internal::{
+    FOUNDING_WAIT, Found, Input, Output, ReadOptions, Replica, ReplicaSettings, Start,
+};
 use raftkv_core::membership::Membership;
 use raftkv_core::replica::{
-    DamagedFiles, DataLoss, Effect, Event, Hop, NodeConfig, Restored, RestoredLog, RetentionConfig,
-    ScrubConfig, Token,
+    DamagedFiles, DataLoss, Hop, NodeConfig, Restored, RestoredLog, RetentionConfig, ScrubConfig, Token,
 };
 use raftkv_core::store::{StoreConfig, StoreNumber};
 use raftkv_protocol::internal::Message;
@@ -269,7 +270,7 @@ impl Site {
         self.checks.note_fault(self.now);
         self.checks.note_silence(slot, true);
         for other in (0..self.machines.len()).filter(|other| *other != slot) {
-            self.transmit(slot, other, Event::PeerReset(address(slot)).into());
+            self.transmit(slot, other, Input::PeerReset(address(slot)));
         }
     }
 
@@ -332,10 +333,9 @@ impl Site {
         for write in
             std::mem::replace(&mut self.machines[slot].stalled, stalls.then(Vec::new)).unwrap_or_default()
         {
-            if let Some(result) = self.carry_out(slot, Effect::Write(write)) {
+            if let Some(result) = self.carry_out(slot, Output::Write(write)) {
                 self.sequence += 1;
-                self.in_flight
-                    .insert((self.now, self.sequence), (slot, result.into()));
+                self.in_flight.insert((self.now, self.sequence), (slot, result));
             }
         }
     }
@@ -366,13 +366,14 @@ impl Site {
                 if matches!(request, Request::Write(_)) {
                     self.writes.insert(token, self.now);
                 }
-                let event = Event::Request {
+                let event = Input::Request {
                     token,
                     request: request.clone(),
                     hop: Hop::Last,
                     deadline: Time(self.now + SECOND),
+                    read: ReadOptions::default(),
                 };
-                self.handle(slot, event.into());
+                self.handle(slot, event);
             }
         }
     }
@@ -398,30 +399,29 @@ impl Site {
         let mut results = Vec::new();
         for output in outputs {
             match output {
-                Output::Effect(effect) => results.extend(self.carry_out(slot, effect)),
-                Output::Send { to, message } => self.send(slot, &to, Message::Node(message)),
+                Output::SendNode { to, message } => self.send(slot, &to, Message::Node(message)),
                 Output::Restart(reason) => {
                     self.wipe(slot, true);
                     let loss = DataLoss::new(format!("{reason:?}"), DamagedFiles::Aside, Vec::new());
                     self.machines[slot].loss = Some(loss);
                     return self.start(slot);
                 }
-                _ => {}
+                output => results.extend(self.carry_out(slot, output)),
             }
         }
         let identity = self.machines[slot].identity;
         for result in results {
             if self.machines[slot].identity == identity {
-                self.handle(slot, result.into());
+                self.handle(slot, result);
             }
         }
     }
 
     /// Carries out an effect. The disk answers at once unless it stalls, and no run is long enough for a flush.
-    fn carry_out(&mut self, slot: usize, effect: Effect) -> Option<Event> {
+    fn carry_out(&mut self, slot: usize, effect: Output) -> Option<Input> {
         match effect {
-            Effect::Send { to, message } => self.send(slot, &to, Message::Peer(message)),
-            Effect::CreateLog {
+            Output::Send { to, message } => self.send(slot, &to, Message::Peer(message)),
+            Output::CreateLog {
                 membership,
                 bootstrap,
                 hard_state,
@@ -430,9 +430,9 @@ impl Site {
                     self.check_founding(&membership);
                 }
                 self.machines[slot].log = Some((hard_state, vec![bootstrap]));
-                return Some(Event::LogCreated);
+                return Some(Input::LogCreated);
             }
-            Effect::Write(write) => {
+            Output::Write(write) => {
                 if let Some(waiting) = &mut self.machines[slot].stalled {
                     waiting.push(write);
                     return None;
@@ -441,21 +441,21 @@ impl Site {
                 *hard_state = write.hard_state;
                 entries.retain(|entry| write.truncate_from.is_none_or(|from| entry.id.index < from));
                 entries.extend(write.entries.iter().cloned());
-                return Some(Event::Persisted(write.number));
+                return Some(Input::Persisted(write.number));
             }
-            Effect::Fetch(fetch) => {
+            Output::Fetch(fetch) => {
                 let entries = self.machines[slot].log.as_ref()?.1.iter();
                 let wanted = entries.filter(|entry| (fetch.from..=fetch.to).contains(&entry.id.index));
                 let entries = wanted.cloned().collect();
-                return Some(Event::Fetched { fetch, entries });
+                return Some(Input::Fetched { fetch, entries });
             }
-            Effect::Answer { token, response } => {
+            Output::Answer { token, response } => {
                 let (asked_at, answer) = self.writes.remove(&token).zip(response.outcome.as_ref().ok())?;
                 self.note_lease(slot, answer, asked_at);
                 self.check_revision(slot, &response.header);
                 self.check_write(slot, response.header.cluster, asked_at);
             }
-            Effect::LogEvent(event) => self.note(Some(slot), Traced::LogEvent, format!("{event:?}")),
+            Output::LogEvent(event) => self.note(Some(slot), Traced::LogEvent, format!("{event:?}")),
             _ => {}
         }
         None

@@ -55,7 +55,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use raftkv_core::internal::{Output, Replica};
 use raftkv_core::membership::cluster_version_in;
-use raftkv_core::replica::{Effect, LogEvent};
+use raftkv_core::replica::LogEvent;
 use raftkv_model::Model;
 use raftkv_raft::Index;
 
@@ -301,53 +301,30 @@ impl Observer {
         let view = self.current[slot];
         let governing = self.views[view].configuration();
         self.views[view].governing = governing;
-        for effect in outputs.iter().filter_map(Output::effect) {
+        for effect in outputs {
             match effect {
-                Effect::Write(write) => self.write_asked(view, write),
-                Effect::FlushMemtable { immutable, .. } => {
+                Output::Write(write) => self.write_asked(view, write),
+                Output::FlushMemtable { immutable, .. } => {
                     self.check_flush(view, immutable.flush_metadata().applied.index.get())
                 }
-                Effect::Install { install, .. } => {
+                Output::Install { install, .. } => {
                     self.install_asked(view, install);
                     self.note_new_state(view);
                 }
-                Effect::CreateLog { .. } => self.note_new_state(view),
-                Effect::LogEvent(LogEvent::Transition(raftkv_raft::Transition::Elected { term, .. })) => {
+                Output::CreateLog { .. } => self.note_new_state(view),
+                Output::LogEvent(LogEvent::Transition(raftkv_raft::Transition::Elected { term, .. })) => {
                     self.elected(view, term.0);
                 }
                 // Disks return the data that was written, and correct replicas compute equal states. A node
                 // that reports a difference is therefore wrong.
-                Effect::LogEvent(
+                Output::LogEvent(
                     log_event @ (LogEvent::StatesDiffer { .. } | LogEvent::Quarantined { .. }),
                 ) => {
                     if !self.accused.contains(&view) {
                         self.violate_at("I7", view, format!("{log_event:?}"));
                     }
                 }
-                Effect::Send { .. }
-                | Effect::Fetch(_)
-                | Effect::Answer { .. }
-                | Effect::BeginWatch(_)
-                | Effect::EndWatches(_)
-                | Effect::Forward { .. }
-                | Effect::CheckFiles
-                | Effect::Lookup { .. }
-                | Effect::ReadPage { .. }
-                | Effect::Scrub { .. }
-                | Effect::ReleaseState(_)
-                | Effect::Record(_)
-                | Effect::Seal { .. }
-                | Effect::SendBulk { .. }
-                | Effect::OpenSnapshot(_)
-                | Effect::ReadPart { .. }
-                | Effect::CloseSnapshot(_)
-                | Effect::TakePart { .. }
-                | Effect::AbandonSnapshot
-                | Effect::TrimHistory { .. }
-                | Effect::CutLog { .. }
-                | Effect::Discard(_)
-                | Effect::Quarantine(_)
-                | Effect::LogEvent(_) => {}
+                _ => {}
             }
         }
         self.check_state(view, node);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use raftkv_core::internal::{Output, Restart};
-use raftkv_core::replica::{Effect, LogEvent, Token};
+use raftkv_core::replica::{LogEvent, Token};
 use raftkv_protocol::internal::Message;
 use raftkv_protocol::{Address, PeerMessage, Response};
 
@@ -52,20 +52,10 @@ impl World {
         self.check_refusals(id, &outputs);
         self.check_queues(id, &outputs);
         for output in outputs.drain(..) {
-            match output {
-                Output::Effect(_) | Output::Send { .. } if self.is_killed_here(id) => break,
-                Output::Effect(effect) => self.carry_out(id, effect),
-                Output::Send { to, message } => self.send(id.slot, &to, Message::Node(message)),
-                Output::RecordDamage(record) => self.arrange_repair(id, RepairStep::Record(*record)),
-                Output::SwitchStore(store) => self.arrange_repair(id, RepairStep::Switch(store)),
-                // Handshakes are not simulated, and a probe changes only the text of the status.
-                Output::Probe { .. } | Output::LogWarning(_) => {}
-                // The reported free space does not depend on the files.
-                Output::ReleaseAside { .. } => {}
-                Output::Recheck => self.arrange_repair(id, RepairStep::Recheck),
-                Output::Restart(Restart::Recheck) => self.arrange_repair(id, RepairStep::Restart),
-                Output::Restart(restart) => self.restart(id, restart),
+            if self.is_killed_here(id) {
+                break;
             }
+            self.carry_out(id, output);
         }
         self.outputs_buffer = outputs;
         self.arrange_timer(id);
@@ -80,8 +70,7 @@ impl World {
         // After a pause, these include the excess ones that arrived during it.
         let answers = outputs
             .iter()
-            .filter_map(Output::effect)
-            .filter(|effect| matches!(effect, Effect::Answer { .. }));
+            .filter(|effect| matches!(effect, Output::Answer { .. }));
         let (waiting, limit) = (
             process.waiting.len().saturating_sub(answers.count()),
             3 * self.scenario.plan.max_pending_requests + 64,
@@ -127,13 +116,23 @@ impl World {
         true
     }
 
-    fn carry_out(&mut self, id: ProcessId, effect: Effect) {
+    fn carry_out(&mut self, id: ProcessId, effect: Output) {
         self.check_builds(id.slot, &effect);
         match effect {
-            Effect::Send { to, message } | Effect::SendBulk { to, message } => {
+            Output::Send { to, message } | Output::SendBulk { to, message } => {
                 self.send(id.slot, &to, Message::Peer(message))
             }
-            Effect::Write(write) => {
+            Output::SendNode { to, message } => self.send(id.slot, &to, Message::Node(message)),
+            Output::RecordDamage(record) => self.arrange_repair(id, RepairStep::Record(*record)),
+            Output::SwitchStore(store) => self.arrange_repair(id, RepairStep::Switch(store)),
+            // Handshakes are not simulated, and a probe changes only the text of the status.
+            Output::Probe { .. } | Output::LogWarning(_) => {}
+            // The reported free space does not depend on the files.
+            Output::ReleaseAside { .. } => {}
+            Output::Recheck => self.arrange_repair(id, RepairStep::Recheck),
+            Output::Restart(Restart::Recheck) => self.arrange_repair(id, RepairStep::Restart),
+            Output::Restart(restart) => self.restart(id, restart),
+            Output::Write(write) => {
                 let words = [
                     write.number.0,
                     write.hard_state.term.0 << 32 | write.entries.len() as u64,
@@ -147,7 +146,7 @@ impl World {
                 }
                 self.write_next(id);
             }
-            Effect::Fetch(fetch) => {
+            Output::Fetch(fetch) => {
                 let words = [fetch.from.get(), fetch.to.get()];
                 self.trace
                     .note(self.now, Some(id.slot), Traced::Fetch, words, || {
@@ -155,7 +154,7 @@ impl World {
                     });
                 self.arrange_read(id, fetch);
             }
-            Effect::CreateLog {
+            Output::CreateLog {
                 membership,
                 bootstrap,
                 hard_state,
@@ -173,35 +172,35 @@ impl World {
                 };
                 self.arrange_making(id, request);
             }
-            Effect::Answer { token, response } => self.answer(id, token, response),
-            Effect::BeginWatch(begin) if self.visit_begins(id, begin.token) => {}
-            Effect::BeginWatch(begin) => self.begin_watch(id, *begin),
-            Effect::EndWatches(failure) => self.order(id, Order::EndAll(failure)),
-            Effect::Forward {
+            Output::Answer { token, response } => self.answer(id, token, response),
+            Output::BeginWatch(begin) if self.visit_begins(id, begin.token) => {}
+            Output::BeginWatch(begin) => self.begin_watch(id, *begin),
+            Output::EndWatches(failure) => self.order(id, Order::EndAll(failure)),
+            Output::Forward {
                 token,
                 to,
                 request,
                 deadline,
             } => self.forward(id, token, &to, request, deadline),
-            Effect::Lookup { .. }
-            | Effect::ReadPage { .. }
-            | Effect::Scrub { .. }
-            | Effect::CheckFiles
-            | Effect::ReleaseState(_)
-            | Effect::Record(_)
-            | Effect::Seal { .. }
-            | Effect::FlushMemtable { .. }
-            | Effect::TrimHistory { .. }
-            | Effect::CutLog { .. }
-            | Effect::Discard(_) => self.carry_out_for_store(id, effect),
-            Effect::OpenSnapshot(_)
-            | Effect::CloseSnapshot(_)
-            | Effect::ReadPart { .. }
-            | Effect::TakePart { .. }
-            | Effect::AbandonSnapshot
-            | Effect::Install { .. } => self.carry_out_for_snapshot(id, effect),
-            Effect::Quarantine(quarantine) => self.arrange_quarantine(id, quarantine),
-            Effect::LogEvent(log_event) => {
+            Output::Lookup { .. }
+            | Output::ReadPage { .. }
+            | Output::Scrub { .. }
+            | Output::CheckFiles
+            | Output::ReleaseState(_)
+            | Output::Record(_)
+            | Output::Seal { .. }
+            | Output::FlushMemtable { .. }
+            | Output::TrimHistory { .. }
+            | Output::CutLog { .. }
+            | Output::Discard(_) => self.carry_out_for_store(id, effect),
+            Output::OpenSnapshot(_)
+            | Output::CloseSnapshot(_)
+            | Output::ReadPart { .. }
+            | Output::TakePart { .. }
+            | Output::AbandonSnapshot
+            | Output::Install { .. } => self.carry_out_for_snapshot(id, effect),
+            Output::Quarantine(quarantine) => self.arrange_quarantine(id, quarantine),
+            Output::LogEvent(log_event) => {
                 if let LogEvent::MembersChanged(membership) = &log_event {
                     self.note_members(id.slot, membership);
                 }

@@ -7,12 +7,11 @@
 use std::collections::BTreeSet;
 
 use raftkv_core::data_directory::damage_record;
-use raftkv_core::internal::{Handled, Input, Output, Restart, verify_state};
-use raftkv_core::replica::{DamageRecord, Effect};
-use raftkv_core::store::base::Base;
-use raftkv_core::store::{StoreError, StoreNumber, current_store, flush_metadata_in, make_current};
+use raftkv_core::internal::{Handled, Input, Output, Restart};
+use raftkv_core::jobs;
+use raftkv_core::replica::DamageRecord;
+use raftkv_core::store::{StoreError, StoreNumber, current_store, make_current};
 use raftkv_protocol::Answer;
-use raftkv_raft::Index;
 
 use super::machine::Machine;
 use super::store::StoreStep;
@@ -102,20 +101,10 @@ impl Machine {
         })
     }
 
-    /// Verifies the current store like a server.
-    fn recheck(&self) -> Result<Option<Index>, String> {
-        let described = |error: StoreError| error.damage();
-        let store = current_store(&self.disk).map_err(described)?;
-        if self.damage.store.is_some_and(|(damaged, _)| damaged == store) {
-            return Err(self.damage.cause());
-        }
-        let Some(base) = self.bases.get(&store) else {
-            return Ok(None);
-        };
-        let view = base.view().map_err(described)?;
-        verify_state(&view).map_err(described)?;
-        let flushed = flush_metadata_in(&view).map_err(described)?;
-        Ok(flushed.map(|flushed| flushed.applied.index))
+    /// Verifies the current store.
+    fn recheck(&self) -> Input {
+        let damaged = self.damage.store.map(|(store, _)| (store, self.damage.cause()));
+        jobs::recheck(self.directory.with_damage(damaged))
     }
 }
 
@@ -221,20 +210,17 @@ impl World {
             process.refuses_from = None;
         }
         let is_late = |token: u64| process.refuses_from.is_some_and(|from| token >= from);
-        let is_served = outputs
-            .iter()
-            .filter_map(Output::effect)
-            .any(|effect| match effect {
-                Effect::Answer { token, response } => {
-                    is_late(token.0)
-                        && !matches!(
-                            response.outcome,
-                            Ok(Answer::Status(_) | Answer::Roster(_)) | Err(_)
-                        )
-                }
-                Effect::BeginWatch(begin) => is_late(begin.token.0),
-                _ => false,
-            });
+        let is_served = outputs.iter().any(|effect| match effect {
+            Output::Answer { token, response } => {
+                is_late(token.0)
+                    && !matches!(
+                        response.outcome,
+                        Ok(Answer::Status(_) | Answer::Roster(_)) | Err(_)
+                    )
+            }
+            Output::BeginWatch(begin) => is_late(begin.token.0),
+            _ => false,
+        });
         if is_served {
             let what = "its state is damaged, but it serves requests".to_owned();
             self.observer.violate("I36", Some(id.slot), what);
@@ -247,9 +233,9 @@ impl World {
             return;
         };
         if let RepairStep::Switch(store) = step
-            && let Some(last) = process.snapshots.last_of(store)
+            && let Some(received) = process.snapshots.received.get(store)
         {
-            self.observer.state_fetched(id.slot, last.index.get());
+            self.observer.state_fetched(id.slot, received.last.index.get());
         }
         process.repair_steps.push_back(step);
         self.arrange_store_step(id, self.scenario.plan.store.seal_us, StoreStep::Repair);
@@ -268,14 +254,14 @@ impl World {
                 machine.damage.pass(self.now);
                 let result = machine.recheck();
                 if self.survives(id, Ok::<_, StoreError>(())).is_some() {
-                    self.handle(id, Input::Rechecked(result));
+                    self.handle(id, result);
                 }
             }
             Some(RepairStep::Restart) => self.restart(id, Restart::Recheck),
             Some(RepairStep::Record(record)) => {
                 let [.., counted_us] = record.began_us;
                 let is_counted = counted_us != 0 && machine.damage.counted_us.insert(counted_us);
-                if is_counted && record.cause == READ_ERROR {
+                if is_counted && record.cause.contains(READ_ERROR) {
                     let what = "a read error has used up one of its repairs".to_owned();
                     self.observer.violate("I20", Some(id.slot), what);
                 }

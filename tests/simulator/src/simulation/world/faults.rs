@@ -525,7 +525,7 @@ impl World {
 impl Machine {
     /// Sets the content of the disk after the death of the process.
     pub(super) fn disk_after_crash(&mut self, remains: Remains) {
-        for base in self.bases.values() {
+        for base in self.directory.bases().values() {
             base.process_crashed();
         }
         match remains {

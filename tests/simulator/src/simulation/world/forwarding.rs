@@ -1,6 +1,7 @@
 //! Forwarding of requests to the leader's node, over separate connections.
 
-use raftkv_core::replica::{Event, ForwardOutcome, Token};
+use raftkv_core::internal::Input;
+use raftkv_core::replica::{ForwardOutcome, Token};
 use raftkv_protocol::{Address, Request, Response};
 use raftkv_raft::Time;
 
@@ -130,6 +131,6 @@ impl World {
             .note(self.now, Some(id.slot), Traced::Forwarded, words, || {
                 format!("{token:?} {outcome:?}")
             });
-        self.handle(id, Event::Forwarded { token, outcome });
+        self.handle(id, Input::Forwarded { token, outcome });
     }
 }

@@ -6,9 +6,6 @@
 use raftkv_core::disk::simulated::steps::Step;
 use raftkv_raft::simulation::mark;
 
-use super::pages::PageStep;
-use super::scrubs::ScrubStep;
-use super::snapshots::SnapshotStep;
 use super::store::StoreStep;
 use super::workers::Worker;
 use super::{Happening, Micros, ProcessId, World};
@@ -31,11 +28,6 @@ impl Happening {
         let (id, needed) = match self {
             Happening::Synced(id) | Happening::MarkDue(id) => (id, Thread::Log),
             Happening::Read(id, _) => (id, Thread::LogReader),
-            Happening::Snapshot(id, step) => match **step {
-                SnapshotStep::Open(_) | SnapshotStep::Read(..) => (id, Thread::SnapshotOut),
-                SnapshotStep::Take(_) => (id, Thread::SnapshotIn),
-                SnapshotStep::Install => (id, Thread::Log),
-            },
             // The two share a lock, which the hanging one may hold.
             Happening::Store(id, StoreStep::Resume(_, Some(Step::Blocked)))
                 if matches!(thread, Thread::Flush | Thread::Compact) =>
@@ -58,11 +50,9 @@ impl StoreStep {
             StoreStep::Resume(Worker::Compact(_), _) => Thread::Compact,
             StoreStep::Resume(Worker::SnapshotOut, _) => Thread::SnapshotOut,
             StoreStep::Resume(Worker::SnapshotIn, _) => Thread::SnapshotIn,
-            StoreStep::Cut(_) => Thread::Log,
+            StoreStep::Cut(_) | StoreStep::Install => Thread::Log,
             StoreStep::LookUp(..) => Thread::Lookup,
-            StoreStep::Page(PageStep::IsRead { .. }) | StoreStep::Scrub(ScrubStep::IsRead { .. }) => {
-                Thread::Range
-            }
+            StoreStep::Resume(Worker::Page(..) | Worker::Scrub(..), _) => Thread::Range,
             StoreStep::CheckFiles => Thread::Check,
             StoreStep::Measure => Thread::FreeSpace,
             _ => return None,

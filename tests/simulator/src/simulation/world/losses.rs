@@ -39,7 +39,7 @@ impl Machine {
     }
 
     fn keep_only_identity(&mut self) -> std::io::Result<String> {
-        self.bases.clear();
+        self.directory.bases().clear();
         for name in self.disk.list()?.iter().filter(|name| *name != IDENTITY) {
             self.disk.remove(name)?;
         }

@@ -1,15 +1,17 @@
 //! Machine with a disk, a clock, and a process that may or may not run.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
 use raftkv_core::disk::SimulatedDisk;
 use raftkv_core::internal::{Output, Replica};
-use raftkv_core::life::Left;
+use raftkv_core::jobs::StoreFiles;
+use raftkv_core::life::{Left, SimulatedDirectory};
 use raftkv_core::log::{Log, LogReader};
 use raftkv_core::membership::Membership;
-use raftkv_core::replica::{Effect, NodeConfig, Token};
+use raftkv_core::replica::{NodeConfig, Token};
 use raftkv_core::store::base::{TwinBase, TwinView};
 use raftkv_core::store::history::History;
 use raftkv_core::store::{PageReader, Store, StoreNumber};
@@ -68,7 +70,7 @@ pub(super) struct Process {
     pub(super) hang: Option<Hang>,
     pub(super) watches: WatchThread,
     /// Reader of pages of ranges. It keeps states open between pages.
-    pub(super) pages: PageReader<TwinView>,
+    pub(super) pages: Arc<PageReader<TwinView>>,
     /// Received snapshot that replaces state and log. Until it is durable, nothing else is written.
     pub(super) install: Option<(Install, StoreNumber)>,
     pub(super) are_events_arranged: bool,
@@ -109,17 +111,18 @@ impl Process {
         node: Replica,
         log: Option<Log<SimulatedDisk>>,
         (store, history): (StoreNumber, History<SimulatedDisk>),
+        snapshots: Snapshots,
         watches: HubSettings,
     ) -> Process {
         Process {
             store,
             history,
-            snapshots: Snapshots::default(),
+            snapshots,
             workers: Workers::default(),
             space: KnownSpace::default(),
             hang: None,
             watches: WatchThread::new(watches),
-            pages: PageReader::default(),
+            pages: Arc::default(),
             install: None,
             are_events_arranged: false,
             flushes: 0,
@@ -180,22 +183,19 @@ impl Process {
         let Some(core) = self.node.raft().filter(|core| core.role() == RoleName::Follower) else {
             return false;
         };
-        let is_refused = outputs
-            .iter()
-            .filter_map(Output::effect)
-            .any(|effect| match effect {
-                Effect::Send {
-                    message: PeerMessage::Raft(raft),
-                    ..
-                } => {
-                    let no_vote = matches!(
-                        raft.body,
-                        RaftBody::PreVoteReply { .. } | RaftBody::VoteReply { granted: false }
-                    );
-                    no_vote && raft.to == asker
-                }
-                _ => false,
-            });
+        let is_refused = outputs.iter().any(|effect| match effect {
+            Output::Send {
+                message: PeerMessage::Raft(raft),
+                ..
+            } => {
+                let no_vote = matches!(
+                    raft.body,
+                    RaftBody::PreVoteReply { .. } | RaftBody::VoteReply { granted: false }
+                );
+                no_vote && raft.to == asker
+            }
+            _ => false,
+        });
         handled == 1 && !has_overslept && is_refused && core.election_deadline() > before
     }
 
@@ -208,13 +208,10 @@ impl Process {
     /// Records the maximum size that a poll can have added to the memtables, as if each change had a key of
     /// its own.
     pub(super) fn note_batch(&mut self, outputs: &[Output]) {
-        let added = outputs
-            .iter()
-            .filter_map(Output::effect)
-            .map(|effect| match effect {
-                Effect::Record(events) => events.size_bytes() + events.count() * MAP_ENTRY_BYTES,
-                _ => 0,
-            });
+        let added = outputs.iter().map(|effect| match effect {
+            Output::Record(events) => events.size_bytes() + events.count() * MAP_ENTRY_BYTES,
+            _ => 0,
+        });
         self.largest_batch = self.largest_batch.max(added.sum());
     }
 
@@ -249,9 +246,9 @@ pub(super) struct Machine {
     pub(super) name: NodeName,
     pub(super) address: Address,
     pub(super) disk: SimulatedDisk,
-    /// Files of the LSM stores, which are a separate part of the same disk: one set per store number, and the
-    /// current one.
-    pub(super) bases: BTreeMap<StoreNumber, TwinBase>,
+    /// The same disk, with its LSM stores.
+    pub(super) directory: SimulatedDirectory,
+    /// The current LSM store.
     pub(super) base: TwinBase,
     /// Identity that was drawn when the disk was created.
     pub(super) identity: NodeId,
@@ -313,12 +310,13 @@ impl Machine {
         let offset_us = rng.u64(..3_600_000_000);
         let drift = plan.clock_drift_ppm;
         let rate_ppm = TRUE_RATE_PPM - drift + rng.u64(..=2 * drift);
+        let disk = SimulatedDisk::new(seed_of(plan.seed, Stream::Disk, slot as u64));
         Machine {
             slot,
             name: NodeName::from(format!("node{}", slot + 1).as_str()),
             address: address(slot, 0),
-            disk: SimulatedDisk::new(seed_of(plan.seed, Stream::Disk, slot as u64)),
-            bases: BTreeMap::new(),
+            directory: SimulatedDirectory::new(disk.clone()),
+            disk,
             base: TwinBase::new(),
             identity: identity(plan, slot, 0),
             clock: Clock::new(offset_us, rate_ppm),
@@ -366,6 +364,17 @@ impl Machine {
         self.process.as_mut().filter(|process| process.life == life)
     }
 
+    /// Returns the files of the store on which the process runs.
+    pub(super) fn files(&self, life: Life) -> Option<StoreFiles<SimulatedDirectory>> {
+        let process = self.process.as_ref().filter(|process| process.life == life)?;
+        Some(StoreFiles {
+            number: process.store,
+            base: self.base.clone(),
+            history: process.history.clone(),
+            disk: self.disk.clone(),
+        })
+    }
+
     pub(super) fn process_id(&self) -> Option<ProcessId> {
         let life = self.process.as_ref()?.life;
         Some(ProcessId {
@@ -388,14 +397,12 @@ impl Machine {
     pub(super) fn replace_disk(&mut self, plan: &Plan) {
         self.disk.wipe();
         self.base = TwinBase::new();
-        self.bases.clear();
+        self.directory.bases().clear();
         self.wipes += 1;
         self.has_run_with_identity = false;
         self.left = None;
         self.forget_files();
-        if !raftkv_raft::simulation::mutant(crate::simulation::mutants::WIPED_DISK_KEEPS_IDENTITY) {
-            self.identity = identity(plan, self.slot, self.wipes);
-        }
+        self.identity = identity(plan, self.slot, self.wipes);
     }
 
     /// Forgets what was true of the former files.

@@ -15,8 +15,6 @@
 //! workers.rs        worker threads, which run in steps
 //! coroutine.rs      suspension of a worker at each file operation
 //! scans.rs          scans held open, historical reads
-//! pages.rs          pages of ranges
-//! scrubs.rs         chunks of the scrub
 //! clients.rs        clients with single-key operations
 //! ranges.rs         clients that list ranges
 //! tenants/          transactions, leases, sessions
@@ -59,7 +57,7 @@ mod jobs;
 mod losses;
 mod machine;
 mod operators;
-mod pages;
+
 mod quarantine;
 mod ranges;
 mod recovery;
@@ -67,7 +65,7 @@ mod rejoins;
 mod requests;
 mod roster;
 mod scans;
-mod scrubs;
+
 mod settle;
 mod snapshots;
 mod space;
@@ -87,7 +85,7 @@ use std::io::Write as Out;
 
 use raftkv_core::internal::{Input, Output};
 use raftkv_core::membership::Membership;
-use raftkv_core::replica::{Event, ForwardOutcome, Token};
+use raftkv_core::replica::{ForwardOutcome, Token};
 use raftkv_protocol::internal::Message;
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, Fetch, HardState};
@@ -101,7 +99,7 @@ use self::jobs::{Job, JobStep};
 use self::machine::Machine;
 use self::operators::Operators;
 use self::settle::Settling;
-use self::snapshots::SnapshotStep;
+
 use self::store::StoreStep;
 use self::tenants::{TenantStep, Tenants};
 use self::upgrades::Upgrades;
@@ -166,8 +164,7 @@ enum Happening {
     Read(ProcessId, Fetch),
     /// A disk reaches a step that the state machine requested.
     Store(ProcessId, StoreStep),
-    /// A disk reaches a step of sending or installing a snapshot.
-    Snapshot(ProcessId, Box<SnapshotStep>),
+
     /// A disk is about to create a log.
     MakeLog(ProcessId, Box<LogRequest>),
     /// The operator restarts the machine's process.
@@ -279,7 +276,6 @@ impl Happening {
             | Happening::MarkDue(process)
             | Happening::Read(process, _)
             | Happening::Store(process, _)
-            | Happening::Snapshot(process, _)
             | Happening::MakeLog(process, _)
             | Happening::ForwardEnds { at: process, .. } => Some(process.slot),
             Happening::Message { to, .. }
@@ -464,7 +460,7 @@ impl World {
             Happening::MarkDue(process) => self.mark_due(process),
             Happening::Read(process, fetch) => self.read(process, fetch),
             Happening::Store(process, step) => self.store_step(process, step),
-            Happening::Snapshot(process, step) => self.snapshot_step(process, *step),
+
             Happening::MakeLog(process, request) => self.make_log(process, &request),
             Happening::Start { slot, after } => self.start(slot, after),
             Happening::Forwarded(request) => self.forward_arrives(*request),
@@ -600,7 +596,7 @@ impl World {
             .note(self.now, Some(at), Traced::Reset, [of as u64, 0], || {
                 format!("by node{}", of + 1)
             });
-        self.handle(id, Event::PeerReset(address));
+        self.handle(id, Input::PeerReset(address));
     }
 
     /// Returns the number of events, for the measurement of speed.

@@ -1,8 +1,8 @@
 //! A node that is reported as the diverged replica, and must stay in quarantine.
 
 use raftkv_core::data_directory::quarantine;
-use raftkv_core::internal::Output;
-use raftkv_core::replica::{Effect, Event, Quarantine};
+use raftkv_core::internal::{Input, Output};
+use raftkv_core::replica::Quarantine;
 use raftkv_protocol::{Answer, ClusterId, GroupId, NodeId, PeerMessage, RaftBody, RaftMessage};
 
 use super::store::StoreStep;
@@ -43,7 +43,7 @@ impl World {
         };
         self.observer.accused(slot);
         for message in messages {
-            self.handle(id, Event::Peer(message));
+            self.handle(id, Input::Peer(message));
         }
     }
 
@@ -79,17 +79,14 @@ impl World {
         let is_forgotten = process.node.raft().is_some() && process.node.quarantine().is_none();
         // Reads and watches accepted before the quarantine may still complete in that incarnation.
         let is_served = process.life > since
-            && outputs
-                .iter()
-                .filter_map(Output::effect)
-                .any(|effect| match effect {
-                    // Every node reports its status and its members.
-                    Effect::Answer { response, .. } => !matches!(
-                        response.outcome,
-                        Ok(Answer::Status(_) | Answer::Roster(_)) | Err(_)
-                    ),
-                    other => matches!(other, Effect::BeginWatch(_)),
-                });
+            && outputs.iter().any(|effect| match effect {
+                // Every node reports its status and its members.
+                Output::Answer { response, .. } => !matches!(
+                    response.outcome,
+                    Ok(Answer::Status(_) | Answer::Roster(_)) | Err(_)
+                ),
+                other => matches!(other, Output::BeginWatch(_)),
+            });
         if is_forgotten || is_served {
             let what = "it was put in quarantine, but serves requests again".to_owned();
             self.observer.violate("I7", Some(id.slot), what);

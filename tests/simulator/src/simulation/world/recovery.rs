@@ -228,7 +228,6 @@ fn outlives_recovery(happening: &Happening) -> bool {
         | Happening::MarkDue(_)
         | Happening::Read(..)
         | Happening::Store(..)
-        | Happening::Snapshot(..)
         | Happening::MakeLog(..)
         | Happening::Start { .. }
         | Happening::Forwarded(_)

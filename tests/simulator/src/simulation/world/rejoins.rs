@@ -1,8 +1,7 @@
 //! Nodes that return without their data and without an operator, and second processes that pose as a member.
 
-use raftkv_core::internal::Restart;
+use raftkv_core::internal::{Input, Restart};
 use raftkv_core::life::Left;
-use raftkv_core::replica::Event;
 use raftkv_protocol::internal::{Message, NodeMessage};
 use raftkv_protocol::{
     ClusterVersion, Introduction, MembershipMessage, NodeId, PeerMessage, RejoinMessage, VersionMessage,
@@ -91,7 +90,7 @@ impl World {
         };
         let (identity, highest) = (IMPOSTOR, ClusterVersion::HIGHEST);
         let report = MembershipMessage::Version(VersionMessage::NewNode { identity, highest });
-        self.handle(id, Event::Peer(PeerMessage::Membership(report)));
+        self.handle(id, Input::Peer(PeerMessage::Membership(report)));
         self.handle(id, Message::Node(NodeMessage::Rejoin(request)));
     }
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use raftkv_core::replica::{Event, Hop};
+use raftkv_core::internal::{Input, ReadOptions};
+use raftkv_core::replica::Hop;
 use raftkv_protocol::Request;
 
 use super::machine::Waiting;
@@ -47,11 +48,12 @@ impl World {
         let id = self.machines[to].process_id()?;
         let token = self.machines[to].process_of(id.life)?.token(waiting);
         self.observer.is_asked(to, token, &request);
-        let event = Event::Request {
+        let event = Input::Request {
             token,
             request,
             hop,
             deadline,
+            read: ReadOptions::default(),
         };
         self.handle(id, event);
         Some(())

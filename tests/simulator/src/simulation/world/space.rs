@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raftkv_core::internal::{Input, Output, Replica};
-use raftkv_core::replica::{Effect, Event};
 use raftkv_protocol::{MembershipMessage, PeerMessage, RaftBody, decode_command};
 use raftkv_raft::{EntryKind, Index, NodeId, RoleName, Time};
 
@@ -30,19 +29,17 @@ fn is_put(payload: &[u8]) -> bool {
 impl KnownSpace {
     /// Notes an input before the node handles it. Returns the index of a put in it that must not extend the log.
     pub(super) fn note(&mut self, node: &Replica, now: Time, input: &Input) -> Option<u64> {
-        let (Input::Event(event), Some(raft)) = (input, node.raft()) else {
-            return None;
-        };
-        match event {
-            Event::FreeSpace { bytes } => self.is_full = *bytes < node.settings().retention.reserve_bytes / 8,
-            Event::Peer(PeerMessage::Membership(MembershipMessage::Room(report))) => {
+        let raft = node.raft()?;
+        match input {
+            Input::FreeSpace { bytes } => self.is_full = *bytes < node.settings().retention.reserve_bytes / 8,
+            Input::Peer(PeerMessage::Membership(MembershipMessage::Room(report))) => {
                 let member = NodeId(report.identity.0);
                 match report.is_low && raft.configuration().is_member(member) {
                     true => self.low.insert(member, now),
                     false => self.low.remove(&member),
                 };
             }
-            Event::Peer(PeerMessage::Raft(message)) if self.is_full => {
+            Input::Peer(PeerMessage::Raft(message)) if self.is_full => {
                 if let RaftBody::Append { prev, entries, .. } = &message.body {
                     let indices = (1..).map(|offset| prev.index.saturating_add(offset));
                     let mut new = indices
@@ -74,8 +71,8 @@ impl KnownSpace {
 
 /// Returns whether these outputs write a put after the entry `last`.
 pub(super) fn writes_put_after(outputs: &[Output], last: Index) -> bool {
-    outputs.iter().filter_map(Output::effect).any(|effect| {
-        let Effect::Write(write) = effect else {
+    outputs.iter().any(|effect| {
+        let Output::Write(write) = effect else {
             return false;
         };
         let mut new = write.entries.iter().filter(|entry| entry.id.index > last);

@@ -1,14 +1,12 @@
 //! The start of a process: the real loop opens its directory (`directory.rs`), and this file judges the result.
 
 use raftkv_core::internal::{Handled, Input, Replica, ReplicaSettings, Start};
-use raftkv_core::life::{Fault, Opened, Purpose};
-use raftkv_core::replica::{DamagedFiles, Event, Restored};
-use raftkv_raft::simulation::mutant;
+use raftkv_core::life::{Fault, Opened, Purpose, SimulatedDirectory};
+use raftkv_core::replica::{DamagedFiles, Restored};
 
-use super::directory::MachineDirectory;
 use super::machine::{Process, node_config};
+use super::snapshots::Snapshots;
 use super::{Happening, Life, Micros, ProcessId, World};
-use crate::simulation::mutants::LOG_DROPPED_BY_THE_REPAIR;
 use crate::simulation::random::{Stream, seed_of};
 use crate::simulation::schedule::Remains;
 use crate::simulation::trace::Traced;
@@ -19,20 +17,9 @@ pub(super) const START_AGAIN_US: Micros = 500_000;
 /// Wall-clock time at the start of the world, in microseconds since 1970.
 const WORLD_BEGINS_US: u64 = 1_767_225_600_000_000;
 
-fn is_waiting(opened: &Opened<MachineDirectory>) -> bool {
+fn is_waiting(opened: &Opened<SimulatedDirectory>) -> bool {
     let loss = opened.found.loss.as_ref();
     loss.is_some_and(|loss| loss.files == DamagedFiles::InPlace)
-}
-
-/// The planted bug that discards the log together with a damaged state.
-fn drop_log(opened: &mut Opened<MachineDirectory>) -> Option<()> {
-    let Restored { log, state, .. } = opened.restored.as_mut()?;
-    let last = state.as_ref()?.flush_metadata.applied;
-    log.hard_state.commit = last.index;
-    opened.log.as_mut()?.begin_anew(last, log.hard_state).ok()?;
-    (log.base, log.last, log.term_runs) = (last, last, Vec::new());
-    log.configurations.clear();
-    Some(())
 }
 
 impl World {
@@ -55,7 +42,7 @@ impl World {
             machine.damage.undo();
             opened = self.open_directory(slot, Purpose::RepairOrRejoin);
         }
-        let mut opened = match opened {
+        let opened = match opened {
             Ok(opened) => opened,
             Err(fault) => return self.refused(slot, &fault.to_string(), fault.is_damage()),
         };
@@ -68,16 +55,13 @@ impl World {
             let what = format!("its start gives up the state on an intact disk: {damage}");
             self.observer.violate("I20", Some(slot), what);
         }
-        if opened.damage.is_some() && mutant(LOG_DROPPED_BY_THE_REPAIR) {
-            drop_log(&mut opened);
-        }
         self.follow_identity(slot, &opened);
         self.check_directory(slot, opened.restored.as_ref());
         self.run_process(slot, life, opened);
     }
 
     /// Returns whether a node may ask for its place beside its files. Otherwise it stays down, or starts again.
-    fn may_wait(&mut self, slot: usize, opened: &Opened<MachineDirectory>) -> bool {
+    fn may_wait(&mut self, slot: usize, opened: &Opened<SimulatedDirectory>) -> bool {
         let machine = &mut self.machines[slot];
         if !machine.is_rotten {
             let cause = opened.found.loss.as_ref().map_or("", |loss| &loss.cause);
@@ -90,10 +74,12 @@ impl World {
     }
 
     /// Notes the identity that a start has found or drawn.
-    fn follow_identity(&mut self, slot: usize, opened: &Opened<MachineDirectory>) {
+    fn follow_identity(&mut self, slot: usize, opened: &Opened<SimulatedDirectory>) {
         let machine = &mut self.machines[slot];
         let former = machine.refused_identity.unwrap_or(machine.identity);
-        machine.wipes += u32::from(![former, machine.identity].contains(&opened.identity));
+        machine.wipes += u32::from(
+            machine.has_run_with_identity && ![former, machine.identity].contains(&opened.identity),
+        );
         (machine.identity, machine.has_run_with_identity) = (opened.identity, true);
         machine.refused_identity = is_waiting(opened).then_some(former);
         if !is_waiting(opened) && opened.identity != former {
@@ -128,7 +114,7 @@ impl World {
             .push(self.now + START_AGAIN_US, Happening::Start { slot, after });
     }
 
-    fn run_process(&mut self, slot: usize, life: Life, opened: Opened<MachineDirectory>) {
+    fn run_process(&mut self, slot: usize, life: Life, opened: Opened<SimulatedDirectory>) {
         let is_stand_in = opened.damage.is_some();
         let Opened {
             log,
@@ -179,7 +165,7 @@ impl World {
                 // Each machine's wall clock is correct at the start of its process, and then drifts with its
                 // own clock.
                 let origin_us = WORLD_BEGINS_US + self.now - local.0;
-                node.handle(local, Event::WallClock { origin_us }.into());
+                node.handle(local, Input::WallClock { origin_us });
                 let cause = machine.damage.cause();
                 assert!(
                     !is_stand_in || node.handle(local, Input::StateDamaged { cause }) == Handled::Accepted,
@@ -191,6 +177,7 @@ impl World {
                     node,
                     log,
                     (store, history),
+                    Snapshots::new(plan, machine.directory.clone(), store),
                     plan.watches.settings(),
                 ));
                 let id = ProcessId { slot, life };

@@ -4,8 +4,8 @@
 use std::fmt::Display;
 
 use raftkv_core::internal::{Handled, Input};
+use raftkv_core::jobs;
 use raftkv_core::log::{Log, LogConfig, LogError, LogOwner, Marked};
-use raftkv_core::replica::Event;
 use raftkv_protocol::ClusterId;
 use raftkv_raft::Fetch;
 
@@ -74,7 +74,7 @@ impl World {
             .note(self.now, Some(id.slot), Traced::Persisted, [number.0, 0], || {
                 format!("{number:?}")
             });
-        self.handle(id, Event::Persisted(number));
+        self.handle(id, Input::Persisted(number));
         self.arrange_mark(id);
         self.cut_log(id);
         self.install_next(id);
@@ -117,25 +117,22 @@ impl World {
             return;
         };
         let Some(reader) = &process.reader else { return };
-        let read = reader.read(fetch.from, fetch.to, fetch.max_bytes);
-        if let Some(damage) = read.as_ref().err().and_then(|error| reader.damage(error))
-            && process.node.handle(local, Input::FetchDamaged { fetch, damage }) == Handled::Accepted
-        {
-            return self.wants_poll(id);
-        }
-        if matches!(read, Err(LogError::NotInLog { .. })) {
-            self.handle(id, Event::FetchGone(fetch));
-            return;
-        }
-        let Some(entries) = self.survives(id, read) else {
+        let fetched = match jobs::fetch(reader, fetch) {
+            Ok(input) => Ok(input),
+            Err(failure) => match failure.damage.map(|damage| process.node.handle(local, damage)) {
+                Some(Handled::Accepted) => return self.wants_poll(id),
+                Some(Handled::Unrepairable) | None => Err(failure.error),
+            },
+        };
+        let Some(input) = self.survives(id, fetched) else {
             return;
         };
-        let words = [fetch.from.get(), entries.len() as u64];
+        let words = [fetch.from.get(), fetch.to.get()];
         self.trace
             .note(self.now, Some(id.slot), Traced::Fetched, words, || {
-                format!("{} entries", words[1])
+                format!("{fetch:?}")
             });
-        self.handle(id, Event::Fetched { fetch, entries });
+        self.handle(id, input);
     }
 
     pub(super) fn arrange_making(&mut self, id: ProcessId, request: LogRequest) {
@@ -171,7 +168,7 @@ impl World {
         self.observer
             .log_created(id.slot, &request.bootstrap, request.hard_state);
         self.arrange_mark(id);
-        self.handle(id, Event::LogCreated);
+        self.handle(id, Input::LogCreated);
     }
 
     /// Returns the result of a successful disk call. After a failed one the process has ended: it was killed

@@ -6,24 +6,21 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_core::cold_files::check_and_locate;
 use raftkv_core::disk::simulated::steps::Step;
-use raftkv_core::internal::Input;
-use raftkv_core::replica::{Effect, Event, LookupNumber, Quarantine};
-use raftkv_core::store::base::{Base, Collection};
-use raftkv_core::store::snapshot::copy_metadata;
+use raftkv_core::internal::{Input, Output};
+use raftkv_core::jobs::StoreFiles;
+use raftkv_core::life::SimulatedDirectory;
+use raftkv_core::replica::{LookupNumber, Quarantine};
+use raftkv_core::store::base::{Base, Collection, TwinView};
 use raftkv_core::store::{
-    BaseRecords, ImmutableMemtable, MemtableNumber, MigrationStep, ScanWanted, StoreError, StoreNumber,
-    ValueMigration, flush_memtable,
+    BaseRecords, ImmutableMemtable, MemtableNumber, MigrationStep, PageReader, ScanWanted, StoreError,
+    StoreNumber, ValueMigration,
 };
 use raftkv_protocol::Revision;
+use raftkv_raft::Index;
 use raftkv_raft::simulation::mark;
-use raftkv_raft::{EntryId, Index};
 
-use super::machine::Process;
-use super::pages::PageStep;
 use super::scans::Scan;
-use super::scrubs::ScrubStep;
 use super::workers::{Job, Worker};
 use super::{Happening, Micros, ProcessId, World};
 use crate::simulation::random::exponential;
@@ -47,18 +44,16 @@ const EVENTS_WAIT_US: Micros = 2_000;
 pub(super) enum StoreStep {
     WriteEvents,
     Seal(StoreNumber, MemtableNumber),
-    Sealed(StoreNumber, MemtableNumber),
     FlushMemtable(StoreNumber, Arc<ImmutableMemtable>, Option<u64>),
-    MemtableFlushed(StoreNumber, MemtableNumber),
     Trim(Revision),
     Cut(Index),
-    LogCut(EntryId),
+    Install,
     LookUp(LookupNumber, Vec<Bytes>, Option<Box<ScanWanted>>),
-    LookedUp(LookupNumber, BaseRecords),
+    /// The result of a job reaches the node.
+    Report(Box<Input>),
     Measure,
     Scan(Scan),
-    Page(PageStep),
-    Scrub(ScrubStep),
+
     CheckFiles,
     Quarantine(Box<Quarantine>),
     Repair,
@@ -73,18 +68,17 @@ impl StoreStep {
         match self {
             StoreStep::WriteEvents => [1, 0],
             StoreStep::Seal(_, memtable) => [2, memtable.0],
-            StoreStep::Sealed(_, memtable) => [3, memtable.0],
+            StoreStep::Report(_) => [3, 0],
             StoreStep::FlushMemtable(_, immutable, _) => [4, immutable.number().0],
-            StoreStep::MemtableFlushed(_, memtable) => [5, memtable.0],
+
             StoreStep::Trim(revision) => [6, revision.0],
             StoreStep::Cut(index) => [7, index.get()],
-            StoreStep::LogCut(base) => [8, base.index.get()],
+            StoreStep::Install => [8, 0],
             StoreStep::LookUp(lookup, ..) => [9, lookup.0],
-            StoreStep::LookedUp(lookup, found) => [10, lookup.0 << 32 | found.records.len() as u64],
+
             StoreStep::Measure => [11, 0],
             StoreStep::Scan(scan) => [12, scan.word()],
-            StoreStep::Page(step) => [13, step.word()],
-            StoreStep::Scrub(step) => [14, step.word()],
+
             StoreStep::CheckFiles => [16, 0],
             StoreStep::Repair => [48, 0],
             StoreStep::FinishRepair(store) => [47, store.0],
@@ -121,35 +115,28 @@ impl World {
             StoreStep::Seal(..)
             | StoreStep::FlushMemtable(..)
             | StoreStep::Cut(_)
+            | StoreStep::Install
             | StoreStep::Repair
             | StoreStep::FinishRepair(_)
             | StoreStep::Quarantine(_) => self.now.max(machine.stalled_until) + machine.slower_us + takes,
             StoreStep::LookUp(_, _, Some(_)) => {
                 self.now.max(machine.stalled_until) + takes + self.scan_us(id.slot)
             }
-            StoreStep::LookUp(..)
-            | StoreStep::WriteEvents
-            | StoreStep::Trim(_)
-            | StoreStep::Page(PageStep::GetsState { .. })
-            | StoreStep::Scrub(ScrubStep::GetsState { .. }) => self.now.max(machine.stalled_until) + takes,
+            StoreStep::LookUp(..) | StoreStep::WriteEvents | StoreStep::Trim(_) => {
+                self.now.max(machine.stalled_until) + takes
+            }
             StoreStep::Resume(..) => self.now.max(machine.stalled_until) + takes - LEAST_STEP_US + 1,
-            StoreStep::Sealed(..)
-            | StoreStep::MemtableFlushed(..)
-            | StoreStep::LogCut(_)
-            | StoreStep::LookedUp(..)
-            | StoreStep::Measure
-            | StoreStep::Page(PageStep::IsRead { .. } | PageStep::IsReported { .. })
-            | StoreStep::Scrub(ScrubStep::IsRead { .. } | ScrubStep::IsReported { .. })
-            | StoreStep::CheckFiles
-            | StoreStep::Scan(_) => self.now + takes,
+            StoreStep::Report(_) | StoreStep::Measure | StoreStep::CheckFiles | StoreStep::Scan(_) => {
+                self.now + takes
+            }
         };
         self.queue.push(at, Happening::Store(id, step));
     }
 
-    pub(super) fn carry_out_for_store(&mut self, id: ProcessId, effect: Effect) {
+    pub(super) fn carry_out_for_store(&mut self, id: ProcessId, effect: Output) {
         let plan = &self.scenario.plan.store;
         let (mean_us, step) = match effect {
-            Effect::Record(events) => {
+            Output::Record(events) => {
                 let Some(process) = self.machines[id.slot].process_of(id.life) else {
                     return;
                 };
@@ -163,21 +150,28 @@ impl World {
                 }
                 (EVENTS_WAIT_US, StoreStep::WriteEvents)
             }
-            Effect::Lookup { lookup, keys, ranges } => {
+            Output::Lookup { lookup, keys, ranges } => {
                 (plan.lookup_us / 2, StoreStep::LookUp(lookup, keys, ranges))
             }
-            Effect::ReadPage { store, job } => (
-                plan.lookup_us / 2,
-                StoreStep::Page(PageStep::GetsState { store, job }),
-            ),
-            Effect::Scrub { store, job } => (
-                plan.lookup_us / 2,
-                StoreStep::Scrub(ScrubStep::GetsState { store, job }),
-            ),
-            Effect::CheckFiles => (plan.seal_us, StoreStep::CheckFiles),
-            Effect::ReleaseState(number) => return self.release_state(id, number),
-            Effect::Seal { store, memtable } => (plan.seal_us / 4, StoreStep::Seal(store, memtable)),
-            Effect::FlushMemtable {
+            Output::ReadPage { store, job } => {
+                let (worker, mean_us) = (Worker::Page(store, job.page), plan.scan_us);
+                return self.read_range(id, worker, mean_us, move |files, pages| {
+                    files.read_page(pages, *job)
+                });
+            }
+            Output::Scrub { store, job } => {
+                let (worker, mean_us) = (Worker::Scrub(store, job.scrub), self.scenario.plan.scrub.read_us);
+                return self.read_range(id, worker, mean_us, move |files, _| files.scrub(*job));
+            }
+            Output::CheckFiles => (plan.seal_us, StoreStep::CheckFiles),
+            Output::ReleaseState(number) => {
+                if let Some(process) = self.machines[id.slot].process_of(id.life) {
+                    process.pages.release(number);
+                }
+                return;
+            }
+            Output::Seal { store, memtable } => (plan.seal_us / 4, StoreStep::Seal(store, memtable)),
+            Output::FlushMemtable {
                 store,
                 immutable,
                 most_image_bytes,
@@ -185,10 +179,10 @@ impl World {
                 plan.flush_us / 8,
                 StoreStep::FlushMemtable(store, immutable, most_image_bytes),
             ),
-            Effect::TrimHistory { oldest_kept } => (plan.seal_us, StoreStep::Trim(oldest_kept)),
-            Effect::CutLog { keep_from } => (plan.seal_us, StoreStep::Cut(keep_from)),
+            Output::TrimHistory { oldest_kept } => (plan.seal_us, StoreStep::Trim(oldest_kept)),
+            Output::CutLog { keep_from } => (plan.seal_us, StoreStep::Cut(keep_from)),
             // The simulator frees this memory when the effect is dropped.
-            Effect::Discard(_) => return,
+            Output::Discard(_) => return,
             other => unreachable!("not for the state machine: {other:?}"),
         };
         self.arrange_store_step(id, mean_us, step);
@@ -207,13 +201,7 @@ impl World {
         if !is_reading && self.is_killed_here(id) {
             return;
         }
-        let reads_state = matches!(
-            step,
-            StoreStep::LookUp(..)
-                | StoreStep::FlushMemtable(..)
-                | StoreStep::Page(PageStep::IsRead { .. })
-                | StoreStep::Scrub(ScrubStep::IsRead { .. })
-        );
+        let reads_state = matches!(step, StoreStep::LookUp(..) | StoreStep::FlushMemtable(..));
         if reads_state && self.meets_damage(id) {
             return;
         }
@@ -222,11 +210,11 @@ impl World {
             StoreStep::FinishRepair(store) => self.finish_repair(id, store),
             StoreStep::WriteEvents => self.write_events(id),
             StoreStep::Seal(store, memtable) => self.seal(id, store, memtable),
-            StoreStep::Sealed(store, memtable) => self.handle(id, Event::Sealed { store, memtable }),
+            StoreStep::Report(input) => self.report_arrives(id, *input),
             StoreStep::FlushMemtable(store, immutable, most_image_bytes) => {
                 self.flush_memtable(id, store, immutable, most_image_bytes);
             }
-            StoreStep::MemtableFlushed(store, memtable) => self.flushed(id, store, memtable),
+
             StoreStep::Trim(oldest_kept) => self.trim(id, oldest_kept),
             StoreStep::Cut(keep_from) => {
                 if let Some(process) = self.machines[id.slot].process_of(id.life) {
@@ -234,7 +222,7 @@ impl World {
                 }
                 self.cut_log(id);
             }
-            StoreStep::LogCut(base) => self.handle(id, Event::LogCut { base }),
+            StoreStep::Install => self.install_next(id),
             StoreStep::LookUp(lookup, keys, ranges) => {
                 let view = self.machines[id.slot].base.view();
                 let found = view.and_then(|view| BaseRecords::read(&view, &keys, ranges));
@@ -242,17 +230,16 @@ impl World {
                     return;
                 };
                 let mean_us = self.scenario.plan.store.lookup_us / 2;
-                self.arrange_store_step(id, mean_us, StoreStep::LookedUp(lookup, found));
+                self.report(id, mean_us, Input::LookedUp { lookup, found });
             }
-            StoreStep::LookedUp(lookup, found) => self.handle(id, Event::LookedUp { lookup, found }),
+
             StoreStep::Measure => {
                 let bytes = self.machines[id.slot].free_bytes;
-                self.handle(id, Event::FreeSpace { bytes });
+                self.handle(id, Input::FreeSpace { bytes });
                 self.arrange_store_step(id, MEASURE_EVERY_US, StoreStep::Measure);
             }
             StoreStep::Scan(scan) => self.scan_step(id, scan),
-            StoreStep::Page(step) => self.page_step(id, step),
-            StoreStep::Scrub(step) => self.scrub_step(id, step),
+
             StoreStep::CheckFiles => self.check_files(id),
             StoreStep::Quarantine(quarantine) => self.keep_quarantine(id, &quarantine),
             StoreStep::Resume(worker, _) => self.resume(id, worker),
@@ -262,14 +249,19 @@ impl World {
     /// Checks the files of a process. Without corruption and read errors, any reported damage is a fault of
     /// the check.
     fn check_files(&mut self, id: ProcessId) {
-        let base = self.machines[id.slot].base.clone();
-        let Some(process) = self.machines[id.slot].process_of(id.life) else {
+        let machine = &self.machines[id.slot];
+        let log = machine
+            .process
+            .as_ref()
+            .and_then(|process| process.reader.as_ref());
+        let (Some(files), Some(log)) = (machine.files(id.life), log) else {
             return;
         };
-        let Some(log) = &process.reader else { return };
-        let mut never_rests = |_| ControlFlow::Continue(());
-        let checked = check_and_locate(log, &base, &process.history, &mut never_rests);
-        let (checked, of_log) = checked.expect("the check was not cancelled");
+        let Some(Input::FilesChecked { checked, of_log }) =
+            files.check(log, &mut |_| ControlFlow::Continue(()))
+        else {
+            unreachable!("nothing ends the check")
+        };
         if self.survives(id, Ok::<_, StoreError>(())).is_none() {
             return;
         }
@@ -298,23 +290,63 @@ impl World {
         self.assign(id, Worker::History(store), job);
     }
 
-    /// Returns the process if `store` is still its current store. A snapshot may have replaced it.
-    fn process_on(&mut self, id: ProcessId, store: StoreNumber) -> Option<&mut Process> {
-        let process = self.machines[id.slot].process_of(id.life)?;
-        (process.store == store).then_some(process)
+    /// Returns the files of `store` if it is still the current one. A snapshot may have replaced it.
+    fn files_of(&self, id: ProcessId, store: StoreNumber) -> Option<StoreFiles<SimulatedDirectory>> {
+        self.machines[id.slot]
+            .files(id.life)
+            .filter(|files| files.number == store)
+    }
+
+    /// Passes the result of a job to the node, after a delay with this mean.
+    fn report(&mut self, id: ProcessId, mean_us: Micros, input: Input) {
+        self.arrange_store_step(id, mean_us, StoreStep::Report(Box::new(input)));
+    }
+
+    fn report_arrives(&mut self, id: ProcessId, input: Input) {
+        let process = self.machines[id.slot].process_of(id.life);
+        let is_flush = matches!(input, Input::MemtableFlushed { .. });
+        let is_due = is_flush && process.is_some_and(|process| is_checked(process.flushes));
+        self.handle(id, input);
+        if is_due {
+            self.check_whole_state(id);
+        }
+    }
+
+    /// Starts a job of the pool that reads ranges. `mean_us` passes between its view of the LSM store and its reads.
+    fn read_range(
+        &mut self,
+        id: ProcessId,
+        worker: Worker,
+        mean_us: Micros,
+        read: impl FnOnce(&StoreFiles<SimulatedDirectory>, &PageReader<TwinView>) -> Result<Input, StoreError>
+        + Send
+        + 'static,
+    ) {
+        let machine = &self.machines[id.slot];
+        let (Some(files), Some(process)) = (machine.files(id.life), &machine.process) else {
+            return;
+        };
+        let (pages, wait_us) = (process.pages.clone(), self.scenario.plan.store.lookup_us / 2);
+        let job = Job::new(
+            mean_us,
+            move || read(&files, &pages),
+            move |world, input| {
+                if !world.meets_damage(id) {
+                    world.report(id, wait_us, input);
+                }
+            },
+        );
+        self.assign_after(id, worker, wait_us, job);
     }
 
     fn seal(&mut self, id: ProcessId, store: StoreNumber, memtable: MemtableNumber) {
-        let Some(process) = self.process_on(id, store) else {
+        let Some(files) = self.files_of(id, store) else {
             return;
         };
-        let history = process.history.clone();
         let job = Job::new(
             self.scenario.plan.store.seal_us,
-            move || history.seal(memtable),
-            move |world, ()| {
-                world.arrange_store_step(id, REPORTED_AFTER_US, StoreStep::Sealed(store, memtable))
-            },
+            move || files.seal(memtable),
+            move |world, sealed| world.report(id, REPORTED_AFTER_US, sealed),
         );
         self.assign(id, Worker::History(store), job);
     }
@@ -326,34 +358,27 @@ impl World {
         immutable: Arc<ImmutableMemtable>,
         most_image_bytes: Option<u64>,
     ) {
-        let machine = &self.machines[id.slot];
-        let (base, disk) = (machine.base.clone(), machine.disk.clone());
+        let files = self.files_of(id, store);
+        let machine = &mut self.machines[id.slot];
         // The reserve is larger than these small states ever need.
         let is_low = machine.free_bytes < self.scenario.plan.store.reserve_bytes;
         let most_image_bytes = if is_low { Some(0) } else { most_image_bytes };
-        let Some(process) = self.process_on(id, store) else {
+        let (Some(files), Some(process)) = (files, machine.process_of(id.life)) else {
             return;
         };
         process.flushes += 1;
-        let flushes = process.flushes;
-        let (history, memtable) = (process.history.clone(), immutable.number());
-        let watched = history.clone();
-        let flush = move || {
-            let images = history.image_writer(memtable, most_image_bytes)?;
-            flush_memtable(&immutable, &base, images, &mut |_| {})?;
-            copy_metadata(&disk, store, immutable.flush_metadata())?;
-            history.finish_repair(&base)?;
-            Ok(base)
-        };
-        let job = Job::new(self.scenario.plan.store.flush_us, flush, move |world, base| {
+        let (flushes, base, watched) = (process.flushes, files.base.clone(), files.history.clone());
+        // The observer learns of lost history in the step that loses it, so it needs no incident.
+        let flush = move || files.flush(&immutable, most_image_bytes, &mut |_| {}, &mut Vec::new());
+        let job = Job::new(self.scenario.plan.store.flush_us, flush, move |world, flushed| {
             if is_checked(flushes) {
                 world.observer.flushed(id.slot, &base);
             }
-            if world.process_on(id, store).is_none() {
-                return mark("workers: a flush ended after a snapshot had replaced its store");
+            world.report(id, REPORTED_AFTER_US, flushed);
+            match world.files_of(id, store) {
+                Some(_) => world.tend_values(id),
+                None => mark("workers: a flush ended after a snapshot had replaced its store"),
             }
-            world.arrange_store_step(id, REPORTED_AFTER_US, StoreStep::MemtableFlushed(store, memtable));
-            world.tend_values(id);
         });
         self.assign(id, Worker::Flush(store), job.may_give_up(watched));
     }
@@ -390,25 +415,6 @@ impl World {
         self.assign(id, worker, job);
     }
 
-    fn flushed(&mut self, id: ProcessId, store: StoreNumber, memtable: MemtableNumber) {
-        let Some(process) = self.process_on(id, store) else {
-            return;
-        };
-        let history = process.history.statistics();
-        let flushes = process.flushes;
-        self.handle(
-            id,
-            Event::MemtableFlushed {
-                store,
-                memtable,
-                history,
-            },
-        );
-        if is_checked(flushes) {
-            self.check_whole_state(id);
-        }
-    }
-
     fn trim(&mut self, id: ProcessId, oldest_kept: Revision) {
         let Some(process) = self.machines[id.slot].process_of(id.life) else {
             return;
@@ -441,7 +447,7 @@ impl World {
         let Some(cut) = self.survives(id, cut) else { return };
         self.observer.log_cut(id.slot, now, &base);
         if let Some(base) = cut {
-            self.arrange_store_step(id, REPORTED_AFTER_US, StoreStep::LogCut(base));
+            self.report(id, REPORTED_AFTER_US, Input::LogCut { base });
         }
     }
 

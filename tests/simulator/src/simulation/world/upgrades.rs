@@ -5,8 +5,9 @@
 
 use fastrand::Rng;
 use raftkv_core::data_directory::identity;
+use raftkv_core::internal::Output;
 use raftkv_core::membership::{Membership, cluster_version_in};
-use raftkv_core::replica::{Effect, Restored};
+use raftkv_core::replica::Restored;
 use raftkv_protocol::internal::Message;
 use raftkv_protocol::{
     CLUSTER_VERSIONS, ClusterVersion, MembershipMessage, PeerMessage, Request, VersionMessage,
@@ -125,15 +126,15 @@ impl World {
     }
 
     /// Checks that an effect of a node demands nothing of an old build that it cannot do.
-    pub(super) fn check_builds(&mut self, slot: usize, effect: &Effect) {
+    pub(super) fn check_builds(&mut self, slot: usize, effect: &Output) {
         match effect {
             // A node that founds a cluster alone asks nobody, so it cannot play an old build.
-            Effect::CreateLog { membership, .. } if membership.members.len() == 1 => {
+            Output::CreateLog { membership, .. } if membership.members.len() == 1 => {
                 self.upgrades.highest[slot] = ClusterVersion::HIGHEST
             }
             // The node that creates the first entry takes its own version from this build, so it cannot play an old
             // one that knows the versions of the others.
-            Effect::CreateLog {
+            Output::CreateLog {
                 membership,
                 bootstrap,
                 ..
@@ -147,12 +148,12 @@ impl World {
                 self.upgrades.highest[slot] = ClusterVersion::HIGHEST;
                 self.check_members(slot, bootstrap);
             }
-            Effect::CreateLog { bootstrap, .. } => self.check_members(slot, bootstrap),
-            Effect::Write(write) => write
+            Output::CreateLog { bootstrap, .. } => self.check_members(slot, bootstrap),
+            Output::Write(write) => write
                 .entries
                 .iter()
                 .for_each(|entry| self.check_members(slot, entry)),
-            Effect::Forward {
+            Output::Forward {
                 to,
                 request: Request::RaiseClusterVersion,
                 ..

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use raftkv_core::disk::SimulatedDisk;
 use raftkv_core::disk::simulated::steps::Step;
 use raftkv_core::store::history::History;
-use raftkv_core::store::{StoreError, StoreNumber};
+use raftkv_core::store::{PageNumber, ScrubNumber, StoreError, StoreNumber};
 use raftkv_protocol::Revision;
 use raftkv_raft::simulation::mark;
 
@@ -24,6 +24,9 @@ pub(super) enum Worker {
     History(StoreNumber),
     Flush(StoreNumber),
     Compact(StoreNumber),
+    /// A thread of the pool, for the page or the chunk of the scrub with this number.
+    Page(StoreNumber, PageNumber),
+    Scrub(StoreNumber, ScrubNumber),
     SnapshotOut,
     SnapshotIn,
     Clean,
@@ -32,7 +35,11 @@ pub(super) enum Worker {
 impl Worker {
     fn store(self) -> Option<StoreNumber> {
         match self {
-            Worker::History(store) | Worker::Flush(store) | Worker::Compact(store) => Some(store),
+            Worker::History(store)
+            | Worker::Flush(store)
+            | Worker::Compact(store)
+            | Worker::Page(store, _)
+            | Worker::Scrub(store, _) => Some(store),
             Worker::SnapshotOut | Worker::SnapshotIn | Worker::Clean => None,
         }
     }
@@ -46,6 +53,8 @@ impl Worker {
             Worker::SnapshotOut => 3,
             Worker::SnapshotIn => 4,
             Worker::Clean => 5,
+            Worker::Page(..) => 6,
+            Worker::Scrub(..) => 7,
         }
     }
 }
@@ -121,7 +130,7 @@ impl Workers {
                 Worker::Flush(_) => mark("workers: crash between two steps of a flush"),
                 Worker::Compact(_) => mark("workers: crash between two steps of a collection or migration"),
                 Worker::SnapshotIn => mark("workers: crash between two steps of the receipt of a snapshot"),
-                Worker::SnapshotOut | Worker::Clean => {}
+                Worker::Page(..) | Worker::Scrub(..) | Worker::SnapshotOut | Worker::Clean => {}
             }
         }
     }
@@ -129,17 +138,33 @@ impl Workers {
 
 impl World {
     /// Adds a job to the queue of a worker. An idle worker runs it up to its first file operation.
-    pub(super) fn assign(&mut self, id: ProcessId, worker: Worker, mut job: Job) {
+    pub(super) fn assign(&mut self, id: ProcessId, worker: Worker, job: Job) {
+        if self.enqueue(id, worker, job) {
+            self.resume(id, worker);
+        }
+    }
+
+    /// Like [`World::assign`], but an idle worker begins after a delay with this mean.
+    pub(super) fn assign_after(&mut self, id: ProcessId, worker: Worker, mean_us: Micros, job: Job) {
+        if self.enqueue(id, worker, job) {
+            self.arrange_store_step(id, mean_us, StoreStep::Resume(worker, None));
+        }
+    }
+
+    /// Returns whether the worker was idle.
+    fn enqueue(&mut self, id: ProcessId, worker: Worker, mut job: Job) -> bool {
         let machine = &mut self.machines[id.slot];
-        job.takes_us = exponential(&mut machine.store_rng, job.takes_us);
+        job.takes_us = match worker {
+            // These have one step, between their view of the LSM store and their reads.
+            Worker::Page(..) | Worker::Scrub(..) => job.takes_us * STEPS_OF_A_JOB,
+            _ => exponential(&mut machine.store_rng, job.takes_us),
+        };
         let Some(process) = machine.process_of(id.life) else {
-            return;
+            return false;
         };
         let jobs = process.workers.0.entry(worker).or_default();
         jobs.push_back(job);
-        if jobs.len() == 1 {
-            self.resume(id, worker);
-        }
+        jobs.len() == 1
     }
 
     /// Runs the next step of a worker.

@@ -8,7 +8,7 @@ use raftkv_raft::simulation::mark;
 use super::Integrity;
 use crate::cold_files::FilesChecked;
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::{Effect, LogEvent};
+use crate::replica::{LogEvent, Output};
 
 /// State of the verification.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl ColdFiles {
     pub(super) fn submit(&mut self, out: &mut Outbox) {
         if self.is_wanted && !self.is_reading {
             (self.is_wanted, self.is_reading) = (false, true);
-            out.push(Effect::CheckFiles);
+            out.push(Output::CheckFiles);
         }
     }
 

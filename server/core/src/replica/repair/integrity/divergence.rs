@@ -23,7 +23,7 @@ use raftkv_raft::{self as raft, Index, RoleName, Time};
 use super::Integrity;
 use crate::replica::shared::core::{Core, Ending};
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::{Effect, Finding, Hashes, LogEvent, Quarantine};
+use crate::replica::{Finding, Hashes, LogEvent, Output, Quarantine};
 
 /// Number of entries whose hashes are kept for comparison; 512 KiB.
 const KEPT_HASHES: usize = 1 << 16;
@@ -372,7 +372,7 @@ impl Integrity {
         }
         mark("replica quarantined");
         let (explanation, report) = (quarantine.explanation(), quarantine.report());
-        out.push(Effect::Quarantine(Box::new(quarantine.clone())));
+        out.push(Output::Quarantine(Box::new(quarantine.clone())));
         core.quarantine = Some(quarantine);
         out.log_event(LogEvent::Quarantined { explanation: report });
         core.ending = Some(Ending::Diverged { explanation });

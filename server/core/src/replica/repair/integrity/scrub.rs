@@ -32,10 +32,10 @@ use raftkv_raft::{self as raft, EntryId, Index, RoleName, Term, Time};
 
 use super::Integrity;
 use super::divergence::Piece;
-use crate::replica::ScrubConfig;
+use crate::replica::LogEvent;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::{Effect, LogEvent};
+use crate::replica::{Output, ScrubConfig};
 use crate::store::{Overtaken, ScrubJob, ScrubNumber, ScrubWanted, Scrubbed};
 
 /// Progress of the scrub, as seen by one node.
@@ -290,7 +290,7 @@ impl Integrity {
         };
         planted!("scrub_of_a_later_state" => let job = core.store.scrub_job(job.scrub, job.wanted));
         let store = core.store_number;
-        out.push(Effect::Scrub {
+        out.push(Output::Scrub {
             store,
             job: Box::new(job),
         });

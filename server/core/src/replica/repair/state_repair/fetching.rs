@@ -20,7 +20,7 @@ use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::transfer::backups::place_at;
 use crate::replica::transfer::shortage::{Attempt, Waiting};
-use crate::replica::{Effect, ForwardOutcome, PartTaken, SnapshotNumber, Token};
+use crate::replica::{ForwardOutcome, Output, PartTaken, SnapshotNumber, Token};
 use crate::store::snapshot::announced_bytes;
 
 /// Time for an answer, in election time-outs. It doubles with each miss, because a backup begins with a flush.
@@ -159,7 +159,7 @@ impl Fetching {
         self.requests += 1;
         let until = now.after(core.config.raft.election_timeout * (PATIENCE << self.misses));
         transfer.phase = Phase::Asked { token, until };
-        out.push(Effect::Forward {
+        out.push(Output::Forward {
             token,
             to: to.clone(),
             request: Request::Backup(transfer.request.clone()),
@@ -183,7 +183,7 @@ impl Fetching {
             return;
         };
         if transfer.backup.is_some_and(|backup| backup.snapshot.is_some()) {
-            out.push(Effect::AbandonSnapshot);
+            out.push(Output::AbandonSnapshot);
         }
         self.failed(core, now, transfer.from, why);
     }
@@ -216,7 +216,7 @@ impl Fetching {
             .size_bytes
             .or_else(|| announced_bytes(&piece.bytes));
         transfer.phase = Phase::Taking;
-        out.push(Effect::TakePart {
+        out.push(Output::TakePart {
             from: transfer.from,
             snapshot: *backup.snapshot.get_or_insert_with(|| core.next_snapshot()),
             last: backup.last,

@@ -1,6 +1,5 @@
 //! Durable state of a node in the test cluster. Every write is durable at once.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,31 +8,26 @@ use raftkv_raft::{self as raft, Entry, EntryId, EntryKind, Fetch, HardState, Wri
 
 use crate::cold_files::FilesChecked;
 use crate::data_directory::quarantine;
-use crate::disk::{SimulatedDisk, SimulatedFile};
-use crate::replica::{
-    Event, PartTaken, Quarantine, ReceivedState, Restored, RestoredLog, RestoredState, SnapshotNumber,
-};
-use crate::store::base::{Base, TwinBase, TwinView};
+use crate::disk::SimulatedDisk;
+use crate::jobs::{Incoming, Outgoing, StoreFiles};
+use crate::life::{Directory, SimulatedDirectory};
+use crate::replica::{Input, Restored, RestoredLog, RestoredState};
+use crate::store::base::{Base, TwinView};
 use crate::store::history::History;
-use crate::store::snapshot::TwinStores;
-use crate::store::snapshot::{Intake, Received, Source, Taken};
-use crate::store::{
-    BaseRecords, FlushMetadata, ImmutableMemtable, PageJob, PageReader, ScanWanted, StoreNumber,
-    flush_memtable, flush_metadata_in, tables_in,
-};
+use crate::store::{FlushMetadata, PageReader, StoreNumber, flush_metadata_in, tables_in};
+
+/// Size of the parts of a snapshot.
+const PART_BYTES: usize = 200;
 
 /// State that survives a restart.
 pub(super) struct Disk {
     /// The first entry is the log's base.
     pub(super) log: Option<(HardState, Vec<Entry>)>,
-    pub(super) base: TwinBase,
-    pub(super) files: SimulatedDisk,
-    pub(super) history: History<SimulatedDisk>,
-    pub(super) store: StoreNumber,
-    pub(super) sources: BTreeMap<SnapshotNumber, Source<TwinView, SimulatedFile>>,
+    directory: SimulatedDirectory,
+    pub(super) files: StoreFiles<SimulatedDirectory>,
+    pub(super) outgoing: Outgoing<SimulatedDirectory>,
+    pub(super) incoming: Incoming<SimulatedDirectory>,
     pub(super) pages: PageReader<TwinView>,
-    pub(super) incoming: Option<(raft::NodeId, SnapshotNumber, Intake<TwinBase, SimulatedDisk>)>,
-    pub(super) received: Option<Box<Received<TwinBase, SimulatedDisk>>>,
     /// Result of the checks of immutable files.
     pub(super) checked: FilesChecked,
     /// Results that arrive late, and their delay.
@@ -42,17 +36,20 @@ pub(super) struct Disk {
 
 impl Default for Disk {
     fn default() -> Self {
-        let files = SimulatedDisk::new(1);
+        let (disk, number) = (SimulatedDisk::new(1), StoreNumber::FIRST);
+        let directory = SimulatedDirectory::new(disk.clone());
         Disk {
             log: None,
-            base: TwinBase::new(),
-            history: open_history(&files, StoreNumber::FIRST, None),
-            files,
-            store: StoreNumber::FIRST,
-            sources: BTreeMap::new(),
+            files: StoreFiles {
+                number,
+                base: directory.open_base(number).unwrap(),
+                history: open_history(&disk, number, None),
+                disk,
+            },
+            outgoing: Outgoing::new(PART_BYTES),
+            incoming: Incoming::new(directory.clone(), number),
+            directory,
             pages: PageReader::default(),
-            incoming: None,
-            received: None,
             checked: FilesChecked::default(),
             slow: None,
         }
@@ -70,7 +67,7 @@ fn open_history(
 }
 
 /// Selects the results of one worker.
-pub(in crate::replica::tests) type Results = fn(&Event) -> bool;
+pub(in crate::replica::tests) type Results = fn(&Input) -> bool;
 
 impl super::Cluster {
     /// Lets each further job of a machine's worker take this time.
@@ -80,30 +77,34 @@ impl super::Cluster {
 
     pub(super) fn slowness(&self, machine: usize, delivery: &super::Delivery) -> Duration {
         match (&self.machines[machine].disk.slow, delivery) {
-            (Some((results, by)), super::Delivery::Event(event)) if results(event) => *by,
+            (Some((results, by)), super::Delivery::Input(event)) if results(event) => *by,
             _ => Duration::ZERO,
         }
     }
 
     /// Limits the free space of a machine's disk, and reports it to the node.
     pub(in crate::replica::tests) fn leave_free(&mut self, machine: usize, bytes: u64) {
-        self.machines[machine].disk.files.limit_free_bytes(Some(bytes));
+        self.machines[machine]
+            .disk
+            .files
+            .disk
+            .limit_free_bytes(Some(bytes));
         self.measure(machine, bytes);
     }
 
     /// The oldest revision that a machine can read.
     pub(in crate::replica::tests) fn oldest_readable(&self, machine: usize) -> raftkv_protocol::Revision {
-        self.machines[machine].disk.history.oldest_kept()
+        self.machines[machine].disk.files.history.oldest_kept()
     }
 
     /// Returns whether a machine has an unfinished snapshot.
     pub(in crate::replica::tests) fn is_receiving(&self, machine: usize) -> bool {
-        self.machines[machine].disk.incoming.is_some()
+        self.machines[machine].disk.incoming.is_busy()
     }
 
     /// Size of the rows in a machine's LSM store.
     pub(in crate::replica::tests) fn stored_bytes(&self, machine: usize) -> u64 {
-        self.machines[machine].disk.base.size_bytes()
+        self.machines[machine].disk.files.base.size_bytes()
     }
 }
 
@@ -134,29 +135,12 @@ impl Disk {
         (base != before).then_some(base)
     }
 
-    pub(super) fn look_up(&self, keys: &[Bytes], ranges: Option<Box<ScanWanted>>) -> BaseRecords {
-        BaseRecords::read(&self.base.view().unwrap(), keys, ranges).unwrap()
-    }
-
-    pub(super) fn flush_memtable(&self, immutable: &ImmutableMemtable, most_image_bytes: Option<u64>) {
-        let images = self
-            .history
-            .image_writer(immutable.number(), most_image_bytes)
-            .unwrap();
-        flush_memtable(immutable, &self.base, images, &mut |_| {}).unwrap();
-    }
-
-    /// Stores the finding and reads it back, like the real file.
-    pub(super) fn quarantine(&mut self, quarantine: &Quarantine) {
-        quarantine::store(&self.files, quarantine).unwrap();
-    }
-
     pub(super) fn restored(&mut self) -> Option<Restored> {
-        let view = self.base.view().unwrap();
+        let view = self.files.base.view().unwrap();
         let flush_metadata = flush_metadata_in(&view).unwrap();
-        self.history = open_history(&self.files, self.store, flush_metadata.as_ref());
-        (self.incoming, self.received) = (None, None);
-        self.sources.clear();
+        self.files.history = open_history(&self.files.disk, self.files.number, flush_metadata.as_ref());
+        self.outgoing = Outgoing::new(PART_BYTES);
+        self.incoming = Incoming::new(self.directory.clone(), self.files.number);
         self.pages = PageReader::default();
         let state = flush_metadata.map(|flush_metadata| RestoredState {
             flush_metadata,
@@ -165,70 +149,19 @@ impl Disk {
         let log = self.restored_log()?;
         Some(Restored {
             log,
-            store: self.store,
+            store: self.files.number,
             state,
-            quarantine: quarantine::load(&self.files).unwrap(),
+            quarantine: quarantine::load(&self.files.disk).unwrap(),
         })
     }
 
-    pub(super) fn read_page(&mut self, job: PageJob) -> Event {
-        let outcome = match self.pages.open(&self.base, job.source).unwrap() {
-            Err(outcome) => outcome,
-            Ok(state) => {
-                let read = self
-                    .pages
-                    .read(&self.history, state, (job.page, job.keep), &job.wanted);
-                read.unwrap()
-            }
-        };
-        Event::PageRead {
-            page: job.page,
-            outcome,
-        }
-    }
-
-    pub(super) fn take_part(
-        &mut self,
-        (from, snapshot): (raft::NodeId, SnapshotNumber),
-        last: EntryId,
-        part: &Bytes,
-        reserve_bytes: u64,
-    ) -> PartTaken {
-        let is_known =
-            |(known, number, _): &(raft::NodeId, SnapshotNumber, _)| *known == from && *number == snapshot;
-        if !self.incoming.as_ref().is_some_and(is_known) {
-            let store = StoreNumber(self.store.0 + 1);
-            let intake = Intake::new(self.files.clone(), store, last, reserve_bytes);
-            self.incoming = Some((from, snapshot, intake));
-        }
-        let (_, _, intake) = self.incoming.as_mut().expect("begun just now");
-        let stores = TwinStores {
-            current: self.base.clone(),
-            disk: self.files.clone(),
-        };
-        match intake.take(&stores, part).unwrap() {
-            Taken::Next(position) => PartTaken::Wanted(position.encode()),
-            Taken::Broken(what) => {
-                self.incoming = None;
-                PartTaken::Broken(what)
-            }
-            Taken::Whole(received) => {
-                self.incoming = None;
-                let state = ReceivedState {
-                    store: received.store,
-                    flush_metadata: received.flush_metadata.clone(),
-                    tables: received.tables.clone(),
-                };
-                self.received = Some(received);
-                PartTaken::Whole(Box::new(state))
-            }
-        }
-    }
-
     pub(super) fn install(&mut self, install: &raft::Install, store: StoreNumber) {
-        let received = self.received.take().expect("it was received");
-        assert_eq!(received.store, store);
-        (self.store, self.base, self.history) = (store, received.base, received.history);
+        self.files = self
+            .incoming
+            .received()
+            .take(store)
+            .expect("it was received")
+            .files;
         let base = Entry {
             id: install.last,
             kind: EntryKind::Noop,

@@ -1,11 +1,11 @@
 //! A test cluster whose links and syncs take time.
 
+use crate::replica::Input;
 use std::time::Duration;
 
 use raftkv_raft::Time;
 
 use super::{Cluster, Delivery};
-use crate::replica::Event;
 
 /// Runs a cluster, and postpones each delivery that a step has caused.
 pub(in crate::replica::tests) struct Distant {
@@ -50,7 +50,7 @@ impl Distant {
             if to != machine {
                 self.counts.0 += 1;
                 at = self.cluster.now.after((self.one_way)(machine, to));
-            } else if matches!(delivery, Delivery::Event(Event::Persisted(_))) {
+            } else if matches!(delivery, Delivery::Input(Input::Persisted(_))) {
                 at = self.end_of_sync(machine);
             }
             self.cluster.in_flight.insert((at, number), (to, delivery));

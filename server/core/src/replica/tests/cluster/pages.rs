@@ -7,17 +7,15 @@ use raftkv_protocol::{Consistency, Request, Response};
 
 use super::{Cluster, get};
 use crate::client::ClientKey;
-use crate::replica::{Effect, Event, Hop, Token};
+use crate::internal::ReadOptions;
+use crate::replica::{Hop, Input, Output, Token};
 
 impl Cluster {
     /// Sends one get for all keys.
     pub(in crate::replica::tests) fn ask_keys(&mut self, machine: usize, keys: &[String]) -> Token {
         let further = keys[1..].iter().map(|key| key.clone().into()).collect();
-        let token = Token(self.next_token * 16 + machine as u64);
-        let node = self.machines[machine].node.as_mut().expect("the node is up");
-        node.name_further_keys(token, further);
-        assert_eq!(self.ask(machine, get(&keys[0], Consistency::Linearizable)), token);
-        token
+        self.next_read.further_keys = Some(further);
+        self.ask(machine, get(&keys[0], Consistency::Linearizable))
     }
 
     /// Sends a local read for each client in one batch, and reads one page per millisecond. Returns the clients in
@@ -30,12 +28,15 @@ impl Cluster {
         let machine = &mut self.machines[0];
         let node = machine.node.as_mut().expect("the node is up");
         for (token, client) in (0..).map(Token).zip(clients) {
-            node.name_reader(token, client.clone());
-            let event = Event::Request {
+            let event = Input::Request {
                 token,
                 request: request.clone(),
                 hop: Hop::First,
                 deadline: self.now.after(Duration::from_secs(5)),
+                read: ReadOptions {
+                    client: client.clone(),
+                    further_keys: None,
+                },
             };
             node.handle(self.now, event);
         }
@@ -44,8 +45,8 @@ impl Cluster {
             node.poll(self.now, &mut effects);
             for effect in effects.drain(..) {
                 match effect {
-                    Effect::ReadPage { job, .. } => jobs.push_back(*job),
-                    Effect::Answer { token, response } => {
+                    Output::ReadPage { job, .. } => jobs.push_back(*job),
+                    Output::Answer { token, response } => {
                         answers.push((clients[token.0 as usize].clone(), response));
                     }
                     _ => {}
@@ -55,7 +56,10 @@ impl Cluster {
                 return answers;
             };
             self.now = self.now.after(Duration::from_millis(1));
-            node.handle(self.now, machine.disk.read_page(job));
+            node.handle(
+                self.now,
+                machine.disk.files.read_page(&machine.disk.pages, job).unwrap(),
+            );
         }
     }
 }

@@ -5,7 +5,6 @@ use raftkv_raft::{Entry, EntryId, EntryKind, HardState};
 
 use super::{Cluster, address, name, put};
 use crate::data_directory::origin;
-use crate::internal::{Found, Replica, ReplicaSettings, Start};
 use crate::log::LogConfig;
 use crate::membership::{Membership, Roster};
 use crate::recovery::{Loader, StateFiles, Successor, begin_anew, configuration_at};
@@ -25,8 +24,8 @@ impl Cluster {
             voter: true,
         });
         let files = StateFiles {
-            base: &disk.base,
-            history: &disk.history,
+            base: &disk.files.base,
+            history: &disk.files.history,
             store: m.config.store,
         };
         let old = Membership::of(ClusterId(1), old.collect());
@@ -40,9 +39,15 @@ impl Cluster {
             cluster: ClusterId(self.rng.u64(2..)),
             identity: ours.identity,
         };
-        let log = (&disk.files, LogConfig::default());
-        let begun = begin_anew(log, (&disk.base, &disk.history), &ours.name, successor).unwrap();
-        origin::store(&disk.files, begun.origin(backup)).unwrap();
+        let log = (&disk.files.disk, LogConfig::default());
+        let begun = begin_anew(
+            log,
+            (&disk.files.base, &disk.files.history),
+            &ours.name,
+            successor,
+        )
+        .unwrap();
+        origin::store(&disk.files.disk, begun.origin(backup)).unwrap();
         let first = EntryId {
             term: begun.base.term.next(),
             index: begun.base.index.next(),
@@ -67,24 +72,8 @@ impl Cluster {
         disk.log = Some((hard_state, vec![base, first]));
     }
 
-    /// Starts a machine with settings that the released interface lacks.
-    pub(in crate::replica::tests) fn start_as_server(&mut self, machine: usize, settings: ReplicaSettings) {
-        let disk = &mut self.machines[machine].disk;
-        let replica = Replica::new(Start {
-            settings,
-            restored: disk.restored(),
-            found: Found {
-                origin: origin::load(&disk.files).unwrap(),
-                ..Found::default()
-            },
-            seed: self.rng.u64(..),
-            now: self.now,
-        });
-        self.start_with(machine, |node| node.replica = replica.unwrap());
-    }
-
     /// Makes a restored directory like those of released builds.
     pub(in crate::replica::tests) fn forget_origin(&mut self, machine: usize) {
-        origin::remove(&self.machines[machine].disk.files).unwrap();
+        origin::remove(&self.machines[machine].disk.files.disk).unwrap();
     }
 }

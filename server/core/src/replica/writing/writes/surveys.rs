@@ -15,7 +15,7 @@ use raftkv_raft::Time;
 use raftkv_raft::simulation::{buggify, mark};
 
 use super::{WaitingWrite, Writes};
-use crate::replica::Effect;
+use crate::replica::Output;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::store::history::{Direction, KeyRange};
@@ -132,7 +132,7 @@ impl Writes {
         core.store.expect_empty_ranges();
         self.surveys.under_way.insert(page, survey);
         let (store, job) = (core.store_number, Box::new(job));
-        out.push(Effect::ReadPage { store, job });
+        out.push(Output::ReadPage { store, job });
     }
 
     /// Handles a page that was read for a scan.

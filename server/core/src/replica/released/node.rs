@@ -1,29 +1,30 @@
-//! The released interface of a node, as an adapter around [`Replica`]. The server and the simulator do not use it.
+//! A replica behind the released methods.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv_protocol::internal::Message;
+
 #[cfg(doc)]
 use raftkv_protocol::{Answer, Request};
 use raftkv_protocol::{Header, MemberId, MemberList, NodeId, NodeInfo, Repair, Revision, Status, Urls};
 use raftkv_raft::{self as raft, Fetch, RestoreError, Time};
 
-use super::interface::{Found, Handled, Input, Replica, Start};
-use super::shared::outbox::ReadOptions;
-use super::types::output::Output;
-use super::types::restart::Restart;
-use super::{
-    Backlog, DamageRecord, DataLoss, Effect, Event, HistoryDefaults, MemoryDefaults, NodeConfig,
-    NodeStatistics, Origin, Quarantine, Restored, ScrubStatus, Token, Warning,
-};
+use super::events::{Effect, Event, effect_of, input_of};
 use crate::client::ClientKey;
 use crate::cold_files::FilesChecked;
 use crate::log::LogDamage;
+use crate::replica::interface::{Found, Replica, Start};
+use crate::replica::shared::input::{Handled, ReadOptions};
+use crate::replica::types::restart::Restart;
+use crate::replica::{
+    Backlog, DamageRecord, DataLoss, HistoryDefaults, Input, MemoryDefaults, NodeConfig, NodeStatistics,
+    Origin, Output, Quarantine, Restored, ScrubStatus, Token, Warning,
+};
 use crate::store::history::HistoryRepair;
 use crate::store::{Store, StoreNumber};
 
 /// A node of raftkv, with or without a cluster.
+#[deprecated(note = "it lacks most messages between nodes; embed `raftkv_server::Server` instead")]
 #[derive(Debug)]
 pub struct Node {
     pub(crate) replica: Replica,
@@ -31,12 +32,9 @@ pub struct Node {
     now: Time,
     /// The options of the requests in this batch.
     reads: BTreeMap<Token, ReadOptions>,
-    outputs: Vec<Output>,
+    pub(in crate::replica) outputs: Vec<Output>,
     record: Option<DamageRecord>,
     switch: Option<StoreNumber>,
-    /// The outputs that this interface has no place for.
-    #[cfg(test)]
-    pub(super) dropped: Vec<Output>,
 }
 
 impl Node {
@@ -58,16 +56,18 @@ impl Node {
             seed,
             now,
         };
-        Ok(Node {
-            replica: Replica::new(start)?,
+        Ok(Node::around(Replica::new(start)?, now))
+    }
+
+    pub(in crate::replica) fn around(replica: Replica, now: Time) -> Node {
+        Node {
+            replica,
             now,
             reads: BTreeMap::new(),
             outputs: Vec::new(),
             record: None,
             switch: None,
-            #[cfg(test)]
-            dropped: Vec::new(),
-        })
+        }
     }
 
     /// Tells the node which limits of history are defaults, and can give way to clients that compact it.
@@ -144,25 +144,7 @@ impl Node {
     /// Handles an event. The resulting effects are returned by the next [`Node::poll`].
     pub fn handle(&mut self, now: Time, event: Event) {
         self.now = now;
-        let input = match event {
-            Event::Request {
-                token,
-                request,
-                hop,
-                deadline,
-            } => {
-                let read = self.reads.remove(&token).unwrap_or_default();
-                Input::Request {
-                    token,
-                    request,
-                    hop,
-                    deadline,
-                    read,
-                }
-            }
-            Event::Peer(message) => Message::from_released(message).into(),
-            event => Input::Event(event),
-        };
+        let input = input_of(event, |token| self.reads.remove(&token).unwrap_or_default());
         self.pass(input);
     }
 
@@ -232,28 +214,11 @@ impl Node {
         self.reads.clear();
         self.replica.poll(now, &mut self.outputs);
         for output in self.outputs.drain(..) {
-            if let Output::Send { to, message } = &output
-                && let Some(message) = message.to_released()
-            {
-                let to = to.clone();
-                effects.push(Effect::Send { to, message });
-                continue;
-            }
             match output {
-                Output::Effect(effect) => effects.push(effect),
                 Output::RecordDamage(record) => self.record = Some(*record),
                 Output::SwitchStore(store) => self.switch = Some(store),
-                // Programs ask `is_superseded` and `is_removed`.
-                Output::Restart(_) => {}
-                // Their drivers cannot answer it.
-                Output::Recheck => {}
-                Output::Send { .. }
-                | Output::ReleaseAside { .. }
-                | Output::Probe { .. }
-                | Output::LogWarning(_) => {
-                    #[cfg(test)]
-                    self.dropped.push(output);
-                }
+                // For a restart, programs ask `is_superseded` and `is_removed`.
+                output => effects.extend(effect_of(output)),
             }
         }
     }

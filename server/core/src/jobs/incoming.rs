@@ -1,0 +1,271 @@
+//! The snapshot that a node receives. It fills a new store beside the current one.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use raftkv_protocol::Revision;
+use raftkv_protocol::internal::Reason;
+use raftkv_raft::{EntryId, NodeId};
+
+use super::{Incident, StoreFiles, remove_stores};
+use crate::internal::Input;
+use crate::life::{Directory, base_directory};
+use crate::replica::{PartTaken, ReceivedState, SnapshotNumber, WarningKind};
+use crate::store::snapshot::{Intake, Received, Stores, Taken};
+use crate::store::{StoreError, StoreNumber};
+
+/// The fields of `Output::TakePart`.
+#[derive(Debug)]
+#[allow(missing_docs)]
+pub struct Part {
+    pub from: NodeId,
+    pub snapshot: SnapshotNumber,
+    pub last: EntryId,
+    pub bytes: Bytes,
+}
+
+/// A complete snapshot until its installation.
+#[derive(Clone)]
+pub struct ReceivedStore<D: Directory> {
+    /// Its files.
+    pub files: StoreFiles<D>,
+    /// Its last entry.
+    pub last: EntryId,
+    /// Its last revision.
+    pub revision: Revision,
+}
+
+/// The complete snapshots, which the worker shares with the driver. A second one can be complete before the replica has
+/// installed the first.
+#[derive(Clone)]
+pub struct ReceivedStores<D: Directory>(Arc<Mutex<Vec<ReceivedStore<D>>>>);
+
+impl<D: Directory> ReceivedStores<D> {
+    fn lock(&self) -> MutexGuard<'_, Vec<ReceivedStore<D>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The snapshot in this store.
+    #[must_use]
+    pub fn get(&self, store: StoreNumber) -> Option<ReceivedStore<D>> {
+        self.lock().iter().find(|one| one.files.number == store).cloned()
+    }
+
+    /// Takes the snapshot in this store, and forgets all others.
+    #[must_use]
+    pub fn take(&self, store: StoreNumber) -> Option<ReceivedStore<D>> {
+        self.lock().drain(..).find(|one| one.files.number == store)
+    }
+
+    /// Forgets all.
+    pub fn clear(&self) {
+        self.lock().clear();
+    }
+}
+
+/// The receipt of snapshots. One worker runs all its jobs, in order.
+pub struct Incoming<D: Directory> {
+    directory: D,
+    /// Number of the current store at the start.
+    first: StoreNumber,
+    /// Highest store number used so far.
+    newest: StoreNumber,
+    current: Option<Receipt<D>>,
+    received: ReceivedStores<D>,
+}
+
+/// An incomplete snapshot.
+struct Receipt<D: Directory> {
+    from: NodeId,
+    snapshot: SnapshotNumber,
+    intake: Intake<D::Base, D::Disk>,
+}
+
+impl<D: Directory> Incoming<D> {
+    /// Prepares for snapshots that replace the store `current`.
+    pub fn new(directory: D, current: StoreNumber) -> Incoming<D> {
+        Incoming {
+            directory,
+            first: current,
+            newest: current,
+            current: None,
+            received: ReceivedStores(Arc::default()),
+        }
+    }
+
+    /// The place of the complete snapshots.
+    #[must_use]
+    pub fn received(&self) -> ReceivedStores<D> {
+        self.received.clone()
+    }
+
+    /// Returns whether a snapshot is incomplete.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.current.is_some()
+    }
+
+    /// Adds a part. `intact` is the current store, unless that is damaged. A snapshot leaves free the `reserve_bytes` of
+    /// its first part.
+    ///
+    /// # Errors
+    /// If the disk fails for another reason than a lack of space.
+    pub fn take(
+        &mut self,
+        part: &Part,
+        intact: Option<&StoreFiles<D>>,
+        reserve_bytes: u64,
+        incidents: &mut Vec<Incident>,
+    ) -> Result<Input, StoreError> {
+        let Part { from, snapshot, .. } = *part;
+        let mut intake = self.intake_for(part, reserve_bytes);
+        let stores = NewStores {
+            directory: &self.directory,
+            current: intact.map(|files| &files.base),
+        };
+        let taken = match intake.take(&stores, &part.bytes) {
+            Err(error) if error.is_damage() => {
+                // Only a difference reads the files of the current store.
+                match intact.filter(|_| intake.omits_history()) {
+                    Some(files) => incidents.push(Incident::Damage(files.number, error)),
+                    None => tracing::error!("the files of a received snapshot cannot be read: {error}"),
+                }
+                Taken::Broken("its files on this node are damaged")
+            }
+            taken => taken?,
+        };
+        let taken = match taken {
+            Taken::Next(position) => {
+                self.current = Some(Receipt {
+                    from,
+                    snapshot,
+                    intake,
+                });
+                PartTaken::Wanted(position.encode())
+            }
+            Taken::Broken(what) => {
+                if Reason::NoRoom.is_stated_by(what) {
+                    tracing::warn!("{}", intake.shortage());
+                }
+                drop(intake);
+                self.give_up();
+                PartTaken::Broken(what)
+            }
+            Taken::Whole(received) => {
+                incidents.extend(
+                    intake
+                        .omits_history()
+                        .then(|| without_history(received.flush_metadata.revision)),
+                );
+                PartTaken::Whole(Box::new(self.keep(*received)))
+            }
+        };
+        Ok(Input::PartTaken {
+            from,
+            snapshot,
+            taken,
+        })
+    }
+
+    /// Continues the snapshot of this part, or begins it in place of an incomplete one.
+    fn intake_for(&mut self, part: &Part, reserve_bytes: u64) -> Intake<D::Base, D::Disk> {
+        let is_known =
+            |receipt: &mut Receipt<D>| (receipt.from, receipt.snapshot) == (part.from, part.snapshot);
+        if let Some(receipt) = self.current.take_if(is_known) {
+            return receipt.intake;
+        }
+        if self.is_busy() {
+            self.give_up();
+        }
+        self.newest = StoreNumber(self.newest.0 + 1);
+        Intake::new(
+            self.directory.disk().clone(),
+            self.newest,
+            part.last,
+            reserve_bytes,
+        )
+    }
+
+    fn keep(&self, received: Received<D::Base, D::Disk>) -> ReceivedState {
+        self.received.lock().push(ReceivedStore {
+            files: StoreFiles {
+                number: received.store,
+                base: received.base,
+                history: received.history,
+                disk: self.directory.disk().clone(),
+            },
+            last: received.flush_metadata.applied,
+            revision: received.flush_metadata.revision,
+        });
+        ReceivedState {
+            store: received.store,
+            flush_metadata: received.flush_metadata,
+            tables: received.tables,
+        }
+    }
+
+    /// Removes the store created last, which will never be installed. Its files would remain until the next
+    /// installation.
+    pub fn give_up(&mut self) {
+        self.current = None;
+        if self.newest > self.first {
+            remove_stores(&self.directory, |store| store == self.newest);
+        }
+    }
+}
+
+fn without_history(before: Revision) -> Incident {
+    let text = format!(
+        "not enough disk space for a second copy of the data: this node has taken only the changed records of a \
+         snapshot, and no history before revision {before}; free disk space"
+    );
+    tracing::warn!("{text}");
+    let warning = WarningKind::HistoryLost.warning(text);
+    Incident::HistoryGivenUp { before, warning }
+}
+
+/// The stores in a directory, with the LSM store of the current one unless it is damaged.
+struct NewStores<'a, D: Directory> {
+    directory: &'a D,
+    current: Option<&'a D::Base>,
+}
+
+impl<D: Directory> NewStores<'_, D> {
+    fn vacate(&self, store: StoreNumber) -> Result<(), StoreError> {
+        let file = base_directory(store);
+        let removed = self.directory.remove_entry(&file);
+        removed.map_err(|source| StoreError::Io {
+            action: "emptying",
+            file,
+            source,
+        })
+    }
+}
+
+impl<D: Directory> Stores for NewStores<'_, D> {
+    type Base = D::Base;
+
+    fn create(&self, store: StoreNumber) -> Result<D::Base, StoreError> {
+        self.vacate(store)?;
+        self.directory.open_base(store)
+    }
+
+    fn fork(&self, store: StoreNumber) -> Result<D::Base, StoreError> {
+        let Some(current) = self.current else {
+            return self.create(store);
+        };
+        self.vacate(store)?;
+        self.directory.fork_base(current, store).or_else(|error| {
+            let cause = std::error::Error::source(&error).map_or(error.to_string(), ToString::to_string);
+            tracing::warn!(
+                cause,
+                "a snapshot cannot share files with the current data, so it needs space for all of its own"
+            );
+            self.create(store)
+        })
+    }
+
+    fn remove(&self, store: StoreNumber) {
+        remove_stores(self.directory, |other| other == store);
+    }
+}

@@ -1,0 +1,129 @@
+//! A data directory in memory.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::{Directory, Fault, base_directory, store_of_base};
+use crate::disk::{Disk, Folders, SimulatedDisk};
+use crate::internal::verify_state;
+use crate::store::base::{Base, TwinBase};
+use crate::store::snapshot::{Stores, TwinStores};
+use crate::store::{FlushMetadata, StoreError, StoreNumber, flush_metadata_in};
+
+/// A disk with its LSM stores. A store that moves into a folder is forgotten, because no start reads it there.
+#[derive(Clone)]
+pub struct SimulatedDirectory {
+    disk: SimulatedDisk,
+    bases: Arc<Mutex<BTreeMap<StoreNumber, TwinBase>>>,
+    /// The store that a survey cannot read, and the cause.
+    damaged: Option<(StoreNumber, String)>,
+}
+
+impl SimulatedDirectory {
+    /// The files of this disk, without an LSM store.
+    #[must_use]
+    pub fn new(disk: SimulatedDisk) -> SimulatedDirectory {
+        SimulatedDirectory {
+            disk,
+            bases: Arc::default(),
+            damaged: None,
+        }
+    }
+
+    /// The same directory, as a survey sees it while a store is unreadable for some cause.
+    #[must_use]
+    pub fn with_damage(&self, damaged: Option<(StoreNumber, String)>) -> SimulatedDirectory {
+        SimulatedDirectory {
+            damaged,
+            ..self.clone()
+        }
+    }
+
+    /// Its LSM stores.
+    pub fn bases(&self) -> MutexGuard<'_, BTreeMap<StoreNumber, TwinBase>> {
+        self.bases.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn base(&self, store: StoreNumber) -> Option<TwinBase> {
+        self.bases().get(&store).cloned()
+    }
+
+    fn forget(&self, store: StoreNumber) -> io::Result<()> {
+        // This call fails if the process has crashed.
+        self.disk.list()?;
+        self.bases().remove(&store);
+        Ok(())
+    }
+}
+
+impl Directory for SimulatedDirectory {
+    type Disk = SimulatedDisk;
+    type Base = TwinBase;
+
+    fn disk(&self) -> &SimulatedDisk {
+        &self.disk
+    }
+
+    fn path(&self) -> &Path {
+        Path::new("data")
+    }
+
+    fn within(&self, disk: SimulatedDisk) -> SimulatedDirectory {
+        SimulatedDirectory::new(disk)
+    }
+
+    fn survey_base(&self, store: StoreNumber) -> Result<Option<FlushMetadata>, Fault> {
+        let Some(base) = self.base(store) else {
+            return Ok(None);
+        };
+        if let Some((_, what)) = self.damaged.clone().filter(|(damaged, _)| *damaged == store) {
+            let (file, offset) = (base_directory(store), 0);
+            return Err(StoreError::Damaged { file, offset, what }.into());
+        }
+        base.check_files(&mut |_| ControlFlow::Continue(()))?;
+        Ok(flush_metadata_in(&base.view()?)?)
+    }
+
+    fn open_base(&self, store: StoreNumber) -> Result<TwinBase, StoreError> {
+        Ok(self.bases().entry(store).or_default().clone())
+    }
+
+    fn fork_base(&self, current: &TwinBase, store: StoreNumber) -> Result<TwinBase, StoreError> {
+        let (current, disk) = (current.clone(), self.disk.clone());
+        let fork = TwinStores { current, disk }.fork(store)?;
+        self.bases().insert(store, fork.clone());
+        Ok(fork)
+    }
+
+    fn verify_base(self, store: StoreNumber) -> Result<(), StoreError> {
+        self.base(store)
+            .map_or(Ok(()), |base| verify_state(&base.view()?))
+    }
+
+    fn release_views(_: &TwinBase) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    fn entries(&self) -> io::Result<Vec<String>> {
+        let mut names = self.disk.list()?;
+        names.extend(self.bases().keys().copied().map(base_directory));
+        Ok(names)
+    }
+
+    fn move_entry(&self, name: &str, folder: &str) -> io::Result<()> {
+        match store_of_base(name) {
+            Some(store) => self.forget(store),
+            None => self.disk.rename(name, &format!("{folder}/{name}")),
+        }
+    }
+
+    fn remove_entry(&self, name: &str) -> io::Result<()> {
+        match store_of_base(name) {
+            Some(store) => self.forget(store),
+            None => self.disk.remove_all(name),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Inputs of a replica.
+
+use bytes::Bytes;
+use raftkv_protocol::internal::{Message, NodeMessage};
+use raftkv_protocol::{Address, NodeId, PeerMessage, Request};
+use raftkv_raft::{self as raft, Entry, EntryId, Fetch, Index, Time, WriteNumber};
+
+use super::warnings::Warning;
+use crate::client::ClientKey;
+use crate::cold_files::FilesChecked;
+use crate::log::LogDamage;
+use crate::replica::{ForwardOutcome, Hop, LookupNumber, PartTaken, SnapshotNumber, Token};
+use crate::store::history::{HistoryRepair, HistoryStatistics};
+use crate::store::{
+    BaseRecords, MemtableNumber, Overtaken, PageNumber, PageOutcome, ScrubNumber, Scrubbed, StoreNumber,
+};
+
+/// Something that has happened to a replica.
+#[derive(Debug)]
+#[allow(missing_docs)]
+pub enum Input {
+    /// A request of a client or of a forwarding node. It times out at `deadline`.
+    Request {
+        token: Token,
+        request: Request,
+        hop: Hop,
+        deadline: Time,
+        read: ReadOptions,
+    },
+    /// A message of another node, in a released form.
+    Peer(PeerMessage),
+    /// Any other message of another node.
+    Message(NodeMessage),
+    /// A connection to or from the process at this address was reset, or closed by that process.
+    PeerReset(Address),
+    /// All log writes up to this number are durable.
+    Persisted(WriteNumber),
+    /// Entries read back from the log.
+    Fetched { fetch: Fetch, entries: Vec<Entry> },
+    /// The entries were cut from the log after `Output::Fetch` requested them.
+    FetchGone(Fetch),
+    /// The log that `Output::CreateLog` requested is durable.
+    LogCreated,
+    /// Result of `Output::Forward`.
+    Forwarded { token: Token, outcome: ForwardOutcome },
+    /// Result of `Output::Lookup`.
+    LookedUp {
+        lookup: LookupNumber,
+        found: BaseRecords,
+    },
+    /// Result of `Output::ReadPage`.
+    PageRead { page: PageNumber, outcome: PageOutcome },
+    /// Result of `Output::Scrub`.
+    Scrubbed {
+        scrub: ScrubNumber,
+        outcome: Result<Scrubbed, Overtaken>,
+    },
+    /// The events of a memtable are durable in history.
+    Sealed {
+        store: StoreNumber,
+        memtable: MemtableNumber,
+    },
+    /// The LSM store durably holds everything up to this memtable; `history` describes the retained history.
+    MemtableFlushed {
+        store: StoreNumber,
+        memtable: MemtableNumber,
+        history: HistoryStatistics,
+    },
+    /// Number of tombstones in the LSM store.
+    Tombstones { rows: u64 },
+    /// The log starts after this entry now.
+    LogCut { base: EntryId },
+    /// The snapshot that `Output::OpenSnapshot` requested is open and ends at this entry; `None`: nothing
+    /// was flushed yet.
+    SnapshotOpened {
+        snapshot: SnapshotNumber,
+        last: Option<EntryId>,
+    },
+    /// Result of `Output::ReadPart`; `None`: the part does not exist.
+    PartRead {
+        snapshot: SnapshotNumber,
+        part: Option<Bytes>,
+    },
+    /// Result of `Output::TakePart`.
+    PartTaken {
+        from: raft::NodeId,
+        snapshot: SnapshotNumber,
+        taken: PartTaken,
+    },
+    /// Free space for the data directory, measured periodically.
+    FreeSpace { bytes: u64 },
+    /// Wall-clock time at which the node's monotonic clock was 0, in microseconds since 1970. Sent at
+    /// startup, and again when the machine's clock was set.
+    WallClock { origin_us: u64 },
+    /// Start of a graceful shutdown: new requests are refused, pending ones are still answered.
+    Shutdown,
+    /// A reader has found damage in the current store; `cause` names the file. Its job needs no answer.
+    StateDamaged { cause: String },
+    /// A more exact cause of that damage.
+    DamageLocated { cause: String },
+    /// Result of `Output::Recheck`: the last entry of the intact state (`None`: it is empty), or the damage.
+    Rechecked(Result<Option<Index>, String>),
+    /// The store of `Output::SwitchStore` is the current one. All later outputs refer to it.
+    StoreSwitched,
+    /// The damage that `Output::Fetch` has met, in place of an answer.
+    FetchDamaged { fetch: Fetch, damage: LogDamage },
+    /// Result of `Output::CheckFiles`. The first description of damage is that of the log.
+    FilesChecked {
+        checked: FilesChecked,
+        of_log: Option<LogDamage>,
+    },
+    /// Result of [`History::take_repair`](crate::store::history::History::take_repair). It precedes the events of the
+    /// reader that has met the damage.
+    HistoryRepair(HistoryRepair),
+    /// Whether a watch needs previous records; see [`Store::keep_replaced`](crate::store::Store::keep_replaced).
+    KeepReplaced(bool),
+    /// A member has answered `Output::Probe`.
+    ProbeAnswered(NodeId),
+    /// A warning of the driver, which lasts until this time and replaces an earlier one of its kind.
+    Warning { warning: Warning, until: Time },
+}
+
+impl From<Message> for Input {
+    fn from(message: Message) -> Input {
+        match message {
+            Message::Peer(message) => Input::Peer(message),
+            Message::Node(message) => Input::Message(message),
+        }
+    }
+}
+
+/// Result of `Replica::handle`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handled {
+    /// The replica continues.
+    Accepted,
+    /// The replica cannot repair the damage in [`Input::StateDamaged`] or [`Input::FetchDamaged`]. Repairs are off, it
+    /// is the only voter, or it has not applied the damaged entries. The driver stops it if it cannot go on.
+    Unrepairable,
+}
+
+/// The parts of a read that its released [`Request`] cannot carry.
+#[derive(Debug, Default)]
+pub struct ReadOptions {
+    /// The client of a request for a page. Clients share the read threads.
+    pub client: ClientKey,
+    /// Further keys of a linearizable or stale [`Request::Get`]. The answer may then be a range: it covers the first
+    /// `count` of all keys, at least one, and has the records of those that exist, in the same order.
+    pub further_keys: Option<Box<[Bytes]>>,
+}
