@@ -56,15 +56,14 @@ impl RequestBody {
         }
     }
 
-    async fn data(&mut self, calls: &CallCounts) -> Result<Option<Bytes>> {
-        let data = match self {
+    async fn data(&mut self) -> Result<Option<Bytes>> {
+        Ok(match self {
             RequestBody::Http(body) => {
                 let frame = body.frame().await.transpose().map_err(|_| incomplete())?;
                 frame.map(|frame| frame.into_data().unwrap_or_default())
             }
             RequestBody::Socket(messages) => messages.recv().await,
-        };
-        Ok(data.inspect(|data| calls.received(data.len())))
+        })
     }
 }
 
@@ -119,7 +118,7 @@ impl Unread {
         check_permitted(session, total)?;
         let read_rest = async {
             while frames.len() <= total {
-                match self.body.data(&self.calls).await? {
+                match self.body.data().await? {
                     Some(data) => frames.push(&data),
                     None => std::future::pending().await,
                 }
@@ -136,7 +135,7 @@ impl Unread {
     }
 
     async fn data(&mut self) -> Result<Option<Bytes>> {
-        self.body.data(&self.calls).await
+        self.body.data().await
     }
 
     /// Reads the whole body of a gateway call, or the first message of its WebSocket.
@@ -145,7 +144,6 @@ impl Unread {
             RequestBody::Http(_) => self.collect(session).await?,
             RequestBody::Socket(messages) => {
                 let text = messages.recv().await.ok_or_else(incomplete)?;
-                self.calls.received(text.len());
                 check_permitted(session, text.len())?;
                 // The socket has waited for this room, and now releases it.
                 self.held.set(text.len());
@@ -251,11 +249,17 @@ impl Unread {
         self,
         decode: impl Fn() -> Result<(Decoded<M>, usize)>,
     ) -> Result<(M, Reservation)> {
-        let Unread { mut held, body, .. } = self;
+        let Unread {
+            mut held,
+            body,
+            calls,
+            ..
+        } = self;
         drop(body);
         held.depend_on(None);
         let size = |(decoded, bytes): &(Decoded<M>, usize)| decoded.list_bytes + bytes;
         let (decoded, _) = held.add(|| std::future::ready(decode()), size).await?;
+        calls.received(decoded.message.encoded_len());
         Ok((decoded.message, held))
     }
 }

@@ -205,8 +205,10 @@ impl CallCounts {
     }
 
     /// Counts a request of a call that has many.
-    pub(crate) fn received_in_stream(&self, method: &'static MethodName) {
-        of_method(&mut self.0.own().messages, method)[RECEIVED] += 1;
+    pub(crate) fn received_in_stream(&self, method: &'static MethodName, bytes: usize) {
+        let mut statistics = self.0.own();
+        statistics.received_bytes += bytes as u64;
+        of_method(&mut statistics.messages, method)[RECEIVED] += 1;
     }
 
     /// Counts the conditions and ranges of a transaction.

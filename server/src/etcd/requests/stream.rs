@@ -223,9 +223,9 @@ impl<M: Message> Requests<M> {
         let Some(Source(ahead, _)) = &self.source else {
             return Ok(None);
         };
-        let request = ahead.next().await?;
-        match request {
-            Some(_) => self.calls.received_in_stream(self.method),
+        let request: Option<M> = ahead.next().await?;
+        match &request {
+            Some(request) => self.calls.received_in_stream(self.method, request.encoded_len()),
             None => self.source = None,
         }
         Ok(request)
