@@ -114,7 +114,7 @@ fn a_copy_at_another_address_is_reported_and_leaves_its_original_in_place() {
         assert_eq!(identity(&nodes[2]), former);
     }
     assert!(second.ready().is_err());
-    let status = Kvctl::of([&second, &nodes[0]]).run(&["status"]).stdout;
+    let status = Kvctl::of([&second]).run(&["status"]).stdout;
     let original = format!("127.0.0.1:{}", nodes[2].native_port());
     let places = [&original, &address].map(|address| status.find(address));
     assert!(places[0].is_some() && places[0] < places[1], "{status}");

@@ -256,9 +256,11 @@ fn members(found: &[Found]) -> BTreeMap<String, Member> {
         .collect()
 }
 
-/// Returns whether a node takes no part in its cluster. It can be a suspended copy of a member, with that member's name.
-fn stands_aside(status: &NodeStatus) -> bool {
-    status.role == RoleName::Learner && !status.ready
+/// Returns whether a node is a suspended copy of a member. It has the name and the role of that member, so only its
+/// reason tells.
+fn is_copy(status: &NodeStatus) -> bool {
+    let reason = status.not_ready_because.as_deref().unwrap_or_default();
+    !status.ready && reason.contains("is a copy of the other")
 }
 
 /// Returns the addresses of members that have neither answered nor been asked.
@@ -266,7 +268,7 @@ fn unasked(found: &[Found], members: &BTreeMap<String, Member>, given: &[String]
     let answered: BTreeSet<String> = found
         .iter()
         .filter_map(|found| found.outcome.as_ref().ok())
-        .filter(|status| !stands_aside(status))
+        .filter(|status| !is_copy(status))
         .map(|status| status.name.to_string())
         .collect();
     let was_asked = |address: &str| found.iter().any(|found| found.address == address);
@@ -286,7 +288,7 @@ fn once_per_node(found: Vec<Found>) -> Vec<Found> {
         found.into_iter().partition(|found| found.outcome.is_ok());
     let node = |found: &Found| {
         let status = found.outcome.as_ref().ok();
-        status.map(|status| (status.name.clone(), status.cluster, stands_aside(status)))
+        status.map(|status| (status.name.clone(), status.cluster, is_copy(status)))
     };
     answered.sort_by_key(node);
     answered.dedup_by_key(|found| node(found));
