@@ -1,3 +1,4 @@
+// @ts-check
 // Finds the keys that contain a word. The store has no index for that, so the page reads their names.
 
 import { ranges } from './account.js';
@@ -11,17 +12,24 @@ const REQUESTS = 40;
 /**
  * Returns up to `limit` readable keys from `start` on, whatever the case of their letters.
  * `next` is the key at which the search continues, unless it has reached the end.
+ * @param {string} word
+ * @param {string} start
+ * @param {number} limit
+ * @param {AbortSignal} signal
  */
 export async function keysWith(word, start, limit, signal) {
   const wanted = showKey(word).toLowerCase();
   const entries = [];
   let requests = 0;
-  for (const { from, to } of ranges('read').sort((a, b) => (a.from < b.from ? -1 : 1))) {
+  /** @type {{ from: string, to: ?string }[]} */
+  const readable = ranges('read');
+  for (const { from, to } of readable.sort((a, b) => (a.from < b.from ? -1 : 1))) {
     if (start < from) start = from;
     while (to === null || start < to) {
       if (signal.aborted || requests++ === REQUESTS) return { entries, next: start };
       const { kvs, cursor } = await collect('v1/kv', 'kvs', { from: start, to, limit: KEYS_PER_REQUEST, keys_only: true });
-      for (const path of kvs.map(record => field(record, 'key'))) {
+      for (const record of kvs) {
+        const path = field(record, 'key') ?? '';
         if (showKey(path).toLowerCase().includes(wanted) && entries.push({ path }) > limit) {
           return { entries: entries.slice(0, limit), next: path };
         }
