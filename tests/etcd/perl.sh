@@ -12,9 +12,10 @@ use MIME::Base64;
 
 sub call {
     my ($path, $body) = @_;
-    my $first = AnyEvent->condvar;
-    http_post "$ARGV[0]/$path", $body, proxy => undef, on_body => sub { $first->send($_[0]); 0 }, sub { $first->send("") };
-    return $first->recv;
+    my ($end, $first) = (AnyEvent->condvar);
+    http_post "$ARGV[0]/$path", $body, proxy => undef, on_body => sub { $first //= $_[0]; 1 }, sub { $end->send };
+    $end->recv;
+    return $first;
 }
 
 for my $size (10, 5000, 400000) {

@@ -8,8 +8,11 @@ cached rabbitmq from_debian rabbitmq-server libsctp1 \
 start_cluster
 free_port mapper
 libraries=$(echo "$cache"/rabbitmq/usr/lib/*-linux-gnu)
-export ERL_ROOTDIR=$cache/rabbitmq/usr/lib/erlang ERL_EPMD_PORT=$mapper ERL_EPMD_ADDRESS=127.0.0.1 LD_LIBRARY_PATH=$libraries
-export PATH=$ERL_ROOTDIR/bin:$PATH RABBITMQ_ENABLED_PLUGINS_FILE=$work/plugins RABBITMQ_CONFIG_FILE=$work/rabbitmq.conf
+erlang=$cache/rabbitmq/usr/lib/erlang
+# Debian's start script knows only the place of an installed package.
+mkdir "$work/bin" && sed "s|ROOTDIR=/usr/lib/erlang|ROOTDIR=$erlang|" "$erlang/bin/erl" >"$work/bin/erl" && chmod +x "$work/bin/erl"
+export ERL_EPMD_PORT=$mapper ERL_EPMD_ADDRESS=127.0.0.1 LD_LIBRARY_PATH=$libraries
+export PATH=$work/bin:$PATH RABBITMQ_ENABLED_PLUGINS_FILE=$work/plugins RABBITMQ_CONFIG_FILE=$work/rabbitmq.conf
 echo '[rabbitmq_peer_discovery_etcd].' >"$work/plugins"
 cat >"$work/rabbitmq.conf" <<END
 cluster_formation.peer_discovery_backend = etcd
@@ -17,7 +20,7 @@ cluster_formation.etcd.endpoints.1 = ${address[node1]}
 distribution.listener.interface = 127.0.0.1
 listeners.tcp = none
 END
-start mapper "$ERL_ROOTDIR"/erts-*/bin/epmd
+start mapper "$erlang"/erts-*/bin/epmd
 # The script of the server passes this signal on.
 before_exit() { for broker in first second; do [ -z "${pid[$broker]:-}" ] || stop "$broker" TERM; done; }
 

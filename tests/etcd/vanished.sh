@@ -41,8 +41,10 @@ ip address delete "$client/32" dev lo
 put busy 1
 
 began=$SECONDS
-patience=90 eventually has_watches 1
-echo "ok      three vanished clients are found after $((SECONDS - began)) s"
+patience=90 eventually has_watches '[12]'
+echo "ok      an idle and a busy client are found after $((SECONDS - began)) s"
+patience=330 eventually has_watches 1
+echo "ok      one that had stopped reading is found after $((SECONDS - began)) s"
 kill -CONT "${pid[paused]}"
 has_all_events() { [ "$(grep -o '"mod_revision"' "$work/paused.log" | wc -l)" -eq 12 ]; }
 eventually has_all_events

@@ -31,13 +31,13 @@ def connect(address):
 
 
 def shape(piece):
-    """The names in a piece of a body, if it is one JSON document, and the type of its error."""
+    """The names in a piece of a body, if it is one JSON document."""
     try:
         document = json.loads(piece)
     except ValueError:
         return piece if len(piece) < 100 else "no whole document"
-    names = document.keys() - {"message", "storage", "code"}
-    return sorted(names), type(document.get("error")).__name__
+    # Only some builds of etcd have these, and raftkv serves the clients of all.
+    return sorted(document.keys() - {"error", "storage"})
 
 
 def http1(address, path, body=None, fields=(), version="1.1", chunks=None):
@@ -52,7 +52,8 @@ def http1(address, path, body=None, fields=(), version="1.1", chunks=None):
         pieces = []
         if "transfer-encoding" in lower:
             while len(pieces) != chunks and (size := int(answer.readline(), 16)):
-                pieces.append(answer.read(size + 2)[:-2])
+                # etcd sends the line end after a large document separately.
+                pieces.extend(filter(bytes.strip, [answer.read(size + 2)[:-2]]))
         else:
             pieces.append(answer.read(int(lower.get("content-length", -1))))
     return status, found, pieces
@@ -129,7 +130,7 @@ def answers(address):
     for field in ["Authorization", "Grpc-Metadata-Authorization", "Grpc-Metadata-Token"]:
         yield field, gateway(address, "/v3/kv/range", key, [f"{field}: {token}"])
         yield f"wrong {field}", gateway(address, "/v3/kv/range", key, [f"{field}: wrong.1"])
-    yield "refused snapshot", gateway(address, "/v3/maintenance/snapshot", {}, ["Authorization: wrong.1"])[0]
+    yield "refused snapshot", "200" in http1(address, "/v3/maintenance/snapshot", {}, ["Authorization: wrong.1"])[0]
     yield "gRPC token", grpc(address, "KV/Range", with_key("small"), [("token", token)])
     yield "gRPC wrong token", grpc(address, "KV/Range", with_key("small"), [("token", "wrong.1")])
 

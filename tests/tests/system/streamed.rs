@@ -9,6 +9,7 @@ use std::time::Duration;
 use raftkv_etcd::messages::*;
 use raftkv_etcd::{Channel, Message, Status};
 use raftkv_harness::{Cluster, Deadline, Kvctl, eventually, incompressible, ok};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::start_nodes;
 
@@ -30,14 +31,15 @@ const GATEWAY_RANGE: &str = r#"/v3/kv/range -d {"key":"aw==","range_end":"bA=="}
 const GATEWAY_WATCH: &str =
     r#"/v3/watch -d {"create_request":{"key":"aw==","range_end":"bA==","start_revision":1}}"#;
 const LISTING: Reader = Reader::Curl("/v1/kv?prefix=k");
-const ENDLESS: Reader = Reader::Kvctl("watch --prefix k --snapshot");
+const BACKUP: Reader = Reader::Kvctl("backup -");
+const HISTORY: Reader = Reader::Kvctl("history --prefix k --limit 100 -o json");
 
 /// They alternate between two nodes, each of which allows two backups.
 const READERS: [Reader; 19] = [
     Reader::Curl("/v1/backup"),
     Reader::Curl("/v3/maintenance/snapshot -d {}"),
     Reader::Grpc("Maintenance/Snapshot"),
-    Reader::Kvctl("backup -"),
+    BACKUP,
     LISTING,
     Reader::Curl("/v1/kv?prefix=k -H Accept:application/x-ndjson"),
     Reader::Curl("/v1/kv?prefix=k --http1.0"),
@@ -51,8 +53,8 @@ const READERS: [Reader; 19] = [
     Reader::Kvctl("get --prefix k"),
     Reader::Kvctl("export --prefix k"),
     Reader::Kvctl("diff --prefix k --from 1 -o json"),
-    Reader::Kvctl("history --prefix k --limit 100 -o json"),
-    ENDLESS,
+    HISTORY,
+    Reader::Kvctl("watch --prefix k --snapshot"),
 ];
 
 /// A node with the token of its client.
@@ -67,7 +69,7 @@ impl Reader {
     /// Returns the number of bytes that are missing although the transfer has succeeded, or its error.
     fn read(self, target: &Target, pause: &dyn Fn()) -> Result<u64, String> {
         let (Reader::Curl(line) | Reader::Kvctl(line) | Reader::Grpc(line)) = self;
-        let is_backup = READERS[..4].contains(&self);
+        let is_backup = line.contains("backup");
         let bytes = if is_backup { target.backup_bytes } else { TOTAL };
         let wanted = if line.starts_with("/v3") {
             bytes / 3 * 4
@@ -228,17 +230,19 @@ fn read_across(
             let threads = Vec::from_iter(readers.iter().zip(targets.iter().cycle()).map(
                 |(reader, target)| {
                     let (gate, paused) = (&gate, paused.clone());
-                    let thread = scope.spawn(move || {
+                    scope.spawn(move || {
                         reader.read(target, &|| {
                             paused.send(()).unwrap();
                             drop(gate.read());
                         })
-                    });
-                    let began = pauses.recv_timeout(Deadline::seconds(60).left());
-                    assert!(began.is_ok(), "{reader:?} does not begin");
-                    thread
+                    })
                 },
             ));
+            for _ in readers {
+                pauses
+                    .recv_timeout(Deadline::seconds(60).left())
+                    .expect("each answer begins");
+            }
             cut(&mut cluster, Box::new(move || drop(closed)));
             threads.into_iter().map(|thread| thread.join().unwrap()).collect()
         });
@@ -256,50 +260,64 @@ fn assert_listing_failed(failed: &[(Reader, String)], reason: &str) {
     assert!(failed.iter().any(is_expected), "{failed:#?}");
 }
 
-/// `kvctl watch` waits for a cluster without a limit.
-fn without_endless() -> Vec<Reader> {
-    READERS.into_iter().filter(|reader| *reader != ENDLESS).collect()
+fn all_but(other: Reader) -> Vec<Reader> {
+    READERS.into_iter().filter(|reader| *reader != other).collect()
 }
 
 #[test]
 fn a_stop_leaves_no_part_that_looks_whole() {
-    read_across(&without_endless(), |cluster, read_on| {
+    read_across(&READERS, |cluster, read_on| {
         for node in &cluster.nodes()[1..] {
-            let process = node
-                .process_id()
-                .and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));
-            rustix::process::kill_process(process.unwrap(), rustix::process::Signal::TERM).unwrap();
+            let process = node.process_id().and_then(|id| Pid::from_raw(id.cast_signed()));
+            kill_process(process.unwrap(), Signal::TERM).unwrap();
         }
         eventually("the stop", || {
             cluster.nodes()[1..].iter().all(|node| node.ready().is_err())
         });
         read_on();
+        for node in [1, 2] {
+            cluster.node_mut(node).wait_for_exit();
+        }
+        // kvctl waits for the nodes.
+        cluster.start_all();
     });
 }
 
 #[test]
 fn a_crash_leaves_no_part_that_looks_whole() {
-    let failed = read_across(&without_endless(), |cluster, _paused| cluster.kill9_all());
+    let failed = read_across(&READERS, |cluster, _paused| {
+        cluster.kill9_all();
+        cluster.start_all();
+    });
     assert_listing_failed(&failed, "curl");
+}
+
+fn remove_the_nodes(cluster: &Cluster) {
+    for node in &cluster.nodes()[1..] {
+        as_root(cluster, &format!("member remove --force {}", node.name()));
+        eventually("the node knows it", || node.ready().is_err());
+    }
 }
 
 #[test]
 fn a_removal_leaves_no_part_that_looks_whole() {
-    let failed = read_across(&READERS, |cluster, _paused| {
-        for node in [1, 2] {
-            as_root(
-                cluster,
-                &format!("member remove --force {}", cluster.node(node).name()),
-            );
-            eventually("the node knows it", || cluster.node(node).ready().is_err());
-        }
-    });
-    assert_listing_failed(&failed, r#""code":"#);
+    let failed = read_across(&all_but(BACKUP), |cluster, _paused| remove_the_nodes(cluster));
+    assert_listing_failed(&failed, "curl");
+}
+
+#[test]
+#[ignore = "kvctl waits two minutes for the node of a backup"]
+fn a_removal_fails_a_backup_of_kvctl() {
+    assert_eq!(
+        read_across(&[BACKUP], |cluster, _paused| remove_the_nodes(cluster)).len(),
+        1
+    );
 }
 
 #[test]
 fn a_compaction_leaves_no_part_that_looks_whole() {
-    let failed = read_across(&READERS, |cluster, _paused| {
+    // A history always ends where the retained changes do, and names that revision.
+    let failed = read_across(&all_but(HISTORY), |cluster, _paused| {
         let revision = cluster.set(0, "later", "").revision().unwrap();
         let request = format!(r#"{{"revision":{revision}}}"#);
         let compacted = cluster

@@ -122,6 +122,9 @@ fn a_client_that_does_not_answer_a_ping_loses_its_connection_although_its_socket
     for key in 0..12 {
         assert_eq!(cluster.set(0, &format!("k{key}"), &value).status, 200);
     }
+    // The client of the puts keeps one connection, and another one asks for the metric.
+    let has_two = || cluster.node(0).metric(r#"raftkv_connections{protocol="http"}"#) == Some(2.0);
+    eventually("two connections", has_two);
     block_on(async {
         let tcp = TcpStream::connect(("127.0.0.1", cluster.node(0).http_port())).await;
         let handshake = h2::client::Builder::new()
@@ -134,10 +137,8 @@ fn a_client_that_does_not_answer_a_ping_loses_its_connection_although_its_socket
         let (response, _body) = sender.send_request(request.unwrap(), true).unwrap();
         let response = response.await.unwrap();
         assert_eq!(response.status(), 200);
-        // The wait blocks the runtime, so the client hangs. The other connection asks for the metric.
-        eventually("the end of the connection", || {
-            cluster.node(0).metric(r#"raftkv_connections{protocol="http"}"#) == Some(1.0)
-        });
+        // The wait blocks the runtime, so the client hangs.
+        eventually("the end of the connection", has_two);
     });
 }
 

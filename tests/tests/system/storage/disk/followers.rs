@@ -46,8 +46,11 @@ fn assert_all_run(cluster: &Cluster) {
     }
 }
 
-/// The disks of the last two nodes are nearly full.
-fn assert_alarms_at_each_node(cluster: &Cluster) {
+#[test]
+fn each_member_lists_all_alarms_and_fails_its_probe_while_puts_are_refused() {
+    let Some((cluster, _disks)) = start(&[1, 2], RESERVE_MIB / 2) else {
+        return;
+    };
     let call = |node, path| post(&cluster.url(node, path), "{}").body;
     let alarm = |node| {
         let member = &call(node, "/v3/maintenance/status")["header"]["member_id"];
@@ -84,7 +87,6 @@ fn puts_are_refused_when_a_majority_has_no_room_and_deletes_bring_the_cluster_ba
         refusal.contains("no majority of the voters has room"),
         "{refusal}"
     );
-    assert_alarms_at_each_node(&cluster);
     assert!(keys >= 10 && disks.iter().all(|disk| free_mib(disk) >= RESERVE_MIB / 8));
     for number in 0..keys {
         wait_for("a delete", Deadline::seconds(PATIENCE_SECONDS), || {
