@@ -45,7 +45,8 @@ export default () => {
     await ui.follow('z/y/größe');
     await ui.lists('.value', ['z/y/größe']);
     await ui.isAccessible();
-    await ui.fitsPhone();
+    await ui.page.setViewportSize({ width: 390, height: 800 });
+    assert.ok(await ui.page.evaluate(() => document.body.scrollWidth <= innerWidth));
     await ui.type('Prefix or word', 'fill');
     await ui.click('Find anywhere in keys');
     await ui.follow('Next page');
