@@ -64,6 +64,8 @@ struct Directory {
     anchor: Anchor,
     /// The locked file, which the folders of a directory share.
     lock: Arc<File>,
+    /// The locked directory itself. Its lock stays when somebody deletes the file.
+    locked_root: Arc<File>,
     /// Did the last process that used the directory end without a graceful shutdown?
     was_cut_short: bool,
 }
@@ -83,11 +85,22 @@ impl RealDisk {
         };
         create_durably(path).map_err(failed("creating the data directory"))?;
         let anchor = Anchor::open(path).map_err(failed("opening the data directory"))?;
+        let locked_root = anchor.handle.try_clone();
+        let locked_root = locked_root.map_err(failed("opening the data directory"))?;
+        // Some file systems lock no directories. There, and against releases up to 0.5, only the file protects.
+        if matches!(locked_root.try_lock(), Err(TryLockError::WouldBlock)) {
+            let holder = fs::read_to_string(path.join(LOCK_FILE)).unwrap_or_default();
+            return Err(DataDirectoryError::Locked {
+                path: path.to_owned(),
+                process: holder.split_whitespace().next().unwrap_or_default().to_owned(),
+            });
+        }
         let (lock, was_cut_short) = lock(path)?;
         Ok(RealDisk {
             directory: Arc::new(Directory {
                 anchor,
                 lock: Arc::new(lock),
+                locked_root: Arc::new(locked_root),
                 was_cut_short,
             }),
         })
@@ -139,6 +152,7 @@ impl Folders for RealDisk {
             directory: Arc::new(Directory {
                 anchor: Anchor::open(&self.path_of(name)?)?,
                 lock: self.directory.lock.clone(),
+                locked_root: self.directory.locked_root.clone(),
                 was_cut_short: self.directory.was_cut_short,
             }),
         })
@@ -394,6 +408,19 @@ mod tests {
         assert!(RealDisk::open(&path).is_err(), "a clone holds it still");
         drop(disk);
         RealDisk::open(&path).unwrap();
+    }
+
+    #[test]
+    fn a_directory_stays_locked_without_its_lock_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, file) = (directory.path(), directory.path().join(LOCK_FILE));
+        let folder = RealDisk::open(path).unwrap().create_folder("inner").unwrap();
+        fs::remove_file(&file).unwrap();
+        let refused = RealDisk::open(path).unwrap_err();
+        assert!(matches!(refused, DataDirectoryError::Locked { .. }), "{refused}");
+        assert!(!file.exists(), "a refusal changes nothing");
+        drop(folder);
+        RealDisk::open(path).unwrap();
     }
 
     #[test]

@@ -44,13 +44,14 @@ enum Kind {
 /// The kind of an entry; `None`: it belongs to etcd, to the operator, or to the procedure that moves the others.
 fn kind_of(name: &str) -> Option<Kind> {
     let complete = name.strip_suffix(".new").unwrap_or(name);
+    let is_number = |text: &str| text.parse::<u64>().is_ok();
     match complete {
         "identity" | GIVEN_UP => Some(Kind::Identity),
         "origin" | "quarantine" | "repairs" => Some(Kind::LogOrMark),
         "store.current" => Some(Kind::State),
-        _ if complete.ends_with(".metadata") => Some(Kind::State),
+        _ if complete.strip_suffix(".metadata").is_some_and(is_number) => Some(Kind::State),
         _ if store_of(name).or(store_of_base(name)).is_some() => Some(Kind::State),
-        _ => (crate::log::owns(name) || name.ends_with(".unfinished")).then_some(Kind::LogOrMark),
+        _ => (crate::log::owns(name) || crate::log::is_unfinished(name)).then_some(Kind::LogOrMark),
     }
 }
 
@@ -63,7 +64,8 @@ pub fn base_directory(store: StoreNumber) -> String {
 /// The number of the store with this folder.
 #[must_use]
 pub fn store_of_base(name: &str) -> Option<StoreNumber> {
-    name.strip_prefix("base-")?.parse().ok().map(StoreNumber)
+    let store = StoreNumber(name.strip_prefix("base-")?.parse().ok()?);
+    (base_directory(store) == name).then_some(store)
 }
 
 /// Calls `act` for the node's entries of one kind.

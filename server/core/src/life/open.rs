@@ -127,7 +127,7 @@ pub(super) fn whole<D: Directory>(
             .transpose()?;
     }
     // A full disk must not prevent the start, because the node frees space.
-    let tidied = remove_leftovers(directory, &survey, |other| other != store).and_then(|()| {
+    let tidied = remove_leftovers(directory, &survey, store, |other| other != store).and_then(|()| {
         flushed
             .filter(|_| may_repair)
             .map_or(Ok(()), |flushed| renew_copy(directory, store, flushed))
@@ -184,7 +184,7 @@ pub(super) fn without_state<D: Directory>(
     (restored.log, log) = RestoredLog::of(recovered);
     planted!("log_dropped_by_the_repair" => let log = super::planted::drop_log(log, &mut restored));
     restored.quarantine = survey.quarantine.take();
-    remove_leftovers(directory, &survey, |other| other >= store)?;
+    remove_leftovers(directory, &survey, store, |other| other >= store)?;
     let (base, _) = state(directory, store)?;
     let (history, _) = History::open_or_repair(directory.disk().clone(), store, None)?;
     let log_base = restored.log.base.index;
@@ -286,10 +286,13 @@ pub(super) fn beside<D: Directory>(
 fn remove_leftovers<D: Directory>(
     directory: &D,
     survey: &Survey<D>,
+    store: StoreNumber,
     is_leftover: impl Fn(StoreNumber) -> bool,
 ) -> Result<(), Fault> {
-    remove_history_of(directory.disk(), &is_leftover)?;
-    let is_unused = |name: &&String| *name == SCRATCH || store_of_base(name).is_some_and(&is_leftover);
+    // Each receipt takes the next number. A much higher one is an operator's, such as the date of a copy.
+    let is_leftover = |other: StoreNumber| is_leftover(other) && other.0.saturating_sub(store.0) < 1_000;
+    remove_history_of(directory.disk(), is_leftover)?;
+    let is_unused = |name: &&String| *name == SCRATCH || store_of_base(name).is_some_and(is_leftover);
     let mut unused = survey.entries.iter().filter(is_unused);
     let removed = unused.try_for_each(|name| directory.remove_entry(name));
     removed.map_err(files::failed(directory, "removing an old state from"))

@@ -350,3 +350,68 @@ fn a_rejoin_keeps_two_folders_of_former_files_and_those_of_the_operator() {
     assert_eq!(released.collect::<Vec<_>>(), ["damaged.10", "damaged.11"]);
     assert!(place.path().join("damaged.1").exists());
 }
+
+#[test]
+fn a_start_removes_no_file_of_an_operator() {
+    let member = Member::create(1);
+    member.write_through(ENTRIES).flush();
+    let mut before = image(member.path());
+    let foreign = [
+        ".backup1a2b3c.unfinished",
+        "spare-parts.unfinished",
+        "2.spare",
+        "20240229.metadata",
+        "notes.metadata",
+        "base-2/notes",
+        "base-20240229/notes",
+        "base-0001/notes",
+    ];
+    let own = [
+        "spare-0000000000000009.unfinished",
+        "history.unfinished",
+        "base-0002/current",
+    ];
+    for name in foreign.iter().chain(&own) {
+        before.insert(name.into(), b"text".to_vec());
+    }
+    let place = copy(&before);
+    assert_has_all_entries(&open(place.path(), Purpose::RepairOrRejoin).unwrap(), "it starts");
+    let exists = |name: &&str| place.path().join(name).exists();
+    assert_eq!(
+        Vec::from_iter(foreign.into_iter().chain(own).filter(exists)),
+        foreign
+    );
+}
+
+#[test]
+fn a_start_refuses_what_the_engine_would_delete() {
+    let member = Member::create(1);
+    member.write_through(ENTRIES).flush();
+    let (before, elsewhere) = (image(member.path()), tempfile::tempdir().unwrap());
+    for (name, is_link) in [
+        ("values", true),
+        ("v999", true),
+        ("v1.old", false),
+        (".tmp-notes", false),
+    ] {
+        let place = copy(&before);
+        let path = place.path().join("base-0001").join(name);
+        if path.is_dir() {
+            fs::rename(&path, elsewhere.path().join(name)).unwrap();
+        }
+        match is_link {
+            true => std::os::unix::fs::symlink(elsewhere.path().join(name), &path).unwrap(),
+            false => fs::write(&path, "text").unwrap(),
+        }
+        let fault = open(place.path(), Purpose::RepairOrRejoin)
+            .map(drop)
+            .expect_err(name);
+        let message = fault.to_string();
+        assert!(
+            !fault.is_damage() && message.contains(path.to_str().unwrap()),
+            "{message}"
+        );
+        assert_eq!(message.contains("bind mount"), is_link, "{message}");
+        assert!(path.symlink_metadata().is_ok(), "{name} is gone");
+    }
+}

@@ -46,7 +46,7 @@ pub use damage::LogDamage;
 pub use discard::discard;
 pub use error::LogError;
 pub use names::is_segment;
-pub(crate) use names::owns;
+pub(crate) use names::{is_unfinished, owns};
 pub(crate) use readable::ReadableLog;
 pub use reader::LogReader;
 #[doc(hidden)]

@@ -16,6 +16,9 @@ const SEGMENT: &str = ".raftlog";
 const SPARE: &str = ".spare";
 const UNFINISHED: &str = ".unfinished";
 
+/// The unfinished files of the store, which the log removes with its own ones.
+const UNFINISHED_OF_THE_STORE: [&str; 2] = ["store.current.unfinished", "history.unfinished"];
+
 pub(super) fn segment(number: u64) -> String {
     format!("{number:016}{SEGMENT}")
 }
@@ -39,9 +42,16 @@ pub(super) fn kind(name: &str) -> Option<FileKind> {
         return Some(FileKind::Segment(number));
     }
     if let Some(number) = number(SPARE) {
-        return Some(FileKind::Spare(number));
+        return (name == spare(number)).then_some(FileKind::Spare(number));
     }
-    name.ends_with(UNFINISHED).then_some(FileKind::Unfinished)
+    is_unfinished(name).then_some(FileKind::Unfinished)
+}
+
+/// Is this the name of an unfinished file of a node? A start removes those, so a similar name must not pass.
+pub(crate) fn is_unfinished(name: &str) -> bool {
+    let number = || name.strip_suffix(UNFINISHED)?.split_once('-')?.1.parse().ok();
+    let is_of_the_log = |number| name == unfinished_segment(number) || name == unfinished_spare(number);
+    UNFINISHED_OF_THE_STORE.contains(&name) || number().is_some_and(is_of_the_log)
 }
 
 /// Is this the name of a segment? If so, its directory contains a log.

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::{fs, io};
 
 use lsm_tree::{Checksum, Table};
 
@@ -14,7 +15,7 @@ use super::value_folder::RealFolder;
 use super::verifying::verify_at_a_start;
 use super::version::Version;
 use super::view::{Held, LsmView};
-use crate::store::error::StoreError;
+use crate::store::error::{StoreError, io_error};
 
 /// Content of the directory of an LSM store.
 pub(in crate::store) enum Found<T> {
@@ -31,7 +32,9 @@ impl LsmBase {
         directory: &Path,
         read: impl FnOnce(&LsmView) -> Result<T, StoreError>,
     ) -> Result<Found<T>, StoreError> {
-        let Some(version) = list::version_on_disk(directory)? else {
+        let version = list::version_on_disk(directory)?;
+        refuse_foreign_entries(directory, version)?;
+        let Some(version) = version else {
             if list::has_data(directory)? {
                 return Ok(Found::Unlisted);
             }
@@ -60,6 +63,40 @@ impl LsmBase {
         held.check_value_files_briefly()?;
         read(&LsmView::new(Arc::new(held))).map(Found::Store)
     }
+}
+
+/// Refuses an entry that the opening would delete, and that the engine has not made (R95). The opening deletes all that
+/// begins with `v` or `.tmp`, except for directories and the list of `version`. It follows no link.
+fn refuse_foreign_entries(directory: &Path, version: Option<u64>) -> Result<(), StoreError> {
+    let failed = |error| io_error("listing", &directory.display().to_string())(error);
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries.map_err(failed)?,
+    };
+    for entry in entries {
+        let entry = entry.map_err(failed)?;
+        let (name, kind) = (entry.file_name(), entry.file_type().map_err(failed)?);
+        let name = name.to_string_lossy();
+        let may_go = if let Some(number) = name.strip_prefix('v') {
+            let number = number.parse::<u64>().ok();
+            number.is_some_and(|number| kind.is_file() || Some(number) == version)
+        } else if let Some(random) = name.strip_prefix(".tmp") {
+            kind.is_file() && random.len() <= 6 && random.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        } else {
+            continue;
+        };
+        if !may_go && !kind.is_dir() {
+            let path = entry.path().display().to_string();
+            let file = match kind.is_symlink() {
+                true => format!(
+                    "the link {path} (if it leads to files of this node, put these or a bind mount in its place)"
+                ),
+                false => path,
+            };
+            return Err(StoreError::UnexpectedFile { file });
+        }
+    }
+    Ok(())
 }
 
 fn open_table(directory: &Path, named: &Named, shared: &tables::Shared) -> Result<Table, StoreError> {
