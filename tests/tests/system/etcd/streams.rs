@@ -51,7 +51,7 @@ impl Peer {
         let head = peer.head(101);
         assert!(head.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="), "{head}");
         assert_eq!(
-            head.contains("protocol: Bearer\r"),
+            head.contains("Protocol: Bearer\r"),
             fields.contains("Protocol: Bearer")
         );
         peer

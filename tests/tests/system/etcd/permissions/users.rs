@@ -439,5 +439,5 @@ fn a_refused_call_of_the_gateway_leaves_its_connection_open() {
         .skip(1)
         .map(|answer| &answer[..3])
         .collect();
-    assert_eq!(statuses, ["401", "501", "401"]);
+    assert_eq!(statuses, ["401", "404", "401"]);
 }
