@@ -83,6 +83,7 @@ pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | OWN_PASSWORD
     | RATE_LIMITS
     | crate::internal::NODE_MESSAGES
+    | crate::internal::STATEMENTS
     | crate::internal::HOLDINGS
     | FAIR_SHARES;
 

@@ -5,10 +5,12 @@ mod holdings;
 mod message;
 mod reason;
 mod released_forms;
+mod statement;
 
 pub use holdings::{HOLDINGS, Holding, Holdings, HoldingsQuestion};
 pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore};
 pub use reason::Reason;
+pub use statement::{Account, Condition, Occasion, Residence, STATEMENTS, Statement, StopCause};
 
 /// Name of the role that permits backups and archiving. It is stored like any other role.
 pub const BACKUP_ROLE: &str = "raftkv:backup";

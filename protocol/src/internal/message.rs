@@ -5,6 +5,7 @@
 //! NodeMessage    group 0, byte 4, the message as its type derives it
 //! ```
 
+use super::{STATEMENTS, Statement};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
@@ -100,6 +101,15 @@ pub enum NodeMessage {
         /// Its log time, in microseconds.
         log_time_us: u64,
     },
+    /// An announcement, an introduction or a join request, with the sender's account of its files.
+    Statement(Box<Statement>),
+    /// Answer to the announcement of a process that has missed a committed move of its member.
+    Outdated {
+        /// The incarnation in that announcement.
+        incarnation: u64,
+        /// The address to which the member has moved.
+        address: Address,
+    },
 }
 
 /// One round of renewals.
@@ -139,6 +149,10 @@ impl Message {
         };
         match self {
             Message::Peer(message) => encode_known(message),
+            Message::Node(NodeMessage::Statement(_)) if features & STATEMENTS == 0 => {
+                self.clone().without_account().encode(out, features);
+            }
+            Message::Node(NodeMessage::Outdated { .. }) if features & STATEMENTS == 0 => {}
             Message::Node(message) if features & NODE_MESSAGES == 0 => {
                 if let Some(released) = message.to_released() {
                     encode_known(&released);

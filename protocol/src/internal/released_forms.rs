@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `Rejoin`, `Backlog` | a variant of [`VersionMessage`] |
 //! | `Restored` | an introduction: `heard` is the origin and then the waiting peers, and `formed.members` is empty until the node has begun |
+//! | `Statement` | that of its occasion |
 //! | all others | none |
 
 use super::{Message, NodeMessage, Restore};
@@ -26,7 +27,12 @@ impl NodeMessage {
             | NodeMessage::Promises(_)
             | NodeMessage::PromisesNoted { .. }
             | NodeMessage::AskLogTime { .. }
-            | NodeMessage::LogTime { .. } => None,
+            | NodeMessage::LogTime { .. }
+            | NodeMessage::Outdated { .. } => None,
+            NodeMessage::Statement(statement) => match statement.occasion.into() {
+                Message::Peer(message) => Some(message),
+                Message::Node(message) => message.to_released(),
+            },
             NodeMessage::Restored {
                 introduction,
                 restore,

@@ -139,6 +139,7 @@ impl BegunAnew {
             cluster: self.membership.cluster,
             last: self.base.index.next(),
             backup,
+            revision: Some(self.revision),
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::log::Log;
 use crate::membership::Configurations;
 use crate::outbox::Outbox;
 use crate::patience::Patience;
-use crate::simulation::{mark, planted};
+use crate::simulation::{mark, mutant, planted};
 use crate::{
     Config, Configuration, Entry, EntryId, Envelope, Fetch, FetchPurpose, HardState, Index, Install, Message,
     NodeId, ReadId, ReadOutcome, Restored, Term, Time, Transition, Write, WriteNumber,
@@ -56,6 +56,8 @@ pub(crate) struct Shared {
     pub(crate) is_starting: bool,
     /// Whether a leader has shown that this node has lost acknowledged entries (R99).
     pub(crate) is_behind: bool,
+    /// Whether it halts like that because a leader lacks a committed entry, or has a rival in its term.
+    pub(crate) has_other_history: bool,
     /// Time of the last message of a leader, for status.
     pub(crate) leader_contact: Option<Time>,
     next_read_id: u64,
@@ -104,6 +106,7 @@ impl Shared {
             timer_started: Time(0),
             is_starting: true,
             is_behind: false,
+            has_other_history: false,
             leader_contact: None,
             next_read_id,
             promised_until: Time(0),
@@ -227,6 +230,25 @@ impl Shared {
         );
         self.log.truncate(from);
         self.configurations.truncate(from);
+    }
+
+    /// Halts the node if this entry of a present leader contradicts a committed one (R19). Returns whether it has halted.
+    pub(crate) fn halt_if_contradicted(&mut self, theirs: EntryId) -> bool {
+        let base = self.log.base();
+        let contradicts = match theirs.index < base.index {
+            // Terms do not fall along a log.
+            true => theirs.term > base.term && !mutant("other_history_below_the_base_accepted"),
+            false => theirs.index <= self.commit && !self.log.holds(theirs),
+        };
+        if contradicts {
+            self.halt();
+        }
+        contradicts
+    }
+
+    /// Stops all part in consensus, because some node has lost durable data and each further step would spread that.
+    pub(crate) fn halt(&mut self) {
+        (self.is_behind, self.has_other_history) = (true, true);
     }
 
     /// Replaces state, log and configurations by a snapshot up to `last` (R50, R51). Term and vote remain, so

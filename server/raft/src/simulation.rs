@@ -52,6 +52,10 @@ pub const HAS_HOOKS: bool =
 #[cfg(feature = "simulation")]
 pub const MUTANTS: &[(&str, &str)] = &[
     (
+        "other_history_below_the_base_accepted",
+        "a follower that has cut its log follows a leader that lacks its committed entries (R19)",
+    ),
+    (
         "commit_beyond_the_log_ignored",
         "a node keeps voting after a leader has shown that it has lost acknowledged entries (R99)",
     ),

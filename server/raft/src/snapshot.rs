@@ -135,9 +135,6 @@ impl Raft {
     /// Decides whether a part of a snapshot, or its announcement, is needed. Call it for every part before
     /// storing it. A part from the current term's leader counts as a message from it (R6). Every role accepts
     /// it (R54), and becomes a follower.
-    ///
-    /// # Panics
-    /// When it proves a second leader in one term, or another entry in place of a committed one (R19).
     pub fn snapshot_part(&mut self, now: Time, offer: SnapshotOffer) -> SnapshotVerdict {
         let is_garbage = offer.from == self.shared.id
             || offer.term > MAX_TERM
@@ -160,10 +157,15 @@ impl Raft {
             Ordering::Equal => self.recognise_leader(now, offer.from),
             Ordering::Greater => self.follow(now, offer.term, Some(offer.from), StepDown::HigherTerm),
         }
+        if self.leave_if_halted(now) {
+            return SnapshotVerdict::Refused;
+        }
         let Role::Follower(follower) = &mut self.role else {
             unreachable!("a node that recognises a leader follows it")
         };
-        follower.snapshot_part(&mut self.shared, now, offer)
+        let verdict = follower.snapshot_part(&mut self.shared, now, offer);
+        self.leave_if_halted(now);
+        verdict
     }
 
     /// Installs a complete snapshot that the caller has verified; `configuration` is the one as of its last
@@ -173,9 +175,6 @@ impl Raft {
     ///
     /// A log that holds the snapshot's last entry is kept: its entries up to there are the leader's, and
     /// applying them leads to the same state. (Thesis 5.1 drops these entries instead.)
-    ///
-    /// # Panics
-    /// When it proves a second leader in one term, or another entry in place of a committed one (R19).
     pub fn install(
         &mut self,
         now: Time,

@@ -27,9 +27,8 @@ pub(crate) fn answer_to_former_leader(session: ReplicationSession) -> Message {
 impl Raft {
     /// Handles a message.
     ///
-    /// # Panics
-    /// When the message proves that some node has lost durable data: it conflicts with a committed entry, or
-    /// shows a second leader in one term (R19). No other message can cause a panic.
+    /// A message can prove that some node has lost durable data: it conflicts with a committed entry, or shows a second
+    /// leader in one term (R19). This node then ignores all messages, and never campaigns. No message causes a panic.
     pub fn step(&mut self, now: Time, envelope: Envelope) {
         if envelope.to != self.shared.id || envelope.from == self.shared.id || envelope.term > MAX_TERM {
             mark("message for another node or garbage dropped");
@@ -38,11 +37,16 @@ impl Raft {
         if !self.shared.is_behind && self.admits(now, &envelope) {
             let next = self.dispatch(now, envelope.from, envelope.message);
             self.enter(now, next);
-            if self.shared.is_behind {
-                // This drops the acknowledgement and the reads that wait.
-                self.follow(now, self.shared.term(), None, StepDown::HigherTerm);
-            }
+            self.leave_if_halted(now);
         }
+    }
+
+    /// Drops the acknowledgement and the reads that wait, if the node has just halted. Returns whether it has.
+    pub(crate) fn leave_if_halted(&mut self, now: Time) -> bool {
+        if self.shared.is_behind {
+            self.follow(now, self.shared.term(), None, StepDown::HigherTerm);
+        }
+        self.shared.is_behind
     }
 
     /// Returns whether a leader has shown that this node has lost entries that it had acknowledged (R99). The node
@@ -50,7 +54,39 @@ impl Raft {
     #[doc(hidden)]
     #[must_use]
     pub fn is_behind(&self) -> bool {
-        self.shared.is_behind
+        self.shared.is_behind && !self.shared.has_other_history
+    }
+
+    /// Returns whether the node has halted because a leader lacks one of its committed entries, or a term has two
+    /// leaders (R19). It may have the only copy of acknowledged writes, so the caller must keep its files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_other_history(&self) -> bool {
+        self.shared.has_other_history
+    }
+
+    /// The first entry that this node has appended as the present leader.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn term_start(&self) -> Option<crate::EntryId> {
+        let Role::Leader(leader) = &self.role else {
+            return None;
+        };
+        let (term, index) = (self.shared.term(), leader.noop);
+        Some(crate::EntryId { term, index })
+    }
+
+    /// Compares the committed entries with the [`Raft::term_start`] of another node. A snapshot would replace them
+    /// without showing a conflict.
+    #[doc(hidden)]
+    pub fn check_term_start(&mut self, now: Time, theirs: crate::EntryId) {
+        // Only a leader that is not older than the own term must have all that this node knows to be committed.
+        if !self.shared.is_behind
+            && theirs.term >= self.shared.term()
+            && self.shared.halt_if_contradicted(theirs)
+        {
+            self.leave_if_halted(now);
+        }
     }
 
     /// Compares the terms, and follows a higher one. Returns whether the message has to be handled further.
@@ -219,7 +255,7 @@ impl Raft {
         if !matches!(message, Message::ReadIndexReply { .. }) {
             self.recognise_leader(now, from);
         }
-        let Role::Follower(follower) = &mut self.role else {
+        let (Role::Follower(follower), false) = (&mut self.role, self.shared.is_behind) else {
             return;
         };
         match message {
@@ -264,11 +300,7 @@ impl Raft {
             Role::PreCandidate(_) | Role::Candidate(_) => {
                 self.follow(now, self.shared.term(), Some(from), StepDown::HigherTerm);
             }
-            Role::Leader(_) => panic!(
-                "second leader in term {}: {from} beside this node {}; keep this node's data directory",
-                self.shared.term(),
-                self.shared.id
-            ),
+            Role::Leader(_) => self.shared.halt(),
         }
     }
 

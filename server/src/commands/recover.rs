@@ -91,7 +91,8 @@ fn print(report: &Report) {
         report.revision, report.replayed
     ));
     tell(format_args!(
-        "Recover no other node. Start the others with empty data directories, and all nodes with the same --peers. \
+        "Recover no other node. Move the data directories of the others away and keep them, because one may have later \
+         writes. Start all nodes with the same --peers. \
          They form one cluster when all of them run; without --peers this node serves alone at once."
     ));
     for line in &report.losses {
@@ -196,6 +197,7 @@ fn run_steps(
     }
     let begun = begin_anew(&config, disk, &name, mark)?;
     origin::store(disk, begun.origin(None))?;
+    crate::data_directory::stop::remove(disk)?;
     recovery_mark::remove(disk)?;
     Ok(Report {
         name,

@@ -68,7 +68,9 @@ async fn serve_candidate(
             Standing::Client => return Err(io::ErrorKind::PermissionDenied.into()),
         }
         while let Some(frame) = incoming.next_frame()? {
-            if let Message::Peer(message) = Message::decode(frame).map_err(handshake::invalid)?
+            if let Message::Peer(message) = Message::decode(frame)
+                .map_err(handshake::invalid)?
+                .without_account()
                 && tls.known().is_open_to_candidates(&subject, &message)
             {
                 shared.local_events.push(Input::Peer(message));
@@ -118,6 +120,7 @@ fn speaker(message: &Message) -> Option<(NodeId, &Address)> {
         Message::Node(NodeMessage::Restored { introduction, .. }) => {
             return Some((introduction.identity, &introduction.address));
         }
+        Message::Node(NodeMessage::Statement(statement)) => return Some(statement.occasion.speaker()),
         Message::Node(_) => return None,
     };
     match message {

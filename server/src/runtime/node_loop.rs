@@ -34,6 +34,7 @@ use super::pending::{Origin, Waiting};
 use super::reply_batch::ReplyBatch;
 use super::slow_log::SlowLog;
 use super::watch_registry::WatchRegistry;
+use crate::data_directory::{quarantine, stop};
 use crate::error::ServerError;
 use crate::internal::{Handled, Input, Output, Replica};
 use crate::jobs::Part;
@@ -339,7 +340,8 @@ impl NodeLoop {
                 );
             }
             Output::LogEvent(log_event) => self.log_event(&log_event),
-            Output::Quarantine(quarantine) => self.log.quarantine(*quarantine)?,
+            Output::Quarantine(verdict) => self.log.record(move |disk| quarantine::store(disk, &verdict))?,
+            Output::RecordStop(verdict) => self.log.record(move |disk| stop::store(disk, &verdict))?,
             Output::SendNode { to, message } => self.peers.send(&to, Message::Node(message)),
             Output::Probe { member, address } => self.probes.start(self.context.clone(), member, address),
             Output::LogWarning(line) => tracing::warn!("{line}"),

@@ -104,6 +104,9 @@ async fn serve(mut setup: NodeSetup) -> Result<(), ServerError> {
     let outcome = node_loop.run(shutdown_timeout).await;
     if outcome.is_ok() {
         disk.note_graceful_stop();
+        if let Err(error) = disk.advance_file_times() {
+            tracing::warn!(%error, "failed to advance the times of the files; copy this directory only with `rsync --checksum`");
+        }
     }
     // The threads use the data directory until they have stopped.
     periodic.into_iter().for_each(Periodic::stop);

@@ -8,7 +8,7 @@
 //! with an empty disk, or a second cluster at a member's address learns of its situation. A connection to a
 //! node with this node's own identity carries only those from which a copy and its original learn of each other.
 
-use raftkv_protocol::internal::{Message, NodeMessage};
+use raftkv_protocol::internal::{Message, NodeMessage, Occasion};
 use raftkv_protocol::{MembershipMessage, NodeId, PeerMessage, RejoinMessage};
 use thiserror::Error;
 
@@ -61,6 +61,9 @@ impl Arrival {
                 Message::Peer(PeerMessage::Membership(MembershipMessage::Present(_))) => true,
                 Message::Peer(PeerMessage::Membership(MembershipMessage::MembershipStatus(reply))) => {
                     reply.to == self.reached
+                }
+                Message::Node(NodeMessage::Statement(statement)) => {
+                    matches!(statement.occasion, Occasion::Announces(_))
                 }
                 Message::Node(NodeMessage::Original { .. } | NodeMessage::Copy(_)) => true,
                 _ => false,

@@ -10,14 +10,13 @@ use raftkv_protocol::{ClusterId, NodeId};
 use raftkv_raft::{Entry, Fetch, HardState, Index, Install, Write};
 
 use super::panic_guard::PanicGuard;
-use crate::data_directory::quarantine;
-use crate::disk::RealDisk;
+
+use crate::disk::{RealDisk, SmallFileError};
 use crate::error::ServerError;
 use crate::internal::Input;
 use crate::jobs;
 use crate::log::{Log, LogConfig, LogOwner, LogReader, LogReport, LogThread};
 use crate::queues::{EventQueue, LoopEvent};
-use crate::replica::Quarantine;
 
 /// Settings that the threads need from the start.
 #[derive(Clone, Debug)]
@@ -116,18 +115,21 @@ impl LogWorkers {
         }
     }
 
-    /// Durably stores the quarantine of this node, on a thread of its own because it happens only once.
-    pub(crate) fn quarantine(&self, quarantine: Quarantine) -> Result<(), ServerError> {
+    /// Durably stores a verdict about this node, on a thread of its own because it happens only once.
+    pub(crate) fn record(
+        &self,
+        store: impl FnOnce(&RealDisk) -> Result<(), SmallFileError> + Send + 'static,
+    ) -> Result<(), ServerError> {
         let LogSetup {
             disk, event_queue, ..
         } = self.setup.clone();
         let keep = move || {
-            let _guard = PanicGuard::new("quarantine", event_queue.clone());
-            if let Err(error) = quarantine::store(&disk, &quarantine) {
+            let _guard = PanicGuard::new("verdict", event_queue.clone());
+            if let Err(error) = store(&disk) {
                 event_queue.send(LoopEvent::QuarantineFailed(error));
             }
         };
-        let thread = std::thread::Builder::new().name("quarantine".into()).spawn(keep);
+        let thread = std::thread::Builder::new().name("verdict".into()).spawn(keep);
         thread.map(drop).map_err(ServerError::Threads)
     }
 

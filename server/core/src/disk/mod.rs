@@ -10,6 +10,7 @@ mod anchor;
 // crates once more.
 #[doc(hidden)]
 pub mod crash;
+mod file_times;
 #[doc(hidden)]
 pub mod hang;
 mod real;

@@ -1,6 +1,6 @@
 //! The table that selects the next step of a start. It reads no file.
 
-use raftkv_protocol::ClusterId;
+use raftkv_protocol::{ClusterId, NodeId};
 
 use super::Purpose;
 use crate::internal::Restart;
@@ -38,6 +38,8 @@ pub(super) enum Identity {
     Missing,
     Intact,
     Damaged,
+    /// The file is damaged, but an intact log names its owner, who has the name of this node.
+    InTheLog(NodeId),
     /// The node has learned that it has less than it has promised.
     GivenUp,
 }
@@ -74,6 +76,7 @@ pub(super) enum Step {
     /// The node runs with a new identity beside its files, and asks for its place.
     Wait,
     NewIdentity,
+    RestoreIdentity(NodeId),
     GiveUpIdentity,
     CutLog,
     GiveUpHistory,
@@ -98,7 +101,9 @@ pub(super) fn decide(facts: &Facts, purpose: Purpose, left: Option<Restart>) -> 
     let has_identity = facts.identity == Identity::Intact;
     match left {
         // Evidence is recorded first, because nothing may show it again.
-        Some(Restart::Behind) if has_identity => return Step::GiveUpIdentity,
+        Some(Restart::Behind) if has_identity || matches!(facts.identity, Identity::InTheLog(_)) => {
+            return Step::GiveUpIdentity;
+        }
         _ if facts.is_blocked => return Step::Refuse,
         Some(Restart::Admitted(cluster)) => {
             // A node that was behind may have applied entries that were never committed.
@@ -116,6 +121,7 @@ pub(super) fn decide(facts: &Facts, purpose: Purpose, left: Option<Restart>) -> 
         (Identity::Missing, Log::Missing, State::Intact) => Some(Step::NewIdentity),
         (Identity::Intact, Log::Missing | Log::Intact, State::Intact) => Some(Step::Open),
         _ if !may_repair => None,
+        (Identity::InTheLog(owner), ..) => Some(Step::RestoreIdentity(owner)),
         (Identity::Intact, Log::Cuttable, State::Intact | State::DamagedHistory) => Some(Step::CutLog),
         (Identity::Intact, Log::Intact, State::DamagedHistory) => Some(Step::GiveUpHistory),
         (Identity::Intact, Log::Intact, State::Replaceable) => Some(Step::OpenWithoutState),
@@ -155,7 +161,13 @@ mod tests {
             Some(U::Restore),
         ];
         vary(&mut all, &unfinished, |facts, value| facts.unfinished = value);
-        let identities = [I::Missing, I::Intact, I::Damaged, I::GivenUp];
+        let identities = [
+            I::Missing,
+            I::Intact,
+            I::Damaged,
+            I::InTheLog(NodeId(1)),
+            I::GivenUp,
+        ];
         vary(&mut all, &identities, |facts, value| facts.identity = value);
         let logs = [L::Missing, L::Intact, L::Cuttable, L::Damaged];
         vary(&mut all, &logs, |facts, value| facts.log = value);
@@ -202,7 +214,9 @@ mod tests {
         };
         match step {
             Step::Refuse | Step::Open | Step::OpenWithoutState | Step::Wait => Vec::new(),
-            Step::NewIdentity => vec![with(&|facts| facts.identity = Identity::Intact)],
+            Step::NewIdentity | Step::RestoreIdentity(_) => {
+                vec![with(&|facts| facts.identity = Identity::Intact)]
+            }
             Step::GiveUpIdentity => vec![with(&|facts| facts.identity = Identity::GivenUp)],
             Step::CutLog => [Log::Intact, Log::Damaged]
                 .map(|log| with(&|facts| facts.log = log))
@@ -252,6 +266,7 @@ mod tests {
                 Step::BeginEmptying => left == Some(Restart::Superseded) && facts.is_unused_restore,
                 Step::FinishEmptying => facts.unfinished == Some(Unfinished::Emptying),
                 Step::NewIdentity => facts.log == Log::Missing && facts.identity != Identity::GivenUp,
+                Step::RestoreIdentity(owner) => facts.identity == Identity::InTheLog(owner),
                 // The state has what these delete.
                 Step::CutLog => is_whole && has_state && facts.log == Log::Cuttable,
                 Step::GiveUpHistory => is_whole && has_state && facts.log == Log::Intact,

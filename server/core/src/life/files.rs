@@ -9,13 +9,15 @@
 
 use std::io;
 
-use raftkv_protocol::{Member, NodeName};
+use raftkv_protocol::{ClusterVersion, Member, NodeId, NodeName};
 use raftkv_raft::simulation::planted;
 
-use super::survey::members_in;
+use super::survey::{last_configuration, members_in};
 use super::{Directory, Fault};
+use crate::data_directory::identity;
 use crate::disk::{DataDirectoryError, Disk, DiskFile, Folders};
 use crate::identity_file;
+use crate::membership::cluster_version_in;
 use crate::replica::{DamagedFiles, DataLoss};
 use crate::store::StoreNumber;
 use crate::store::history::store_of;
@@ -47,7 +49,7 @@ fn kind_of(name: &str) -> Option<Kind> {
     let is_number = |text: &str| text.parse::<u64>().is_ok();
     match complete {
         "identity" | GIVEN_UP => Some(Kind::Identity),
-        "origin" | "quarantine" | "repairs" => Some(Kind::LogOrMark),
+        "origin" | "quarantine" | "repairs" | "stopped" => Some(Kind::LogOrMark),
         "store.current" => Some(Kind::State),
         _ if complete.strip_suffix(".metadata").is_some_and(is_number) => Some(Kind::State),
         _ if store_of(name).or(store_of_base(name)).is_some() => Some(Kind::State),
@@ -113,6 +115,19 @@ pub fn remove_files<D: Directory>(directory: &D) -> Result<(), Fault> {
     let removed = kinds.into_iter().try_for_each(remove);
     let synced = removed.and_then(|()| directory.disk().sync_directory());
     synced.map_err(failed(directory, "removing the files in"))
+}
+
+/// Writes the file `identity` again, with the cluster version that keeps older builds out.
+pub(super) fn restore_identity<D: Directory>(
+    directory: &D,
+    name: &NodeName,
+    owner: NodeId,
+) -> Result<(), Fault> {
+    let disk = directory.disk();
+    let version =
+        last_configuration(disk, None).map_or(ClusterVersion::V1, |payload| cluster_version_in(&payload));
+    identity::replace(disk, name, owner)?;
+    identity_file::raise_version(disk, version).map_err(failed(directory, "raising the version of"))
 }
 
 /// Makes the directory unusable for its identity.

@@ -144,6 +144,15 @@ pub fn start<D: Directory>(
                 Err(fault) => return Err(fault),
             },
             Step::NewIdentity => identity::replace(disk, &settings.name, fresh)?,
+            Step::RestoreIdentity(owner) if !tried.has_restored_identity => {
+                tracing::warn!(
+                    "{}; the intact log has the same facts, so the file is made again",
+                    survey.refusal().cause()
+                );
+                files::restore_identity(directory, &settings.name, owner)?;
+                tried.has_restored_identity = true;
+            }
+            Step::RestoreIdentity(_) => return Err(survey.refusal()),
             Step::GiveUpIdentity => files::give_up_identity(directory)?,
             Step::CutLog => {
                 let flushed = survey.flushed.as_ref().expect("the cut depends on it");

@@ -6,7 +6,7 @@ use raftkv_raft::simulation::{mark, planted};
 
 use super::decide::{Step, decide};
 use super::files::{self, SCRATCH, store_of_base};
-use super::survey::{Survey, Tried, members_in, state_in};
+use super::survey::{Survey, Tried, members_in, remains_in, state_in};
 use super::{Directory, Fault, Purpose, Settings};
 use crate::disk::Folders;
 use crate::internal::{Found, Restart};
@@ -153,7 +153,7 @@ pub(super) fn whole<D: Directory>(
         (found.loss, former_members) = (Some(loss), members);
     }
     found.origin = survey.origin.filter(|_| restored.is_some());
-    found.damage = survey.record;
+    (found.stop, found.damage) = (survey.stop, survey.record);
     Ok(Opened {
         directory: directory.clone(),
         identity: survey.identity,
@@ -196,7 +196,7 @@ pub(super) fn without_state<D: Directory>(
         },
     });
     let damage = Some(survey.refusal());
-    (found.origin, found.damage) = (survey.origin, survey.record);
+    (found.origin, found.stop, found.damage) = (survey.origin, survey.stop, survey.record);
     Ok(Opened {
         directory: directory.clone(),
         identity: survey.identity,
@@ -254,6 +254,9 @@ pub(super) fn beside<D: Directory>(
     let former_members = members_in(disk, survey.flushed.as_ref());
     let mut loss = files::loss(cause, DamagedFiles::InPlace, &former_members, &settings.name);
     loss.was_removed = left == Some(Restart::Removed);
+    if !matches!(left, Some(Restart::Removed | Restart::SecondCluster)) {
+        loss.remains = remains_in(disk, survey.flushed.as_ref());
+    }
     let recheck = can_pass.then(|| Recheck {
         directory: directory.clone(),
         subject: Subject::Files(Settings {

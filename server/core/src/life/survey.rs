@@ -1,5 +1,6 @@
 //! Reads a data directory, and changes nothing. It does not read all tables, so its time depends only on the log.
 
+use bytes::Bytes;
 use raftkv_protocol::{ClusterId, Member, NodeId};
 use raftkv_raft::Index;
 
@@ -8,8 +9,9 @@ use super::files::{self, GIVEN_UP, MOVING, base_directory, store_of_base};
 use super::recovery_mark::{self, Stage};
 use super::{Directory, Fault, Purpose, Settings};
 use crate::data_directory::identity::{self, IdentityError};
-use crate::data_directory::{damage_record, origin, quarantine};
+use crate::data_directory::{damage_record, origin, quarantine, stop};
 use crate::disk::Disk;
+use crate::internal::{Remains, Stop};
 use crate::log::{Log, LogError, ReadableLog, SurveyedLog, is_segment};
 use crate::membership::Membership;
 use crate::replica::{DamageRecord, Origin, Quarantine, Restored, RestoredLog};
@@ -25,6 +27,7 @@ type Surveyed = (StoreNumber, Option<FlushMetadata>);
 pub(super) struct Tried {
     pub(super) has_cut_log: bool,
     pub(super) has_given_up_history: bool,
+    pub(super) has_restored_identity: bool,
     pub(super) has_opened: bool,
     /// Damage that only the opening of the state has shown.
     pub(super) state: Option<Fault>,
@@ -40,6 +43,7 @@ pub(super) struct Survey<D: Directory> {
     pub(super) identity: NodeId,
     pub(super) origin: Option<Origin>,
     pub(super) quarantine: Option<Quarantine>,
+    pub(super) stop: Option<Stop>,
     pub(super) record: DamageRecord,
     pub(super) log: Option<SurveyedLog<D::Disk>>,
     pub(super) store: StoreNumber,
@@ -73,6 +77,7 @@ impl<D: Directory> Survey<D> {
             identity: NodeId(0),
             origin: None,
             quarantine: None,
+            stop: None,
             record: DamageRecord::default(),
             log: None,
             store: StoreNumber::FIRST,
@@ -145,7 +150,7 @@ impl<D: Directory> Survey<D> {
 
     fn read_identity(&mut self, disk: &D::Disk, settings: &Settings) -> Result<(), Fault> {
         self.facts.identity = match self.unless_damaged(identity::load(disk))? {
-            None => Identity::Damaged,
+            None => owner_of_intact_log(disk, settings).map_or(Identity::Damaged, Identity::InTheLog),
             Some(None) if self.has(GIVEN_UP) => {
                 self.faults.push(Fault::Behind);
                 Identity::GivenUp
@@ -177,7 +182,9 @@ impl<D: Directory> Survey<D> {
     fn read_marks(&mut self, disk: &D::Disk) -> Result<(), Fault> {
         let quarantine = self.unless_damaged(quarantine::load(disk))?;
         let origin = self.unless_damaged(origin::load(disk))?;
-        self.facts.has_damaged_mark = quarantine.is_none() || origin.is_none();
+        let stop = self.unless_damaged(stop::load(disk))?;
+        self.facts.has_damaged_mark = quarantine.is_none() || origin.is_none() || stop.is_none();
+        self.stop = stop.flatten();
         (self.quarantine, self.origin) = (quarantine.flatten(), origin.flatten());
         self.record = damage_record::load(disk, self.identity)?;
         Ok(())
@@ -188,7 +195,7 @@ impl<D: Directory> Survey<D> {
             Identity::Intact | Identity::Missing => {
                 self.unless_damaged(Log::survey(disk.clone(), settings.log, self.identity))?
             }
-            Identity::Damaged | Identity::GivenUp => None,
+            Identity::Damaged | Identity::InTheLog(_) | Identity::GivenUp => None,
         };
         self.facts.log = match &surveyed {
             None => decide::Log::Damaged,
@@ -239,7 +246,7 @@ impl<D: Directory> Survey<D> {
         if self.unless_damaged(covered)?.is_none() {
             self.facts.log = decide::Log::Damaged;
         }
-        let is_doubted = self.has("quarantine") || self.record.store >= Some(store);
+        let is_doubted = self.has("quarantine") || self.has("stopped") || self.record.store >= Some(store);
         self.facts.sound_state_of = flushed.as_ref().and_then(cluster_of).filter(|_| !is_doubted);
         (self.store, self.flushed) = (store, flushed);
         Ok(())
@@ -314,6 +321,31 @@ fn cluster_of(flushed: &FlushMetadata) -> Option<ClusterId> {
 
 /// The latest list of members that is readable in the log, the state, or the copies of its metadata.
 pub fn members_in(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> Vec<Member> {
+    let membership = last_configuration(disk, flushed).and_then(|payload| Membership::decode(&payload).ok());
+    membership
+        .map(|membership| membership.members)
+        .unwrap_or_default()
+}
+
+/// What is readable of files that a node cannot use; `None`: they name no cluster.
+pub(super) fn remains_in(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> Option<Remains> {
+    let membership = Membership::decode(&last_configuration(disk, flushed)?).ok()?;
+    let in_log = ReadableLog::survey(disk).ok().and_then(|log| log.last_readable());
+    let in_state = flushed.map(|flushed| (flushed.applied.term.0, flushed.applied.index.get()));
+    let last = in_log.max(in_state).unwrap_or_default();
+    Some(Remains { membership, last })
+}
+
+/// The owner of the log, if that is intact and gives it the name of this node.
+fn owner_of_intact_log(disk: &impl Disk, settings: &Settings) -> Option<NodeId> {
+    let owner = ReadableLog::survey(disk).ok()?.owner?.node;
+    Log::survey(disk.clone(), settings.log, owner).ok()??;
+    let is_this_node = |member: &Member| member.identity == owner && member.name == settings.name;
+    members_in(disk, None).iter().any(is_this_node).then_some(owner)
+}
+
+/// The payload of the latest configuration that is readable.
+pub(super) fn last_configuration(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> Option<Bytes> {
     let log = ReadableLog::survey(disk).ok();
     let in_log = log.iter().filter_map(|log| log.configurations.last());
     let copies = metadata_copies(disk).unwrap_or_default();
@@ -325,10 +357,7 @@ pub fn members_in(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> Vec<Memb
         .map(|entry| (entry.id.index, &entry.payload))
         .chain(in_state.map(|stored| (stored.id.index, &stored.payload)))
         .max_by_key(|(index, _)| *index);
-    let membership = latest.and_then(|(_, payload)| Membership::decode(payload).ok());
-    membership
-        .map(|membership| membership.members)
-        .unwrap_or_default()
+    latest.map(|(_, payload)| payload.clone())
 }
 
 /// Returns whether the owner of the log has become a voter, as far as the files show.

@@ -188,6 +188,7 @@ impl<D: Disk> Log<D> {
                 return Ok(Marked::NotNeeded);
             }
             log.write_mark(None)?;
+            made::note_end(&log.disk, log.active.number, log.last_content)?;
             mark("log: mark written");
             Ok(Marked::Written)
         })

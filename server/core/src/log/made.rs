@@ -1,4 +1,4 @@
-//! The file `log.made`: it proves that the directory has contained a log, and names its newest segment.
+//! The file `log.made`: it proves that the directory has contained a log, and says how far that has reached.
 //!
 //! The existence of a segment is only visible from its file name, and no other segment mentions the newest
 //! one. If that file were lost unnoticed, the node would forget its vote and confirmed writes. So its number
@@ -9,7 +9,12 @@
 //! offset  size
 //!      0     8  number of the newest segment
 //!      8     4  CRC-32C of that
+//!     12     8  number of a batch that was durable in that segment; 0: none
+//!     20     4  CRC-32C of the two numbers
 //! ```
+//! The batch is noted when the log is idle, and at a stop. Without it, a segment that has lost its last blocks, or an
+//! earlier copy of it, would pass for a torn write (R107). Releases up to 0.5 read and write only the first 12 bytes.
+//!
 //! All numbers are little-endian. If the file is empty (older versions) or damaged, it only proves that there
 //! was a log.
 //!
@@ -18,7 +23,7 @@
 use std::io;
 
 use raftkv_protocol::NodeId;
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::{mutant, planted};
 
 use super::error::{LogError, io_error};
 use super::names::{self, MADE};
@@ -26,6 +31,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::identity_file;
 
 const NOTE_BYTES: usize = 12;
+const END_BYTES: usize = 12;
 
 /// Durably stores that there is a log, and the number of its newest segment (R44).
 pub(super) fn note<D: Disk>(disk: &D, newest: u64) -> Result<(), LogError> {
@@ -37,7 +43,7 @@ pub(super) fn note<D: Disk>(disk: &D, newest: u64) -> Result<(), LogError> {
     let is_new = file.len().map_err(io_error("measuring", MADE))? == 0;
     // A power failure during this write can destroy the note. Then it only proves that there was a log, until
     // the next one is written.
-    file.write_all_at(&encode(newest), 0)
+    file.write_all_at(&[encode(newest), encode_end(newest, 0)].concat(), 0)
         .map_err(io_error("writing", MADE))?;
     file.sync_data().map_err(io_error("syncing", MADE))?;
     if !is_new {
@@ -45,6 +51,42 @@ pub(super) fn note<D: Disk>(disk: &D, newest: u64) -> Result<(), LogError> {
     }
     disk.sync_directory()
         .map_err(io_error("syncing the directory of", MADE))
+}
+
+/// Stores that this batch of the newest segment is durable. The note need not be: an older one only proves less.
+pub(super) fn note_end<D: Disk>(disk: &D, newest: u64, batch: u64) -> Result<(), LogError> {
+    planted!("end_of_the_log_not_noted" => return Ok(()));
+    let write = |file: D::File| file.write_all_at(&encode_end(newest, batch), NOTE_BYTES as u64);
+    match disk.open(MADE) {
+        // The next segment makes the file again.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        opened => opened.and_then(write).map_err(io_error("writing", MADE)),
+    }
+}
+
+/// The last batch of the newest segment that is known to have been durable; 0: none.
+pub(super) fn noted_end<D: Disk>(disk: &D, newest: u64) -> Result<u64, LogError> {
+    let mut bytes = [0; END_BYTES];
+    let read = disk
+        .open(MADE)
+        .and_then(|file| file.read_exact_at(&mut bytes, NOTE_BYTES as u64));
+    match read {
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof
+            ) =>
+        {
+            return Ok(0);
+        }
+        read => read.map_err(io_error("reading", MADE))?,
+    }
+    let batch = u64::from_le_bytes(*bytes.first_chunk().expect("it has 12 bytes"));
+    Ok(if bytes == encode_end(newest, batch) {
+        batch
+    } else {
+        0
+    })
 }
 
 /// Refuses a log whose newest segment is missing. `found` is the newest existing one.
@@ -91,6 +133,14 @@ fn encode(newest: u64) -> [u8; NOTE_BYTES] {
     let mut bytes = [0; NOTE_BYTES];
     bytes[..8].copy_from_slice(&newest.to_le_bytes());
     let checksum = crc32c::crc32c(&bytes[..8]);
+    bytes[8..].copy_from_slice(&checksum.to_le_bytes());
+    bytes
+}
+
+fn encode_end(newest: u64, batch: u64) -> [u8; END_BYTES] {
+    let checksum = crc32c::crc32c([newest, batch].map(u64::to_le_bytes).as_flattened());
+    let mut bytes = [0; END_BYTES];
+    bytes[..8].copy_from_slice(&batch.to_le_bytes());
     bytes[8..].copy_from_slice(&checksum.to_le_bytes());
     bytes
 }

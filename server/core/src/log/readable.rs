@@ -130,7 +130,10 @@ impl<D: Disk> ReadableLog<D> {
         while let Some(segment) = current {
             current = segments.next().transpose()?;
             log.take_segment(&segment, current.as_ref(), &mut next)?;
-            if current.is_none() && segment.may_lack_batches() {
+            let last = segment.batches.last().map_or(0, |(_, header)| header.number);
+            if current.is_none()
+                && (segment.may_lack_batches() || last < made::noted_end(disk, segment.number)?)
+            {
                 log.lose(names::segment(segment.number), u64::MAX, None);
             } else if current.is_none() && segment.is_cut() {
                 log.damaged.insert(names::segment(segment.number));
@@ -144,6 +147,11 @@ impl<D: Disk> ReadableLog<D> {
         };
         log.lose(missing, u64::MAX, None);
         Ok(log)
+    }
+
+    /// Term and index of the last readable entry.
+    pub(crate) fn last_readable(&self) -> Option<(u64, u64)> {
+        Some((self.term.0, self.pieces.last()?.last))
     }
 
     fn take_segment(

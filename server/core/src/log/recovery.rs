@@ -4,7 +4,7 @@
 //!    must begin where the previous one ends.
 //! 2. Read the batches in order. In all segments except the last, each batch must be valid, because the next
 //!    header proves that it was synced.
-//! 3. Evaluate the first invalid batch of the last segment. If anything readable after it proves that it was
+//! 3. Evaluate the first invalid batch of the last segment. If anything readable after it, or `log.made`, proves that it was
 //!    synced, the log is damaged. Otherwise it was never acknowledged, and the log ends before it, even if
 //!    valid batches follow (R41). A crash never shortens a file, so a last segment below its original size is
 //!    damaged too (R98).
@@ -556,6 +556,15 @@ pub(super) fn replay_newest<D: Disk>(
             chain_before: header.chain,
         };
         mark("log: unproven tail copied");
+    }
+    let noted = made::noted_end(disk, segment.header.number)?;
+    if noted >= next.number {
+        let what = format!(
+            "the log ends before batch {}, although {} proves that batch {noted} was synced; if this is a copy, it is incomplete",
+            next.number,
+            names::MADE
+        );
+        return Err(segment.damaged(offset, what));
     }
     let torn = judge_tail(&mut window, next.number, segment, offset)?;
     Ok((lead, Tail { end, torn }))

@@ -3,6 +3,10 @@
 /// Planted bugs of this module with their effects. See [`raftkv_raft::simulation`].
 pub const MUTANTS: &[(&str, &str)] = &[
     (
+        "end_of_the_log_not_noted",
+        "a log that has lost its last batches passes for one with a torn write (R107)",
+    ),
+    (
         "X20_log_begun_anew_before_the_switch",
         "the log is restarted after a snapshot that is not yet the current state (R49)",
     ),

@@ -192,12 +192,17 @@ impl Formed {
             NodeMessage::Copy(presence) if presence.cluster == core.members.current().cluster => {
                 core.presences.hear_copy(&presence, now)
             }
-            NodeMessage::Copy(_) => {}
+            NodeMessage::Outdated { incarnation, address } => {
+                Peers::told_outdated(core, incarnation, &address, out)
+            }
+            // A statement arrives as its occasion.
+            NodeMessage::Copy(_) | NodeMessage::Statement(_) => {}
         }
     }
 
     pub(super) fn handle(&mut self, now: Time, input: Input, out: &mut Outbox) -> Handled {
         self.pause_detector.look_around(&mut self.core, now);
+        let input = self.core.statements.hear(now, input);
         let Some(input) = self.pass_to_repair(now, input, out) else {
             return Handled::Accepted;
         };
@@ -289,6 +294,7 @@ impl Formed {
                 unreachable!("the replica takes these in every phase")
             }
         }
+        self.core.stop_at_other_history(out);
         self.end_requests(out);
         match is_repairable {
             true => Handled::Accepted,
@@ -623,6 +629,7 @@ impl Formed {
     /// Dangers to the data that the parts know of.
     pub(super) fn warnings(&self, now: Time) -> impl Iterator<Item = Warning> {
         let of_members = [
+            self.core.lost_writes_warning(now),
             self.peers.warning(now),
             self.core.only_voter_warning(),
             self.core.presences.copy_warning(now),

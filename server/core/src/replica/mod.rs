@@ -68,13 +68,15 @@ mod writing;
 /// The items of [`crate::internal`].
 pub(crate) mod unstable {
     pub use crate::replica::formed::alarms::Alarms;
+    pub(crate) use crate::replica::forming::rejoin::Remains;
     pub use crate::replica::interface::{Found, Replica, Start};
     pub use crate::replica::shared::input::{Handled, Input, ReadOptions};
     pub use crate::replica::shared::mode::{Mode, Outage};
-    pub use crate::replica::shared::witnesses::FOUNDING_WAIT;
+    pub use crate::replica::shared::standing::FOUNDING_WAIT;
     pub use crate::replica::types::config::ReplicaSettings;
     pub use crate::replica::types::output::Output;
     pub use crate::replica::types::restart::Restart;
+    pub use crate::replica::types::stop::Stop;
 }
 
 pub use formed::statistics::{

@@ -4,6 +4,46 @@
 /// [`raftkv_raft::simulation::set_mutant`]. `tests/planted/bugs.txt` names their reproducers.
 pub const MUTANTS: &[(&str, &str)] = &[
     (
+        "outdated_process_welcomed",
+        "the former machine of a moved member takes its place again (R108)",
+    ),
+    (
+        "first_speaker_keeps_the_identity",
+        "a member that lags refuses the moved node in favour of its former machine (R108)",
+    ),
+    (
+        "founded_beside_damaged_files",
+        "an empty node founds a cluster while a damaged member calls it (R102)",
+    ),
+    (
+        "successor_gives_way_to_the_dead",
+        "a recovered cluster with writes stops when its predecessor returns (R110)",
+    ),
+    (
+        "predecessor_serves_on",
+        "a cluster serves beside its recovered successor (R110)",
+    ),
+    (
+        "drill_stops_its_original",
+        "a restored cluster at other addresses stops the one that it was made from (R110)",
+    ),
+    (
+        "minority_stops_an_agreed_cluster",
+        "one stale machine stops a cluster of several founders (R102)",
+    ),
+    (
+        "cluster_gives_way_in_part",
+        "only the node that hears the other cluster stops (R111)",
+    ),
+    (
+        "stop_forgotten_at_restart",
+        "a cluster that has given way serves again after a restart (R111)",
+    ),
+    (
+        "damaged_files_count_as_empty",
+        "the advice names a lagging node for the recovery, although a damaged one has more (R112)",
+    ),
+    (
         "X10_answer_before_commit",
         "a write is answered when it is proposed (R31)",
     ),

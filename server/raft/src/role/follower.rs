@@ -44,12 +44,9 @@ impl Follower {
 
     /// Notes the leader of this term.
     pub(crate) fn learn_leader(&mut self, shared: &mut Shared, leader: NodeId) {
-        assert!(
-            self.leader.is_none_or(|known| known == leader),
-            "second leader in term {}: {leader} beside {:?}; keep this node's data directory",
-            shared.term(),
-            self.leader
-        );
+        if self.leader.is_some_and(|known| known != leader) {
+            return shared.halt();
+        }
         self.leader = Some(leader);
         shared.report_follows(Some(leader));
     }
@@ -94,6 +91,14 @@ impl Follower {
         self.hear(shared, now);
         if !append.is_well_formed(shared) {
             mark("malformed append dropped");
+            return;
+        }
+        let commit = shared.commit();
+        let ids = std::iter::once(append.prev).chain(append.entries.iter().map(|entry| entry.id));
+        if ids
+            .take_while(|id| id.index <= commit)
+            .any(|id| shared.halt_if_contradicted(id))
+        {
             return;
         }
         if !matches_at(shared, append.prev) {
@@ -191,6 +196,9 @@ impl Follower {
     ) -> SnapshotVerdict {
         self.hear(shared, now);
         let last = offer.last;
+        if shared.halt_if_contradicted(last) {
+            return SnapshotVerdict::Refused;
+        }
         if !matches_at(shared, last) {
             return SnapshotVerdict::Accepted;
         }
@@ -369,21 +377,8 @@ impl Append {
 
 /// Returns whether the log holds `prev`, or has held it: everything below the base is committed, and thus
 /// matches (R17).
-///
-/// # Panics
-/// When `prev` contradicts a committed entry (R19).
 fn matches_at(shared: &Shared, prev: EntryId) -> bool {
-    if prev.index < shared.log.base().index {
-        return true;
-    }
-    let own = shared.log.id_at(prev.index);
-    assert!(
-        prev.index > shared.commit() || own == Some(prev),
-        "conflicting entry at or below commit: the leader's {prev}, ours {own:?}, commit {}; keep this node's data \
-         directory",
-        shared.commit()
-    );
-    own == Some(prev)
+    prev.index < shared.log.base().index || shared.log.holds(prev)
 }
 
 /// Refusal of an append, with the greatest entry of this log that could match as a hint (R24).

@@ -424,10 +424,33 @@ fn s08_empty_learner_takes_a_snapshot() {
 }
 
 #[test]
-#[should_panic(expected = "conflicting entry at or below commit")]
 fn r19_snapshot_of_another_entry_than_the_committed_one_halts() {
     let mut node = Lone::with(Durable::bootstrapped(voters(3)).with_terms(&[1, 1]).committed(3));
     part(&mut node, 2, 4, id(3, 4));
+    assert!(node.node.raft.has_other_history() && !node.node.raft.is_behind());
+}
+
+#[test]
+fn r19_leader_whose_term_begins_within_the_committed_entries_halts() {
+    for (start, halts) in [(id(3, 4), true), (id(4, 4), false), (id(3, 1), false)] {
+        let mut node = Lone::with(Durable::bootstrapped(voters(3)).with_terms(&[1, 1]).committed(3));
+        node.node.raft.check_term_start(node.now, start);
+        assert_eq!(node.node.raft.has_other_history(), halts, "{start}");
+    }
+}
+
+#[test]
+fn r19_leader_of_another_history_below_the_base_halts() {
+    for (term, halts) in [(2, false), (3, true)] {
+        let mut node = Lone::new();
+        let offer = offer(2, 2, id(9, 2));
+        assert_eq!(
+            node.node.raft.install(node.now, offer, voters(3)),
+            SnapshotVerdict::Accepted
+        );
+        node.hear(3, 3, append(id(5, term), 1, Vec::new()));
+        assert_eq!(node.node.raft.has_other_history(), halts);
+    }
 }
 
 #[test]
@@ -451,10 +474,10 @@ fn r53_snapshot_of_an_older_term_is_refused_with_ours() {
 }
 
 #[test]
-#[should_panic(expected = "second leader in term")]
 fn r19_snapshot_of_a_second_leader_halts() {
     let mut leader = Lone::leading(Durable::bootstrapped(voters(3)));
     part(&mut leader, 3, 2, id(9, 2));
+    assert!(leader.node.raft.has_other_history() && !leader.node.raft.is_behind());
 }
 
 #[test]

@@ -199,7 +199,12 @@ impl LeaseCheck {
                 admitted.request,
                 Request::Member(_) | Request::RaiseClusterVersion
             );
-            if is_change && failure.code == ErrorCode::NoLeader && failure.leader.is_none() {
+            // A node without a log knows nothing of a majority, and its own message says what it waits for.
+            if is_change
+                && response.header.cluster.is_some()
+                && failure.code == ErrorCode::NoLeader
+                && failure.leader.is_none()
+            {
                 NO_LEADER_FOR_CHANGE.clone_into(&mut failure.message);
             }
             return ControlFlow::Break(response);

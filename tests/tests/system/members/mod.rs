@@ -4,6 +4,7 @@
 mod addresses;
 mod http;
 mod identity;
+mod moves;
 mod promises;
 mod rejoin;
 mod set;

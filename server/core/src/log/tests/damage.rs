@@ -69,6 +69,28 @@ fn d04_a_flipped_bit_anywhere_is_detected_or_harmless() {
 }
 
 #[test]
+fn r107_a_log_that_has_lost_its_last_blocks_is_damaged() {
+    let disk = SimulatedDisk::new(1);
+    let (mut model, mut log) = (Model::new(), create(&disk));
+    let earlier = disk.durable_image();
+    log.append(&[model.commands(1, 10)]).unwrap();
+    log.mark().unwrap();
+    disk.open("log.made").unwrap().sync_data().unwrap();
+    let mut image = disk.durable_image();
+    opened(&image).unwrap();
+    let [segment] = &segments(&image)[..] else {
+        panic!("one segment")
+    };
+    image
+        .files
+        .insert(segment.clone(), earlier.files[segment].clone());
+    assert!(matches!(opened(&image), Err(LogError::Damaged { .. })));
+    // A release up to 0.5 has no such note.
+    image.files.get_mut("log.made").unwrap().truncate(12);
+    opened(&image).unwrap();
+}
+
+#[test]
 fn r47_a_look_at_all_entries_finds_what_rotted_since_the_start() {
     let (disk, _) = proven_log(2);
     let log = open(&disk).log;

@@ -71,6 +71,10 @@ impl Formed {
         }
         let Some(leader) = leader(core, now) else {
             let voters = core.raft.configuration().voters.len();
+            let census = core.census(now);
+            if census.knows_a_cause() && !census.has_majority() {
+                return Some(format!("no leader is known, because {}", census.advice()));
+            }
             return Some(format!(
                 "no leader is known; {} of {voters} voters must be up and reach each other",
                 voters / 2 + 1

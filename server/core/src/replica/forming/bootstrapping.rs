@@ -17,7 +17,7 @@ mod rejoining;
 
 use std::time::Duration;
 
-use raftkv_protocol::internal::{NodeMessage, Restore};
+use raftkv_protocol::internal::{Account, Condition, NodeMessage, Occasion, Restore, Statement};
 use raftkv_protocol::{
     Address, Admission, Bootstrap, ClusterId, ClusterVersion, FormedIn, Introduction, JoinRequest,
     JoinRequestPath, Member, MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, NodeName,
@@ -32,6 +32,9 @@ use super::bootstrap::Bootstrapped;
 use crate::replica::peers::new_nodes::{NewNodes, send_version};
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::restoring::{is_waiting, lists};
+use crate::replica::shared::standing::CALL_INTERVAL;
+use crate::replica::shared::standing::clusters::has_any;
+use crate::replica::shared::standing::statements::{Statements, has_place};
 use crate::replica::types::config::ReplicaSettings;
 use crate::replica::types::log_event::Repeated;
 use crate::replica::{DataLoss, LogEvent, Output};
@@ -106,6 +109,7 @@ pub(crate) struct Bootstrapping {
     unlisted_peer_said: Repeated,
     unlisted_peer_answered_at: Option<Time>,
     joining: Joining,
+    pub(crate) statements: Statements,
     others: Others,
     versions: NewNodes,
     pub(crate) rejoining: Rejoining,
@@ -124,6 +128,8 @@ struct Joining {
 enum JoinAnswer {
     /// The cluster does not list this node yet; `command` admits it.
     Waits { cluster: ClusterId, command: String },
+    /// Its admission could cost data or a running member; this explains why.
+    Warns(String),
     /// This identity was a member of the cluster, and was removed.
     Removed(ClusterId),
 }
@@ -139,6 +145,7 @@ impl Bootstrapping {
         }
         ours.peers.sort();
         let peers = ours.peers.iter().filter(|(name, _)| *name != ours.name);
+        let mut statements = Statements::default();
         Bootstrapping {
             peers: peers.map(|(name, address)| Peer::new(name, address)).collect(),
             next_introduction: now,
@@ -151,7 +158,8 @@ impl Bootstrapping {
                 at: settings.join.clone(),
                 heard: None,
             },
-            others: Others::new(settings, now),
+            others: Others::new(settings, &mut statements, now),
+            statements,
             versions: NewNodes::default(),
             rejoining: Rejoining::new(settings.may_repair),
             ours,
@@ -190,7 +198,6 @@ impl Bootstrapping {
     /// Asks a member that contacts this address for its cluster, unless a node in the flags has answered with one.
     pub(crate) fn called(&mut self, now: Time, presence: &Presence, out: &mut Outbox) {
         if self.may_found() && !self.is_listed(&presence.address) {
-            self.others.witnesses.called(now, &presence.address);
             return self.request_to_join(&presence.address, out);
         }
         let is_known = self.rejoining.cause().is_some();
@@ -227,7 +234,8 @@ impl Bootstrapping {
         }
         match &theirs.formed {
             Some(cluster) => {
-                self.rejoining.learn(now, theirs.identity, cluster, &self.ours);
+                self.rejoining.learn(now, cluster, &self.ours);
+                self.rejoining.poll(now, &self.ours, &self.statements);
                 self.learn_of(now, theirs, cluster, restore);
                 self.meet_formed(now, theirs, cluster, restore, out);
             }
@@ -274,10 +282,13 @@ impl Bootstrapping {
         out: &mut Outbox,
     ) -> Option<Bootstrapped> {
         self.polled_at = now;
+        self.rejoining.poll(now, &self.ours, &self.statements);
         if now >= self.next_introduction {
             let half_us = INTRODUCTION_INTERVAL.as_micros() as u64 / 2;
             let jittered = Duration::from_micros(half_us + half_us / 2 + rng.u64(0..=half_us));
-            self.next_introduction = now.after(jittered).min(self.others.end_of_listening(now));
+            // A founder listens only for a short time, and must hear of these files in it.
+            let interval = self.rejoining.remains().map_or(jittered, |_| CALL_INTERVAL);
+            self.next_introduction = now.after(interval).min(self.others.end_of_listening(now));
             if let Some((request, members)) = self.rejoining.request(now, &self.ours) {
                 for member in members {
                     self.report_version(member, out);
@@ -401,7 +412,8 @@ impl Bootstrapping {
             (Some(JoinAnswer::Waits { cluster, command }), Some(_)) => Some(format!(
                 "waiting for admission to cluster {cluster}; run: {command}"
             )),
-            (None, Some(_)) if self.rejoining.loss.is_some() => Some(
+            (Some(JoinAnswer::Warns(explanation)), _) => Some(explanation.clone()),
+(None, Some(_)) if self.rejoining.loss.is_some() => Some(
                 "no member has answered. Start the other nodes; if they are lost too, stop this node and use `server \
                  recover` or `server restore`"
                     .to_owned(),
@@ -416,6 +428,23 @@ impl Bootstrapping {
     /// Sends a join request to a member of a running cluster.
     fn request_to_join(&self, to: &Address, out: &mut Outbox) {
         self.report_version(to, out);
+        if let Some(remains) = self.rejoining.remains() {
+            let account = Account {
+                cluster: remains.membership.cluster,
+                last: remains.last,
+                condition: Condition::Damaged,
+                residence: None,
+                term_start: None,
+                has_written: false,
+                first_revision: None,
+                rival: None,
+            };
+            let occasion = Occasion::AsksToJoin(self.ours.clone());
+            return out.send(
+                to,
+                NodeMessage::Statement(Box::new(Statement { occasion, account })),
+            );
+        }
         let join_request = JoinRequest {
             introduction: self.ours.clone(),
             way: JoinRequestPath::Direct,
@@ -426,10 +455,54 @@ impl Bootstrapping {
         });
     }
 
-    fn meet_cluster_to_join(&mut self, now: Time, cluster: &FormedIn, out: &mut Outbox) {
+    /// Explains that the answering cluster is not that of this node's files, nor its successor.
+    fn stranger_warning(&self, now: Time, at: &Address, theirs: ClusterId) -> Option<String> {
+        let own = &self.rejoining.remains()?.membership;
+        let list = self.statements.at(now, at)?.list(now)?;
+        (own.cluster != theirs && !has_any(&own.members, &list.predecessors)).then(|| {
+            format!(
+                "its files belong to cluster {}, but the node at {at} has cluster {theirs}, which may have begun on an empty \
+                 directory. Do not add this node there, unless that cluster has the right data. Start the other members, or \
+                 run `server recover --salvage` on a copy of this directory",
+                own.cluster
+            )
+        })
+    }
+
+    /// Explains that the member of this node's files runs at another address.
+    fn move_warning(&self, cluster: &FormedIn) -> Option<String> {
+        let name = &self.rejoining.remains().and(Some(&self.ours.name))?;
+        let mut namesakes = cluster.members.iter().filter(|member| member.name == **name);
+        let address = &namesakes
+            .next()
+            .filter(|_| !has_place(&cluster.members, name, &self.ours.address))?
+            .address;
+        Some(format!(
+            "the cluster has {name} at {address}. If that node runs, stop this one; if it is lost, run: kvctl member replace {name}"
+        ))
+    }
+
+    fn meet_cluster_to_join(&mut self, now: Time, at: &Address, cluster: &FormedIn, out: &mut Outbox) {
+        if let Some(warning) = self
+            .stranger_warning(now, at, cluster.cluster)
+            .or_else(|| self.move_warning(cluster))
+        {
+            self.joining.heard = Some(JoinAnswer::Warns(warning));
+            return;
+        }
         let is_known = cluster.members.iter().any(|member| member.name == self.ours.name);
         let verb = if is_known { "replace" } else { "add" };
-        let (cluster, command) = (cluster.cluster, format!("kvctl member {verb} {}", self.ours.name));
+        // The operator of a removed node may have no other endpoint than that node.
+        let was_removed = self.rejoining.loss.as_ref().is_some_and(|loss| loss.was_removed);
+        let endpoint = if was_removed {
+            format!(" --endpoints {at}")
+        } else {
+            String::new()
+        };
+        let (cluster, command) = (
+            cluster.cluster,
+            format!("kvctl member {verb} {}{endpoint}", self.ours.name),
+        );
         if !matches!(self.joining.heard, Some(JoinAnswer::Removed(_))) {
             self.joining.heard = Some(JoinAnswer::Waits {
                 cluster,
@@ -456,7 +529,7 @@ impl Bootstrapping {
         out: &mut Outbox,
     ) {
         if self.joining.at.is_some() {
-            self.meet_cluster_to_join(now, cluster, out);
+            self.meet_cluster_to_join(now, &theirs.address, cluster, out);
             return;
         }
         if is_waiting(restore) {
@@ -473,7 +546,7 @@ impl Bootstrapping {
                 address: theirs.address.clone(),
                 cluster: cluster.cluster,
             };
-            if !self.others.is_awaited(&theirs.address) {
+            if !self.statements.is_awaited(&theirs.address) {
                 say(now, &mut self.unlisted_peer_said, log_event, out);
             }
             // An operator may have given this node's address to that cluster, which then needs to know its
@@ -521,7 +594,6 @@ impl Bootstrapping {
     }
 
     fn meet_unformed(&mut self, now: Time, theirs: &Introduction, out: &mut Outbox) {
-        self.others.witnesses.note_free(now, &theirs.address);
         let mut their_list = theirs.peers.clone();
         their_list.sort();
         let lists_agree = their_list == self.ours.peers;
@@ -556,7 +628,7 @@ impl Bootstrapping {
                     self.introduce(now, &theirs.address, out);
                 }
                 // One of the two asks whether the other has a cluster.
-                if self.others.is_awaited(&theirs.address) || !lists(theirs, &self.ours) {
+                if self.statements.is_awaited(&theirs.address) || !lists(theirs, &self.ours) {
                     return;
                 }
                 &mut self.unlisted_peer_said

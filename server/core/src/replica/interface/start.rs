@@ -12,10 +12,12 @@ use crate::replica::peers::{ignored_flags, not_named};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::members::may_grow;
 use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::presences::Part;
 use crate::replica::shared::warnings::Reported;
 use crate::replica::types::config::ReplicaSettings;
+use crate::replica::types::stop::Stop;
 use crate::replica::{DamageRecord, DataLoss, LogEvent, Origin, Restored};
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant};
 
 /// Everything that a replica starts with.
 #[derive(Debug)]
@@ -39,6 +41,8 @@ pub struct Found {
     pub origin: Option<Origin>,
     /// The damage for which the node starts without its log, or with a new one.
     pub loss: Option<DataLoss>,
+    /// The verdict that an earlier process has stored.
+    pub stop: Option<Stop>,
     /// What it remembers about damage to the state.
     pub damage: DamageRecord,
     /// A damaged segment that the start has cut from the log.
@@ -108,6 +112,16 @@ impl Replica {
                 }
                 if let Some((cause, oldest_kept)) = &found.discarded_history {
                     formed.discarding.history_discarded(cause, *oldest_kept);
+                }
+                let cluster = formed.core.members.current().cluster;
+                if let Some(stop) = found
+                    .stop
+                    .filter(|stop| stop.cluster == cluster && !mutant("stop_forgotten_at_restart"))
+                {
+                    self.out.log_event(LogEvent::SetAside {
+                        reason: stop.explanation.clone(),
+                    });
+                    formed.core.presences.part = Part::Stopped(stop);
                 }
                 if let Some(origin) = found.origin {
                     formed.core.set_origin(now, origin);

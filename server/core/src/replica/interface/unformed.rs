@@ -15,7 +15,7 @@ impl Replica {
         let Phase::Bootstrapping(bootstrapping) = &mut self.phase else {
             return;
         };
-        match event {
+        match bootstrapping.statements.hear(now, event) {
             Input::Peer(PeerMessage::Introduce(theirs)) => {
                 bootstrapping.meet(now, &theirs, None, &mut self.out)
             }

@@ -141,7 +141,6 @@ impl Peers {
             }
             // One of the two has never served, so there is no second cluster.
             Some(_) if is_waiting(restore) || core.restoring.is_superseded() => {
-                self.claims.witnesses.note_free(now, &theirs.address);
                 self.exchange_lists(core, now, &theirs.address, out);
             }
             Some(formed) => self.meet_foreigner(core, now, theirs, formed, out),
@@ -150,7 +149,6 @@ impl Peers {
     }
 
     fn meet_unformed(&mut self, core: &mut Core, now: Time, theirs: &Introduction, out: &mut Outbox) {
-        self.claims.witnesses.note_free(now, &theirs.address);
         let identity = raft::NodeId(theirs.identity.0);
         let is_member = core.members.current().member(identity).is_some();
         if !is_member && self.is_wanted_peer(core, theirs) && self.check_version(core, now, theirs).is_ok() {
@@ -218,7 +216,7 @@ impl Peers {
         mark("foreign cluster met");
         let ours = &core.config.introduction;
         let is_listed = ours.peers.iter().any(|(_, address)| *address == theirs.address);
-        self.claims.witnesses.listed(now, theirs, formed, ours);
+
         self.judge_claims(core, now, out);
         self.exchange_lists(core, now, &theirs.address, out);
         let warning = WarningKind::OtherCluster.warning(format!(

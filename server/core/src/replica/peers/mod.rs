@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! introductions.rs     contacts with nodes outside of the cluster
-//! claims.rs            a second cluster that was created by mistake
+//! claims.rs            calls to silent members, and the end of a cluster that gives way
 //! joining.rs           join requests and admission
 //! rejoins.rs           replacement of a member that has lost its log
 //! new_nodes.rs         cluster versions of nodes without a log
@@ -114,17 +114,6 @@ impl Peers {
     }
 
     pub(super) fn step(&mut self, core: &mut Core, now: Time, message: &MembershipMessage, out: &mut Outbox) {
-        match message {
-            MembershipMessage::JoinRequest(request) => {
-                self.claims
-                    .witnesses
-                    .note_free(now, &request.introduction.address);
-            }
-            MembershipMessage::Present(presence) if presence.cluster == core.members.current().cluster => {
-                self.claims.witnesses.note_free(now, &presence.address);
-            }
-            _ => {}
-        }
         match message {
             MembershipMessage::JoinRequest(join_request) => self.join_requested(core, now, join_request, out),
             MembershipMessage::Present(presence) => self.presence_received(core, now, presence, out),

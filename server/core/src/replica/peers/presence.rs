@@ -2,19 +2,18 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::internal::NodeMessage;
+use raftkv_protocol::internal::{Condition, NodeMessage, Residence, StopCause};
 use raftkv_protocol::{
     Address, MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, PeerMessage, Presence,
 };
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, Time};
 
 use super::Peers;
 use crate::replica::shared::core::{Core, Ending};
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::shared::presences::{
-    ALIVE, Part, Seen, TELL_INTERVAL, Verdict, is_only_voter, lease_drift_ppm,
-};
+use crate::replica::shared::presences::{Part, Seen, Verdict, is_only_voter, lease_drift_ppm};
+use crate::replica::shared::standing::{ALIVE, TELL_INTERVAL};
 use crate::replica::{LogEvent, Output};
 
 /// Interval between the announcements of a member that does not participate.
@@ -32,30 +31,21 @@ impl Peers {
             ASK_INTERVAL
         };
         core.presences.next_telling = now.after(interval);
-        let presence = core.presence();
+        let ours = &core.config.introduction;
         let other_process = match &core.presences.part {
             Part::Asks => core.members.address(core.raft.id()),
             Part::Duplicate { address, .. } => Some(address),
             Part::Copy { original } => return report_copy(core, original, out),
             _ => None,
         };
-        if let Some(to) = other_process.filter(|to| **to != presence.address) {
+        if let Some(to) = other_process.filter(|to| **to != ours.address) {
             // If this node is a copy, its original answers there.
-            out.push(Output::Send {
-                to: to.clone(),
-                message: PeerMessage::Membership(MembershipMessage::Present(presence.clone())),
-            });
+            core.announce(to, out);
         }
-        self.ask_claimants(core, out);
         self.report_urls(core, out);
-        let ours = &core.config.introduction;
         // Members that moved at the same time as this node may be at the addresses in the flags.
         for to in self.meeting.unlisted_peers() {
-            let message = MembershipMessage::Present(presence.clone());
-            out.push(Output::Send {
-                to: to.clone(),
-                message: PeerMessage::Membership(message),
-            });
+            core.announce(to, out);
         }
         let room = self.room_report(core);
         let members = core.members.current().everyone().map(|member| member.identity);
@@ -68,12 +58,11 @@ impl Peers {
             // A member whose known address is this node's own may be at the stored one, which was called above.
             let to = core.address_of(raft::NodeId(other.0));
             if let Some(to) = to.filter(|to| **to != ours.address) {
-                for message in [MembershipMessage::Present(presence.clone()), room.clone()] {
-                    out.push(Output::Send {
-                        to: to.clone(),
-                        message: PeerMessage::Membership(message),
-                    });
-                }
+                core.announce(to, out);
+                out.push(Output::Send {
+                    to: to.clone(),
+                    message: PeerMessage::Membership(room.clone()),
+                });
             }
         }
     }
@@ -126,11 +115,22 @@ impl Peers {
             mark("called by a member of another cluster");
             return self.exchange_lists(core, now, &presence.address, out);
         }
+        let said = core.statements.at(now, &presence.address);
+        let account = said.and_then(|said| said.account.clone());
+        let residence = account.as_ref().and_then(|account| account.residence.as_ref());
+        let condition = account.as_ref().map(|account| account.condition);
+        if core.presences.stop().is_some() {
+            return;
+        }
         let ours = &core.config.introduction;
         let stored = membership.member(raft::NodeId(presence.identity.0));
         let stored = stored.map(|member| member.address.clone());
         if presence.identity == ours.identity {
-            if presence.address != ours.address && core.mode().votes {
+            let own = core.residence(ours.identity, core.raft.last().index);
+            if presence.address != ours.address
+                && core.mode().votes
+                && !has_missed(&ours.address, own.as_ref(), residence)
+            {
                 mark("our own identity spoke to us from another process");
                 let (address, copy) = (ours.address.clone(), presence.incarnation);
                 out.send(&presence.address, NodeMessage::Original { address, copy });
@@ -150,7 +150,20 @@ impl Peers {
                 core.presences.learn(presence.identity, &presence.address);
                 return;
             };
-            match core.presences.judge(presence, &stored, now) {
+            if condition == Some(Condition::Stopped(StopCause::Outdated)) {
+                return core.presences.warn_of_copy(presence, now);
+            }
+            let verdict = match judge_by_records(core, now, presence, residence) {
+                Records::Outdated(address) => {
+                    mark("former machine of a moved member refused");
+                    let incarnation = presence.incarnation;
+                    return out.send(&presence.address, NodeMessage::Outdated { incarnation, address });
+                }
+                Records::Doubtful(address) => Verdict::Duplicate(address),
+                Records::Newer => Verdict::Itself,
+                Records::Silent => core.presences.judge(presence, &stored, now),
+            };
+            match verdict {
                 Verdict::Duplicate(address) => {
                     mark("second process with a member's identity refused");
                     MembershipStatus::Duplicate { address }
@@ -160,7 +173,13 @@ impl Peers {
                     return;
                 }
                 Verdict::Itself => {
-                    self.take_note(core, now, presence, out);
+                    self.take_note(core, now, presence, condition, out);
+                    let start = account.and_then(|account| account.term_start);
+                    if let Some((term, Some(index))) =
+                        start.map(|(term, index)| (raft::Term(term), raft::Index::new(index)))
+                    {
+                        core.raft.check_term_start(now, raft::EntryId { term, index });
+                    }
                     self.meeting.heard_from(raft::NodeId(presence.identity.0));
                     self.lead_first(core, now);
                     core.raft.member_appeared(now);
@@ -195,8 +214,33 @@ impl Peers {
         }
     }
 
+    /// Handles the proof that this process has missed a move of its member to `address`.
+    pub(in crate::replica) fn told_outdated(
+        core: &mut Core,
+        incarnation: u64,
+        address: &Address,
+        out: &mut Outbox,
+    ) {
+        let name = &core.config.introduction.name;
+        let explanation = format!(
+            "{name} has moved to {address}, and this data directory is an older copy: stop this server. If the directory at \
+             {address} is lost, move this one away, start the node with --join, and run `kvctl member replace {name}`. If the \
+             servers at the new addresses were only a drill, stop them, and delete the file `stopped` in this directory"
+        );
+        if incarnation == core.presences.incarnation {
+            core.stop(StopCause::Outdated, explanation, out);
+        }
+    }
+
     /// Stores the announcement of a member.
-    fn take_note(&mut self, core: &mut Core, now: Time, presence: &Presence, out: &mut Outbox) {
+    fn take_note(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        presence: &Presence,
+        condition: Option<Condition>,
+        out: &mut Outbox,
+    ) {
         let seen = Seen {
             incarnation: Some(presence.incarnation),
             address: presence.address.clone(),
@@ -223,8 +267,11 @@ impl Peers {
         let is_moved =
             stored.is_some_and(|member| member.address != presence.address || member.http != presence.http);
         if is_moved {
-            self.changes
-                .moved(presence.identity, &presence.address, presence.http.as_ref());
+            // A process that hears nobody at its new address has promised nothing there, and can return to its old one.
+            if condition.is_none_or(|condition| condition == Condition::Votes) {
+                self.changes
+                    .moved(presence.identity, &presence.address, presence.http.as_ref());
+            }
             // The member may not know all present members.
             core.introduce(&presence.address, out);
         }
@@ -253,7 +300,7 @@ impl Peers {
             // The member that reported the duplicate may know more than the one that sent `Welcome`.
             (MembershipStatus::Welcome, Part::Duplicate { since, .. }) if now.since(*since) < ALIVE => return,
             // A removal is final, so any other reply is late, or comes from a member that lags.
-            (_, Part::Removed | Part::GivenWay { .. }) => return,
+            (_, Part::Removed | Part::GivenWay { .. } | Part::Stopped(_)) => return,
             (MembershipStatus::Welcome, Part::Duplicate { .. } | Part::Asks) => Part::Takes,
             (MembershipStatus::Removed, _) => Part::Removed,
             (_, Part::Copy { .. }) => return,
@@ -268,6 +315,7 @@ impl Peers {
         match (did, does) {
             (false, true) => {
                 mark("node takes part after it asked");
+                core.presences.tell_now();
                 out.log_event(LogEvent::TakesPart);
             }
             (_, false) if is_news => {
@@ -282,6 +330,59 @@ impl Peers {
     pub(super) fn set_aside(&mut self, core: &mut Core) {
         let reason = core.presences.explanation().unwrap_or_default();
         core.ending = Some(Ending::SetAside { reason });
+    }
+}
+
+/// What the recorded moves of a member say about a process with its identity (R108).
+enum Records {
+    /// It has missed the committed move to this address.
+    Outdated(Address),
+    /// It has missed a move that this node does not know to be committed.
+    Doubtful(Address),
+    /// It has seen a move that the process which is known so far has missed.
+    Newer,
+    Silent,
+}
+
+/// Returns whether the process at `address`, whose own configuration is `seen`, has missed the move in `record`.
+fn has_missed(address: &Address, seen: Option<&Residence>, record: Option<&Residence>) -> bool {
+    seen.zip(record).is_some_and(|(seen, record)| {
+        seen.index < record.index && seen.address != record.address && *address != record.address
+    })
+}
+
+/// Consensus messages go only to the address of a process that has passed this check. So an outdated one gets no
+/// request for its vote, and no answer to its own.
+fn judge_by_records(core: &Core, now: Time, presence: &Presence, seen: Option<&Residence>) -> Records {
+    planted!("outdated_process_welcomed" => return Records::Silent);
+    let missed = |as_of| {
+        let record = core.residence(presence.identity, as_of);
+        has_missed(&presence.address, seen, record.as_ref()).then(|| record.map(|record| record.address))?
+    };
+    let latest = missed(core.raft.last().index);
+    if let Some(address) = missed(core.raft.commit()).filter(|_| latest.is_some()) {
+        return Records::Outdated(address);
+    }
+    // A process at a third address may have moved again before it received the entry.
+    if let Some(address) = latest.filter(|_| seen.is_some_and(|seen| seen.address == presence.address)) {
+        return Records::Doubtful(address);
+    }
+    let is_older = |known: &Address| {
+        let account = core
+            .statements
+            .at(now, known)
+            .and_then(|said| said.account.as_ref());
+        has_missed(
+            known,
+            account.and_then(|account| account.residence.as_ref()),
+            seen,
+        )
+    };
+    match core.presences.address(presence.identity).is_some_and(is_older)
+        && !mutant("first_speaker_keeps_the_identity")
+    {
+        true => Records::Newer,
+        false => Records::Silent,
     }
 }
 

@@ -6,10 +6,8 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
-    Address, CheckedCommand, FormedIn, GroupId, Introduction, MemberId, NodeId, PeerMessage, Presence,
-    RaftBody, RaftMessage,
+    Address, CheckedCommand, GroupId, MemberId, NodeId, PeerMessage, RaftBody, RaftMessage,
 };
 use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{
@@ -20,10 +18,11 @@ use raftkv_raft::{
 use super::log_clock::LogClock;
 use super::members::{Members, contradiction, may_grow};
 use super::outbox::Outbox;
-use super::presences::{Presences, lease_drift_ppm};
+use super::presences::Presences;
 use super::promises::Promises;
 use super::restoring::Restoring;
 use super::space::Space;
+use super::standing::statements::Statements;
 use super::waits::Waits;
 use crate::replica::types::config::ReplicaSettings;
 use crate::replica::{
@@ -43,6 +42,7 @@ pub(crate) struct Core {
     /// Public id from this node's admission, which its log shows only later.
     pub(crate) admitted_as: Option<MemberId>,
     pub(crate) presences: Presences,
+    pub(crate) statements: Statements,
     pub(crate) restoring: Restoring,
     pub(crate) clock: LogClock,
     pub(crate) promises: Promises,
@@ -120,6 +120,7 @@ impl Core {
         Ok(Core {
             // The seed serves as incarnation: it is random, so no two processes share it.
             presences: Presences::new(seed, ours, members.current(), now),
+            statements: Statements::default(),
             restoring: Restoring::new(&members, &config, now),
             raft: Raft::new(id, config.raft.clone(), to_raft, seed, now)?,
             store,
@@ -170,57 +171,6 @@ impl Core {
         may_grow(self.members.bootstrap_payload().as_ref())
             && current.everyone().count() == 1
             && current.removed.is_empty()
-    }
-
-    pub(crate) fn introduction(&self) -> Introduction {
-        let (membership, ours) = (self.members.current(), &self.config.introduction);
-        let mut members = membership.members.clone();
-        // A node that is out of its cluster claims no other node for it.
-        members.retain(|member| !self.presences.is_out() || member.identity == ours.identity);
-        Introduction {
-            formed: Some(FormedIn {
-                cluster: membership.cluster,
-                members,
-            }),
-            ..ours.clone()
-        }
-    }
-
-    /// The announcement of this node's address and incarnation.
-    pub(crate) fn presence(&self) -> Presence {
-        let ours = &self.config.introduction;
-        Presence {
-            cluster: self.members.current().cluster,
-            identity: ours.identity,
-            name: ours.name.clone(),
-            address: ours.address.clone(),
-            http: ours.http.clone(),
-            incarnation: self.presences.incarnation,
-            lease_drift_ppm: lease_drift_ppm(self.config.raft.leader_leases),
-        }
-    }
-
-    /// Sends an introduction of this node. A restored node adds its origin and its progress.
-    pub(crate) fn introduce(&self, to: &Address, out: &mut Outbox) {
-        let ours = self.introduction();
-        // No other node must give up its copy for a cluster that has given way.
-        let may_be_joined = self.restoring.is_blocked() || !self.presences.is_out();
-        match self.restoring.report().filter(|_| may_be_joined) {
-            Some(restore) => {
-                let introduction = Box::new(ours);
-                out.send(
-                    to,
-                    NodeMessage::Restored {
-                        introduction,
-                        restore,
-                    },
-                );
-            }
-            None => out.push(Output::Send {
-                to: to.clone(),
-                message: PeerMessage::Introduce(ours),
-            }),
-        }
     }
 
     /// Address of a node: preferably as announced by itself, then as configured, then as learned indirectly.

@@ -9,7 +9,8 @@
 //! members.rs    configurations in the log
 //! presences.rs  addresses of the members, and whether this node participates
 //! restoring.rs  one cluster from nodes that were restored separately
-//! witnesses.rs  what nodes outside of the cluster say about theirs
+//! account.rs    what this node says about itself
+//! standing/     who is who: what other nodes say about themselves, and what follows
 //! log_clock.rs  log time, the clock for leases and expiring keys
 //! promises.rs   renewals of leases that the log does not have yet
 //! space.rs      puts refused before the disk is full
@@ -19,6 +20,7 @@
 //! translate.rs  consensus messages to and from the wire format
 //! ```
 
+pub(super) mod account;
 pub(super) mod core;
 pub(super) mod expiry;
 pub(super) mod input;
@@ -30,8 +32,8 @@ pub(super) mod presences;
 pub(super) mod promises;
 pub(super) mod restoring;
 pub(super) mod space;
+pub(super) mod standing;
 pub(super) mod status;
 pub(super) mod translate;
 pub(super) mod waits;
 pub(super) mod warnings;
-pub(super) mod witnesses;

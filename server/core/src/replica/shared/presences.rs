@@ -8,7 +8,8 @@
 //!                                                  └────(Original)─► suspended until it stops
 //! ```
 //! A node that asks or is suspended neither sends nor accepts consensus messages: it does not vote or
-//! acknowledge entries. If two processes have one identity, the one that is known to be alive wins; the later
+//! acknowledge entries. Of two processes with one identity, one that has missed a move loses (`peers/presence.rs`). If
+//! no record tells them apart, the one that is known to be alive wins; the later
 //! one waits until nobody has heard of the other for [`ALIVE`].
 //!
 //! Silence proves a move only if the two have never run side by side. So a suspended node also calls the address of the
@@ -19,25 +20,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftkv_protocol::{Address, NodeId, Presence};
+use raftkv_protocol::{Address, ClusterId, NodeId, Presence};
 use raftkv_raft::simulation::{mutant, planted};
 use raftkv_raft::{self as raft, LeaderLeases, Time};
 
+use super::standing::{ALIVE, MAX_ADDRESSES, TELL_INTERVAL};
 use super::warnings::{Warning, WarningKind};
 use crate::membership::Membership;
 use crate::replica::types::log_event::Repeated;
-
-/// Interval between the announcements of a member that participates.
-pub(crate) const TELL_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Time for which a process counts as alive after it was heard of. It covers several announcements.
-pub(crate) const ALIVE: Duration = Duration::from_secs(5);
+use crate::replica::types::stop::Stop;
 
 /// Duration of the warning about a copy after its last announcement.
 const COPY_WARNING: Duration = Duration::from_secs(30);
-
-/// Maximum number of remembered addresses, which exceeds the size of any cluster.
-const MAX_CONTACTS: usize = 256;
 
 /// Participation of this node in consensus.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +50,8 @@ pub(crate) enum Part {
         original: Address,
     },
     Removed,
-    /// This cluster of one does not serve because of another cluster; see `peers/claims.rs` and `restoring.rs`.
+    Stopped(Stop),
+    /// This restored cluster of one waits for its peers; see `restoring.rs`.
     GivenWay {
         explanation: String,
     },
@@ -99,6 +94,8 @@ pub(crate) enum Verdict {
 pub(crate) struct Presences {
     pub(crate) incarnation: u64,
     pub(crate) part: Part,
+    /// The cluster to which this node gives way, while it hears that itself.
+    pub(crate) rival: Option<(ClusterId, Address)>,
     pub(crate) next_telling: Time,
     pub(crate) seen: BTreeMap<NodeId, Seen>,
     /// Indirectly learned addresses of identities that no local configuration lists yet.
@@ -128,6 +125,7 @@ impl Presences {
             } else {
                 Part::Takes
             },
+            rival: None,
             next_telling: now,
             seen: BTreeMap::new(),
             learned_addresses: BTreeMap::new(),
@@ -148,7 +146,7 @@ impl Presences {
     /// Returns whether this node is permanently outside of its cluster, and thus knows neither leader nor
     /// members.
     pub(crate) fn is_out(&self) -> bool {
-        matches!(self.part, Part::Removed | Part::GivenWay { .. })
+        self.is_removed() || self.has_given_way()
     }
 
     pub(crate) fn is_removed(&self) -> bool {
@@ -189,7 +187,7 @@ impl Presences {
 
     /// Stores an indirectly learned address.
     pub(crate) fn learn(&mut self, identity: NodeId, address: &Address) {
-        if self.learned_addresses.len() < MAX_CONTACTS || self.learned_addresses.contains_key(&identity) {
+        if self.learned_addresses.len() < MAX_ADDRESSES || self.learned_addresses.contains_key(&identity) {
             self.learned_addresses.insert(identity, address.clone());
         }
     }
@@ -239,9 +237,13 @@ impl Presences {
 
     /// Notes the announcement of a known copy.
     pub(crate) fn hear_copy(&mut self, presence: &Presence, now: Time) {
-        if self.copies.len() < MAX_CONTACTS {
+        if self.copies.len() < MAX_ADDRESSES {
             self.copies.insert((presence.identity, presence.address.clone()));
         }
+        self.warn_of_copy(presence, now);
+    }
+
+    pub(crate) fn warn_of_copy(&mut self, presence: &Presence, now: Time) {
         self.copy_heard = Some((presence.clone(), now));
     }
 
@@ -291,17 +293,24 @@ impl Presences {
         })
     }
 
-    /// Stops serving, in favour of the cluster that lists this node as a member.
+    /// Stays out of consensus while a restored node has an obstacle.
     pub(crate) fn give_way(&mut self, explanation: String) {
         self.part = Part::GivenWay { explanation };
         self.tell_now();
     }
 
     pub(crate) fn has_given_way(&self) -> bool {
-        matches!(self.part, Part::GivenWay { .. })
+        matches!(self.part, Part::GivenWay { .. } | Part::Stopped(_))
     }
 
-    /// Serves again, because no other cluster lists this node any more.
+    pub(crate) fn stop(&self) -> Option<&Stop> {
+        match &self.part {
+            Part::Stopped(stop) => Some(stop),
+            _ => None,
+        }
+    }
+
+    /// Ends that.
     pub(crate) fn serve_again(&mut self) {
         self.part = Part::Takes;
     }
@@ -331,7 +340,7 @@ impl Presences {
                  start it with the printed settings"
                     .to_owned(),
             ),
-            Part::GivenWay { explanation } => Some(explanation.clone()),
+            Part::GivenWay { explanation } | Part::Stopped(Stop { explanation, .. }) => Some(explanation.clone()),
         }
     }
 }

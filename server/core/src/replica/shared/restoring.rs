@@ -20,7 +20,7 @@
 //! it has seen the same backup there.
 //!
 //! **Later starts do not wait.** But until a second node votes, the node stops serving when a peer answers as a node
-//! of another cluster. It serves again when that peer answers differently, or after a restart.
+//! of another cluster, unless that is its predecessor and stops (R110). It serves again when that peer answers differently, or after a restart.
 //!
 //! A restored node sends a [`Restore`] with each introduction.
 
@@ -28,14 +28,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raftkv_protocol::internal::Restore;
-use raftkv_protocol::{Address, ClusterId, FormedIn, Introduction, NodeId, NodeName};
+use raftkv_protocol::{Address, ClusterId, FormedIn, Introduction, NodeId, NodeName, Revision};
 use raftkv_raft::{Index, Time};
 
 use super::core::{Core, Ending};
 use super::members::Members;
 use super::outbox::Outbox;
 use super::presences::is_only_voter;
-use super::witnesses::LISTENING;
+use super::standing::LISTENING;
+use super::standing::clusters::yields;
 use crate::membership::Membership;
 use crate::replica::types::log_event::Repeated;
 use crate::replica::{LogEvent, NodeConfig};
@@ -59,6 +60,8 @@ pub struct Origin {
     pub last: Index,
     /// Hash of the restored file; `None` after a recovery, whose data no other node has.
     pub backup: Option<u64>,
+    /// The revision at that time; `None`: a release up to 0.5 has created the directory.
+    pub(crate) revision: Option<Revision>,
 }
 
 impl Origin {
@@ -83,7 +86,7 @@ enum Stage {
 enum Answer {
     /// It has no log, belongs to this cluster, or waits for this node.
     Free,
-    /// It has no log, and was started with `--join`. Only an operator can admit it.
+    /// It has no log and was started with `--join`, or belongs to the stopped predecessor. Only an operator can admit it.
     Joins,
     /// It has no log or waits with the same data, but lists other peers.
     OtherList,
@@ -207,6 +210,15 @@ impl Restoring {
         self.copies
             .iter()
             .any(|(name, address)| *name == node.name && *address == node.address)
+    }
+
+    /// Returns whether the node has never served.
+    pub(crate) fn is_unused(&self) -> bool {
+        matches!(self.stage, Stage::Waiting | Stage::Superseded)
+    }
+
+    pub(crate) fn first_revision(&self) -> Option<Revision> {
+        self.origin?.revision
     }
 
     pub(crate) fn is_superseded(&self) -> bool {
@@ -404,8 +416,19 @@ impl Core {
         asks_to_join: bool,
     ) {
         let ours = &self.config.introduction;
+        let said = self
+            .statements
+            .at(now, &theirs.address)
+            .filter(|_| !self.restoring.peers.is_empty());
+        let has_yielded = || {
+            said.is_some_and(|said| {
+                said.list(now)
+                    .is_some_and(|list| yields(&self.own_cluster(now), said, list))
+            })
+        };
         let answer = match &theirs.formed {
             Some(formed) if formed.cluster == self.members.current().cluster => Answer::Free,
+            Some(_) if has_yielded() => Answer::Joins,
             Some(formed) => self.restoring.judge(&self.config, theirs, formed, restore),
             None if lists_agree(ours, theirs) => Answer::Free,
             None if !others(ours).any(|(_, address)| *address == theirs.address) => Answer::Joins,
@@ -467,7 +490,7 @@ impl Core {
 
     fn decide_restoring(&mut self, now: Time) {
         // The node is suspended for another reason.
-        if self.restoring.obstacle.is_none() && !self.mode().votes {
+        if self.presences.stop().is_some() || (self.restoring.obstacle.is_none() && !self.mode().votes) {
             return;
         }
         let restoring = &mut self.restoring;

@@ -40,6 +40,8 @@ pub enum WarningKind {
     ArchiveStale,
     /// The time of day of this node differs much from that of the leader.
     Clock,
+    /// A node has acknowledged writes that its cluster has lost.
+    LostWrites,
 }
 
 impl WarningKind {
@@ -57,6 +59,7 @@ impl WarningKind {
         (WarningKind::CopiedDirectory, "copied_directory"),
         (WarningKind::ArchiveStale, "archive_stale"),
         (WarningKind::Clock, "clock"),
+        (WarningKind::LostWrites, "lost_writes"),
     ];
 
     /// Creates a warning of this kind. The text names the problem and its cure.

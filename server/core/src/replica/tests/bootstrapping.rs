@@ -246,7 +246,8 @@ fn bootstrapping_nodes_with_new_disks_found_no_second_cluster_beside_the_one_tha
     let status = cluster.node(0).status(cluster.now);
     let because = status.not_ready_because.unwrap();
     assert!(
-        because.contains("no majority can admit this node") && because.contains("start node2, node3;"),
+        because.contains("no majority can admit this node")
+            && because.contains("lost on node2; start node3,"),
         "{because}"
     );
     // No command can succeed without a majority.

@@ -63,7 +63,7 @@ fn bootstrapping_node_with_an_empty_directory_stops_serving_and_names_the_way_ba
 }
 
 #[test]
-fn cluster_of_one_serves_again_once_the_other_cluster_has_removed_its_node() {
+fn cluster_of_one_serves_again_once_the_other_has_removed_its_node_and_an_operator_agrees() {
     let mut cluster = grown_without_its_bootstrapping_node(310);
     cluster.start(0);
     cluster.run_until("it gives way", gives_way);
@@ -73,15 +73,19 @@ fn cluster_of_one_serves_again_once_the_other_cluster_has_removed_its_node() {
     assert!(gives_way(&cluster));
     cluster.rejoin(0);
     assert_eq!(code(&cluster.call(1, remove(name(1)))), None);
+    cluster.run_for(Duration::from_secs(10));
+    assert!(gives_way(&cluster));
+    cluster.release(0);
+    cluster.start(0);
     cluster.run_until("it serves", |cluster| is_ready(cluster, 0));
     write(&mut cluster, 0, "of its own");
     cluster.run_for(Duration::from_secs(10));
     assert!(is_ready(&cluster, 0));
 }
 
-/// A node of the old cluster still runs, and contacts this one as its member.
+/// The nodes of the old cluster contact this one as their member, and would not stop.
 #[test]
-fn recovered_cluster_serves_on_until_a_majority_of_the_old_one_calls_it() {
+fn recovered_cluster_serves_on_until_a_majority_of_an_older_release_calls_it() {
     let mut cluster = grown_without_its_bootstrapping_node(320);
     let old = cluster.node(1).status(cluster.now);
     let itself = cluster.settings(0).introduction.clone();
@@ -97,6 +101,7 @@ fn recovered_cluster_serves_on_until_a_majority_of_the_old_one_calls_it() {
         ..Membership::of(ClusterId(99), vec![alone])
     };
     cluster.make_log(0, &recovered);
+    cluster.old_builds = vec![1, 2];
     cluster.kill(2);
     cluster.start(0);
     cluster.run_until("it is ready", |cluster| is_ready(cluster, 0));

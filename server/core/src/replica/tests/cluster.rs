@@ -10,7 +10,7 @@ use raftkv_protocol::{Address, Command, Request, Response, decode_command};
 use raftkv_raft::{self as raft, Entry, EntryId, EntryKind, HardState, Index, RoleName, Term, Time, Write};
 
 use crate::cold_files::FilesChecked;
-use crate::data_directory::origin;
+use crate::data_directory::{origin, stop};
 use crate::internal::{Found, Handled, ReadOptions, Replica, Restart, Start};
 use crate::jobs::Part;
 use crate::membership::Membership;
@@ -74,6 +74,8 @@ pub(super) struct Cluster {
     /// Machines with a released build, which exchanges no messages about versions.
     pub(super) old_builds: Vec<usize>,
     pub(super) history_defaults: crate::replica::HistoryDefaults,
+    /// A machine that receives nothing.
+    pub(super) deaf: Option<usize>,
     /// Machines that neither send nor receive.
     isolated: BTreeSet<usize>,
     /// Whether forwarding connections break right after they have delivered a request.
@@ -131,6 +133,7 @@ impl Cluster {
             loss: 0.0,
             distance: DELAY,
             senders: Vec::new(),
+            deaf: None,
             isolated: BTreeSet::new(),
             breaks_forwards: false,
             refuses_forwards: false,
@@ -173,6 +176,7 @@ impl Cluster {
             restored: m.disk.restored(),
             found: Found {
                 origin: origin::load(&m.disk.files.disk).unwrap(),
+                stop: stop::load(&m.disk.files.disk).unwrap(),
                 ..Found::default()
             },
             seed: m.seed,
@@ -348,6 +352,26 @@ impl Cluster {
 
     pub(super) fn into_replica(mut self, machine: usize) -> Replica {
         self.machines[machine].node.take().expect("a running node")
+    }
+
+    /// Kills the node, and deletes its file `stopped`.
+    pub(super) fn release(&mut self, machine: usize) {
+        self.kill(machine);
+        stop::remove(&self.machines[machine].disk.files.disk).unwrap();
+    }
+
+    /// The last configuration and the last entry in a machine's log.
+    pub(super) fn remains(&self, machine: usize) -> crate::internal::Remains {
+        let (_, entries) = self.machines[machine].disk.log.as_ref().expect("a log");
+        let last = entries.last().unwrap().id;
+        let configuration = entries
+            .iter()
+            .rfind(|entry| entry.kind == EntryKind::Configuration)
+            .unwrap();
+        crate::internal::Remains {
+            membership: Membership::decode(&configuration.payload).unwrap(),
+            last: (last.term.0, last.index.get()),
+        }
     }
 
     pub(super) fn take_unanswered(&mut self, machine: usize) -> Vec<Output> {
@@ -640,6 +664,9 @@ impl Cluster {
             | Output::TakePart { .. }
             | Output::AbandonSnapshot
             | Output::Install { .. } => self.carry_out_for_snapshot(machine, effect),
+            Output::RecordStop(verdict) => {
+                stop::store(&self.machines[machine].disk.files.disk, &verdict).unwrap()
+            }
             other => self.machines[machine].unanswered.push(other),
         }
     }

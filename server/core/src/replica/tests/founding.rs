@@ -153,6 +153,8 @@ fn a_restored_node_without_peers_serves_only_beside_a_minority() {
     assert!(!cluster.is_superseded(0));
     cluster.wipe(1);
     start(&mut cluster, 1, &[]);
+    cluster.release(0);
+    start(&mut cluster, 0, &[]);
     cluster.run_until("it serves", |cluster| is_ready(cluster, 0));
     cluster.run_for(A_WHILE);
     assert!(has(&mut cluster, 0, "backup"));

@@ -35,6 +35,7 @@ mod several_keys;
 mod snapshots;
 mod sources;
 mod space;
+mod standing;
 mod starting;
 mod sweeps;
 mod tenure;

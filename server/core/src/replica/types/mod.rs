@@ -8,6 +8,7 @@
 //! damage_record.rs  what a data directory remembers about damage
 //! quarantine.rs     the report of a diverged replica
 //! restart.rs        the reasons for which a node starts again
+//! stop.rs           the reason for which it waits for an operator
 //! ```
 
 pub(super) mod carried;
@@ -17,3 +18,4 @@ pub(super) mod log_event;
 pub(super) mod output;
 pub(super) mod quarantine;
 pub(super) mod restart;
+pub(super) mod stop;

@@ -8,6 +8,7 @@ use raftkv_protocol::{Address, Failure, NodeId, PeerMessage, Request, Response, 
 use raftkv_raft::{self as raft, Entry, EntryId, Fetch, Index, Time, Write};
 
 use super::restart::Restart;
+use super::stop::Stop;
 use crate::membership::Membership;
 use crate::replica::{DamageRecord, LogEvent, LookupNumber, Quarantine, SnapshotNumber, Token, WatchBegin};
 use crate::store::history::EventBlock;
@@ -130,6 +131,8 @@ pub enum Output {
     Recheck,
     /// Try a handshake with a silent member; answered by `Input::ProbeAnswered` if it succeeds.
     Probe { member: NodeId, address: Address },
+    /// Store this verdict durably. Nothing waits for it.
+    RecordStop(Box<Stop>),
     /// Log this line as a warning.
     LogWarning(String),
     /// Stop the node, and open its data directory again. It is given once, as the last output of its batch.

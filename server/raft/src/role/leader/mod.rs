@@ -35,7 +35,7 @@ use crate::{
 pub(crate) struct Leader {
     /// First entry of this term. Until it is committed, no older entry is committed by counting (R27), and no
     /// read is served (R68).
-    noop: Index,
+    pub(crate) noop: Index,
     peers: BTreeMap<NodeId, Progress>,
     heartbeat_due: Time,
     /// Time at which a heartbeat sends the commit index to peers that do not know it for all of their

@@ -528,6 +528,10 @@ impl Group {
         let now = self.now;
         if let Some(node) = self.nodes.get_mut(&envelope.to.0) {
             node.raft.step(now, envelope);
+            assert!(
+                !node.raft.has_other_history(),
+                "R19: a node has met another history"
+            );
         }
         true
     }

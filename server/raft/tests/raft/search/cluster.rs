@@ -130,6 +130,10 @@ impl Cluster {
             !self.members[slot].raft().is_behind(),
             "R99: n{slot} has lost nothing"
         );
+        assert!(
+            !self.members[slot].raft().has_other_history(),
+            "R19: n{slot} has met another history"
+        );
         if let Some(before) = patience {
             self.check_patience(slot, before);
         }

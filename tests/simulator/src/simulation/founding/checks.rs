@@ -6,7 +6,7 @@ use raftkv_core::membership::Membership;
 use raftkv_protocol::{Address, ClusterId, Header, Revision};
 
 use super::SECOND;
-use super::site::{Site, address};
+use super::site::{Role, Site, address};
 use crate::simulation::observer::Violation;
 use crate::simulation::queue::Micros;
 
@@ -36,7 +36,9 @@ pub(super) struct Checks {
     pub(super) copy: Option<usize>,
     pub(super) lease: Option<super::renewals::Watched>,
     /// The revisions of acknowledged writes; `None`: the faults of this run can lose some.
-    pub(super) revisions: Option<BTreeSet<Revision>>,
+    pub(super) revisions: Option<BTreeSet<(Option<ClusterId>, Revision)>>,
+    /// The time of the last acknowledged write of each cluster.
+    pub(super) written_at: BTreeMap<Option<ClusterId>, Micros>,
 }
 
 impl Checks {
@@ -134,6 +136,7 @@ impl Site {
     /// Two clusters that hear each other do not both accept writes.
     pub(super) fn check_write(&mut self, slot: usize, cluster: Option<ClusterId>, asked_at: Micros) {
         let checks = &mut self.checks;
+        checks.written_at.insert(cluster, asked_at);
         if checks.whole_since.is_none() || asked_at < checks.last_fault + GRACE_US {
             return;
         }
@@ -151,8 +154,13 @@ impl Site {
         }
     }
 
-    /// A known copy takes no part.
+    /// A known copy takes no part, and the former machine of a moved node gets no leader.
     pub(super) fn check_voter(&mut self, slot: usize) {
+        let machine = &self.machines[slot];
+        let leader = machine.node.as_ref().and_then(|node| node.raft()?.leader());
+        if machine.role == Role::MovedAway && leader.is_some() {
+            self.violate("I43", Some(slot), "takes part, although its member has moved");
+        }
         if self.checks.copy == Some(slot) {
             self.violate(
                 "I43",
@@ -165,7 +173,7 @@ impl Site {
     /// A write that is lost leaves its revision to another.
     pub(super) fn check_revision(&mut self, slot: usize, header: &Header) {
         let revisions = self.checks.revisions.as_mut();
-        if revisions.is_some_and(|revisions| !revisions.insert(header.revision)) {
+        if revisions.is_some_and(|revisions| !revisions.insert((header.cluster, header.revision))) {
             self.violate(
                 "I43",
                 Some(slot),

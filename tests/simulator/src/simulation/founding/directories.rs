@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use fastrand::Rng;
 
 use super::SECOND;
-use super::site::{Machine, Site, address};
+use super::site::{Machine, Role, Site, address};
 use crate::simulation::queue::Micros;
 use crate::simulation::trace::Traced;
 
@@ -28,13 +28,13 @@ pub(super) fn story(site: &mut Site, rng: &mut Rng) {
             1 => site.run_copy(slot, rng),
             _ => site.put_back_older(slot, rng),
         }
-        site.wait_for_three_voters();
+        site.wait_for_all_voters();
     }
 }
 
 impl Site {
     /// Copies a directory to a new machine, and returns its slot.
-    fn copy_directory(&mut self, slot: usize) -> usize {
+    pub(super) fn copy_directory(&mut self, slot: usize) -> usize {
         let mut copy = Machine::default();
         let original = &self.machines[slot];
         (copy.identity, copy.home, copy.log) = (original.identity, original.home, original.log.clone());
@@ -96,14 +96,14 @@ impl Site {
     }
 
     /// Runs until all running nodes take part, and list exactly each other at their present addresses.
-    fn wait_for_three_voters(&mut self) {
+    pub(super) fn wait_for_all_voters(&mut self) {
         let end = self.now + 30 * SECOND;
         while self.checks.violation.is_none() {
             let running = || {
                 self.machines
                     .iter()
                     .enumerate()
-                    .filter(|(_, one)| one.node.is_some())
+                    .filter(|(_, one)| one.node.is_some() && one.role == Role::Member)
             };
             let expected: BTreeSet<_> = running()
                 .map(|(slot, one)| (one.identity, address(slot), true))

@@ -4,14 +4,16 @@
 //! ```text
 //! losses.rs       Can nodes that lose their disks found a second cluster?
 //! directories.rs  Can a copy of a directory pass for a move, or the reverse?
-//! renewals.rs     Does a lease outlive a renewal that no disk has?
+//! former_machines.rs  Can a machine that was left behind win?
+//! renewals.rs      Does a lease outlive a renewal that no disk has?
 //! script.rs       a fixed order of moves, for a profile
 //! site.rs         machines, their flags, and the network
-//! checks.rs       the invariants of the first two
+//! checks.rs       the invariants of the first three
 //! ```
 
 mod checks;
 mod directories;
+mod former_machines;
 mod losses;
 mod renewals;
 mod script;
@@ -34,6 +36,7 @@ const SECOND: Micros = 1_000_000;
 pub(super) enum Story {
     Losses,
     Directories,
+    FormerMachines,
     Renewals,
     Script(Script),
 }
@@ -44,6 +47,7 @@ pub fn run_founding(seed: u64, options: Options) -> Option<Outcome> {
     let story = match seed % 8 {
         0 | 4 => Story::Losses,
         1 => Story::Directories,
+        3 | 7 => Story::FormerMachines,
         2 | 6 => Story::Renewals,
         _ => return None,
     };
@@ -63,6 +67,7 @@ pub(super) fn run_story(story: &Story, seed: u64, options: Options) -> Outcome {
     let (flags, size) = match story {
         Story::Losses => (flags, size),
         Story::Directories => (Flags::Manual(3), 3),
+        Story::FormerMachines => (Flags::Manual(few.max(3)), few.max(3)),
         Story::Renewals => (Flags::Manual(few), few),
         Story::Script(script) => (Flags::Manual(script.founders), script.nodes),
     };
@@ -70,6 +75,7 @@ pub(super) fn run_story(story: &Story, seed: u64, options: Options) -> Outcome {
     let (panic, marks) = guarded(options.mutant, || match story {
         Story::Losses => losses::story(&mut site, &mut rng),
         Story::Directories => directories::story(&mut site, &mut rng),
+        Story::FormerMachines => former_machines::story(&mut site, &mut rng),
         Story::Renewals => renewals::story(&mut site, &mut rng),
         Story::Script(script) => script.play(&mut site, &mut rng),
     });

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use raftkv_core::internal::{
-    FOUNDING_WAIT, Found, Input, Output, ReadOptions, Replica, ReplicaSettings, Start,
+    FOUNDING_WAIT, Found, Input, Output, ReadOptions, Replica, ReplicaSettings, Start, Stop,
 };
 use raftkv_core::membership::Membership;
 use raftkv_core::replica::{
@@ -49,6 +49,19 @@ impl Flags {
     }
 }
 
+/// What the operator has done with a directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Role {
+    #[default]
+    Member,
+    /// It was copied to another machine, which has taken its place.
+    MovedAway,
+    /// It is the first of a new cluster, and lists no peers.
+    Recovered,
+    /// Its cluster was declared dead.
+    Buried,
+}
+
 #[derive(Default)]
 pub(super) struct Machine {
     pub(super) identity: u64,
@@ -59,6 +72,8 @@ pub(super) struct Machine {
     /// The members in the directories that it has moved aside.
     pub(super) former: Vec<Address>,
     pub(super) loss: Option<DataLoss>,
+    pub(super) stop: Option<Stop>,
+    pub(super) role: Role,
     pub(super) node: Option<Replica>,
     pub(super) killed_at: Micros,
     is_cut_off: bool,
@@ -200,6 +215,7 @@ impl Site {
         let home = self.machines[slot].home;
         let peer = |other| (name(other), address(if other == home { slot } else { other }));
         let (listed, joined) = match self.flags {
+            _ if self.machines[slot].role == Role::Recovered => (0, 0),
             Flags::Manual(founders) if home < founders => (founders, 0),
             Flags::Manual(_) => (0, 1),
             Flags::Kubeadm => (0, slot),
@@ -245,6 +261,7 @@ impl Site {
             restored: machine.restored(),
             found: Found {
                 loss: machine.loss.clone(),
+                stop: machine.stop.clone(),
                 ..Found::default()
             },
             seed: self.rng.u64(..),
@@ -286,6 +303,7 @@ impl Site {
         let machine = &mut self.machines[slot];
         machine.former.extend(machine.members());
         machine.former.retain(|_| keeps_directory);
+        machine.stop = None;
         (machine.identity, machine.log, machine.loss) = (self.rng.u64(1..), None, None);
     }
 
@@ -455,6 +473,7 @@ impl Site {
                 self.check_revision(slot, &response.header);
                 self.check_write(slot, response.header.cluster, asked_at);
             }
+            Output::RecordStop(stop) => self.machines[slot].stop = Some(*stop),
             Output::LogEvent(event) => self.note(Some(slot), Traced::LogEvent, format!("{event:?}")),
             _ => {}
         }

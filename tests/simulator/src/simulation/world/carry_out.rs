@@ -129,6 +129,12 @@ impl World {
             Output::Probe { .. } | Output::LogWarning(_) => {}
             // The reported free space does not depend on the files.
             Output::ReleaseAside { .. } => {}
+            // A recovery has left these machines behind, and the world does not start them again as they are.
+            Output::RecordStop(_) if self.machines[id.slot].is_left_out => {}
+            Output::RecordStop(stop) => {
+                let what = format!("stops although it has no rival: {}", stop.explanation);
+                self.observer.violate("I37", Some(id.slot), what);
+            }
             Output::Recheck => self.arrange_repair(id, RepairStep::Recheck),
             Output::Restart(Restart::Recheck) => self.arrange_repair(id, RepairStep::Restart),
             Output::Restart(restart) => self.restart(id, restart),

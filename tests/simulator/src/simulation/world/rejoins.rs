@@ -45,9 +45,15 @@ impl World {
 
     /// Returns whether a message would let the old cluster of a recovery take in a machine. Operators must prevent that.
     pub(super) fn crosses_recovery(&self, (from, to): (usize, usize), message: &Message) -> bool {
+        if !self.was_recovered {
+            return false;
+        }
         let is_rejoin = matches!(message, Message::Node(NodeMessage::Rejoin(_)));
         // The member lists of an old majority would stop the new cluster (R102).
-        let is_list = matches!(message, Message::Peer(PeerMessage::Introduce(_)));
+        let is_list = matches!(
+            message.clone().without_account(),
+            Message::Peer(PeerMessage::Introduce(_))
+        );
         (is_rejoin || is_list) && self.machines[from].is_left_out
             || is_rejoin && self.machines[to].is_left_out
     }

@@ -2,7 +2,7 @@
 //!
 //! `--peers` names the first members, and remains on the command line when the cluster has long had other ones. If the
 //! first members lose their disks, they agree again. So each of them first listens, and agrees only while no other node
-//! that it knows of may have a cluster: see [`crate::replica::shared::witnesses`]. If that cluster is permanently lost,
+//! that it knows of may have a cluster: see `shared/standing/clusters.rs`. If that cluster is permanently lost,
 //! its operator knows that, and restarts the node.
 
 use raftkv_protocol::internal::Restore;
@@ -14,14 +14,15 @@ use super::{Bootstrapping, Heard, say};
 use crate::replica::LogEvent;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::restoring::{is_waiting, lists};
-use crate::replica::shared::witnesses::{LISTENING, Witnesses, has_place_of};
+use crate::replica::shared::standing::LISTENING;
+use crate::replica::shared::standing::clusters::objector;
+use crate::replica::shared::standing::statements::{Statements, has_place};
 use crate::replica::types::config::ReplicaSettings;
 use crate::replica::types::log_event::Repeated;
 
 /// The nodes that `--peers` does not list.
 #[derive(Debug)]
 pub(super) struct Others {
-    pub(super) witnesses: Witnesses,
     listening_until: Time,
     /// The last cluster of theirs, and the subcommand of `kvctl member` that admits this node to it.
     cluster: Option<(ClusterId, &'static str)>,
@@ -29,15 +30,14 @@ pub(super) struct Others {
 }
 
 impl Others {
-    pub(super) fn new(settings: &ReplicaSettings, now: Time) -> Others {
-        let (ours, mut witnesses) = (&settings.introduction, Witnesses::default());
+    pub(super) fn new(settings: &ReplicaSettings, statements: &mut Statements, now: Time) -> Others {
+        let ours = &settings.introduction;
         for address in &settings.contacts {
             if *address != ours.address && ours.peers.iter().all(|(_, listed)| listed != address) {
-                witnesses.await_answer(now, address);
+                statements.await_answer(now, address);
             }
         }
         Others {
-            witnesses,
             listening_until: now.after(settings.founding_wait),
             cluster: None,
             said: Repeated::default(),
@@ -50,10 +50,6 @@ impl Others {
             true => self.listening_until,
             false => Time::NEVER,
         }
-    }
-
-    pub(super) fn is_awaited(&self, address: &Address) -> bool {
-        self.witnesses.awaited().any(|awaited| awaited == address)
     }
 }
 
@@ -78,10 +74,8 @@ impl Bootstrapping {
         restore: Option<&Restore>,
     ) {
         let (ours, is_listed) = (&self.ours, self.is_listed(&theirs.address));
-        let is_meant = has_place_of(cluster, ours) || (restore.is_some() && lists(theirs, ours));
-        if !is_listed {
-            self.others.witnesses.listed(now, theirs, cluster, ours);
-        }
+        let is_meant = has_place(&cluster.members, &ours.name, &ours.address)
+            || (restore.is_some() && lists(theirs, ours));
         if is_meant || (is_listed && !is_waiting(restore)) {
             // A restored node may send no members while it waits, or have the address of the backup among them.
             let others = cluster
@@ -91,11 +85,11 @@ impl Bootstrapping {
             let others = others.map(|member| (&member.name, &member.address));
             for (name, address) in others.chain([(&theirs.name, &theirs.address)]) {
                 if !self.is_listed(address) && ours.peers.iter().all(|(listed, _)| listed != name) {
-                    self.others.witnesses.await_answer(now, address);
+                    self.statements.await_answer(now, address);
                 }
             }
         }
-        if is_listed || self.others.is_awaited(&theirs.address) {
+        if is_listed || self.statements.is_awaited(&theirs.address) {
             let has_name = cluster.members.iter().any(|member| member.name == ours.name);
             self.others.cluster = Some((cluster.cluster, if has_name { "replace" } else { "add" }));
         }
@@ -103,7 +97,7 @@ impl Bootstrapping {
 
     /// Asks the awaited nodes. An empty one answers the introduction, and a member needs the join request.
     pub(super) fn ask_others(&mut self, now: Time, out: &mut Outbox) {
-        for address in self.others.witnesses.awaited() {
+        for address in self.statements.awaited() {
             self.introduce(now, address, out);
             self.request_to_join(address, out);
         }
@@ -123,7 +117,7 @@ impl Bootstrapping {
 
     /// The cluster that prevents a new one, and the command that lets this node join it.
     fn way_in(&self, now: Time) -> Option<(ClusterId, String)> {
-        let (member, (cluster, verb)) = (self.others.witnesses.objector(now)?, self.others.cluster?);
+        let (member, (cluster, verb)) = (objector(&self.ours, &self.statements, now)?, self.others.cluster?);
         let name = &self.ours.name;
         Some((
             cluster,
@@ -134,9 +128,21 @@ impl Bootstrapping {
     /// Explains why this node neither founds a cluster nor agrees to one, if that is so.
     pub(super) fn objection(&self, now: Time) -> Option<String> {
         planted!("founded_beside_known_members" => return None);
-        let Some(member) = self.others.witnesses.objector(now) else {
+        let Some(member) = objector(&self.ours, &self.statements, now) else {
             return (now < self.others.listening_until).then(|| LISTENING.to_owned());
         };
+        if let Some(said) = self
+            .statements
+            .at(now, member)
+            .filter(|said| said.cluster.is_none())
+            && let Some(account) = &said.account
+        {
+            return Some(format!(
+                "{} at {member} has damaged files of cluster {}, so no second one is formed: start its other members, or \
+                 follow the status of that node. If that cluster is permanently lost, stop that node",
+                said.name, account.cluster
+            ));
+        }
         let finding = match self.way_in(now) {
             Some((cluster, command)) => {
                 format!(

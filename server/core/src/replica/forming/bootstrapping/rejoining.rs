@@ -14,18 +14,26 @@ use raftkv_protocol::{
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, planted};
 
-use crate::replica::forming::rejoin::{DamagedFiles, DataLoss, Voters};
+use crate::replica::forming::rejoin::{DamagedFiles, DataLoss, Remains};
+use crate::replica::shared::standing::ALIVE;
+use crate::replica::shared::standing::advice::{Adviser, Census};
+use crate::replica::shared::standing::statements::{Statements, has_place};
 use crate::replica::types::restart::Restart;
 
-/// Time for which a member list or a verdict counts. It covers two announcements of a member.
-const FRESHNESS: Duration = Duration::from_secs(5);
+/// Time in which each running voter answers for the first time.
+const FIRST_ANSWERS: Duration = Duration::from_secs(3);
+
+/// Time in which a majority elects a leader, and that leader answers.
+const LEADER_PATIENCE: Duration = Duration::from_secs(5);
+
+const NO_ANSWER_YET: &str = "waiting for the leader to admit this node";
 
 const EMPTY: &str = "the data directory is empty, but the cluster has a member with this name and address";
 
 /// The search for the former place.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Rejoining {
-    /// See [`Node::set_repair`](crate::replica::Node::set_repair).
+    /// Whether repairs are off.
     pub(in crate::replica) is_off: bool,
     pub(super) loss: Option<DataLoss>,
     /// Addresses of the other members in the last list that has the name and the address of this node.
@@ -34,7 +42,13 @@ pub(in crate::replica) struct Rejoining {
     had_a_place: bool,
     /// Whether the last list has no member at this address.
     is_unlisted: bool,
-    voters: Voters,
+    /// The cluster that has a place for this node, and the time since which that is known.
+    listed: Option<(FormedIn, Time)>,
+    /// The time since which a majority of its voters answers.
+    majority_since: Option<Time>,
+    /// The reason why no leader has answered; `None`: the node needs a command, because it has no place or the leader does
+    /// not repair.
+    obstacle: Option<String>,
     answer: Option<(u64, RejoinVerdict, Time)>,
     restart: Option<Restart>,
 }
@@ -48,9 +62,10 @@ impl Rejoining {
     }
 
     /// Notes the members of a cluster.
-    pub(super) fn learn(&mut self, now: Time, from: NodeId, cluster: &FormedIn, ours: &Introduction) {
-        if !self.is_off {
-            self.voters.answered(now, from, cluster, ours);
+    pub(super) fn learn(&mut self, now: Time, cluster: &FormedIn, ours: &Introduction) {
+        let since = self.listed.take().map_or(now, |(_, since)| since);
+        if !self.is_off && has_place(&cluster.members, &ours.name, &ours.address) {
+            self.listed = Some((cluster.clone(), since));
         }
         let (here, others): (Vec<_>, Vec<_>) = cluster
             .members
@@ -65,12 +80,48 @@ impl Rejoining {
         }
     }
 
+    pub(super) fn remains(&self) -> Option<&Remains> {
+        self.loss.as_ref()?.remains.as_ref()
+    }
+
+    /// Finds out from the statements why no leader admits this node.
+    pub(super) fn poll(&mut self, now: Time, ours: &Introduction, statements: &Statements) {
+        let remains = self.loss.as_ref().and_then(|loss| loss.remains.as_ref());
+        let census = |cluster, members| {
+            let last = remains
+                .filter(|remains| remains.membership.cluster == cluster)
+                .map(|remains| remains.last);
+            let own = Adviser {
+                address: &ours.address,
+                last,
+                has_log: false,
+            };
+            Census::of(cluster, members, own, statements, now)
+        };
+        let lack =
+            |census: Census<'_>| format!("no majority can admit this node, because {}", census.advice());
+        let Some((listed, since)) = &self.listed else {
+            // All that run may be damaged.
+            let census =
+                remains.map(|Remains { membership, .. }| census(membership.cluster, &membership.members));
+            let is_all_damaged = |census: &Census<'_>| {
+                census.knows_a_cause() && statements.fresh(now).all(|(_, said)| said.cluster.is_none())
+            };
+            (self.majority_since, self.obstacle) = (None, census.filter(is_all_damaged).map(lack));
+            return;
+        };
+        let census = census(listed.cluster, &listed.members);
+        self.majority_since = census.has_majority().then(|| self.majority_since.unwrap_or(now));
+        self.obstacle = match self.majority_since {
+            Some(since) => (now.since(since) < LEADER_PATIENCE).then(|| NO_ANSWER_YET.to_owned()),
+            None if now.since(*since) < FIRST_ANSWERS => Some(NO_ANSWER_YET.to_owned()),
+            None => Some(lack(census)),
+        };
+    }
+
     /// The request, and its recipients.
     pub(super) fn request(&self, now: Time, ours: &Introduction) -> Option<(NodeMessage, &[Address])> {
-        let (members, _) = self
-            .members
-            .as_ref()
-            .filter(|(_, at)| now.since(*at) < FRESHNESS)?;
+        let (members, _) = self.members.as_ref().filter(|(_, at)| now.since(*at) < ALIVE)?;
         let request = RejoinMessage::Request {
             introduction: Box::new(ours.clone()),
             answered: self.answer.as_ref().map(|(number, ..)| *number),
@@ -118,14 +169,14 @@ impl Rejoining {
 
     fn verdict(&self, now: Time) -> Option<&RejoinVerdict> {
         let (_, verdict, at) = self.answer.as_ref()?;
-        (now.since(*at) < FRESHNESS).then_some(verdict)
+        (now.since(*at) < ALIVE).then_some(verdict)
     }
 
     /// Returns whether a leader deals with this node, or will do so when there is one.
     pub(super) fn needs_no_command(&self, now: Time) -> bool {
         match self.verdict(now) {
             Some(verdict) => !matches!(verdict, RejoinVerdict::Stopped(_)),
-            None => self.voters.obstacle(now).is_some(),
+            None => self.obstacle.is_some(),
         }
     }
 
@@ -139,7 +190,7 @@ impl Rejoining {
     pub(super) fn repair(&self, now: Time, advice: impl FnOnce() -> String) -> Option<Repair> {
         let mut repair = Repair::new(RepairKind::Rejoin, self.cause()?, RepairStep::Waiting);
         repair.obstacle = match self.verdict(now) {
-            None => Some(self.voters.obstacle(now).unwrap_or_else(advice)),
+            None => Some(self.obstacle.clone().unwrap_or_else(advice)),
             Some(RejoinVerdict::Waits(reason)) => Some(reason.clone()),
             Some(RejoinVerdict::Stopped(reason)) => {
                 repair.step = RepairStep::Stopped;
@@ -153,7 +204,7 @@ impl Rejoining {
     /// Explains why the node does not serve. `advice` is the explanation without a repair.
     pub(super) fn explanation(&self, now: Time, advice: String) -> String {
         let repair = self.repair(now, || advice.clone());
-        let obstacle = self.voters.obstacle(now);
+        let obstacle = self.obstacle.clone();
         match repair.filter(|_| self.loss.is_some() || self.verdict(now).is_some() || obstacle.is_some()) {
             Some(Repair { cause, obstacle, .. }) => {
                 let step = obstacle.as_deref().unwrap_or("the leader is admitting it");

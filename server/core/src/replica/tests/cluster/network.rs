@@ -7,6 +7,10 @@ use super::{Cluster, Delivery, address};
 
 impl Cluster {
     pub(super) fn send(&mut self, from: usize, to: &Address, message: Message) {
+        let message = match self.involves_old_build(from, to) {
+            true => message.without_account(),
+            false => message,
+        };
         let is_new = match &message {
             Message::Peer(message) => message.features() & raftkv_protocol::CLUSTER_VERSIONS != 0,
             Message::Node(_) => true,
@@ -17,7 +21,7 @@ impl Cluster {
         let Some(to) = self.machine_at(to) else { return };
         self.senders.push(from);
         let is_cut = self.isolated.contains(&from) || self.isolated.contains(&to);
-        if is_cut || self.rng.f64() < self.loss {
+        if is_cut || self.deaf == Some(to) || self.rng.f64() < self.loss {
             return;
         }
         let delivery = Delivery::Input(message.into());

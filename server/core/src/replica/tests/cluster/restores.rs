@@ -13,9 +13,6 @@ impl Cluster {
     /// Replaces the data directory by a restored one, or by a recovered one if there is no `backup`. Its key
     /// `backup` has that number as its value.
     pub(in crate::replica::tests) fn restore(&mut self, machine: usize, backup: Option<u64>) {
-        self.wipe(machine);
-        let m = &mut self.machines[machine];
-        let (disk, ours) = (&mut m.disk, &m.config.introduction);
         let old = (1..=3).map(|number| Member {
             name: name(number),
             identity: NodeId(number as u64),
@@ -23,13 +20,26 @@ impl Cluster {
             http: None,
             voter: true,
         });
+        self.restore_from(machine, backup, &Membership::of(ClusterId(1), old.collect()));
+    }
+
+    /// Like [`Cluster::restore`], with the members of the backup.
+    pub(in crate::replica::tests) fn restore_from(
+        &mut self,
+        machine: usize,
+        backup: Option<u64>,
+        old: &Membership,
+    ) {
+        self.wipe(machine);
+        let m = &mut self.machines[machine];
+        let (disk, ours) = (&mut m.disk, &m.config.introduction);
         let files = StateFiles {
             base: &disk.files.base,
             history: &disk.files.history,
             store: m.config.store,
         };
-        let old = Membership::of(ClusterId(1), old.collect());
-        let mut loader = Loader::new(files, &old, &Roster::default());
+
+        let mut loader = Loader::new(files, old, &Roster::default());
         let Request::Write(command) = put("backup", &backup.unwrap_or_default().to_string()) else {
             unreachable!("a put is a write")
         };

@@ -1,0 +1,134 @@
+//! What a node says about itself and its files. Each statement extends an older message, which older nodes get instead.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Message, NodeMessage, Restore};
+use crate::{
+    Address, ClusterId, Introduction, JoinRequest, JoinRequestPath, MembershipMessage, NodeId, PeerMessage,
+    Presence, Revision,
+};
+
+/// Feature bit: the listener understands [`NodeMessage::Statement`] and [`NodeMessage::Outdated`].
+pub const STATEMENTS: u64 = 1 << 29;
+
+/// A message of a node that has files, with its account of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub struct Statement {
+    pub occasion: Occasion,
+    pub account: Account,
+}
+
+/// The older message in a [`Statement`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub enum Occasion {
+    Announces(Presence),
+    Introduces {
+        introduction: Introduction,
+        restore: Option<Restore>,
+        /// The last members of the cluster that a recovery or a restore has replaced by this one.
+        predecessors: Vec<NodeId>,
+    },
+    AsksToJoin(Introduction),
+}
+
+/// The records that a node has, and what it does with them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    /// The cluster of its files.
+    pub cluster: ClusterId,
+    /// Term and index of its last readable entry.
+    pub last: (u64, u64),
+    /// Whether it votes, or why not.
+    pub condition: Condition,
+    /// Its own address in its last configuration.
+    pub residence: Option<Residence>,
+    /// If it leads: term and index of its first entry as the leader.
+    pub term_start: Option<(u64, u64)>,
+    /// Whether its cluster is known to have accepted a write since a recovery or a restore.
+    pub has_written: bool,
+    /// If it was recovered or restored: the revision at that time.
+    pub first_revision: Option<Revision>,
+    /// The cluster to which it gives way, and the address of a node, as long as it hears that cluster.
+    pub rival: Option<(ClusterId, Address)>,
+}
+
+/// The address of a member in a configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Residence {
+    /// Index of the configuration.
+    pub index: u64,
+    /// The address.
+    pub address: Address,
+}
+
+/// Whether a node takes part in consensus.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Condition {
+    /// It does.
+    Votes,
+    /// It waits for a confirmation or for its peers.
+    Suspended,
+    /// It cannot use its files, and asks for its place under a new identity.
+    Damaged,
+    /// It waits for an operator.
+    Stopped(StopCause),
+}
+
+/// The reason why a node stays out of consensus, also after a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StopCause {
+    /// Its cluster has given way to another.
+    GaveWay,
+    /// Its member has moved to another address.
+    Outdated,
+    /// It has committed entries that its leader lacks.
+    OtherHistory,
+}
+
+impl From<Occasion> for Message {
+    fn from(occasion: Occasion) -> Message {
+        let membership = |message| Message::Peer(PeerMessage::Membership(message));
+        match occasion {
+            Occasion::Announces(presence) => membership(MembershipMessage::Present(presence)),
+            Occasion::Introduces {
+                introduction,
+                restore: Some(restore),
+                ..
+            } => Message::Node(NodeMessage::Restored {
+                introduction: Box::new(introduction),
+                restore,
+            }),
+            Occasion::Introduces { introduction, .. } => Message::Peer(PeerMessage::Introduce(introduction)),
+            Occasion::AsksToJoin(introduction) => membership(MembershipMessage::JoinRequest(JoinRequest {
+                introduction,
+                way: JoinRequestPath::Direct,
+            })),
+        }
+    }
+}
+
+impl Occasion {
+    /// Identity and address of the sender.
+    #[must_use]
+    pub fn speaker(&self) -> (NodeId, &Address) {
+        match self {
+            Occasion::Announces(presence) => (presence.identity, &presence.address),
+            Occasion::Introduces { introduction, .. } | Occasion::AsksToJoin(introduction) => {
+                (introduction.identity, &introduction.address)
+            }
+        }
+    }
+}
+
+impl Message {
+    /// The form for a node without [`STATEMENTS`].
+    #[must_use]
+    pub fn without_account(self) -> Message {
+        match self {
+            Message::Node(NodeMessage::Statement(statement)) => statement.occasion.into(),
+            other => other,
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! What can an operator do if no majority votes? The advice tells silent members from those that run without their data,
+//! and names the node with the most for a recovery (R112).
+
+use raftkv_protocol::internal::Condition;
+use raftkv_protocol::{Address, ClusterId, Member};
+use raftkv_raft::Time;
+use raftkv_raft::simulation::mutant;
+
+use super::statements::Statements;
+
+/// The voters of a cluster, by what they say.
+#[derive(Debug, Default)]
+pub(crate) struct Census<'a> {
+    count: usize,
+    voting: usize,
+    silent: Vec<&'a str>,
+    suspended: Vec<&'a str>,
+    /// The others that run without a usable log.
+    lost: Vec<&'a str>,
+    /// Whether this node is such a voter.
+    has_lost_itself: bool,
+    fullest: Option<Source<'a>>,
+}
+
+/// The files of a running node, ordered by their worth for a recovery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Source<'a> {
+    /// Term and index of the last readable entry.
+    last: (u64, u64),
+    is_intact: bool,
+    name: &'a str,
+}
+
+/// The node that gives the advice.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Adviser<'a> {
+    pub(crate) address: &'a Address,
+    /// Term and index of its last readable entry of this cluster.
+    pub(crate) last: Option<(u64, u64)>,
+    pub(crate) has_log: bool,
+}
+
+impl<'a> Census<'a> {
+    pub(crate) fn of(
+        cluster: ClusterId,
+        members: &'a [Member],
+        own: Adviser<'_>,
+        statements: &Statements,
+        now: Time,
+    ) -> Census<'a> {
+        let mut census = Census::default();
+        for member in members {
+            let (name, is_own) = (&*member.name.0, member.address == *own.address);
+            let said = statements.at(now, &member.address);
+            let account = said
+                .and_then(|said| said.account.as_ref())
+                .filter(|account| account.cluster == cluster);
+            let (last, is_intact) = match is_own {
+                true => (own.last, own.has_log),
+                false => (
+                    account.map(|account| account.last),
+                    said.is_some_and(|said| {
+                        (said.cluster, said.identity) == (Some(cluster), member.identity)
+                    }),
+                ),
+            };
+            let source = last.map(|last| Source {
+                last,
+                is_intact,
+                name,
+            });
+            census.fullest = census
+                .fullest
+                .max(source.filter(|_| is_intact || !mutant("damaged_files_count_as_empty")));
+            if !member.voter {
+                continue;
+            }
+            census.count += 1;
+            let votes = account.is_none_or(|account| account.condition == Condition::Votes);
+            match (is_intact, said) {
+                (true, _) if is_own || votes => census.voting += 1,
+                (true, _) => census.suspended.push(name),
+                (false, _) if is_own => census.has_lost_itself = true,
+                (false, Some(_)) => census.lost.push(name),
+                (false, None) => census.silent.push(name),
+            }
+        }
+        census
+    }
+
+    fn needed(&self) -> usize {
+        self.count / 2 + 1
+    }
+
+    pub(crate) fn has_majority(&self) -> bool {
+        self.voting >= self.needed()
+    }
+
+    /// Returns whether another voter runs, and does not vote.
+    pub(crate) fn knows_a_cause(&self) -> bool {
+        !(self.lost.is_empty() && self.suspended.is_empty())
+    }
+
+    /// The condition for a majority, and the way to it.
+    pub(crate) fn advice(&self) -> String {
+        let mut steps = Vec::new();
+        let mut name = |names: &[&str], before: &str, after: &str| {
+            steps.extend((!names.is_empty()).then(|| format!("{before}{}{after}", names.join(", "))));
+        };
+        name(&self.lost, "the data is damaged or lost on ", "");
+        name(&self.suspended, "see the status of the suspended ", "");
+        let can_return = self.voting + self.silent.len() + self.suspended.len() >= self.needed();
+        name(
+            &self.silent,
+            "start ",
+            if can_return {
+                ""
+            } else {
+                ", which may have the newest data"
+            },
+        );
+        let recovery = match self.fullest {
+            Some(Source { last: (_, index), is_intact, name }) => format!(
+                "run `server recover{}` on a copy of the data directory of {name}, which has the most of all running nodes \
+                 (entry {index}), and keep the other directories",
+                if is_intact { "" } else { " --salvage" }
+            ),
+            None => "run `server recover` on a copy of a surviving data directory, with --salvage if all are damaged".to_owned(),
+        };
+        steps.push(match (can_return, self.has_lost_itself) {
+            (true, _) => format!("if the majority is lost for ever, {recovery}"),
+            (false, true) => format!("put the data of this node back, or {recovery}"),
+            (false, false) => format!("put that data back, or {recovery}"),
+        });
+        format!(
+            "{} of {} voters must run with their data: {}",
+            self.needed(),
+            self.count,
+            steps.join("; ")
+        )
+    }
+}

@@ -1,0 +1,185 @@
+//! The decisions between clusters. A node founds one only when nobody that it can know of has one, and a cluster gives way
+//! if it learns too late of another (R102).
+//!
+//! | a new cluster waits for | until that node |
+//! |---|---|
+//! | a member in a directory that was moved aside | answers that it has no files |
+//! | a member of a cluster that a listed peer belongs to, or that lists this node | likewise |
+//! | a member that calls | answers that its cluster does not list this node, or falls silent |
+//! | a node that waits beside the files of a cluster | falls silent |
+//!
+//! | a cluster gives way to | because |
+//! |---|---|
+//! | its successor at the place of a member, if that has accepted a write | an operator has declared this cluster dead (R110) |
+//! | a majority that lists one of its nodes, unless it is the written successor of that | the other cluster can accept writes |
+//! | a single such member, if one node has founded it within the last hour | the founder may have lost its disk |
+//! | the cluster to which one of its members gives way at present | it stops as a whole (R111) |
+
+use raftkv_protocol::internal::{Condition, StopCause};
+use raftkv_protocol::{Address, ClusterId, Introduction, Member, NodeId};
+use raftkv_raft::Time;
+use raftkv_raft::simulation::{mutant, planted};
+
+use super::statements::{List, Said, Statements, has_place};
+use crate::membership::Membership;
+
+/// The address of a node that has a cluster or may have one, preferably of one that has said so. The listed peers must
+/// agree in any case, so they count here only for their files.
+pub(crate) fn objector<'a>(
+    ours: &Introduction,
+    statements: &'a Statements,
+    now: Time,
+) -> Option<&'a Address> {
+    let objects = |(address, said): &(&Address, &Said)| match said.cluster {
+        None => said.account.is_some() && !mutant("founded_beside_damaged_files"),
+        Some(_)
+            if said.identity == ours.identity || ours.peers.iter().any(|(_, listed)| listed == *address) =>
+        {
+            false
+        }
+        Some(_) => {
+            statements.is_awaited(address) || said.list(now).is_none_or(|list| list.has_place_of(ours))
+        }
+    };
+    let spoken = statements.fresh(now).find(objects).map(|(address, _)| address);
+    spoken.or_else(|| {
+        statements
+            .awaited()
+            .find(|address| statements.at(now, address).is_none())
+    })
+}
+
+/// What a member knows about its own cluster.
+#[derive(Debug)]
+pub(crate) struct Own<'a> {
+    pub(crate) node: &'a Introduction,
+    pub(crate) members: &'a Membership,
+    /// The members of the cluster that it has succeeded.
+    pub(crate) predecessors: Vec<NodeId>,
+    /// Whether it has accepted a write since then; `None`: this node cannot tell yet.
+    pub(crate) has_written: Option<bool>,
+    /// Whether this node has founded it alone, a short time ago.
+    pub(crate) is_young: bool,
+}
+
+/// A cluster to which this one gives way.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rival {
+    pub(crate) cluster: ClusterId,
+    /// The address of one of its nodes.
+    pub(crate) address: Address,
+    pub(crate) ground: Ground,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ground {
+    Successor,
+    Majority,
+    OneMember,
+    /// Only another member hears the rival.
+    Fellow,
+}
+
+/// Returns whether any statement could lead to a [`rival`].
+pub(crate) fn is_contested(cluster: ClusterId, statements: &Statements, now: Time) -> bool {
+    statements.fresh(now).any(|(_, said)| {
+        said.cluster.is_some_and(|theirs| theirs != cluster)
+            || said
+                .account
+                .as_ref()
+                .is_some_and(|account| account.rival.is_some())
+    })
+}
+
+/// Returns whether a list has any of these identities.
+pub(crate) fn has_any(members: &[Member], identities: &[NodeId]) -> bool {
+    members.iter().any(|member| identities.contains(&member.identity))
+}
+
+/// Returns whether a node belongs to the predecessor, and stops when it hears this cluster. Releases up to 0.5 do not.
+pub(crate) fn yields(own: &Own<'_>, said: &Said, list: &List) -> bool {
+    let has_stopped = said.condition() == Some(Condition::Stopped(StopCause::GaveWay));
+    let will_stop = said.account.is_some() && list.has_place_of(own.node);
+    planted!("successor_gives_way_to_the_dead" => return false);
+    own.has_written != Some(false) && has_any(&list.members, &own.predecessors) && (has_stopped || will_stop)
+}
+
+pub(crate) fn rival(own: &Own<'_>, statements: &Statements, now: Time) -> Option<Rival> {
+    let strangers = || {
+        statements.fresh(now).filter_map(|(address, said)| {
+            let cluster = said.cluster.filter(|cluster| *cluster != own.members.cluster)?;
+            let list = said.list(now).filter(|list| !list.is_unused)?;
+            Some((cluster, address, said, list))
+        })
+    };
+    let claims =
+        || strangers().filter(|(.., said, list)| list.has_place_of(own.node) && !yields(own, said, list));
+    let has_majority = |cluster: ClusterId, list: &List| {
+        let voters = list.members.iter().filter(|member| member.voter);
+        let agrees = |voter: &&Member| {
+            claims().any(|(of, _, said, _)| (of, said.identity) == (cluster, voter.identity))
+        };
+        voters.clone().filter(agrees).count() * 2 > voters.count()
+    };
+    let successor = strangers().find(|(_, address, said, list)| {
+        let is_in_use = said.account.as_ref().is_some_and(|account| account.has_written)
+            && said.condition() != Some(Condition::Stopped(StopCause::GaveWay));
+        let is_in_place =
+            has_place(&own.members.members, &said.name, address) || mutant("drill_stops_its_original");
+        is_in_use && is_in_place && has_any(&own.members.members, &list.predecessors)
+    });
+    planted!("predecessor_serves_on" => let successor = None);
+    let majority = || claims().find(|(cluster, .., list)| has_majority(*cluster, list));
+    let one = || claims().find(|_| own.is_young || mutant("minority_stops_an_agreed_cluster"));
+    let heard = (successor.zip(Some(Ground::Successor)))
+        .or_else(|| majority().zip(Some(Ground::Majority)))
+        .or_else(|| one().zip(Some(Ground::OneMember)))
+        .map(|((cluster, address, ..), ground)| Rival {
+            cluster,
+            address: address.clone(),
+            ground,
+        });
+    planted!("cluster_gives_way_in_part" => return heard);
+    heard.or_else(|| {
+        let is_fellow = |said: &&Said| {
+            said.cluster == Some(own.members.cluster) && has_any(&own.members.members, &[said.identity])
+        };
+        let mut fellows = statements.fresh(now).map(|(_, said)| said).filter(is_fellow);
+        let (cluster, address) = fellows.find_map(|said| said.account.as_ref()?.rival.clone())?;
+        Some(Rival {
+            cluster,
+            address,
+            ground: Ground::Fellow,
+        })
+    })
+}
+
+impl Rival {
+    /// The evidence, and the choices of the operator.
+    pub(crate) fn explanation(&self, node: &Introduction) -> String {
+        let (Rival { cluster, address, .. }, name) = (self, &node.name);
+        let evidence = match self.ground {
+            Ground::Successor => format!(
+                "cluster {cluster} at {address} was recovered or restored from this cluster, and has accepted writes"
+            ),
+            Ground::Majority | Ground::OneMember => format!(
+                "cluster {cluster} lists {name} as a member at this address, but this node belongs to another cluster, so \
+                 both could accept writes. One of them may have begun on empty data directories"
+            ),
+            Ground::Fellow => {
+                format!("cluster {cluster} at {address} competes with this cluster for one of its members")
+            }
+        };
+        let verb = if matches!(self.ground, Ground::Majority | Ground::OneMember) {
+            "replace"
+        } else {
+            "add"
+        };
+        format!(
+            "{evidence}. This cluster has stopped, and keeps its files. To keep its data, stop that cluster, stop all nodes \
+             of this one, delete the file `stopped` in each data directory, and start them. To keep that cluster, start \
+             this node with its data directory from there. If it has none, move this one away, start the node with --join \
+             {address} and run: kvctl --endpoints {address} member {verb} {name}"
+        )
+    }
+}
