@@ -220,7 +220,13 @@ impl Site {
             .iter_mut()
             .filter(|former| former.number == new.number);
         namesakes.for_each(switch_off);
-        ok(kvctl.run(&["member", verb, new.node.name()]));
+        // The leader refuses for an election time-out after it has last heard the old machine.
+        wait_for("the change", Deadline::seconds(GENEROUS), || {
+            match kvctl.run(&["member", verb, new.node.name()]) {
+                printed if printed.code == Some(0) => Ok(()),
+                printed => Err(printed.stderr),
+            }
+        });
         wait_until_ready(&new.node);
         self.former
             .push(std::mem::replace(&mut self.members[member], new));
@@ -334,7 +340,7 @@ fn a_dead_majority_that_returns_stops_until_an_operator_decides() {
     site.recover_last();
     site.former.iter_mut().for_each(|former| former.node.start());
     for former in &site.former {
-        wait_for_reason(&former.node, "was recovered or restored from this cluster");
+        wait_for_reason(&former.node, "This cluster has stopped");
     }
     site.write(0);
     site.assert_all_keys();
