@@ -3,11 +3,13 @@
 
 mod holdings;
 mod message;
+mod pieces;
 mod reason;
 mod released_forms;
 
 pub use holdings::{HOLDINGS, Holding, Holdings, HoldingsQuestion};
 pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore};
+pub use pieces::{FoundRows, PIECES, Pieces, WantedRows};
 pub use reason::Reason;
 
 /// Name of the role that permits backups and archiving. It is stored like any other role.

@@ -8,6 +8,7 @@
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use super::{FoundRows, PIECES, Pieces, WantedRows};
 use crate::wire::{BETWEEN_NODES, append, expect_end, take};
 use crate::{
     Address, ClusterId, Introduction, LeaseId, NodeId, PeerMessage, Presence, ProtocolError, RejoinMessage,
@@ -100,6 +101,10 @@ pub enum NodeMessage {
         /// Its log time, in microseconds.
         log_time_us: u64,
     },
+    /// Request of a member whose state is damaged.
+    AskPieces(Box<Pieces<WantedRows>>),
+    /// Its answer; `None`: this member can read no state.
+    Pieces(Box<Pieces<Option<FoundRows>>>),
 }
 
 /// One round of renewals.
@@ -144,6 +149,7 @@ impl Message {
                     encode_known(&released);
                 }
             }
+            Message::Node(NodeMessage::AskPieces(_) | NodeMessage::Pieces(_)) if features & PIECES == 0 => {}
             Message::Node(message) => write_frame(out, |out| append(out, &(HEAD, message))),
         }
     }

@@ -26,7 +26,9 @@ impl NodeMessage {
             | NodeMessage::Promises(_)
             | NodeMessage::PromisesNoted { .. }
             | NodeMessage::AskLogTime { .. }
-            | NodeMessage::LogTime { .. } => None,
+            | NodeMessage::LogTime { .. }
+            | NodeMessage::AskPieces(_)
+            | NodeMessage::Pieces(_) => None,
             NodeMessage::Restored {
                 introduction,
                 restore,

@@ -1,10 +1,12 @@
 //! The messages between nodes that have a frame of their own, and the forms in which releases up to 0.4 send them.
 
 use bytes::{Bytes, BytesMut};
-use raftkv_protocol::internal::{Message, NODE_MESSAGES, NodeMessage, Restore};
+use raftkv_protocol::internal::{
+    FoundRows, Message, NODE_MESSAGES, NodeMessage, PIECES, Pieces, Restore, WantedRows,
+};
 use raftkv_protocol::{
-    ClusterId, FAIR_SHARES, FormedIn, Introduction, KNOWN_FEATURES, Member, NodeId, PeerMessage, REJOINS,
-    RejoinMessage, RejoinVerdict, decode_peer,
+    ClusterId, FAIR_SHARES, FormedIn, Introduction, KNOWN_FEATURES, KeySpan, Member, NodeId, PeerMessage,
+    REJOINS, RejoinMessage, RejoinVerdict, Revision, decode_peer,
 };
 
 use crate::body;
@@ -127,5 +129,48 @@ fn other_introductions_stay_as_they_are() {
     for introduction in [unformed, introduction(Vec::new()), introduction(itself())] {
         let message = PeerMessage::Introduce(introduction);
         assert_eq!(Message::from_released(message.clone()), Message::Peer(message));
+    }
+}
+
+fn pieces<T>(rows: T) -> Box<Pieces<T>> {
+    Box::new(Pieces {
+        cluster: ClusterId(5),
+        from: NodeId(7),
+        number: 9,
+        rows,
+    })
+}
+
+#[test]
+fn pieces_keep_their_bytes_and_go_only_to_a_node_with_their_feature() {
+    let wanted = WantedRows {
+        index: 3,
+        revision: Revision(2),
+        spans: vec![KeySpan::one(b"k")],
+    };
+    let found = FoundRows {
+        index: 3,
+        revision: Revision(2),
+        rows: vec![("k".into(), Some("v".into()))],
+        complete: Vec::new(),
+        next: "l".into(),
+    };
+    let golden: [(_, &[u8]); 2] = [
+        (
+            NodeMessage::AskPieces(pieces(wanted)),
+            b"\x05\x07\x09\x03\x02\x01\x01k\x01\x02k\0",
+        ),
+        (
+            NodeMessage::Pieces(pieces(Some(found))),
+            b"\x05\x07\x09\x01\x03\x02\x01\x01k\x01\x01v\0\x01l",
+        ),
+    ];
+    for (message, fields) in golden {
+        let encoded = sent(&message, KNOWN_FEATURES);
+        assert_eq!(encoded[3..], *fields);
+        assert_eq!(Message::decode(encoded), Ok(Message::Node(message.clone())));
+        let mut out = BytesMut::new();
+        Message::Node(message).encode(&mut out, KNOWN_FEATURES & !PIECES);
+        assert!(out.is_empty(), "{out:?}");
     }
 }

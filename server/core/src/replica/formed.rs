@@ -192,7 +192,7 @@ impl Formed {
             NodeMessage::Copy(presence) if presence.cluster == core.members.current().cluster => {
                 core.presences.hear_copy(&presence, now)
             }
-            NodeMessage::Copy(_) => {}
+            NodeMessage::Copy(_) | NodeMessage::AskPieces(_) | NodeMessage::Pieces(_) => {}
         }
     }
 

@@ -1,0 +1,48 @@
+//! The exchange by which a node with a damaged state gets the rows that it lacks.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{ClusterId, KeySpan, NodeId, Revision};
+
+/// Feature bit: the listener understands the messages with [`Pieces`].
+pub const PIECES: u64 = 1 << 28;
+
+/// A request for rows, or its answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pieces<T> {
+    /// The cluster of the sender.
+    pub cluster: ClusterId,
+    /// Identity of the sender.
+    pub from: NodeId,
+    /// Number of the request, which the answer repeats.
+    pub number: u64,
+    /// The content.
+    pub rows: T,
+}
+
+/// The rows that a flushed state lacks. Their keys are those of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WantedRows {
+    /// The last entry of that state.
+    pub index: u64,
+    /// Its revision.
+    pub revision: Revision,
+    /// The ranges, ascending.
+    pub spans: Vec<KeySpan>,
+}
+
+/// The intact rows of another flushed state, in the first of the wanted ranges.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FoundRows {
+    /// The entry as of which the rows other than records hold.
+    pub index: u64,
+    /// The revision at which the records hold. It is not above the wanted one.
+    pub revision: Revision,
+    /// The rows, ascending; `None`: the row does not exist. Each record has its value.
+    pub rows: Vec<(Bytes, Option<Bytes>)>,
+    /// The ranges in which no other row exists, ascending.
+    pub complete: Vec<KeySpan>,
+    /// The first key that was not examined.
+    pub next: Bytes,
+}
