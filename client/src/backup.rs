@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_protocol::archive::{ArchiveRequest, ChangePage, ChangesRequest, Source};
-use raftkv_protocol::{Answer, BackupPiece, BackupRequest, Request};
+use raftkv_protocol::{Answer, BackupPiece, BackupRequest, ErrorCode, Request};
 use tokio::time::Instant;
 
 use crate::client::{Asked, Client, unexpected};
@@ -103,9 +103,29 @@ impl Client {
     /// Reads a page of changes.
     #[doc(hidden)]
     pub async fn archive_changes(&self, request: ChangesRequest) -> Result<ChangePage, Error> {
+        self.changes_at(&Asked::Anyone, request).await
+    }
+
+    /// Asks all nodes for a page of changes, because one can have a shorter history than the others. `None`: each has
+    /// answered that it no longer has them.
+    #[doc(hidden)]
+    pub async fn archive_changes_of_any(&self, request: ChangesRequest) -> Result<Option<ChangePage>, Error> {
+        // The answer names the members.
+        let mut result = self.status().await.map(|_| None);
+        for endpoint in self.endpoints(|endpoints| endpoints.all()) {
+            match self.changes_at(&Asked::Node(endpoint), request).await {
+                Ok(page) => return Ok(Some(page)),
+                Err(Error::Rejected(failure)) if failure.code == ErrorCode::Compacted => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+
+    async fn changes_at(&self, asked: &Asked, request: ChangesRequest) -> Result<ChangePage, Error> {
         let request = Request::Backup(BackupRequest::Archive(ArchiveRequest::Changes(request)));
         let deadline = Instant::now() + self.time_out();
-        let answer = self.execute_until(Kind::Read, request, deadline).await?;
+        let (answer, _) = self.execute_at(asked, Kind::Read, request, deadline).await?;
         let page = match &answer {
             Answer::Backup(piece) => ChangePage::decode(&piece.bytes),
             _ => None,

@@ -160,6 +160,14 @@ impl Endpoints {
         )
     }
 
+    /// All configured and learnt servers.
+    pub(crate) fn all(&self) -> Vec<Arc<Endpoint>> {
+        self.known
+            .iter()
+            .map(|known| Arc::clone(&known.endpoint))
+            .collect()
+    }
+
     /// Reports whether only the configured endpoints are used.
     pub(crate) fn is_fixed(&self) -> bool {
         self.is_fixed

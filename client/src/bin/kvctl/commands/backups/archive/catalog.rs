@@ -239,7 +239,10 @@ async fn read_backups(
     Ok(backups)
 }
 
-async fn recorded_setbacks(storage: &impl Storage, problems: &mut Problems) -> Result<Vec<Setback>, Trouble> {
+pub(super) async fn recorded_setbacks(
+    storage: &impl Storage,
+    problems: &mut Problems,
+) -> Result<Vec<Setback>, Trouble> {
     let mut setbacks = Vec::new();
     for file in list(storage, Folder::Clock, ALL.start).await? {
         setbacks.extend(
@@ -273,13 +276,13 @@ async fn last_of_span(
 /// an interruption leaves none without its segments.
 pub(super) async fn expire(
     storage: &impl Storage,
+    setbacks: &[Setback],
     keep_from_us: u64,
     present_us: u64,
 ) -> Result<usize, Trouble> {
     let files = list(storage, Folder::Full, ALL.start).await?;
     let backups = read_backups(storage, &files, &mut Problems::default()).await?;
-    let setbacks = recorded_setbacks(storage, &mut Problems::default()).await?;
-    let Some(kept) = plan::first_kept((&backups, &setbacks), keep_from_us, present_us) else {
+    let Some(kept) = plan::first_kept((&backups, setbacks), keep_from_us, present_us) else {
         return Ok(0);
     };
     let (backups, mut needed) = (delete_before(storage, Folder::Full, kept).await, kept);

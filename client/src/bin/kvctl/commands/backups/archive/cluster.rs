@@ -13,6 +13,9 @@ pub(super) trait Cluster {
 
     async fn changes(&self, request: ChangesRequest) -> Result<ChangePage, Error>;
 
+    /// Asks all nodes. `None`: each has answered that it no longer has the changes.
+    async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<ChangePage>, Error>;
+
     async fn begin_backup(&self, source: Source) -> Result<Self::Backup, Error>;
 
     /// The next piece of a backup; `None` after the last one.
@@ -49,6 +52,10 @@ impl Cluster for Nodes {
 
     async fn changes(&self, request: ChangesRequest) -> Result<ChangePage, Error> {
         self.client.archive_changes(request).await
+    }
+
+    async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<ChangePage>, Error> {
+        self.client.archive_changes_of_any(request).await
     }
 
     async fn begin_backup(&self, source: Source) -> Result<Backup, Error> {

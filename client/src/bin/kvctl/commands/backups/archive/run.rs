@@ -8,6 +8,7 @@
 
 mod backups;
 mod checks;
+mod verdicts;
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -21,11 +22,12 @@ use raftkv_tls::encryption::PublicKeys;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::catalog::{Problems, list};
+use self::verdicts::End;
+use super::catalog::list;
 use super::clock::{Clock, Interval};
 use super::cluster::Cluster;
 use super::error::{ArchiveError, failed};
-use super::files::{read_header, read_identity};
+use super::files::read_identity;
 use super::format::{Claim, Folder, Header, Identity, Name, Segment, Trailer, encode_setbacks};
 use super::recorder::Recorder;
 use super::storage::Storage;
@@ -186,23 +188,25 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         Ok(())
     }
 
+    fn check_end(&self, End { catalog, last }: &End) -> Result<(), Trouble> {
+        let backups = catalog.backups.iter().map(|backup| (backup.source, backup.seal));
+        let mut files = backups.chain(last.map(|last| (last.source, last.seal)));
+        files.try_for_each(|(source, seal)| {
+            let is_encrypted = seal.is_some();
+            self.check_claim(Claim { source, is_encrypted })
+        })
+    }
+
     /// Checks that the archive is new or belongs to this cluster, and finds its end.
     async fn resume(&self) -> Result<Recorder, Trouble> {
         if let Some(archived) = read_identity(self.storage).await? {
             self.check_claim(archived)?;
         }
-        let mut catalog = self.newest_files(Problems::default()).await?;
-        let last = match catalog.segments.last() {
-            Some(file) if file.number == catalog.newest => {
-                catalog.problems.note(read_header(self.storage, *file).await)?
-            }
-            _ => None,
-        };
-        let files = catalog.backups.iter().map(|backup| (backup.source, backup.seal));
-        for (source, seal) in files.chain(last.map(|last| (last.source, last.seal))) {
-            let is_encrypted = seal.is_some();
-            self.check_claim(Claim { source, is_encrypted })?;
-        }
+        let end = self.end().await?;
+        self.check_end(&end)?;
+        let end = self.usable_end(end).await?;
+        self.check_end(&end)?;
+        let End { catalog, last } = end;
         self.claim().await?;
         for (name, reason) in &catalog.problems.0 {
             say(&format!("{name} is unusable: {reason}"));
@@ -286,7 +290,9 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
     async fn copy_page(&self, recorder: &mut Recorder, is_demanded: bool) -> Result<bool, Trouble> {
         let request = recorder.request();
         let read = async || match self.cluster.changes(request).await {
-            Err(Error::Rejected(failure)) if failure.code == ErrorCode::Compacted => Ok(None),
+            Err(Error::Rejected(failure)) if failure.code == ErrorCode::Compacted => {
+                Ok(self.changes_elsewhere(request).await)
+            }
             Err(Error::Rejected(failure)) if failure.code == ErrorCode::FutureRevision => {
                 Err(ArchiveError::Rewound(failure.message).into())
             }

@@ -310,20 +310,24 @@ async fn expiry_keeps_every_kept_time_and_nothing_before_its_backup() {
     during(&storage, &world, work).await;
     let backups = catalog(&storage).await.backups;
     assert_eq!(
-        expire(&storage, backups[0].time_us - 1, u64::MAX)
+        expire(&storage, &[], backups[0].time_us - 1, u64::MAX)
             .await
             .expect("no faults"),
         0
     );
     for pair in backups.windows(2) {
         for (keep_from_us, first) in [(pair[1].time_us - 1, pair[0]), (pair[1].time_us, pair[1])] {
-            expire(&storage, keep_from_us, u64::MAX).await.expect("no faults");
+            expire(&storage, &[], keep_from_us, u64::MAX)
+                .await
+                .expect("no faults");
             assert_eq!(check(&storage, &world, Target::Time(keep_from_us)).await, None);
             let left = catalog(&storage).await;
             assert_eq!((left.backups[0], left.segments[0].number), (first, first.number));
         }
     }
-    expire(&storage, u64::MAX, u64::MAX).await.expect("no faults");
+    expire(&storage, &[], u64::MAX, u64::MAX)
+        .await
+        .expect("no faults");
     assert_eq!(check(&storage, &world, Target::Newest).await, None);
 
     let wrong_clock = Trailer {

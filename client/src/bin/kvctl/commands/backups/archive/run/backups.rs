@@ -187,7 +187,9 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
         // Both clocks must have passed the time, because one can be far ahead.
         let local_us = microseconds(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
         let keep_from_us = last.time_us.min(local_us).saturating_sub(microseconds(keep));
-        match expire(self.storage, keep_from_us, last.time_us.max(local_us)).await {
+        let present_us = last.time_us.max(local_us);
+        let expired = async { expire(self.storage, &self.setbacks().await?, keep_from_us, present_us).await };
+        match expired.await {
             Ok(0) => {}
             Ok(count) => say(&format!(
                 "deleted {} that no kept time needs",

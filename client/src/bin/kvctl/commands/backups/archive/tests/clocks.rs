@@ -171,9 +171,14 @@ async fn a_time_has_its_true_state_or_is_refused_whatever_the_clocks_do() {
             continue;
         };
         let present_us = world.model.borrow().now_us;
-        expire(&storage, *keep_from_us, present_us)
-            .await
-            .expect("no faults");
+        expire(
+            &storage,
+            &catalog(&storage).await.setbacks,
+            *keep_from_us,
+            present_us,
+        )
+        .await
+        .expect("no faults");
         let oldest = catalog(&storage).await.backups[0];
         assert!(
             oldest.revision <= revision_at(&world, *keep_from_us),

@@ -87,9 +87,54 @@ pub(super) async fn an_archive_without_a_usable_full_backup_is_reported_as_lost(
 #[tokio::test]
 pub(super) async fn an_archiver_takes_a_full_backup_after_a_damaged_last_segment() {
     let (storage, world) = archived(3).await;
+    {
+        let mut model = world.model.borrow_mut();
+        model.write();
+        model.trimmed = model.revision();
+    }
     let name = Folder::Changes.file(catalog(&storage).await.newest);
     storage.files.borrow_mut().insert(name, "damaged".into());
-    assert!(check(&storage, &world, Target::Newest).await.is_some());
+    assert!(extract(&storage, Target::Newest).await.is_err());
     during(&storage, &world, write_slowly(&storage, &world, 1)).await;
     assert_eq!(check(&storage, &world, Target::Newest).await, None);
+}
+
+/// Lets an archiver continue after changes that it has missed, and checks that each revision can be restored.
+async fn assert_continues_without_a_gap(storage: &Memory, world: &World) {
+    let first = world.model.borrow().revision();
+    (0..3).for_each(|_| world.model.borrow_mut().write());
+    let observed = Memory {
+        withheld: Default::default(),
+        ..storage.clone()
+    };
+    during(storage, world, write_slowly(&observed, world, 1)).await;
+    let last = world.model.borrow().revision();
+    for revision in (first.0 - 2..=last.0).map(Revision) {
+        assert_eq!(check(&observed, world, Target::Revision(revision)).await, None);
+    }
+}
+
+#[tokio::test]
+async fn a_passing_read_error_leaves_no_gap_and_deletes_nothing() {
+    let (storage, world) = archived(3).await;
+    let name = Folder::Changes.file(catalog(&storage).await.newest);
+    let before = storage.files.borrow()[&name].clone();
+    storage.withheld.set(Some((name, 2)));
+    assert_continues_without_a_gap(&storage, &world).await;
+    assert_eq!(storage.files.borrow()[&name], before);
+}
+
+#[tokio::test]
+async fn a_node_without_history_leaves_no_gap() {
+    let (storage, world) = archived(3).await;
+    world.first_lacks_history.set(true);
+    assert_continues_without_a_gap(&storage, &world).await;
+}
+
+#[tokio::test]
+async fn a_damaged_last_segment_is_written_again() {
+    let (storage, world) = archived(3).await;
+    let name = Folder::Changes.file(catalog(&storage).await.newest);
+    storage.files.borrow_mut().insert(name, "damaged".into());
+    assert_continues_without_a_gap(&storage, &world).await;
 }

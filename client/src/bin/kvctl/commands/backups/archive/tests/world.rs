@@ -62,6 +62,8 @@ pub(super) struct Memory {
     pub(super) refuses_listings: Rc<Cell<bool>>,
     /// While this is true, no part of an upload arrives.
     pub(super) holds_uploads: Rc<Cell<bool>>,
+    /// A file, and the number of its next reads that are refused.
+    pub(super) withheld: Rc<Cell<Option<(Name, u32)>>>,
 }
 
 impl Memory {
@@ -73,6 +75,7 @@ impl Memory {
             listings: Rc::default(),
             refuses_listings: Rc::default(),
             holds_uploads: Rc::default(),
+            withheld: Rc::default(),
         }
     }
 
@@ -108,6 +111,12 @@ impl Storage for Memory {
 
     async fn read(&self, name: Name, range: Range<u64>) -> io::Result<Bytes> {
         self.step().await?;
+        if let Some((withheld, left @ 1..)) = self.withheld.get()
+            && withheld == name
+        {
+            self.withheld.set(Some((name, left - 1)));
+            return Err(ErrorKind::PermissionDenied.into());
+        }
         let file = self
             .files
             .borrow()
@@ -370,6 +379,8 @@ pub(super) struct World {
     pub(super) holds_backups: Cell<bool>,
     /// Time of the last request to keep a backup open.
     pub(super) backup_asked_us: Cell<u64>,
+    /// While this is true, the node that is asked first has no history.
+    pub(super) first_lacks_history: Cell<bool>,
 }
 
 impl World {
@@ -396,6 +407,7 @@ impl World {
             model: RefCell::new(model),
             faults: Faults::new(!seed),
             holds_backups: Cell::new(false),
+            first_lacks_history: Cell::new(false),
             backup_asked_us: Cell::new(0),
         }
     }
@@ -413,7 +425,15 @@ impl Cluster for World {
 
     async fn changes(&self, request: ChangesRequest) -> Result<ChangePage, Error> {
         self.step().await?;
+        if self.first_lacks_history.get() && request.after.is_some() {
+            return Err(Error::Rejected(Failure::new(ErrorCode::Compacted, "damaged")));
+        }
         self.model.borrow_mut().page(request)
+    }
+
+    async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<ChangePage>, Error> {
+        self.step().await?;
+        Ok(self.model.borrow_mut().page(request).ok())
     }
 
     async fn begin_backup(&self, _: Source) -> Result<Self::Backup, Error> {
