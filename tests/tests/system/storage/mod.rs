@@ -12,6 +12,7 @@ mod memory;
 mod refetch;
 mod salvage;
 mod scrub;
+mod short_writes;
 mod starts;
 mod verdicts;
 

@@ -8,6 +8,7 @@ use std::process::Command;
 use raftkv_harness::{Binaries, Cluster, Deadline, Links, get, incompressible, ok, wait_for};
 
 use super::damaged_history::{flip, flush};
+use super::short_writes::compiled;
 use crate::start_nodes_with;
 
 const KEYS: usize = 40;
@@ -81,20 +82,7 @@ fn damaged_nodes_resume_without_a_command_when_their_files_are_back() {
 #[test]
 fn an_outage_of_the_storage_of_all_nodes_passes() {
     let (cluster, value) = with_flushed_value(|cluster| {
-        let (source, library) = (
-            cluster.directory().join("fail.c"),
-            cluster.directory().join("fail.so"),
-        );
-        fs::write(&source, include_str!("failing_reads.c")).unwrap();
-        let mut compiler = Command::new("cc");
-        compiler.args(["-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o"]);
-        assert!(
-            compiler
-                .args([&library, &source])
-                .status()
-                .expect("a C compiler")
-                .success()
-        );
+        let library = compiled(cluster.directory(), include_str!("failing_reads.c"));
         for node in 0..3 {
             let mut server = Command::new(&Binaries::get().server);
             let switch = cluster.directory().join("outage");

@@ -43,16 +43,17 @@ mod tests;
 #[cfg(any(test, feature = "simulation"))]
 mod twin;
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::MutexGuard;
 
 use bytes::Bytes;
 
-pub(super) use lsm::Found;
 pub(crate) use lsm::ReadableBase;
 pub use lsm::{
     BaseConfig, Collection, CompactionStep, LsmBase, LsmView, Pace, TombstoneCompaction, damaged_table,
 };
+pub(super) use lsm::{Found, ReadableRow};
 #[cfg(any(test, feature = "simulation"))]
 pub use twin::{MUTANTS, TwinBase, TwinView};
 
@@ -177,6 +178,15 @@ pub trait BaseView: Clone + Send + Sync + 'static {
     #[doc(hidden)]
     fn verify_tables(&self, _first: &[u8], _last: Option<&[u8]>) -> Result<(), StoreError> {
         Ok(())
+    }
+
+    /// The keys of the damaged large values in the file that `cause` names, or without one in all files. Unstable.
+    ///
+    /// # Errors
+    /// Damage that is not confined to a limited number of values.
+    #[doc(hidden)]
+    fn damaged_values(&self, _cause: Option<&str>) -> Result<BTreeSet<Bytes>, StoreError> {
+        Ok(BTreeSet::new())
     }
 
     /// Looks up `keys`, which must be ascending, and calls `found` for each in turn. Cheaper for keys that

@@ -6,7 +6,7 @@
 
 mod folder;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -372,6 +372,10 @@ impl BaseView for TwinView {
             from: Bound::Included(Bytes::copy_from_slice(from)),
             to: Bytes::copy_from_slice(to.map_or(end, |to| to.min(end))),
         })
+    }
+
+    fn damaged_values(&self, cause: Option<&str>) -> Result<BTreeSet<Bytes>, StoreError> {
+        self.tree.damaged_values(cause)
     }
 
     fn get_ascending(

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use lsm_tree::compaction::{CompactionStrategy, Leveled};
 use lsm_tree::{AbstractTree, AnyTree, SequenceNumberCounter};
 
+use super::checksums;
 use super::commits::{Commits, Turn};
 use super::compacting::{Compactions, free_bytes};
 use super::config::{BaseConfig, Caches, engine_config};
@@ -487,6 +488,7 @@ impl Shared {
         if rows.peek().is_none() {
             return Ok(());
         }
+        let before = self.newest().tables().concat();
         let mut growing =
             GrowingTables::new(&self.directory).map_err(io_error("listing the tables in", TABLES))?;
         let mut ingestion = self
@@ -514,7 +516,15 @@ impl Shared {
             |error| self.judge(error),
         )?;
         self.compaction_due.store(true, Ordering::Release);
-        self.refresh()
+        self.use_new_tables(&before)
+    }
+
+    /// Follows a change of the tree, which had these tables `before`.
+    fn use_new_tables(&self, before: &[u64]) -> Result<(), StoreError> {
+        self.refresh()?;
+        verifying::note_new_tables(&self.newest(), before);
+        checksums::remove_unused(&self.directory, |number| self.newest().table(number).is_some());
+        Ok(())
     }
 
     /// Returns whether the next compaction would merge too little of level 0; see [`MOST_SMALL_TABLES`].
@@ -555,6 +565,7 @@ impl Shared {
         strategy: Option<&dyn CompactionStrategy>,
         compact: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>,
     ) -> Result<(), StoreError> {
+        let before = self.newest().tables().concat();
         self.compaction_turn.run(
             || {
                 self.verify_inputs(strategy)?;
@@ -562,7 +573,7 @@ impl Shared {
             },
             |error| self.judge(error),
         )?;
-        self.refresh()
+        self.use_new_tables(&before)
     }
 
     /// Verifies the tables of the next merge (R101). Ingestions continue in the meantime, and can change the choice.

@@ -226,6 +226,8 @@ pub(super) struct Listed {
     pub(super) run: usize,
     /// Sequence number of its ingestion, if it is in level 0.
     pub(super) ingestion: Option<u64>,
+    /// Its checksum; `None`: the list is damaged, so the table was found by its checksum.
+    pub(super) checksum: Option<u128>,
 }
 
 /// The entry of a table in an intact list.
@@ -249,6 +251,7 @@ pub(super) fn entries_of(directory: &Path, version: u64) -> Result<Vec<Listed>, 
             number: Some(table.number),
             run,
             ingestion: (level == 0).then_some(table.sequence_number),
+            checksum: Some(table.checksum),
         })
     });
     Ok(entries.collect())

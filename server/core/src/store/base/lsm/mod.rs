@@ -13,7 +13,7 @@
 //!   start may write or delete anything after that.
 //! - Opening the tree uses the list of tables without verifying its checksum, and deletes every table that is
 //!   not in it.
-//! - The list has the checksum of each whole table, which the engine never verifies.
+//! - The list has the checksum of each whole table, which the engine never verifies. A short write makes it wrong.
 //! - All rows of an ingestion get the same sequence number. Only the engine uses these numbers, to order its
 //!   rows: reads use a fixed version and see all of it. The counter is not stored; opening the tree sets it
 //!   above the highest number in any table.
@@ -40,6 +40,7 @@
 //! list.rs        checks of the engine's files before it opens them
 //! surveying.rs   reads of a store that is not open, without any change
 //! verifying.rs   checksums of whole tables, which show a block in the wrong place
+//! checksums.rs   the true checksums of tables, which a short write falsifies in the list
 //! view.rs        LsmView: a fixed version, with lookups and iterators
 //! tables.rs      tables for readers, with as many indexes and filters in memory as fit
 //! sparse.rs      tables whose index does not fit in memory
@@ -60,6 +61,7 @@
 //! ```
 
 mod ascending;
+mod checksums;
 pub(super) mod collecting;
 mod commits;
 mod compacting;
@@ -88,6 +90,7 @@ pub use collecting::Collection;
 pub use config::BaseConfig;
 pub use engine::{CompactionStep, LsmBase};
 pub(crate) use readable::ReadableBase;
+pub(in crate::store) use readable::ReadableRow;
 pub use readable::damaged_table;
 pub(in crate::store) use surveying::Found;
 pub use tombstones::{Pace, TombstoneCompaction};

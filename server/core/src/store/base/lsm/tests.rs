@@ -3,6 +3,7 @@
 mod damage;
 mod faults;
 mod misplaced;
+mod short_writes;
 mod surveys;
 mod values;
 

@@ -181,7 +181,7 @@ impl<F: Folder> ValueFile<F> {
         self.is_obsolete.store(true, Ordering::Release);
     }
 
-    fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         self.directory.folder.name(self.number)
     }
 

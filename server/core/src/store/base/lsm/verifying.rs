@@ -7,7 +7,7 @@
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use lsm_tree::compaction::{Choice, CompactionStrategy};
 use lsm_tree::{AbstractTree, AnyTree, Table};
@@ -15,8 +15,9 @@ use raftkv_raft::simulation::planted;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::engine::{LsmBase, TABLES};
-use super::list;
-use super::tables::table_error;
+use super::tables::{file_bytes, table_error};
+use super::view::Held;
+use super::{checksums, list};
 use crate::store::error::StoreError;
 
 /// Size of the tables that a start verifies before any read, in bytes.
@@ -30,15 +31,15 @@ pub(super) type Rest<'r> = &'r mut dyn FnMut(u64) -> ControlFlow<()>;
 /// An open table with the checksum that its list has.
 pub(super) struct Unverified {
     file: File,
-    name: String,
+    path: PathBuf,
     checksum: u128,
 }
 
 impl Unverified {
-    fn open(path: &Path, checksum: u128) -> Result<Unverified, StoreError> {
+    pub(super) fn open(path: &Path, checksum: u128) -> Result<Unverified, StoreError> {
         Ok(Unverified {
             file: File::open(path).map_err(|error| table_error(path, error.into()))?,
-            name: path.display().to_string(),
+            path: path.to_owned(),
             checksum,
         })
     }
@@ -52,7 +53,8 @@ impl Unverified {
         self.verify_resting(&mut |_| ControlFlow::Continue(())).map(drop)
     }
 
-    fn verify_resting(self, rest: Rest<'_>) -> Result<ControlFlow<()>, StoreError> {
+    /// Returns the true checksum.
+    fn verify_resting(&self, rest: Rest<'_>) -> Result<ControlFlow<(), u128>, StoreError> {
         let (mut hash, mut buffer) = (Xxh3Default::new(), Vec::with_capacity(READ_BYTES as usize));
         loop {
             buffer.clear();
@@ -66,19 +68,35 @@ impl Unverified {
                 return Ok(ControlFlow::Break(()));
             }
         }
-        if hash.digest128() == self.checksum {
-            return Ok(ControlFlow::Continue(()));
+        if checksums::is_listed(&self.path, self.checksum, hash.digest128()) {
+            return Ok(ControlFlow::Continue(hash.digest128()));
         }
         Err(StoreError::Damaged {
-            file: self.name,
+            file: self.path.display().to_string(),
             offset: 0,
             what: "the checksum of the whole file differs from the one in the list of tables".to_owned(),
         })
     }
 
     fn unreadable(&self, error: io::Error) -> StoreError {
-        table_error(Path::new(&self.name), error.into())
+        table_error(&self.path, error.into())
     }
+
+    /// Verifies the table, and notes its true checksum if it needs that.
+    fn verify_and_note(&self, needs_note: bool, rest: Rest<'_>) -> Result<ControlFlow<()>, StoreError> {
+        let ControlFlow::Continue(found) = self.verify_resting(rest)? else {
+            return Ok(ControlFlow::Break(()));
+        };
+        if needs_note && let Err(error) = checksums::note(&self.path, self.checksum, found) {
+            tracing::debug!(%error, file = %self.path.display(), "the checksum of a table is not noted");
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+}
+
+fn needs_note(table: &Table) -> bool {
+    file_bytes(table) >= checksums::BUFFER_BYTES
+        && checksums::noted(&table.path, table.checksum().into_u128()).is_none()
 }
 
 /// Verifies as many tables of a store that is not open as a start has time for, from new to old.
@@ -125,6 +143,22 @@ pub(super) fn verify_all(tables: &[Table], rest: Rest<'_>) -> Result<ControlFlow
     Ok(ControlFlow::Continue(()))
 }
 
+/// Reads back the large tables that are not among those from `before`, and notes their true checksums. The change has
+/// committed, so a failure is left to the next verification of the table.
+pub(super) fn note_new_tables(newest: &Held, before: &[u64]) {
+    let numbers = newest.tables().iter().flatten();
+    let new = numbers.filter(|number| !before.contains(number));
+    for table in new
+        .filter_map(|number| newest.table(*number))
+        .filter(|table| needs_note(table))
+    {
+        let mut go_on = |_| ControlFlow::Continue(());
+        if let Err(error) = Unverified::of(table).and_then(|table| table.verify_and_note(true, &mut go_on)) {
+            tracing::warn!("a new table was not verified: {}", error.damage());
+        }
+    }
+}
+
 impl LsmBase {
     /// Verifies all present tables against their checksums in the list, from new to old. Calls `rest` with the number
     /// of bytes between two reads; the call can end the check. Only one replaced table stays on disk for it. Unstable.
@@ -136,10 +170,11 @@ impl LsmBase {
         let numbers = self.newest().tables().concat();
         for number in numbers {
             // A table that is gone was verified by its compaction.
-            let Some(table) = self.newest().table(number).map(Unverified::of).transpose()? else {
+            let open = |table: &Table| Unverified::of(table).map(|open| (open, needs_note(table)));
+            let Some((table, needs_note)) = self.newest().table(number).map(open).transpose()? else {
                 continue;
             };
-            if table.verify_resting(rest)?.is_break() {
+            if table.verify_and_note(needs_note, rest)?.is_break() {
                 break;
             }
         }

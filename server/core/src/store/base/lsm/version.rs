@@ -1,9 +1,10 @@
 //! The value files of one version of the tree. The simulator replaces the tree, and runs all code above it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_protocol::key_after;
 
 use super::value_files::{FILE_STATES, FileState, Pointer, ValueDirectory, ValueFile, inconsistent};
 use super::value_folder::Folder;
@@ -12,6 +13,9 @@ use crate::store::error::StoreError;
 
 /// Number of value files whose headers a start reads. A large store has thousands, each a seek away.
 const HEADERS_AT_A_START: usize = 64;
+
+/// Number of damaged values above which their search ends.
+const MOST_DAMAGED: usize = 100_000;
 
 /// A value file with its state in one version.
 type ListedFile<F> = (Arc<ValueFile<F>>, FileState);
@@ -106,6 +110,35 @@ pub(in crate::store::base) trait Version {
         let mut newest = files.by_ref().take(HEADERS_AT_A_START);
         newest.try_for_each(|(file, state)| file.check(state))?;
         files.try_for_each(|(file, state)| file.check_length(state))
+    }
+
+    /// See [`BaseView::damaged_values`](crate::store::base::BaseView::damaged_values).
+    fn damaged_values(&self, cause: Option<&str>) -> Result<BTreeSet<Bytes>, StoreError> {
+        let is_named =
+            |file: &ValueFile<Self::Folder>| cause.is_none_or(|cause| cause.contains(&(file.name() + " ")));
+        let mut files = BTreeMap::new();
+        for (number, (file, state)) in self.value_files().iter().filter(|(_, (file, _))| is_named(file)) {
+            file.check(state)?;
+            files.insert(*number, (file, state));
+        }
+        let first = files.values().map(|(_, state)| &state.first).min();
+        let last = files.values().map(|(_, state)| &state.last).max();
+        let mut damaged = BTreeSet::new();
+        let Some((first, end)) = first.zip(last.map(|last| key_after(last))) else {
+            return Ok(damaged);
+        };
+        for row in self.pointers(first, &end) {
+            let (key, pointer) = row?;
+            match files
+                .get(&pointer.file)
+                .map(|(file, _)| file.read_stored(pointer))
+            {
+                Some(Err(error)) if !error.is_damage() || damaged.len() == MOST_DAMAGED => return Err(error),
+                Some(Err(_)) => drop(damaged.insert(Bytes::copy_from_slice(&key))),
+                Some(Ok(_)) | None => {}
+            }
+        }
+        Ok(damaged)
     }
 
     /// Size of the value files, in bytes.

@@ -1,6 +1,6 @@
 //! A fixed version of the tree, for reads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -222,6 +222,10 @@ impl BaseView for LsmView {
     fn visit_keys(&self, from: &[u8], to: &[u8], visit: KeyVisitor<'_>) -> Result<(), StoreError> {
         let to = to.min(&[FILE_STATES]);
         visit_keys(&self.held.runs, from, to, visit).map_err(engine_error("iterating over keys"))
+    }
+
+    fn damaged_values(&self, cause: Option<&str>) -> Result<BTreeSet<Bytes>, StoreError> {
+        self.held.damaged_values(cause)
     }
 
     fn doubt_tables(&self) {

@@ -71,6 +71,7 @@ pub(super) fn tables_in(directory: &Path, damaged: &mut BTreeSet<String>) -> Res
         number,
         run,
         ingestion: None,
+        checksum: None,
     };
     Ok(order.into_iter().enumerate().map(listed).collect())
 }

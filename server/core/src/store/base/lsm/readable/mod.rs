@@ -9,14 +9,16 @@
 //! mod.rs      the rows of all tables, merged
 //! listing.rs  the tables and their order, also from a damaged list
 //! table.rs    the readable blocks and the holes of one table
+//! consistent.rs  whether the blocks of a table fit together
 //! ```
 
+mod consistent;
 mod listing;
 mod table;
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -28,8 +30,10 @@ use super::engine::TABLES;
 use super::list::Listed;
 use super::value_files::{Pointer, ValueDirectory, ValueFile};
 use super::value_folder::RealFolder;
+use super::verifying::Unverified;
 use crate::store::error::{StoreError, is_disk_fault};
-use table::{ReadableTable, key_after};
+pub(super) use consistent::is_consistent;
+use table::{ReadableTable, TableRow, key_after};
 
 /// Maximum number of open value files.
 const OPEN_FILES: usize = 64;
@@ -50,6 +54,8 @@ pub(crate) struct ReadableBase {
     tables: Vec<(Listed, ReadableTable)>,
     /// Tables of later states, which only serve to find values.
     later: Vec<(Listed, ReadableTable)>,
+    /// Rows from other nodes, which take the place of those in the tables.
+    mended: BTreeMap<Bytes, Option<Bytes>>,
     values: Arc<ValueDirectory<RealFolder>>,
     /// The damaged files that were met so far.
     damaged: RefCell<BTreeSet<String>>,
@@ -81,9 +87,38 @@ impl ReadableBase {
         Ok(ReadableBase {
             tables,
             later: Vec::new(),
+            mended: BTreeMap::new(),
             values: Arc::new(ValueDirectory::open(folder, 0)?),
             damaged: RefCell::new(damaged),
         })
+    }
+
+    /// Gives up each table whose checksum is wrong although no block is damaged: one is in the wrong place (R101).
+    pub(crate) fn give_up_misplaced(&mut self) -> Result<(), StoreError> {
+        for (listed, table) in &mut self.tables {
+            let has_no_damage = table.damaged_at.is_none() && table.holes.is_empty();
+            let Some(checksum) = listed.checksum.filter(|_| has_no_damage) else {
+                continue;
+            };
+            match Unverified::open(&table.path, checksum).and_then(Unverified::verify) {
+                Err(error) if error.is_damage() => *table = ReadableTable::missing(),
+                verified => verified?,
+            }
+        }
+        narrow_by_neighbours(&mut self.tables);
+        Ok(())
+    }
+
+    /// Adds the rows that other nodes had. `left` returns the parts of a hole that are still unknown.
+    pub(in crate::store) fn mend(
+        &mut self,
+        rows: BTreeMap<Bytes, Option<Bytes>>,
+        left: impl Fn(&KeySpan) -> Vec<KeySpan>,
+    ) {
+        self.mended = rows;
+        for (_, table) in &mut self.tables {
+            table.holes = table.holes.iter().flat_map(&left).collect();
+        }
     }
 
     /// Paths of the damaged or missing files that were met so far.
@@ -122,28 +157,43 @@ impl ReadableBase {
 
     /// Returns whether a hole can have a row with this key.
     pub(in crate::store) fn may_hide(&self, key: &[u8]) -> bool {
-        self.tables.iter().any(|(_, table)| table.may_hide(key))
+        !self.mended.contains_key(key) && self.tables.iter().any(|(_, table)| table.may_hide(key))
     }
 
-    /// The rows from `from` on, ascending. Memory holds one block of each table.
+    /// The rows from `from` on, ascending.
     pub(in crate::store) fn rows<'a>(
         &'a self,
         from: &[u8],
     ) -> Result<impl Iterator<Item = Result<ReadableRow, StoreError>> + use<'a>, StoreError> {
+        let from = Bytes::copy_from_slice(from);
+        self.rows_in(KeySpan { from, to: None })
+    }
+
+    /// The rows of a span, ascending. Memory holds one block of each table.
+    pub(in crate::store) fn rows_in(
+        &self,
+        span: KeySpan,
+    ) -> Result<impl Iterator<Item = Result<ReadableRow, StoreError>> + use<'_>, StoreError> {
+        type Cursor<'c> = Box<dyn FnMut() -> Result<Option<TableRow>, StoreError> + 'c>;
         let tables = || self.tables.iter().map(|(_, table)| table);
-        let holed: Vec<_> = (0..)
+        let holed: Vec<_> = (1..)
             .zip(tables())
             .filter(|(_, table)| !table.holes.is_empty())
             .collect();
-        let mut cursors: Vec<_> = tables().map(|table| table.rows(from)).collect();
+        let mut mended = self.mended.range(span.from.clone()..);
+        let mended = move || Ok(mended.next().map(|(key, row)| (key.clone(), row.clone())));
+        let mut cursors: Vec<Cursor<'_>> = vec![Box::new(mended)];
+        for mut cursor in tables().map(|table| table.rows(&span)) {
+            cursors.push(Box::new(move || cursor.next()));
+        }
         let mut heads = BinaryHeap::new();
         for (at, cursor) in cursors.iter_mut().enumerate() {
-            heads.extend(cursor.next()?.map(|(key, value)| Reverse((key, at, value))));
+            heads.extend(cursor()?.map(|(key, value)| Reverse((key, at, value))));
         }
         let mut last: Option<Bytes> = None;
         let mut next = move || {
-            while let Some(Reverse((key, at, value))) = heads.pop() {
-                heads.extend(cursors[at].next()?.map(|(key, value)| Reverse((key, at, value))));
+            while let Some(Reverse((key, at, value))) = heads.pop().filter(|head| span.contains(&head.0.0)) {
+                heads.extend(cursors[at]()?.map(|(key, value)| Reverse((key, at, value))));
                 if last.replace(key.clone()).as_ref() != Some(&key) {
                     let mut newer = holed.iter().take_while(|(place, _)| *place <= at);
                     let is_certain = !newer.any(|(_, table)| table.may_hide(&key));
@@ -159,10 +209,10 @@ impl ReadableBase {
         Ok(std::iter::from_fn(move || next().transpose()))
     }
 
-    /// The newest readable version of one row, or a tombstone. It scans, so it is only for a few rows.
+    /// The newest readable version of one row, or a tombstone.
     pub(in crate::store) fn row(&self, key: &[u8]) -> Result<ReadableRow, StoreError> {
-        let found = self.rows(key)?.next().transpose()?;
-        Ok(found.filter(|row| row.key == key).unwrap_or_else(|| ReadableRow {
+        let found = self.rows_in(KeySpan::one(key))?.next().transpose()?;
+        Ok(found.unwrap_or_else(|| ReadableRow {
             key: Bytes::copy_from_slice(key),
             value: None,
             is_certain: !self.may_hide(key),

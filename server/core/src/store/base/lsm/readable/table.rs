@@ -22,16 +22,19 @@ use crate::store::base::lsm::list::Contents;
 use crate::store::base::lsm::sparse::key_of;
 use crate::store::error::{StoreError, io_error};
 
+/// Distance between the blocks at which a read can begin, in bytes.
+const STRIDE_BYTES: u64 = 256 << 10;
+
 /// A key with its value; `None`: a tombstone.
-type TableRow = (Bytes, Option<Bytes>);
+pub(super) type TableRow = (Bytes, Option<Bytes>);
 
 #[derive(Default)]
 pub(super) struct ReadableTable {
     pub(super) path: PathBuf,
     /// The sequences of intact data blocks.
     extents: Vec<Range<u64>>,
-    /// The first intact block that ends in each key space.
-    spaces: Vec<(u8, u64)>,
+    /// First key and position of some intact blocks.
+    strides: Vec<(Bytes, u64)>,
     /// Last key and position of the blocks with pointers to values.
     pointer_blocks: Vec<(Bytes, u64)>,
     /// Ranges of the keys that damaged blocks can have, ascending.
@@ -140,8 +143,12 @@ impl ReadableTable {
         if let Some(hole) = self.holes.last_mut() {
             hole.to.get_or_insert_with(|| key_after(&first));
         }
-        if self.spaces.last().is_none_or(|(space, _)| *space < last[0]) {
-            self.spaces.push((last[0], place.start));
+        if self
+            .strides
+            .last()
+            .is_none_or(|(_, at)| at + STRIDE_BYTES <= place.start)
+        {
+            self.strides.push((first.clone(), place.start));
         }
         if last[0] >= VALUES {
             self.pointer_blocks.push((last.clone(), place.start));
@@ -188,13 +195,17 @@ impl ReadableTable {
         Ok(row.filter(|row| !row.is_tombstone()).map(|row| row.value.into()))
     }
 
-    /// The readable rows from `from` on.
-    pub(super) fn rows(&self, from: &[u8]) -> Cursor<'_> {
-        let first = self.spaces.iter().find(|(space, _)| Some(space) >= from.first());
+    /// The readable rows from the start of a span on, if any can be within it.
+    pub(super) fn rows(&self, span: &KeySpan) -> Cursor<'_> {
+        let is_before_end = |first: &Bytes| span.to.as_ref().is_none_or(|to| first < to);
+        let overlaps =
+            self.first_key.as_ref().is_some_and(is_before_end) && self.last_key.as_ref() >= Some(&span.from);
+        let stride = self.strides.partition_point(|(first, _)| *first < span.from);
+        let stride = self.strides.get(stride.saturating_sub(1)).filter(|_| overlaps);
         Cursor {
             table: self,
-            from: Bytes::copy_from_slice(from),
-            offset: first.map_or(u64::MAX, |(_, offset)| *offset),
+            from: span.from.clone(),
+            offset: stride.map_or(u64::MAX, |(_, offset)| *offset),
             rows: Vec::new().into_iter(),
         }
     }
@@ -247,7 +258,7 @@ fn block_bytes(header: Header) -> u64 {
 }
 
 /// The block at `offset` with its end, if it is intact.
-fn block_at(file: &File, offset: u64) -> Option<(Block, u64)> {
+pub(super) fn block_at(file: &File, offset: u64) -> Option<(Block, u64)> {
     let bytes = block_bytes(header_at(file, offset)?);
     let handle = BlockHandle::new(BlockOffset(offset), bytes.try_into().ok()?);
     let block = Block::from_file(file, handle, CompressionType::None).ok()?;
@@ -255,7 +266,7 @@ fn block_at(file: &File, offset: u64) -> Option<(Block, u64)> {
 }
 
 /// The range and the last key of each block in an index.
-fn blocks_in(index: Block) -> Vec<(Range<u64>, Bytes)> {
+pub(super) fn blocks_in(index: Block) -> Vec<(Range<u64>, Bytes)> {
     let index = IndexBlock::new(index);
     let blocks = index.iter().map(|item| {
         let last = Bytes::copy_from_slice(&index.as_slice()[item.end_key.0..item.end_key.1]);
