@@ -3,7 +3,7 @@
 use raftkv_client::{ErrorCode, KeySpan, Revision};
 use raftkv_etcd::COMPACTED;
 use raftkv_etcd::messages::*;
-use raftkv_harness::{Cluster, agent, block_on, eventually, get, ok};
+use raftkv_harness::{Cluster, agent, block_on, eventually, get, incompressible, ok};
 
 use super::{Etcd, message, next};
 use crate::client::{client, run};
@@ -100,6 +100,44 @@ fn quiet_watches_resume_after_history_has_ended_until_a_client_compacts() {
     check(&cluster, "c");
     assert_eq!(compact(missed + 1), None);
     assert!(!resumes(&cluster, "d", missed));
+}
+
+#[test]
+fn a_compacted_value_is_in_no_new_backup_or_archive() {
+    let cluster = start_nodes(1);
+    let text = incompressible(5000);
+    let (small, large, kept) = (&text[..40], &text[40..4000], &text[4000..]);
+    for (key, value) in [("small", small), ("large", large), ("kept", kept)] {
+        cluster.set(0, key, value);
+    }
+    cluster.set(0, "small", "replaced");
+    cluster.node(0).http().delete("large").unwrap();
+    let revision = cluster.set(0, "later", "").revision().unwrap().cast_signed();
+    cluster.set(0, "latest", "");
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        let compacted = etcd.call::<Done>("KV/Compact", CompactionRequest { revision });
+        compacted.await.unwrap();
+    });
+    let path = |name: &str| cluster.directory().join(name).display().to_string();
+    let (kvctl, backup, archive) = (cluster.kvctl(), path("backup"), path("archive"));
+    ok(kvctl.run(&["backup", &backup]));
+    let _archiver = kvctl.start(&["archive", "run", &archive, "--interval", "50ms"]);
+    eventually("the first backup of the archive", || {
+        let status = kvctl.run(&["archive", "status", &archive, "-o", "json"]).stdout;
+        serde_json::from_str::<serde_json::Value>(&status)
+            .is_ok_and(|status| status["restorable"][0].is_object())
+    });
+    let folders = std::fs::read_dir(&archive).unwrap().flatten();
+    let files = folders
+        .flat_map(|folder| std::fs::read_dir(folder.path()))
+        .flatten()
+        .flatten();
+    let archived = Vec::from_iter(files.flat_map(|file| std::fs::read(file.path())).flatten());
+    for bytes in [std::fs::read(&backup).unwrap(), archived] {
+        let has = |value: &str| bytes.windows(20).any(|part| part == &value.as_bytes()[10..30]);
+        assert_eq!([small, large, kept].map(has), [false, false, true]);
+    }
 }
 
 #[test]

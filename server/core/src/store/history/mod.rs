@@ -69,6 +69,7 @@
 //! limits.rs      limits and statistics
 //! shared.rs      state shared by all handles
 //! transfer.rs    files sent to another node in a snapshot
+//! erasing.rs     removes trimmed values from these copies
 //! simulation.rs  names of the planted bugs
 //! planted.rs     their wrong logic
 //! error.rs       errors of historical reads
@@ -79,6 +80,7 @@ mod buffer;
 mod changes;
 mod compressing;
 mod damage;
+mod erasing;
 mod error;
 mod events;
 mod file;

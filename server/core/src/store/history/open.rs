@@ -15,9 +15,10 @@ use super::images::given_up;
 use super::memtable::MemtableHistory;
 use super::names::{Content, FileId};
 use super::shared::{Kept, Shared};
+use super::view::HistoryView;
 use crate::disk::Disk;
 use crate::store::error::io_error;
-use crate::store::{MemtableNumber, StoreError, StoreNumber};
+use crate::store::{FlushMetadata, MemtableNumber, StoreError, StoreNumber};
 
 impl<D: Disk> History<D> {
     /// Opens the history of `store`, whose LSM store contains the memtables up to `through` (`None`: none
@@ -40,6 +41,34 @@ impl<D: Disk> History<D> {
     ) -> Result<History<D>, StoreError> {
         let (memtables, goes) = read_files(&disk, store, through)?;
         remove_all(&disk, &goes)?;
+        Ok(History::of_files(disk, (store, through), memtables, oldest_kept))
+    }
+
+    /// The history of a store that is not open. It changes no file.
+    pub(crate) fn view_unopened(
+        disk: &D,
+        store: StoreNumber,
+        flushed: &FlushMetadata,
+    ) -> Result<HistoryView<D::File>, StoreError> {
+        let through = Some(flushed.memtable);
+        let (memtables, _) = read_files(disk, store, through)?;
+        Ok(History::of_files(disk.clone(), (store, through), memtables, flushed.oldest_kept).view())
+    }
+
+    /// The newest memtable of a store whose flush has reached its ingest, or nearly so.
+    pub(crate) fn last_with_images(disk: &D, store: StoreNumber) -> Option<MemtableNumber> {
+        let names = disk.list().ok()?;
+        let files = names.iter().filter_map(|name| FileId::parse(name));
+        let images = files.filter(|id| id.store == store && id.content == Content::Images);
+        images.map(|id| id.memtable).max()
+    }
+
+    fn of_files(
+        disk: D,
+        (store, through): (StoreNumber, Option<MemtableNumber>),
+        memtables: Flushed<D>,
+        oldest_kept: Revision,
+    ) -> History<D> {
         let begins = memtables.first().map(|first| first.span().before);
         // Empty files can stand for damaged ones.
         let floor = memtables
@@ -64,9 +93,9 @@ impl<D: Disk> History<D> {
         if let Some(ends) = ends {
             begin_after(&mut kept, store, ends);
         }
-        Ok(History {
+        History {
             shared: Arc::new(Shared::new(disk, store, kept)),
-        })
+        }
     }
 }
 

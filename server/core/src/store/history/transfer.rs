@@ -4,6 +4,8 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use raftkv_protocol::Revision;
+
 use super::file::Sealed;
 use super::format::{Bad, FOOTER_BYTES, Footer, HEADER_BYTES, check_header, put_header};
 use super::names::FileId;
@@ -67,6 +69,23 @@ impl<F: DiskFile> HistoryFile<F> {
     pub fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), StoreError> {
         let read = self.sealed.blocks.file.read_exact_at(buffer, offset);
         read.map_err(io_error("reading", &self.name()))
+    }
+
+    /// Like [`HistoryFile::read`], without the values that changes before `oldest_kept` have replaced.
+    pub(in crate::store) fn read_kept(
+        &self,
+        offset: u64,
+        buffer: &mut [u8],
+        oldest_kept: Revision,
+    ) -> Result<(), StoreError> {
+        self.read(offset, buffer)?;
+        self.sealed
+            .erase(offset, buffer, Revision(oldest_kept.0.saturating_sub(1)))
+    }
+
+    /// The last revision of its memtable.
+    pub(in crate::store) fn last_revision(&self) -> Revision {
+        self.sealed.footer.span.last
     }
 }
 

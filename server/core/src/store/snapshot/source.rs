@@ -1,7 +1,7 @@
 //! The sender's side of a snapshot.
 
 use bytes::{Bytes, BytesMut};
-use raftkv_protocol::key_after;
+use raftkv_protocol::{Revision, key_after};
 use raftkv_raft::EntryId;
 use raftkv_raft::simulation::{mark, planted};
 
@@ -11,7 +11,8 @@ use super::size::announcing;
 use crate::disk::{Disk, DiskFile};
 use crate::store::base::{Base, BaseView};
 use crate::store::history::{History, HistoryFile};
-use crate::store::values::freed_at;
+use crate::store::tables::compactions::Compactions;
+use crate::store::values::{OmittedValues, freed_at};
 use crate::store::{FlushMetadata, StoreError, flush_metadata_in};
 
 /// Number of history files for each memtable.
@@ -24,14 +25,17 @@ const FILES_OF_MEMTABLE: u32 = 2;
 /// this memtable and all older ones, and the receiver has a shorter history. For this reason the newest files
 /// are sent first.
 ///
-/// If the values that the oldest retained change has replaced are freed (`values/`), the snapshot omits that
-/// change too: older builds would take the missing values for damage.
+/// A snapshot has no value that a trim has made unreadable (R121). It also omits the oldest retained change, if that
+/// ends a memtable, in two cases: a client has compacted history there, or the values that it replaced are freed
+/// (`values/`). Older builds would take those for damage.
 pub struct Source<V, F> {
     view: V,
     /// Before-images and events of each memtable, newest first.
     files: Vec<HistoryFile<F>>,
-    /// Number of `files` whose before-images have all their values.
+    /// Number of `files` with changes that are sent.
     complete: u32,
+    /// The large values that only omitted changes need.
+    omitted: OmittedValues,
     /// Number of `files` that were completely verified.
     verified: u32,
     /// The first damaged file.
@@ -57,12 +61,6 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
             return Ok(None);
         };
         view.doubt_tables();
-        let freed = freed_at(&view)?.and_then(|at| {
-            let mut memtables = history.statistics().memtables.into_iter();
-            memtables.rfind(|memtable| memtable.revisions.is_some_and(|(first, _)| first <= at))
-        });
-        let later = freed.map(|freed| flush_metadata.memtable.0.saturating_sub(freed.number.0));
-        let complete = later.and_then(|later| u32::try_from(later).ok()?.checked_mul(FILES_OF_MEMTABLE));
         // Taken after the view of the LSM store, so that the matching history files exist.
         let mut files = history.view().files(flush_metadata.memtable);
         // A flush and a trim between the two views have deleted the files of this version.
@@ -70,11 +68,19 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
             return Source::open(base, history);
         }
         files.reverse();
+        let compacted = Compactions::stored_in(&view)?.floor();
+        let ends_memtable =
+            compacted > Revision(1) && files.iter().any(|file| file.last_revision() == compacted);
+        let last_omitted = freed_at(&view)?.max(ends_memtable.then_some(compacted));
+        let first_change =
+            Revision(last_omitted.map_or(0, |last| last.0 + 1)).max(flush_metadata.oldest_kept);
+        let complete = files.partition_point(|file| file.last_revision() >= first_change);
         Ok(Some(Source {
             size_bytes: base.size_bytes() + files.iter().map(HistoryFile::size_bytes).sum::<u64>(),
+            omitted: OmittedValues::before(&view, first_change)?,
             view,
             files,
-            complete: complete.unwrap_or(u32::MAX),
+            complete: u32::try_from(complete).unwrap_or(u32::MAX),
             verified: 0,
             damaged: None,
             damage: None,
@@ -156,7 +162,9 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
         let (mut last, mut highest) = (None, from.clone());
         for row in self.view.range(&from, None) {
             let (key, value) = row?;
-            put_row(&mut body, &key, &value);
+            if let Some((key, value)) = self.omitted.filter(key.clone(), value)? {
+                put_row(&mut body, &key, &value);
+            }
             last = Some(key.to_vec());
             // Keys from a block in the wrong place need not ascend.
             highest = highest.max(key);
@@ -217,7 +225,7 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
         match emptied {
             Some(bytes) => body.copy_from_slice(&bytes[offset as usize..][..length as usize]),
             None => {
-                if let Err(error) = file.read(offset, &mut body) {
+                if let Err(error) = file.read_kept(offset, &mut body, self.flush_metadata.oldest_kept) {
                     // The file was valid when it was verified, and its first chunks are already sent; only a
                     // new snapshot can omit it.
                     self.damage = Some(error);

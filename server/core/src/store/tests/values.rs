@@ -319,9 +319,56 @@ fn the_oldest_change_loses_its_large_previous_values_and_keeps_its_event() {
         let received = receive(&applier, |_| {});
         assert_eq!(
             received.history.view().first_event().0,
-            if is_freed { 4 } else { 1 }
+            if is_freed { 4 } else { 3 }
         );
         assert_eq!(received.history.oldest_kept(), Revision(3));
+    }
+}
+
+#[test]
+fn a_snapshot_has_no_value_that_a_compaction_has_made_unreadable() {
+    // Each bit of `flushes` flushes after one of the writes. Values are in their records until the raise.
+    for (flushes, is_raised) in (0..16).flat_map(|flushes| [(flushes, false), (flushes, true)]) {
+        let (mut applier, mut then) = (Applier::with_memtables(0), BTreeMap::new());
+        if is_raised {
+            applier.raise_version();
+        }
+        let mut state = Map::new();
+        for (at, (key, value)) in [(0, "SECRET"), (0, "kept"), (1, "other"), (0, "last")]
+            .into_iter()
+            .enumerate()
+        {
+            applier.apply(0, &put(&[key], value.as_bytes(), Condition::Always, None));
+            state.insert(vec![key].into(), value.into());
+            then.insert(applier.store.revision(), state.clone());
+            if flushes & 1 << at != 0 {
+                flush(&mut applier);
+            }
+        }
+        // The node's own trim can wait for a watch.
+        let oldest = Revision(4);
+        applier.apply(0, &Command::KeepHistoryFrom { oldest });
+        flush(&mut applier);
+        let received = receive(&applier, |_| {});
+        let rows = received.base.view().unwrap().range(&[], None);
+        let mut copies: Vec<Vec<u8>> = rows.map(|row| row.unwrap().1.into()).collect();
+        for file in received.history.view().files(MemtableNumber(u64::MAX)) {
+            file.verify().unwrap();
+            let mut bytes = vec![0; file.size_bytes() as usize];
+            file.read(0, &mut bytes).unwrap();
+            copies.push(bytes);
+        }
+        let has = |text: &str| {
+            copies
+                .concat()
+                .windows(text.len())
+                .any(|found| found == text.as_bytes())
+        };
+        assert!(has("kept") && !has("SECRET"), "{flushes:04b}, {is_raised}");
+        let past = Past::new(&received.history, applier.hold(), Revision(5));
+        let kept = past.record_at(&[0], oldest).unwrap().unwrap();
+        assert_eq!((kept.value, kept.version), ("kept".into(), 2));
+        check_snapshot(&applier, &then);
     }
 }
 

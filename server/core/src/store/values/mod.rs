@@ -27,10 +27,12 @@
 //! mod.rs         rows, and the reading of values
 //! separation.rs  the part of a flush that writes and deletes values
 //! replaced.rs    finds and deletes replaced values that are damaged
+//! omitted.rs     replaced values that a snapshot leaves out
 //! migration.rs   moves the large values that were flushed at cluster version 1
 //! ```
 
 mod migration;
+mod omitted;
 mod replaced;
 mod separation;
 
@@ -39,6 +41,7 @@ use raftkv_protocol::Revision;
 use serde::{Deserialize, Serialize};
 
 pub use migration::{MigrationStep, ValueMigration};
+pub(super) use omitted::OmittedValues;
 pub(super) use replaced::{delete_replaced, replaced_at};
 pub(super) use separation::Separation;
 
@@ -131,7 +134,7 @@ pub(super) fn value_key(number: u64) -> [u8; 9] {
 
 /// The row of a value. It has the key and the whole record, so that a backup can be converted in one pass, and
 /// so that no reader takes the value of another record.
-fn value_row(number: u64, key: &[u8], record: SlotRef<'_>) -> Row {
+pub(super) fn value_row(number: u64, key: &[u8], record: SlotRef<'_>) -> Row {
     let mut value = Vec::with_capacity(4 + key.len() + record.encoded_len());
     value.put_u32_le(u32::try_from(key.len()).expect("keys are far below 4 GiB"));
     value.put_slice(key);

@@ -1,0 +1,49 @@
+//! Replaced values that a snapshot leaves out, although no flush has deleted them yet (R121).
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use raftkv_protocol::Revision;
+
+use super::separation::{encode_list, list_key};
+use super::{REPLACED, replaced_in};
+use crate::store::base::{BaseView, VALUES};
+use crate::store::error::StoreError;
+use crate::store::records::rows;
+
+/// The numbers of these values.
+#[derive(Debug)]
+pub(in crate::store) struct OmittedValues(BTreeSet<u64>);
+
+impl OmittedValues {
+    /// The values that changes before the revision `first` have replaced.
+    pub(in crate::store) fn before(
+        view: &impl BaseView,
+        first: Revision,
+    ) -> Result<OmittedValues, StoreError> {
+        let mut numbers = BTreeSet::new();
+        for row in view.range(&REPLACED, Some(&list_key((first, 0)))) {
+            let (key, list) = row?;
+            let list = replaced_in(&key, &list)?.into_iter();
+            numbers.extend(list.filter(|(at, _)| *at < first).map(|(_, number)| number));
+        }
+        Ok(OmittedValues(numbers))
+    }
+
+    /// The row as a store without these values has it; `None` if it has no such row.
+    pub(in crate::store) fn filter(
+        &self,
+        key: Bytes,
+        row: Bytes,
+    ) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        if key.starts_with(&REPLACED) {
+            let mut list = replaced_in(&key, &row)?;
+            list.retain(|(_, number)| !self.0.contains(number));
+            return Ok(list.first().map(|first| (list_key(*first), encode_list(&list))));
+        }
+        let number = rows::number_of_row(&key).filter(|_| key[0] == VALUES);
+        Ok(number
+            .is_none_or(|number| !self.0.contains(&number))
+            .then_some((key, row)))
+    }
+}
