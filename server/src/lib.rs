@@ -24,7 +24,9 @@ mod sync;
 mod transport;
 mod workers;
 
-pub use commands::{DescribeError, EtcdError, run_command, run_describe, run_etcd, run_restore, run_salvage};
+pub use commands::{
+    DescribeError, EtcdError, run_command, run_describe, run_etcd, run_restore, run_salvage, run_salvage_with,
+};
 pub use error::ServerError;
 pub use logging::{
     complain, end_process_on_panic, flush_logging, init_logging, log_last_words, name_log_lines,

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use raftkv_server::config::{Command, Invocation};
 use raftkv_server::{
     DescribeError, EtcdError, ServerError, end_process_on_panic, flush_logging, init_logging, log_last_words,
-    name_log_lines, run_command, run_describe, run_etcd, run_invocation, run_restore, run_salvage,
+    name_log_lines, run_command, run_describe, run_etcd, run_invocation, run_restore, run_salvage_with,
 };
 use tikv_jemallocator::Jemalloc;
 
@@ -61,7 +61,9 @@ fn start(invocation: &Invocation) -> Result<(), EtcdError> {
     if let Some(command) = &flags.command {
         command.check().map_err(ServerError::from)?;
         return Ok(match command {
-            Command::Recover(recover) if invocation.salvage => run_salvage(recover),
+            Command::Recover(recover) if invocation.salvage => {
+                run_salvage_with(recover, &invocation.other_directories)
+            }
             Command::Restore(restore) => run_restore(restore, &invocation.key_files),
             _ => run_command(command, flags),
         }?);

@@ -19,6 +19,7 @@
 //! clusters restored from one backup assign different revisions and ids.
 
 mod loading;
+mod logs;
 mod salvage;
 
 use bytes::Bytes;

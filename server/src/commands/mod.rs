@@ -22,7 +22,7 @@ mod restore;
 
 pub use describe::{DescribeError, run_describe};
 pub use etcd::{EtcdError, run_etcd};
-pub use recover::run_salvage;
+pub use recover::{run_salvage, run_salvage_with};
 pub use restore::run_restore;
 
 use crate::config::{Command, Flags};

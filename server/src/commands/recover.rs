@@ -16,7 +16,7 @@ mod losses;
 mod salvage;
 
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use raftkv_protocol::{ClusterId, NodeId, NodeName, Revision, SigningKey};
 
@@ -52,9 +52,10 @@ pub(super) struct Report {
 
 /// The treatment of damaged files in a recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum OnDamage {
+enum OnDamage<'a> {
     Refuse,
-    Salvage,
+    /// With the directories of these other nodes.
+    Salvage(&'a [PathBuf]),
 }
 
 /// Runs the recovery and prints the result.
@@ -71,10 +72,16 @@ pub(super) fn run_recover(flags: &RecoverFlags) -> Result<(), ServerError> {
 /// # Errors
 /// When a server uses the directory, when it belongs to no member, or when the disk fails.
 pub fn run_salvage(flags: &RecoverFlags) -> Result<(), ServerError> {
+    run_salvage_with(flags, &[])
+}
+
+/// Like [`run_salvage`], with the intact data in the directories of other nodes. Unstable.
+#[doc(hidden)]
+pub fn run_salvage_with(flags: &RecoverFlags, others: &[PathBuf]) -> Result<(), ServerError> {
     print(&recover_with(
         &flags.data_dir,
         LogConfig::default(),
-        OnDamage::Salvage,
+        OnDamage::Salvage(others),
     )?);
     Ok(())
 }
@@ -109,7 +116,7 @@ fn nothing_in(directory: &Path) -> ServerError {
     }
 }
 
-fn recover_with(directory: &Path, log: LogConfig, on_damage: OnDamage) -> Result<Report, ServerError> {
+fn recover_with(directory: &Path, log: LogConfig, on_damage: OnDamage<'_>) -> Result<Report, ServerError> {
     // Opening would create a missing directory.
     if !directory.is_dir() {
         return Err(nothing_in(directory));
@@ -123,17 +130,25 @@ fn recover_with(directory: &Path, log: LogConfig, on_damage: OnDamage) -> Result
         return Err(ServerError::RestoreUnfinished { directory });
     }
     let steps = |mark| run_steps((directory, &disk), log, mark, on_damage);
+    let others = match on_damage {
+        OnDamage::Salvage(others) => others,
+        OnDamage::Refuse => &[],
+    };
     let mark = match mark.filter(|mark| salvage::is_unfinished(directory, *mark)) {
         Some(begun) => begun,
+        // The others can have newer entries, even if this directory is intact.
+        None if !others.is_empty() && mark.is_none_or(|mark| mark.stage == Stage::Log) => {
+            salvage::begin(directory, &disk, others)?
+        }
         None => match steps(mark).map_err(|error| damage::with_file(directory, error)) {
-            Err(error) if on_damage == OnDamage::Salvage && error.is_damage() => {
+            Err(error) if on_damage != OnDamage::Refuse && error.is_damage() => {
                 tracing::info!("salvaging the directory, because: {error}");
-                salvage::begin(directory, &disk)?
+                salvage::begin(directory, &disk, others)?
             }
             ended => return ended,
         },
     };
-    let (mark, replayed) = salvage::run(directory, &disk, mark)?;
+    let (mark, replayed) = salvage::run(directory, &disk, mark, others)?;
     Ok(Report {
         replayed,
         ..steps(Some(mark))?
@@ -153,7 +168,7 @@ fn run_steps(
     (directory, disk): (&Path, &RealDisk),
     log: LogConfig,
     mark: Option<RecoveryMark>,
-    on_damage: OnDamage,
+    on_damage: OnDamage<'_>,
 ) -> Result<Report, ServerError> {
     let nothing = || nothing_in(directory);
     let has_log = || {
@@ -208,10 +223,10 @@ fn run_steps(
 
 /// Reads all current data, so that no damage passes into the new cluster. A salvage also cures what only history
 /// needs.
-fn verify(storage: &Storage, on_damage: OnDamage) -> Result<(), ServerError> {
+fn verify(storage: &Storage, on_damage: OnDamage<'_>) -> Result<(), ServerError> {
     let StoreFiles { base, history, .. } = &storage.store;
     recovery::verify_state(base)?;
-    if on_damage == OnDamage::Salvage {
+    if on_damage != OnDamage::Refuse {
         let mut go_on = |_| ControlFlow::Continue(());
         base.check_files(&mut go_on)?;
         for file in history.view().files(MemtableNumber(u64::MAX)) {

@@ -35,6 +35,12 @@ const SALVAGE_HELP: &str = "\
 Accept damaged or missing files: save all readable keys, and give up the others and the history. The old files and \
 the list of lost keys are kept in DIR/damaged-ID. It needs disk space for a second copy of the data";
 
+/// Flag of `server recover`; see [`Invocation::other_directories`].
+const WITH_FLAG: &str = "with";
+const WITH_HELP: &str = "\
+Data directory of another stopped node of the cluster, or a copy of it; can be repeated. A salvage then loses only \
+what is intact in none of them";
+
 /// Subcommands that use no data directory and no port.
 #[derive(Clone, Debug, Subcommand)]
 #[non_exhaustive]
@@ -82,6 +88,9 @@ pub struct Invocation {
     pub etcd: Option<EtcdSettings>,
     /// `server recover` may give up damaged data.
     pub salvage: bool,
+    /// The directories from which a salvage takes what its own lacks. Unstable.
+    #[doc(hidden)]
+    pub other_directories: Vec<PathBuf>,
     /// Files with the secret keys for `server restore`.
     pub key_files: Vec<PathBuf>,
 }
@@ -134,7 +143,8 @@ impl Invocation {
         Ok(Invocation {
             describe: describe.transpose()?,
             salvage: recover.is_some_and(|recover| recover.get_flag(SALVAGE_FLAG)),
-            key_files: key_files(&typed),
+            other_directories: paths(recover, WITH_FLAG),
+            key_files: paths(typed.subcommand_matches("restore"), KEY_FILE_FLAG),
             ..Invocation::of(program, flags, settings)?
         })
     }
@@ -159,6 +169,7 @@ impl Invocation {
             settings,
             etcd: None,
             salvage: false,
+            other_directories: Vec::new(),
             key_files: Vec::new(),
         })
     }
@@ -172,10 +183,9 @@ impl Invocation {
     }
 }
 
-fn key_files(typed: &clap::ArgMatches) -> Vec<PathBuf> {
-    let restore = typed.subcommand_matches("restore");
-    let files = restore.and_then(|restore| restore.get_many(KEY_FILE_FLAG));
-    files.into_iter().flatten().cloned().collect()
+fn paths(subcommand: Option<&clap::ArgMatches>, flag: &str) -> Vec<PathBuf> {
+    let paths = subcommand.and_then(|subcommand| subcommand.get_many(flag));
+    paths.into_iter().flatten().cloned().collect()
 }
 
 /// All flags and subcommands, for the parser, completions and manual pages.
@@ -191,6 +201,13 @@ pub(crate) fn grammar(program: &'static str) -> clap::Command {
         .long(SALVAGE_FLAG)
         .action(ArgAction::SetTrue)
         .help(SALVAGE_HELP);
+    let with = Arg::new(WITH_FLAG)
+        .long(WITH_FLAG)
+        .value_name("DIR")
+        .value_parser(value_parser!(PathBuf))
+        .action(ArgAction::Append)
+        .requires(SALVAGE_FLAG)
+        .help(WITH_HELP);
     let key_file = Arg::new(KEY_FILE_FLAG)
         .long(KEY_FILE_FLAG)
         .value_name("KEY_FILE")
@@ -204,7 +221,7 @@ pub(crate) fn grammar(program: &'static str) -> clap::Command {
         .arg(&file)
         .subcommand(etcd::grammar())
         .subcommands(describe.get_subcommands())
-        .mut_subcommand("recover", |recover| recover.arg(salvage))
+        .mut_subcommand("recover", |recover| recover.arg(salvage).arg(with))
         .mut_subcommand("restore", |restore| restore.arg(key_file))
         .mut_subcommand("config", |config| config.arg(file).args(settings::definitions()))
 }

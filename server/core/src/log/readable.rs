@@ -27,8 +27,8 @@ pub(crate) struct Piece {
     offset: u64,
     chain_before: u32,
     /// The entries that no later batch has replaced.
-    first: u64,
-    last: u64,
+    pub(crate) first: u64,
+    pub(crate) last: u64,
     /// Number of damaged batches right before it.
     pub(crate) lost_before: u64,
 }

@@ -30,6 +30,9 @@
 //! is lost, if a change of users meets lost rows, or if unreadable entries can have changed rights, nothing of
 //! the table is trusted: authentication is enabled, with only `root` and without a password.
 //!
+//! **Several directories.** Each state gets the rows that it lacks from the others, like that of a running node (R123),
+//! and the logs fill each other's gaps (`logs.rs`). The state that then lacks the least is salvaged.
+//!
 //! # Limits
 //! History, sessions and idempotency keys are always given up. Memory holds a block of each table, the keys that
 //! the log writes, and a hash for each lost value.
@@ -40,14 +43,15 @@ use bytes::Bytes;
 use raftkv_protocol::{ClusterId, ClusterVersion, Member, NodeName, Revision, SigningKey};
 use raftkv_raft::{Entry, EntryId, EntryKind, Index};
 
+use super::logs::Logs;
 use super::{RecoveryError, SHORTEST_LEAP, StateFiles, apply, flush_now, place, stored};
 use crate::disk::Disk;
 use crate::log::ReadableLog;
 use crate::membership::Membership;
-use crate::store::base::{Base, ReadableBase};
+use crate::store::base::{Base, LsmView, ReadableBase};
 use crate::store::history::History;
-use crate::store::salvage::{Loss, Salvage, Verdict, certain_metadata};
-use crate::store::snapshot::{Builder, first_metadata, remove_history_of};
+use crate::store::salvage::{Flushed, Lacks, Loss, Readable, Salvage, Verdict, certain_metadata, rebuild};
+use crate::store::snapshot::{Builder, current_copy, first_metadata, remove_history_of};
 use crate::store::{
     FlushMetadata, Store, StoreConfig, StoreError, StoreNumber, StoredConfiguration, flush_metadata_in,
     rewrite_flush_metadata, tables_in,
@@ -58,6 +62,10 @@ pub struct Remains<D> {
     base: ReadableBase,
     log: ReadableLog<D>,
     start: Start,
+    /// The place of the history.
+    store: Option<(D, StoreNumber)>,
+    /// The directories of other nodes, whose logs count too.
+    others: Vec<Remains<D>>,
 }
 
 /// The state over which the log is replayed.
@@ -89,6 +97,17 @@ impl<D: Disk> Remains<D> {
     /// # Errors
     /// When a file can not be opened, or the directory contains nothing to recover.
     pub fn survey(disk: &D, base: &Path) -> Result<Remains<D>, RecoveryError> {
+        Remains::survey_store(disk, base, None)
+    }
+
+    /// Like [`Remains::survey`]. With the number of the store it also uses its history and the copy of its flush
+    /// metadata. Unstable.
+    #[doc(hidden)]
+    pub fn survey_store(
+        disk: &D,
+        base: &Path,
+        store: Option<StoreNumber>,
+    ) -> Result<Remains<D>, RecoveryError> {
         let (mut base, log) = (ReadableBase::survey(base)?, ReadableLog::survey(disk)?);
         let applied = certain_metadata(&base)?
             .flatten()
@@ -102,25 +121,152 @@ impl<D: Disk> Remains<D> {
             let flushed = certain_metadata(earlier)?.flatten();
             Ok(flushed.is_some_and(|flushed| log.covers(flushed.applied.index, applied)))
         })?;
-        let start = match certain_metadata(&base)? {
+        let copy = || store.and_then(|store| current_copy(disk, store)).map(Some);
+        let start = match certain_metadata(&base)?.or_else(copy) {
             Some(Some(flushed)) => Start::Flushed(Box::new(flushed)),
             Some(None) if !log.has_entries_after(Index::FIRST) => return Err(RecoveryError::Nothing),
             Some(None) => Start::Empty,
             None => Start::Unplaced,
         };
-        Ok(Remains { base, log, start })
+        Ok(Remains {
+            base,
+            log,
+            start,
+            store: store.map(|store| (disk.clone(), store)),
+            others: Vec::new(),
+        })
+    }
+
+    /// Adds the intact rows and entries of other directories of the same cluster. Unstable.
+    #[doc(hidden)]
+    pub fn combined(self, others: Vec<Remains<D>>) -> Result<Remains<D>, RecoveryError> {
+        if others.is_empty() {
+            return Ok(self);
+        }
+        let mut all = Vec::from_iter([self].into_iter().chain(others));
+        all.sort_by_key(|remains| std::cmp::Reverse(remains.flushed_index()));
+        let logs = Logs::of(&Vec::from_iter(
+            all.iter().map(|one| (&one.log, one.flushed_index())),
+        ))?;
+        let mut best = None;
+        for (at, own) in all.iter().enumerate() {
+            let lacks = own.fetch_from(&all)?;
+            let is_unplaced = matches!(own.start, Start::Unplaced);
+            let losses = (
+                is_unplaced,
+                logs.missing_after(own.flushed_index().max(1)),
+                lacks.count(),
+            );
+            if best.as_ref().is_none_or(|(least, _, _)| losses < *least) {
+                best = Some((losses, at, lacks));
+            }
+            if losses == (false, 0, 0) {
+                break;
+            }
+        }
+        let (_, at, lacks) = best.expect("there is a directory");
+        let mut chosen = all.remove(at);
+        if chosen.metadata().is_some() {
+            lacks.apply_to(&mut chosen.base);
+        }
+        chosen.others = all;
+        Ok(chosen)
+    }
+
+    /// Takes what this state lacks from the others. A failed read costs only the rest of that state.
+    fn fetch_from(&self, all: &[Remains<D>]) -> Result<Lacks, StoreError> {
+        let Some(own) = self.flushed() else {
+            return Ok(Lacks::default());
+        };
+        let mut lacks = Lacks::of(&own, None)?;
+        let others = all.iter().filter(|other| !std::ptr::eq(*other, self));
+        for other in others.filter_map(Remains::flushed) {
+            let mut from = Bytes::new();
+            while let Some(Ok(found)) = lacks
+                .wanted(own.metadata, &from)
+                .map(|wanted| other.read(&wanted))
+            {
+                lacks.take(&own, &found);
+                from = found.next;
+            }
+        }
+        Ok(lacks)
+    }
+
+    /// The flush metadata of the state over which the log is replayed, unless that is empty or unknown.
+    pub(crate) fn metadata(&self) -> Option<&FlushMetadata> {
+        match &self.start {
+            Start::Flushed(flushed) => Some(flushed),
+            Start::Empty | Start::Unplaced => None,
+        }
+    }
+
+    fn flushed_index(&self) -> u64 {
+        self.metadata().map_or(0, |flushed| flushed.applied.index.get())
+    }
+
+    /// Returns whether the log repeats the whole state.
+    pub(crate) fn starts_empty(&self) -> bool {
+        matches!(self.start, Start::Empty)
+    }
+
+    /// The state of [`Remains::metadata`].
+    pub(crate) fn flushed(&self) -> Option<Flushed<'_, LsmView, D::File>> {
+        let metadata = self.metadata()?;
+        let store = self.store.as_ref();
+        Some(Flushed {
+            base: Readable::Unopened(&self.base),
+            history: store.and_then(|(disk, store)| History::view_unopened(disk, *store, metadata).ok()),
+            metadata,
+        })
+    }
+
+    /// See [`ReadableBase::give_up_misplaced`]. Returns whether the flush metadata is still known.
+    pub(crate) fn give_up_misplaced(&mut self) -> Result<bool, StoreError> {
+        self.base.give_up_misplaced()?;
+        let copy = self
+            .store
+            .as_ref()
+            .and_then(|(disk, store)| current_copy(disk, *store));
+        Ok(certain_metadata(&self.base)?.is_some() || (copy.is_some() && copy.as_ref() == self.metadata()))
+    }
+
+    /// Fills an empty store with this state, once nothing is lacking.
+    pub(crate) fn rebuild(
+        mut self,
+        lacks: Lacks,
+        builder: Builder<impl Base, impl Disk>,
+    ) -> Result<(), StoreError> {
+        lacks.apply_to(&mut self.base);
+        self.metadata()
+            .map_or(Ok(()), |metadata| rebuild(&self.base, metadata, builder))
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Remains<D>> {
+        std::iter::once(self).chain(&self.others)
+    }
+
+    /// The cluster to which the directory belongs. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cluster(&self) -> Option<ClusterId> {
+        let stored = self.metadata().and_then(|flushed| flushed.configurations.last());
+        let of_state = stored.and_then(|stored| Membership::decode(&stored.payload).ok());
+        of_state
+            .map(|members| members.cluster)
+            .or(self.log.owner.map(|owner| owner.cluster))
     }
 
     /// The latest readable list of members.
     #[must_use]
     pub fn members(&self) -> Option<Membership> {
-        let flushed = match &self.start {
-            Start::Flushed(flushed) => flushed.configurations.last().cloned(),
-            Start::Empty | Start::Unplaced => None,
-        };
-        let known = flushed
-            .into_iter()
-            .chain(self.log.configurations.last().map(stored));
+        let flushed = self
+            .metadata()
+            .and_then(|flushed| flushed.configurations.last().cloned());
+        let logged = self
+            .all()
+            .filter_map(|one| one.log.configurations.last().map(stored));
+        let known = flushed.into_iter().chain(logged);
         Membership::decode(&known.max_by_key(|stored| stored.id.index)?.payload).ok()
     }
 
@@ -135,12 +281,10 @@ impl<D: Disk> Remains<D> {
     /// The damaged or missing files that were met so far.
     #[must_use]
     pub fn damaged_files(&self) -> Vec<String> {
-        self.log
-            .damaged
-            .iter()
-            .cloned()
-            .chain(self.base.damaged_files())
-            .collect()
+        let of_one = |one: &Remains<D>| {
+            Vec::from_iter(one.log.damaged.iter().cloned().chain(one.base.damaged_files()))
+        };
+        self.all().flat_map(of_one).collect()
     }
 
     /// Writes the certain state to `target`, and reports each loss. Returns the number of applied entries.
@@ -168,24 +312,27 @@ impl<D: Disk> Remains<D> {
             applied: metadata.applied,
         };
         let mut count = 0;
-        for piece in &self.log.pieces {
-            for entry in self.log.entries(piece, replay.applied.index)? {
+        let logs = Logs::of(&Vec::from_iter(
+            self.all().map(|one| (&one.log, one.flushed_index())),
+        ))?;
+        while let Some((entries, lost_before)) = logs.after(replay.applied.index)? {
+            for entry in entries {
                 let (first, last) = (replay.applied.index.get() + 1, entry.id.index.get() - 1);
                 if first <= last {
                     report(Loss::Entries {
                         first,
                         last: Some(last),
                     })?;
-                    replay.skip(piece.lost_before, place(entry.id.term.0, last))?;
+                    replay.skip(lost_before, place(entry.id.term.0, last))?;
                 }
                 replay.take(&entry)?;
                 count += 1;
             }
         }
-        let (first, last) = (replay.applied.index.get() + 1, self.log.end);
+        let (first, last) = (replay.applied.index.get() + 1, logs.leading().end);
         if last.is_none_or(|last| first <= last) {
             report(Loss::Entries { first, last })?;
-            replay.salvage.skip(&replay.store, self.log.lost_at_end);
+            replay.salvage.skip(&replay.store, logs.leading().lost_at_end);
         }
         replay.restart(|metadata| metadata.oldest_kept = metadata.revision)?;
         replay.salvage.finish(&replay.store, target.key.clone(), report)?;
@@ -195,11 +342,8 @@ impl<D: Disk> Remains<D> {
     /// The flush metadata of the start. `highest` is the highest revision of a record.
     fn first_metadata(&self, members: &Membership, highest: Revision) -> FlushMetadata {
         let empty = first_metadata(members.encode_at(ClusterVersion::HIGHEST));
-        let bootstrap = self
-            .log
-            .configurations
-            .first()
-            .filter(|entry| entry.id.index == Index::FIRST);
+        let mut firsts = self.all().filter_map(|one| one.log.configurations.first());
+        let bootstrap = firsts.find(|entry| entry.id.index == Index::FIRST);
         match (&self.start, bootstrap) {
             (Start::Flushed(flushed), _) => (**flushed).clone(),
             (Start::Empty, None) => empty,

@@ -7,8 +7,10 @@
 //! 4. progress file, stage 2   the recovery ends as usual
 //! ```
 //! ID is the id of the new cluster. After a crash, either directory shows that the operator has asked for a salvage.
-//! Step 2 then continues, or step 3 begins again. The moved files are only read.
+//! Step 2 then continues, or step 3 begins again. The moved files are only read, and so are the directories of other
+//! nodes. A salvage that uses those says so in the name of a file, so that it does not continue without them.
 
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -19,7 +21,7 @@ use super::{new_mark, nothing_in, random, server_error};
 use crate::config::HostPort;
 use crate::data_directory::identity::IdentityError;
 use crate::data_directory::{identity, quarantine};
-use crate::disk::{Folders, RealDisk, SmallFileError};
+use crate::disk::{DataDirectoryError, Folders, RealDisk, SmallFileError};
 use crate::error::ServerError;
 use crate::life::recovery_mark::{self, RecoveryMark, Stage};
 use crate::life::{self, RealDirectory, base_directory};
@@ -30,6 +32,8 @@ use crate::store::base::{BaseConfig, LsmBase};
 use crate::store::{StoreError, StoreNumber, current_store, make_current};
 
 const POINTER: &str = "store.current";
+/// A file beside the old ones.
+const NEEDS_OTHERS: &str = "salvaged-with-others";
 
 fn aside_name(mark: RecoveryMark) -> String {
     format!("damaged-{}", mark.cluster)
@@ -58,19 +62,60 @@ pub(super) fn summary(directory: &Path, mark: RecoveryMark) -> Vec<String> {
 }
 
 /// Checks that a salvage is possible, and performs step 1.
-pub(super) fn begin(directory: &Path, disk: &RealDisk) -> Result<RecoveryMark, ServerError> {
-    if let Some(quarantine) = quarantine::load(disk)? {
-        return Err(ServerError::RecoveryFromQuarantine {
-            directory: directory.to_owned(),
-            explanation: quarantine.report(),
-        });
-    }
-    survey(directory, disk)?;
+pub(super) fn begin(
+    directory: &Path,
+    disk: &RealDisk,
+    others: &[PathBuf],
+) -> Result<RecoveryMark, ServerError> {
+    refuse_quarantine(directory, disk)?;
+    let (own, _) = survey(directory, disk)?;
+    survey_others(&own, others)?;
     let mark = new_mark()?;
     recovery_mark::write(disk, mark)?;
     let created = disk.create_folder(&moving_name(mark));
-    created.map_err(failed("creating", &moving(directory, mark)))?;
+    let moving = moving(directory, mark);
+    created.map_err(failed("creating", &moving))?;
+    if !others.is_empty() {
+        // The move makes its name durable.
+        File::create(moving.join(NEEDS_OTHERS)).map_err(failed("creating a file in", &moving))?;
+    }
     Ok(mark)
+}
+
+fn refuse_quarantine(directory: &Path, disk: &RealDisk) -> Result<(), ServerError> {
+    quarantine::load(disk)?.map_or(Ok(()), |quarantine| {
+        Err(ServerError::RecoveryFromQuarantine {
+            directory: directory.to_owned(),
+            explanation: quarantine.report(),
+        })
+    })
+}
+
+/// Locks and reads the directories of other nodes.
+fn survey_others(own: &Remains<RealDisk>, others: &[PathBuf]) -> Result<Vec<Remains<RealDisk>>, ServerError> {
+    let survey = |directory: &PathBuf| {
+        // Opening would create a missing directory.
+        if !directory.is_dir() {
+            return Err(nothing_in(directory));
+        }
+        let disk = RealDisk::open(directory)?;
+        refuse_quarantine(directory, &disk)?;
+        let remains = remains_in(directory, &disk)?;
+        match (remains.cluster(), own.cluster()) {
+            (Some(theirs), Some(ours)) if theirs == ours => Ok(remains),
+            (None, _) => Err(nothing_in(directory)),
+            (Some(_), _) => Err(refusal(
+                directory,
+                "it belongs to another cluster than --data-dir: leave it out",
+            )),
+        }
+    };
+    others.iter().map(survey).collect()
+}
+
+fn refusal(directory: &Path, reason: &str) -> ServerError {
+    let (action, path, source) = ("salvaging", directory.to_owned(), io::Error::other(reason));
+    DataDirectoryError::Io { action, path, source }.into()
 }
 
 /// Performs steps 2 to 4. Returns the new progress and the number of applied entries.
@@ -78,6 +123,7 @@ pub(super) fn run(
     directory: &Path,
     disk: &RealDisk,
     mark: RecoveryMark,
+    others: &[PathBuf],
 ) -> Result<(RecoveryMark, u64), ServerError> {
     let aside = aside(directory, mark);
     let files = RealDirectory {
@@ -88,8 +134,18 @@ pub(super) fn run(
     if moving(directory, mark).exists() {
         life::move_aside(&files, &moving_name(mark), &aside_name(mark)).map_err(refused)?;
     }
+    if others.is_empty() && aside.join(NEEDS_OTHERS).exists() {
+        return Err(refusal(
+            directory,
+            "it has begun with other directories: repeat it with --salvage and each --with",
+        ));
+    }
     life::remove_files(&files).map_err(refused)?;
-    let (remains, name) = survey(&aside, &RealDisk::open(&aside)?)?;
+    let (own, name) = survey(&aside, &RealDisk::open(&aside)?)?;
+    let others = survey_others(&own, others)?;
+    let remains = own
+        .combined(others)
+        .map_err(|error| server_error(directory, error))?;
     let config = StorageSettings::new(&name.0, directory.to_owned());
     let base = LsmBase::open(&directory.join(base_directory(StoreNumber::FIRST)), &config.base)?;
     let mut key = [0; 32];
@@ -128,10 +184,15 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreE
     move |source| StoreError::Io { action, file, source }
 }
 
+fn remains_in(directory: &Path, disk: &RealDisk) -> Result<Remains<RealDisk>, ServerError> {
+    let store = store_in(directory, disk)?;
+    let remains = Remains::survey_store(disk, &directory.join(base_directory(store)), Some(store));
+    remains.map_err(|error| server_error(directory, error))
+}
+
 /// Reads the old files, and finds the name of their node.
 fn survey(directory: &Path, disk: &RealDisk) -> Result<(Remains<RealDisk>, NodeName), ServerError> {
-    let base = directory.join(base_directory(store_in(directory, disk)?));
-    let remains = Remains::survey(disk, &base).map_err(|error| server_error(directory, error))?;
+    let remains = remains_in(directory, disk)?;
     let name = match identity::load(disk) {
         Ok(Some((_, name))) => Ok(name),
         Ok(None) => remains.name().ok_or(IdentityError::LogWithoutIdentity),

@@ -8,6 +8,7 @@
 
 mod damaged;
 mod salvage;
+mod several;
 
 use std::panic::catch_unwind;
 use std::time::{Duration, Instant};

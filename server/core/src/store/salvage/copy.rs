@@ -6,11 +6,12 @@ use bytes::Bytes;
 use raftkv_protocol::{KeySpan, Keys, LeaseId, Revision};
 
 use super::doubts::{Doubts, Users, overlap};
+use super::flushed::Readable;
 use crate::disk::Disk;
-use crate::store::base::{Base, ReadableBase};
+use crate::store::base::{Base, LsmView, ReadableBase};
 use crate::store::error::StoreError;
 use crate::store::records::reading::record_of_row;
-use crate::store::records::record::{LazyRecord, Value};
+use crate::store::records::record::LazyRecord;
 use crate::store::records::rows::{
     self, ATTACHED, AUTH, BATCHES, DEADLINES, HOLD, LEASES, RECEIPTS, RECORDS, REMEMBERED, SESSIONS,
 };
@@ -18,7 +19,6 @@ use crate::store::snapshot::Builder;
 use crate::store::tables::auth::SETTINGS_ROW;
 use crate::store::tables::hold::HOLD_ROW;
 use crate::store::tables::leases::StoredLease;
-use crate::store::values::{record_of_value_row, value_key};
 
 /// The value of a record of the damaged store; `None` if it is lost.
 pub(super) fn value_of(
@@ -26,14 +26,8 @@ pub(super) fn value_of(
     key: &[u8],
     record: &LazyRecord,
 ) -> Result<Option<Bytes>, StoreError> {
-    let reference = match &record.value {
-        Value::Inline(value) => return Ok(Some(value.clone())),
-        Value::Apart(reference) => reference,
-    };
-    let row = old.value(&value_key(reference.number))?;
-    let found = row.map(record_of_value_row).transpose()?;
-    let own = found.filter(|(owner, stored)| owner == key && stored.mod_revision == record.mod_revision);
-    Ok(own.map(|(_, stored)| stored.value))
+    let stored = Readable::<LsmView>::Unopened(old).load(key, record.clone())?;
+    Ok(stored.map(|stored| stored.value))
 }
 
 /// Copies all certain rows, except the flush metadata. Values are stored in their records, like those of an

@@ -6,10 +6,16 @@
 //! mod.rs     follows the entries of the log, and removes what is unknown at the end
 //! copy.rs    copies the certain rows to an empty LSM store
 //! doubts.rs  decides whether an entry depends on something unknown
+//! flushed.rs reads the intact rows of a state for another node
+//! lacks.rs   finds what a state lacks, and takes it from the rows of other nodes
+//! spans.rs   operations on ranges of rows
 //! ```
 
 mod copy;
 mod doubts;
+mod flushed;
+mod lacks;
+mod spans;
 
 use std::ops::ControlFlow;
 
@@ -32,6 +38,8 @@ use super::values::loaded;
 use crate::disk::Disk;
 use copy::value_of;
 use doubts::{Doubts, Known, Users, inner};
+pub(crate) use flushed::{Flushed, Readable};
+pub(crate) use lacks::{Lacks, rebuild};
 
 /// Something that a salvage could not save.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use raftkv_protocol::Revision;
 use raftkv_raft::{EntryId, Index, Term};
 
+use super::metadata_copy::copy_metadata;
 use super::room;
 use crate::disk::Disk;
 use crate::store::base::{Base, Row};
@@ -177,6 +178,23 @@ impl<B: Base, D: Disk> Builder<B, D> {
         let key = Bytes::from_static(flush_metadata::ROW_KEY);
         self.batches[ROWS].push(key, Some(metadata.encode()));
         self.ingest()
+    }
+
+    /// Makes each write fail like on a full disk if it would leave less than `bytes` free.
+    pub(crate) fn leaving_free(self, bytes: u64) -> Builder<B, D> {
+        let floor_bytes = Some(bytes);
+        Builder { floor_bytes, ..self }
+    }
+
+    /// Completes a store that has this state, and no history.
+    pub(in crate::store) fn finish(mut self, metadata: &FlushMetadata) -> Result<(), StoreError> {
+        let metadata = FlushMetadata {
+            memtable: MEMTABLE,
+            ..metadata.clone()
+        };
+        self.commit(&metadata)?;
+        self.empty_history(metadata.revision)?;
+        copy_metadata(&self.disk, self.store, &metadata)
     }
 
     /// Creates the files of one flushed memtable without events.

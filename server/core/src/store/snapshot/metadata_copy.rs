@@ -10,6 +10,7 @@ use std::io::{self, ErrorKind};
 
 use crate::disk::{Disk, DiskFile};
 use crate::store::error::io_error;
+use crate::store::history::History;
 use crate::store::{FlushMetadata, StoreError, StoreNumber};
 
 const MAGIC: &[u8; 8] = b"raftkvMD";
@@ -62,6 +63,12 @@ pub fn metadata_copies(disk: &impl Disk) -> Result<Vec<FlushMetadata>, StoreErro
     Ok(copies
         .filter_map(|name| decode(&read(disk, name).ok()?))
         .collect())
+}
+
+/// The copy of `store`, if no later flush can have committed. The before-images of a flush precede its commit.
+pub(crate) fn current_copy<D: Disk>(disk: &D, store: StoreNumber) -> Option<FlushMetadata> {
+    let copy = decode(&read(disk, &format!("{:04}{ENDING}", store.0)).ok()?)?;
+    (History::last_with_images(disk, store) == Some(copy.memtable)).then_some(copy)
 }
 
 fn read(disk: &impl Disk, name: &str) -> io::Result<Vec<u8>> {

@@ -10,6 +10,7 @@
 //! # Invariants
 //! - A received snapshot becomes the current store only when it is complete, durable and verified.
 //! - A row is sent only after the checksum of its whole table was verified for this snapshot (R101).
+//! - It has no value that a trim has made unreadable (R121).
 //! - Its receipt never fills the disk, and a lack of space does not stop the node.
 //! - Memory use does not depend on the amount of data: the sender needs one part for each receiver, the
 //!   receiver one part and a batch of [`BATCH_BYTES`].
@@ -58,6 +59,7 @@ pub(crate) use builder::{Builder, first_metadata};
 pub use contents::Contents;
 pub(crate) use for_client::part_for_client;
 pub use intake::{Intake, NO_ROOM, Stores};
+pub(crate) use metadata_copy::current_copy;
 pub use metadata_copy::{copy_metadata, metadata_copies};
 pub use part::{Position, positions_of};
 pub use receiver::{Received, Receiver, Taken, remove_history_of};

@@ -65,7 +65,7 @@ impl<B: Base, D: Disk> Receiver<B, D> {
 
     /// Makes each write fail like on a full disk if it would leave less than `bytes` free.
     pub(super) fn leaving_free(mut self, bytes: u64) -> Receiver<B, D> {
-        self.builder.floor_bytes = Some(bytes);
+        self.builder = self.builder.leaving_free(bytes);
         self
     }
 

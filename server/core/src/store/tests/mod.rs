@@ -13,6 +13,7 @@ mod memory;
 mod model;
 mod once;
 mod pages;
+mod pieces;
 mod quotas;
 mod ranges;
 mod replaced;

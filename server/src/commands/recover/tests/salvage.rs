@@ -10,11 +10,11 @@ use super::damaged::{Found, Node, copy_of, files_in};
 use super::*;
 
 fn salvaged(directory: &Path) -> Result<Report, ServerError> {
-    retried(|| recover_with(directory, LOG, OnDamage::Salvage))
+    retried(|| recover_with(directory, LOG, OnDamage::Salvage(&[])))
 }
 
 /// Flips a bit in the last copy of `text` among the files with `part` in their paths.
-fn damage(directory: &Path, part: &str, text: &str) {
+pub(super) fn damage(directory: &Path, part: &str, text: &str) {
     let files = files_in(directory).into_iter().rev();
     for file in files.filter(|file| file.to_str().unwrap().contains(part)) {
         let mut bytes = fs::read(directory.join(&file)).unwrap();
@@ -43,7 +43,7 @@ fn salvaged_after(node: &mut Node, part: &str, text: &str) -> Found {
     found
 }
 
-fn text(seed: u64, length: usize) -> String {
+pub(super) fn text(seed: u64, length: usize) -> String {
     let mut random = fastrand::Rng::with_seed(seed);
     (0..length).map(|_| random.alphanumeric()).collect()
 }
@@ -58,7 +58,7 @@ fn with_large_values() -> Node {
 }
 
 /// Flushes, and deletes the log before that.
-fn flush_and_cut(node: &mut Node, flush: usize) {
+pub(super) fn flush_and_cut(node: &mut Node, flush: usize) {
     node.flush(false);
     node.put("filler", "x");
     node.flush(false);
@@ -263,7 +263,7 @@ fn a_salvage_can_be_repeated_after_a_crash_at_any_call_to_the_disk() {
         let copy = copy_of(node.directory.path());
         let ended = retried(|| {
             crash::after(call);
-            recover_with(copy.path(), LOG, OnDamage::Salvage)
+            recover_with(copy.path(), LOG, OnDamage::Salvage(&[]))
         });
         let calls = crash::never();
         let is_new = |storage: Storage| storage.membership.unwrap().cluster != OLD_CLUSTER;
@@ -289,7 +289,7 @@ fn a_salvage_continues_to_move_the_old_files() {
     let directory = node.directory.path();
     damage(directory, "values", &text(1, 20));
     let disk = retried(|| Ok(RealDisk::open(directory)?)).unwrap();
-    let mark = super::super::salvage::begin(directory, &disk).unwrap();
+    let mark = super::super::salvage::begin(directory, &disk, &[]).unwrap();
     drop(disk);
     for name in ["identity", "base-0001"] {
         let moving = directory.join(format!("damaged-{}.moving", mark.cluster));
