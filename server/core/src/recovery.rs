@@ -65,6 +65,22 @@ const READ_BYTES: usize = 4 << 20;
 /// Planted bugs of this module with their effects. See [`raftkv_raft::simulation`].
 pub const MUTANTS: &[(&str, &str)] = &[
     (
+        "pieces_of_any_revision_fit",
+        "a state takes the records of another flush without the changes in between (R123)",
+    ),
+    (
+        "mend_takes_another_revision",
+        "a damaged value is replaced by an older one of the same length (R123)",
+    ),
+    (
+        "diverged_node_sends_pieces",
+        "a node in quarantine sends its rows to a damaged one (R123)",
+    ),
+    (
+        "mend_ends_with_lacking_values",
+        "a node serves again before it has all lost values (R124)",
+    ),
+    (
         "recovery_counts_from_one_again",
         "the log of a recovered cluster begins at index 1 again",
     ),

@@ -10,7 +10,7 @@ use raftkv_protocol::NodeId;
 use super::store_workers::{StoreFiles, worker};
 use crate::data_directory::damage_record;
 use crate::error::ServerError;
-use crate::internal::Input;
+use crate::internal::{Input, MendJob};
 use crate::jobs::{self, Incoming, Outgoing, Part, ReceivedStore, ReceivedStores};
 use crate::life::{Directory, RealDirectory, store_of_base};
 use crate::queues::{EventQueue, LoopEvent};
@@ -31,6 +31,7 @@ enum TakeJob {
     /// A part, and the current store unless it is damaged.
     Part(Part, Option<StoreFiles>),
     Abandon,
+    Mend(Box<MendJob>, StoreFiles),
     RecordDamage(NodeId, DamageRecord),
     /// Makes a received store the current one.
     Switch(StoreNumber),
@@ -107,6 +108,10 @@ impl SnapshotWorkers {
 
     pub(crate) fn take(&self, part: Part, intact: Option<StoreFiles>) {
         let _ = self.takes.send(TakeJob::Part(part, intact));
+    }
+
+    pub(crate) fn mend(&self, job: Box<MendJob>, files: StoreFiles) {
+        let _ = self.takes.send(TakeJob::Mend(job, files));
     }
 
     /// Durably stores the record of damage, before any later part.
@@ -237,6 +242,10 @@ fn take(
                 let take =
                     |incidents: &mut _| incoming.take(&part, intact.as_ref(), reserve_bytes, incidents);
                 event_queue.input(event_queue.with_incidents(take)?);
+            }
+            TakeJob::Mend(job, files) => {
+                let result = incoming.mend(*job, &files, reserve_bytes)?;
+                result.into_iter().for_each(|input| event_queue.input(input));
             }
             TakeJob::Abandon => incoming.give_up(),
             TakeJob::ReleaseAside(wanted_bytes) => jobs::release_former_files(&directory.disk, wanted_bytes),

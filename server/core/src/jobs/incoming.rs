@@ -7,8 +7,9 @@ use raftkv_protocol::Revision;
 use raftkv_protocol::internal::Reason;
 use raftkv_raft::{EntryId, NodeId};
 
+use super::mend::Mender;
 use super::{Incident, StoreFiles, remove_stores};
-use crate::internal::Input;
+use crate::internal::{Input, MendJob, Mended};
 use crate::life::{Directory, base_directory};
 use crate::replica::{PartTaken, ReceivedState, SnapshotNumber, WarningKind};
 use crate::store::snapshot::{Intake, Received, Stores, Taken};
@@ -66,12 +67,13 @@ impl<D: Directory> ReceivedStores<D> {
 /// The receipt of snapshots. One worker runs all its jobs, in order.
 pub struct Incoming<D: Directory> {
     directory: D,
-    /// Number of the current store at the start.
+    /// Number of the current store at the start, or of a mended one.
     first: StoreNumber,
     /// Highest store number used so far.
     newest: StoreNumber,
     current: Option<Receipt<D>>,
     received: ReceivedStores<D>,
+    mender: Mender<D>,
 }
 
 /// An incomplete snapshot.
@@ -85,6 +87,7 @@ impl<D: Directory> Incoming<D> {
     /// Prepares for snapshots that replace the store `current`.
     pub fn new(directory: D, current: StoreNumber) -> Incoming<D> {
         Incoming {
+            mender: Mender::new(directory.clone()),
             directory,
             first: current,
             newest: current,
@@ -165,6 +168,28 @@ impl<D: Directory> Incoming<D> {
             snapshot,
             taken,
         })
+    }
+
+    /// Runs a job of a mend. `files` are those of the open store, which can be an empty one in place of the damaged
+    /// one. A new store leaves `reserve_bytes` free.
+    ///
+    /// # Errors
+    /// If a write fails for another reason than a lack of space.
+    pub fn mend(
+        &mut self,
+        job: MendJob,
+        files: &StoreFiles<D>,
+        reserve_bytes: u64,
+    ) -> Result<Option<Input>, StoreError> {
+        let place = (!self.is_busy()).then_some((StoreNumber(self.newest.0 + 1), reserve_bytes));
+        let result = self.mender.run(job, files, place)?;
+        if let Some(Mended::Done {
+            store: Some(store), ..
+        }) = result
+        {
+            (self.first, self.newest) = (store, store);
+        }
+        Ok(result.map(|result| Input::Mended(Box::new(result))))
     }
 
     /// Continues the snapshot of this part, or begins it in place of an incomplete one.

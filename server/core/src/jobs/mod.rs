@@ -8,6 +8,7 @@
 //! store.rs      seals and flushes memtables, reads pages, checks files
 //! outgoing.rs   reads snapshots for other nodes and for backups
 //! incoming.rs   receives a snapshot
+//! mend.rs       replaces the damaged pieces of a state, and reads pieces for other nodes
 //! directory.rs  removes former files, and verifies a state that has failed
 //! ```
 //! A job that is a single call, such as an append or a lookup, has no function here.
@@ -16,6 +17,7 @@
 mod directory;
 mod incoming;
 mod log;
+mod mend;
 mod outgoing;
 mod store;
 

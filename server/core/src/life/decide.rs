@@ -76,6 +76,8 @@ pub(super) enum Step {
     NewIdentity,
     GiveUpIdentity,
     CutLog,
+    /// Like `CutLog`, but the state is damaged too, so the segments are kept in a folder.
+    MoveLogAside,
     GiveUpHistory,
     /// The files go into a folder, and the directory gets the identity that was admitted.
     MoveAside {
@@ -117,6 +119,7 @@ pub(super) fn decide(facts: &Facts, purpose: Purpose, left: Option<Restart>) -> 
         (Identity::Intact, Log::Missing | Log::Intact, State::Intact) => Some(Step::Open),
         _ if !may_repair => None,
         (Identity::Intact, Log::Cuttable, State::Intact | State::DamagedHistory) => Some(Step::CutLog),
+        (Identity::Intact, Log::Cuttable, State::Damaged) => Some(Step::MoveLogAside),
         (Identity::Intact, Log::Intact, State::DamagedHistory) => Some(Step::GiveUpHistory),
         (Identity::Intact, Log::Intact, State::Replaceable) => Some(Step::OpenWithoutState),
         _ => None,
@@ -175,6 +178,7 @@ mod tests {
             R::Superseded,
             R::SecondCluster,
             R::Recheck,
+            R::Mended,
         ];
         let starts = [P::Use, P::Recover, P::Repair, P::RepairOrRejoin].map(|purpose| (purpose, None));
         let restarts = reasons.map(|reason| (P::RepairOrRejoin, Some(reason)));
@@ -204,7 +208,7 @@ mod tests {
             Step::Refuse | Step::Open | Step::OpenWithoutState | Step::Wait => Vec::new(),
             Step::NewIdentity => vec![with(&|facts| facts.identity = Identity::Intact)],
             Step::GiveUpIdentity => vec![with(&|facts| facts.identity = Identity::GivenUp)],
-            Step::CutLog => [Log::Intact, Log::Damaged]
+            Step::CutLog | Step::MoveLogAside => [Log::Intact, Log::Damaged]
                 .map(|log| with(&|facts| facts.log = log))
                 .into(),
             Step::GiveUpHistory => [State::Intact, State::Replaceable, State::Damaged]
@@ -252,6 +256,7 @@ mod tests {
                 Step::BeginEmptying => left == Some(Restart::Superseded) && facts.is_unused_restore,
                 Step::FinishEmptying => facts.unfinished == Some(Unfinished::Emptying),
                 Step::NewIdentity => facts.log == Log::Missing && facts.identity != Identity::GivenUp,
+                Step::MoveLogAside => is_whole && facts.log == Log::Cuttable,
                 // The state has what these delete.
                 Step::CutLog => is_whole && has_state && facts.log == Log::Cuttable,
                 Step::GiveUpHistory => is_whole && has_state && facts.log == Log::Intact,
@@ -277,7 +282,7 @@ mod tests {
             let step = decide(&facts, purpose, left);
             let is_used = matches!(
                 step,
-                Step::Open | Step::OpenWithoutState | Step::CutLog | Step::GiveUpHistory
+                Step::Open | Step::OpenWithoutState | Step::CutLog | Step::MoveLogAside | Step::GiveUpHistory
             );
             assert!(
                 !is_used && step != Step::MoveAside { keeps_state: true },

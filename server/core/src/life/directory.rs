@@ -1,7 +1,7 @@
 //! A data directory as a start sees it: a disk with folders, and the LSM stores on it.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use raftkv_raft::simulation::planted;
 
@@ -38,6 +38,10 @@ pub trait Directory: Clone {
     /// Frees the files that only closed views of a store have needed.
     fn release_views(base: &Self::Base) -> Result<(), StoreError>;
 
+    /// The folder of a store, if its files can be read without the engine.
+    fn base_path(&self, _store: StoreNumber) -> Option<PathBuf> {
+        None
+    }
     /// The names of all entries.
     fn entries(&self) -> io::Result<Vec<String>> {
         self.disk().list()
@@ -102,6 +106,10 @@ impl Directory for RealDirectory {
         let path = self.path().join(base_directory(store));
         drop(self);
         LsmBase::verify(&path)
+    }
+
+    fn base_path(&self, store: StoreNumber) -> Option<PathBuf> {
+        Some(self.path().join(base_directory(store)))
     }
 
     fn release_views(base: &LsmBase) -> Result<(), StoreError> {

@@ -9,13 +9,15 @@
 
 use std::io;
 
-use raftkv_protocol::{Member, NodeName};
+use raftkv_protocol::{Member, NodeId, NodeName};
+use raftkv_raft::Index;
 use raftkv_raft::simulation::planted;
 
 use super::survey::members_in;
 use super::{Directory, Fault};
 use crate::disk::{DataDirectoryError, Disk, DiskFile, Folders};
 use crate::identity_file;
+use crate::log::{Log, LogDamage};
 use crate::replica::{DamagedFiles, DataLoss};
 use crate::store::StoreNumber;
 use crate::store::history::store_of;
@@ -145,12 +147,7 @@ pub(super) fn finish_move<D: Directory>(directory: &D) -> Result<(), Fault> {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             Ok(_) | Err(_) => {}
         }
-        let names = disk.list()?;
-        let mut number = folders_aside(disk)?.pop().map_or(0, |(last, _)| last) + 1;
-        while names.contains(&aside_name(number)) {
-            number += 1;
-        }
-        Ok(aside_name(number))
+        free_aside_name(disk)
     };
     let aside = free_name().map_err(failed(directory, "creating a folder in"))?;
     move_aside(directory, MOVING, &aside)?;
@@ -159,6 +156,45 @@ pub(super) fn finish_move<D: Directory>(directory: &D) -> Result<(), Fault> {
         directory.path().join(aside).display()
     );
     Ok(())
+}
+
+fn free_aside_name(disk: &impl Folders) -> io::Result<String> {
+    let names = disk.list()?;
+    let mut number = folders_aside(disk)?.pop().map_or(0, |(last, _)| last) + 1;
+    while names.contains(&aside_name(number)) {
+        number += 1;
+    }
+    Ok(aside_name(number))
+}
+
+/// Cuts the log like [`Log::cut_damaged`], and keeps the segments in a folder: the damaged state can lack their entries.
+pub(super) fn move_log_aside<D: Directory>(
+    directory: &D,
+    node: NodeId,
+    flushed: Index,
+) -> Result<Option<LogDamage>, Fault> {
+    let disk = directory.disk();
+    let create = || {
+        let aside = free_aside_name(disk)?;
+        let folder = disk.create_folder(&aside)?;
+        folder
+            .create(CAUSE)?
+            .write_all_at(b"a flushed part of the log and the state were damaged\n", 0)?;
+        folder.sync_directory()?;
+        disk.sync_directory().map(|()| (aside, folder))
+    };
+    let (aside, folder) = create().map_err(failed(directory, "creating a folder in"))?;
+    let keep = |name: &str| {
+        directory
+            .move_entry(name, &aside)
+            .and_then(|()| folder.sync_directory())
+    };
+    let damage = Log::cut_damaged_by(disk, node, flushed, keep)?;
+    tracing::warn!(
+        "the damaged part of the log is in {}: delete that directory when this node is repaired",
+        directory.path().join(&aside).display()
+    );
+    Ok(damage)
 }
 
 /// The latest loss, with the members that its files name.

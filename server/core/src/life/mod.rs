@@ -126,6 +126,7 @@ pub fn start<D: Directory>(
 ) -> Result<Opened<D>, Fault> {
     planted!("X22_wiped_disk_keeps_identity" => let fresh = NodeId(crc32c::crc32c(settings.name.to_string().as_bytes()).into()));
     let (mut found, mut tried) = (Found::default(), Tried::default());
+    found.is_mended = left.as_ref().is_some_and(|left| left.reason == Restart::Mended);
     let disk = directory.disk();
     loop {
         let mut survey = Survey::of(directory, settings, &mut tried);
@@ -148,6 +149,11 @@ pub fn start<D: Directory>(
             Step::CutLog => {
                 let flushed = survey.flushed.as_ref().expect("the cut depends on it");
                 found.discarded_log = Log::cut_damaged(disk, survey.identity, flushed.applied.index)?;
+                tried.has_cut_log = true;
+            }
+            Step::MoveLogAside => {
+                let flushed = survey.flushed_by_copy.expect("the cut depends on it");
+                found.discarded_log = files::move_log_aside(directory, survey.identity, flushed)?;
                 tried.has_cut_log = true;
             }
             Step::GiveUpHistory => {

@@ -14,7 +14,7 @@ use crate::log::{Log, LogError, ReadableLog, SurveyedLog, is_segment};
 use crate::membership::Membership;
 use crate::replica::{DamageRecord, Origin, Quarantine, Restored, RestoredLog};
 use crate::store::history::{History, store_of};
-use crate::store::snapshot::metadata_copies;
+use crate::store::snapshot::{current_copy, metadata_copies};
 use crate::store::{FlushMetadata, StoreError, StoreNumber, current_store};
 
 /// A store, and the metadata of its last flush.
@@ -44,6 +44,8 @@ pub(super) struct Survey<D: Directory> {
     pub(super) log: Option<SurveyedLog<D::Disk>>,
     pub(super) store: StoreNumber,
     pub(super) flushed: Option<FlushMetadata>,
+    /// The last entry of a damaged state, if the log is damaged too and another voter is known.
+    pub(super) flushed_by_copy: Option<Index>,
     /// The node on an empty store, if the state is replaceable.
     pub(super) stand_in: Option<Restored>,
     /// Whether the fault is one that a later survey would find too.
@@ -77,6 +79,7 @@ impl<D: Directory> Survey<D> {
             log: None,
             store: StoreNumber::FIRST,
             flushed: None,
+            flushed_by_copy: None,
             stand_in: None,
             shows_the_fault: tried.state.is_none(),
         };
@@ -119,23 +122,33 @@ impl<D: Directory> Survey<D> {
         let log_faults = self.faults.len();
         self.read_log(disk, settings)?;
         self.read_state(directory, tried)?;
-        if let (Some(Fault::Log(LogError::Damaged { .. })), Some(flushed)) =
-            (self.faults.get(log_faults), &self.flushed)
-            && self.log.is_none()
-            && !tried.has_cut_log
-        {
-            let can_cut = Log::can_cut_damaged(disk, self.identity, flushed.applied.index);
-            if self.unless_damaged(can_cut)? == Some(true) {
-                self.facts.log = decide::Log::Cuttable;
-            }
-        }
-        let has_voters = || {
-            let members = members_in(disk, self.flushed.as_ref());
+        let has_voters = |flushed: Option<&FlushMetadata>| {
+            let members = members_in(disk, flushed);
             members
                 .iter()
                 .any(|member| member.voter && member.name != settings.name)
         };
-        self.facts.knows_others = settings.has_contacts || (!self.faults.is_empty() && has_voters());
+        if matches!(
+            self.faults.get(log_faults),
+            Some(Fault::Log(LogError::Damaged { .. }))
+        ) && self.log.is_none()
+            && !tried.has_cut_log
+        {
+            if self.facts.state == State::Damaged && has_voters(None) {
+                let copy = current_store(disk)
+                    .ok()
+                    .and_then(|store| current_copy(disk, store));
+                self.flushed_by_copy = copy.map(|copy| copy.applied.index);
+            }
+            let flushed = self.flushed.as_ref().map(|flushed| flushed.applied.index);
+            if let Some(flushed) = flushed.or(self.flushed_by_copy)
+                && self.unless_damaged(Log::can_cut_damaged(disk, self.identity, flushed))? == Some(true)
+            {
+                self.facts.log = decide::Log::Cuttable;
+            }
+        }
+        self.facts.knows_others =
+            settings.has_contacts || (!self.faults.is_empty() && has_voters(self.flushed.as_ref()));
         Ok(())
     }
 

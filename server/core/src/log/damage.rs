@@ -59,12 +59,22 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// Those of [`Log::open`] for the segments that would remain.
     pub fn cut_damaged(disk: &D, node: NodeId, flushed: Index) -> Result<Option<LogDamage>, LogError> {
+        Log::cut_damaged_by(disk, node, flushed, |name| disk.remove(name))
+    }
+
+    /// Like [`Log::cut_damaged`], with another way to remove a file.
+    pub(crate) fn cut_damaged_by(
+        disk: &D,
+        node: NodeId,
+        flushed: Index,
+        remove: impl Fn(&str) -> std::io::Result<()>,
+    ) -> Result<Option<LogDamage>, LogError> {
         let Some((damage, numbers)) = Log::find_cut(disk, node, flushed)? else {
             return Ok(None);
         };
         for number in numbers {
             let name = names::segment(number);
-            disk.remove(&name).map_err(io_error("removing", &name))?;
+            remove(&name).map_err(io_error("removing", &name))?;
             disk.sync_directory()
                 .map_err(io_error("syncing the directory of", &name))?;
         }

@@ -192,7 +192,9 @@ impl Formed {
             NodeMessage::Copy(presence) if presence.cluster == core.members.current().cluster => {
                 core.presences.hear_copy(&presence, now)
             }
-            NodeMessage::Copy(_) | NodeMessage::AskPieces(_) | NodeMessage::Pieces(_) => {}
+            NodeMessage::Copy(_) => {}
+            NodeMessage::AskPieces(request) => self.repair.pieces_asked(core, *request),
+            NodeMessage::Pieces(answer) => self.repair.pieces_answered(core, now, *answer),
         }
     }
 
@@ -277,6 +279,7 @@ impl Formed {
             Input::FetchDamaged { fetch, damage } => is_repairable = self.log_damaged(damage, Some(fetch)),
             Input::DamageLocated { cause } => self.repair.describe(cause),
             Input::Rechecked(result) => self.repair.rechecked(&self.core, now, result),
+            Input::Mended(result) => self.mended(now, *result, out),
             Input::StoreSwitched => self.state_switched(now, out),
             Input::HistoryRepair(repair) => self.history_repair(&repair, out),
             Input::KeepReplaced(is_wanted) => self.core.store.keep_replaced(is_wanted),
@@ -647,8 +650,8 @@ impl Formed {
             Some(Restart::Superseded)
         } else if self.peers.is_empty_substitute(core) {
             Some(Restart::SecondCluster)
-        } else if self.repair.has_passed() {
-            Some(Restart::Recheck)
+        } else if let Some(restart) = self.repair.restart() {
+            Some(restart)
         } else {
             (core.presences.is_removed() && core.config.may_repair).then_some(Restart::Removed)
         }

@@ -73,6 +73,7 @@ pub(crate) mod unstable {
     pub use crate::replica::shared::mode::{Mode, Outage};
     pub use crate::replica::shared::witnesses::FOUNDING_WAIT;
     pub use crate::replica::types::config::ReplicaSettings;
+    pub use crate::replica::types::mend::{Lacking, MendJob, MendScope, Mended};
     pub use crate::replica::types::output::Output;
     pub use crate::replica::types::restart::Restart;
 }

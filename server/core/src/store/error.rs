@@ -81,7 +81,7 @@ impl StoreError {
     }
 
     /// Returns whether a write has failed because the disk is full or the quota is used up.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         match self {
             StoreError::BaseFull { .. } => true,
             StoreError::Io { source, .. } => {

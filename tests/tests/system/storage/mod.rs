@@ -9,6 +9,7 @@ mod flips;
 mod interrupted_flush;
 mod life;
 mod memory;
+mod mend;
 mod refetch;
 mod salvage;
 mod scrub;

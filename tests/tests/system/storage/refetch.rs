@@ -11,21 +11,26 @@ use raftkv_harness::{Cluster, Deadline, Links, incompressible, ok, wait_for};
 const GENEROUS: u64 = 120;
 
 /// Flags that soon cut the first entry, with the member list, from the log.
-const SHORT_LOG: &str = "--log-segment-mib 1 --log-tail-mib 1 --disk-reserve-mib 16";
+pub(super) const SHORT_LOG: &str = "--log-segment-mib 1 --log-tail-mib 1 --disk-reserve-mib 16";
 
-const LARGE_KEYS: usize = 16;
-const LARGE_BYTES: usize = 250_000;
+pub(super) const LARGE_KEYS: usize = 16;
+pub(super) const LARGE_BYTES: usize = 250_000;
 const SMALL: &str = "a value in a table";
 
 /// Three nodes whose keys are all flushed.
-struct Scene {
-    cluster: Cluster,
+pub(super) struct Scene {
+    pub(super) cluster: Cluster,
     values: String,
 }
 
 impl Scene {
     /// Writes the keys and stops the nodes.
-    fn stopped(has_users: bool) -> Scene {
+    pub(super) fn stopped(has_users: bool) -> Scene {
+        Scene::stopped_after(has_users, |_| {})
+    }
+
+    /// Likewise, after some writes that the log no longer has.
+    pub(super) fn stopped_after(has_users: bool, write: impl FnOnce(&Scene)) -> Scene {
         let flags: Vec<&str> = SHORT_LOG.split(' ').collect();
         let mut scene = Scene {
             cluster: Cluster::prepare_with(3, Links::Direct, &flags),
@@ -36,6 +41,7 @@ impl Scene {
         if has_users {
             scene.cluster.enable_users();
         }
+        write(&scene);
         scene.put("small", SMALL);
         for number in 0..LARGE_KEYS {
             scene.put(&format!("large{number}"), scene.large(number));
@@ -51,12 +57,12 @@ impl Scene {
         scene
     }
 
-    fn large(&self, number: usize) -> &str {
+    pub(super) fn large(&self, number: usize) -> &str {
         &self.values[number * LARGE_BYTES..][..LARGE_BYTES]
     }
 
     /// Writes through any node that serves.
-    fn put(&self, key: &str, value: &str) {
+    pub(super) fn put(&self, key: &str, value: &str) {
         wait_for("a write", deadline(), || {
             let mut replies = self
                 .cluster
@@ -69,7 +75,7 @@ impl Scene {
     }
 
     /// A backup begins with a flush.
-    fn flush(&self, node: usize) {
+    pub(super) fn flush(&self, node: usize) {
         let file = self.cluster.directory().join(format!("backup{node}"));
         let mut arguments = vec!["backup", file.to_str().expect("a text"), "--timeout", "60s"];
         let token = self.cluster.directory().join("token");
@@ -78,17 +84,18 @@ impl Scene {
             arguments.extend(["--token-file", token.to_str().expect("a text")]);
         }
         ok(self.cluster.node(node).kvctl().run(&arguments));
+        fs::remove_file(&file).expect("the backup exists");
     }
 
     /// Directory of the newest LSM store.
-    fn base(&self, node: usize) -> PathBuf {
+    pub(super) fn base(&self, node: usize) -> PathBuf {
         let newest = *self.cluster.data_files(node).stores.last().expect("a store");
         self.cluster
             .data_directory(node)
             .join(format!("base-{newest:04}"))
     }
 
-    fn damage_value(&self, node: usize, number: usize) -> PathBuf {
+    pub(super) fn damage_value(&self, node: usize, number: usize) -> PathBuf {
         flip(&self.base(node).join("values"), &self.large(number)[1000..1030])
     }
 
@@ -102,7 +109,7 @@ impl Scene {
 
     /// Reads a key until the node serves it. Each answer before that must be an error that clients retry.
     #[track_caller]
-    fn read(&self, node: usize, key: &str) -> Option<String> {
+    pub(super) fn read(&self, node: usize, key: &str) -> Option<String> {
         wait_for("a read", deadline(), || {
             let node = self.cluster.node(node);
             assert!(node.is_running(), "{}", node.output_tail());
@@ -116,14 +123,20 @@ impl Scene {
         })
     }
 
-    /// Checks the large values from `first` on, and that the node has replaced its first store.
+    /// Checks the large values from `first` on.
     #[track_caller]
-    fn assert_repaired(&self, node: usize, first: usize) {
+    pub(super) fn assert_serves(&self, node: usize, first: usize) {
         for number in first..LARGE_KEYS {
             let value = self.read(node, &format!("large{number}"));
             assert!(value.as_deref() == Some(self.large(number)), "value {number}");
         }
         assert_eq!(self.read(node, "small").as_deref(), Some(SMALL));
+    }
+
+    /// Checks those values, and that the node has replaced its first store.
+    #[track_caller]
+    fn assert_repaired(&self, node: usize, first: usize) {
+        self.assert_serves(node, first);
         wait_for("the removal of the damaged store", deadline(), || {
             match self.cluster.data_files(node).stores[..] {
                 [only] if only > 1 => Ok(()),
@@ -150,12 +163,25 @@ impl Scene {
     }
 }
 
-fn deadline() -> Deadline {
+pub(super) fn deadline() -> Deadline {
     Deadline::seconds(GENEROUS)
 }
 
+/// Removes the history of the stopped nodes, which has second copies of recent values.
+pub(super) fn remove_history(cluster: &Cluster) {
+    let files = (0..3).flat_map(|node| fs::read_dir(cluster.data_directory(node)).expect("a directory"));
+    for path in files.flatten().map(|file| file.path()) {
+        if path
+            .extension()
+            .is_some_and(|ending| ending == "events" || ending == "images")
+        {
+            fs::remove_file(path).expect("the file exists");
+        }
+    }
+}
+
 /// Flips a bit of `text` in the files of a folder. Returns the file.
-fn flip(folder: &Path, text: &str) -> PathBuf {
+pub(super) fn flip(folder: &Path, text: &str) -> PathBuf {
     let mut found = fs::read_dir(folder).expect("a folder").filter_map(|file| {
         let path = file.ok()?.path();
         let bytes = fs::read(&path).ok()?;
@@ -192,7 +218,7 @@ fn two_nodes_with_one_damaged_value_each_recover_while_the_cluster_commits() {
         scene.put("after", key);
     }
     for (node, file) in [1, 2].into_iter().zip(files) {
-        scene.assert_repaired(node, 2);
+        scene.assert_serves(node, 2);
         assert_eq!(scene.read(node, "large0"), None);
         assert_eq!(scene.read(node, "after").as_deref(), Some("large1"));
         let output = scene.cluster.node(node).output();
@@ -237,7 +263,7 @@ fn a_leader_with_a_damaged_table_and_a_node_whose_watch_meets_damage_recover() {
     scene.cluster.start_node(1);
     scene.cluster.wait_until_ready();
     watch_until(&scene, 1, "is damaged");
-    scene.assert_repaired(1, 0);
+    scene.assert_serves(1, 0);
     watch_until(&scene, 1, "large3");
 }
 
@@ -298,9 +324,10 @@ fn two_nodes_that_cannot_open_their_states_vote_and_survive_kills_during_the_rep
 }
 
 #[test]
-fn three_damaged_nodes_stay_up_and_keep_their_files() {
+fn three_nodes_that_have_lost_the_same_value_stay_up_and_keep_their_files() {
     let mut scene = Scene::stopped(false);
-    let files = [0, 1, 2].map(|node| scene.damage_value(node, node));
+    remove_history(&scene.cluster);
+    let files = [0, 1, 2].map(|node| scene.damage_value(node, 0));
     scene.cluster.start_all();
     scene.cluster.wait_until_ready();
     // The others meet their damage when they send their states.
@@ -319,6 +346,10 @@ fn three_damaged_nodes_stay_up_and_keep_their_files() {
     });
     assert_eq!(scene.cluster.get(0, "small").code(), Some("no_leader"));
     assert!(files.iter().all(|file| file.exists()));
+    scene
+        .cluster
+        .node_mut(0)
+        .log_until(r#"what this node lacks: key "large0""#);
 }
 
 #[test]

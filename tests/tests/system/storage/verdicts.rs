@@ -5,9 +5,10 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use raftkv_harness::{Binaries, Cluster, Deadline, Links, get, incompressible, ok, wait_for};
+use raftkv_harness::{Binaries, Cluster, Deadline, Links, eventually, get, incompressible, ok, wait_for};
 
 use super::damaged_history::{flip, flush};
+use super::refetch::{SHORT_LOG, remove_history};
 use super::short_writes::compiled;
 use crate::start_nodes_with;
 
@@ -33,14 +34,26 @@ fn read(cluster: &Cluster, node: usize, key: &str) -> String {
     })
 }
 
-/// Gives each node a value file with one value, which no node has in memory.
+/// Gives each node a value file with one value, which no node has in memory, in its history or in its log.
 fn with_flushed_value(start: impl Fn(&mut Cluster)) -> (Cluster, String) {
-    let (mut cluster, value) = (Cluster::prepare_with(3, Links::Direct, &[]), incompressible(2000));
+    let flags = Vec::from_iter(SHORT_LOG.split(' '));
+    let (mut cluster, value) = (
+        Cluster::prepare_with(3, Links::Direct, &flags),
+        incompressible(2000),
+    );
     cluster.start_all();
     cluster.wait_until_ready();
     assert_eq!(cluster.set(0, "key", &value).status, 200);
     (0..3).for_each(|node| flush(&cluster, node));
+    for _ in 0..16 {
+        assert_eq!(cluster.set(0, "filler", &"f".repeat(250_000)).status, 200);
+    }
+    for node in 0..3 {
+        flush(&cluster, node);
+        eventually("a cut of the log", || cluster.data_files(node).segments[0] > 1);
+    }
     cluster.kill9_all();
+    remove_history(&cluster);
     start(&mut cluster);
     cluster.wait_until_ready();
     (cluster, value)

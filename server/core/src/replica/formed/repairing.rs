@@ -11,6 +11,7 @@ use crate::replica::shared::core::Ending;
 use crate::replica::shared::mode::DAMAGED;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::transfer::receiving::NewState;
+use crate::replica::types::mend::Mended;
 use crate::replica::{DamageRecord, Input};
 use crate::store::history::HistoryRepair;
 
@@ -29,6 +30,11 @@ impl Formed {
             self.stop_using_state(out);
         }
         self.core.is_damaged
+    }
+
+    pub(super) fn mended(&mut self, now: Time, result: Mended, out: &mut Outbox) {
+        self.repair
+            .mended(&self.core, now, result, self.receiving.is_busy(), out);
     }
 
     /// Plans the cut of a damaged segment. Returns `false` if no cut can remove the damage.

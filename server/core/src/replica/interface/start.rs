@@ -41,6 +41,8 @@ pub struct Found {
     pub loss: Option<DataLoss>,
     /// What it remembers about damage to the state.
     pub damage: DamageRecord,
+    /// Whether this process has just mended that state.
+    pub is_mended: bool,
     /// A damaged segment that the start has cut from the log.
     pub discarded_log: Option<LogDamage>,
     /// The cause for which the start has discarded history, and the oldest revision that remains.
@@ -114,6 +116,9 @@ impl Replica {
                 }
                 if found.damage != DamageRecord::default() {
                     formed.restore_damage(found.damage, &mut self.out);
+                }
+                if found.is_mended {
+                    formed.repair.continue_after_mend();
                 }
             }
         }

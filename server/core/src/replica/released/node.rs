@@ -15,6 +15,7 @@ use crate::cold_files::FilesChecked;
 use crate::log::LogDamage;
 use crate::replica::interface::{Found, Replica, Start};
 use crate::replica::shared::input::{Handled, ReadOptions};
+use crate::replica::types::mend::{MendJob, Mended};
 use crate::replica::types::restart::Restart;
 use crate::replica::{
     Backlog, DamageRecord, DataLoss, HistoryDefaults, Input, MemoryDefaults, NodeConfig, NodeStatistics,
@@ -215,6 +216,11 @@ impl Node {
         self.replica.poll(now, &mut self.outputs);
         for output in self.outputs.drain(..) {
             match output {
+                // No effect carries a mend, so the node copies the state.
+                Output::Mend(job) if matches!(*job, MendJob::Begin { .. }) => {
+                    let failed = Mended::Failed("its driver cannot do that".to_owned());
+                    self.replica.handle(now, Input::Mended(Box::new(failed)));
+                }
                 Output::RecordDamage(record) => self.record = Some(*record),
                 Output::SwitchStore(store) => self.switch = Some(store),
                 // For a restart, programs ask `is_superseded` and `is_removed`.

@@ -1,21 +1,26 @@
-//! Replaces a damaged state by a copy from another member (R82).
+//! Replaces the damaged pieces of a state (R124), or the whole state by a copy from another member (R82).
 //!
 //! ```text
 //! Found ─► Waiting ⇄ Fetching ─► Received ─(the log holds its last entry)─► Switching ─► CatchingUp ─► Done
 //!   └─(too many repairs, or a quarantine)─► Stopped
 //! Stopped, or Waiting without a donor ─(its own files pass their checks)─► Passed ─► a new start
+//! Waiting ─(a mend is complete)─► Passed
 //! ```
 //! Log, term and vote are promises to other nodes, and a repair never changes them. The state follows from committed
 //! entries, so any member's copy can take its place. Until then the node votes and appends, and neither applies nor
 //! serves. A snapshot of the leader, which a node gets if its log lags too far, also ends the damage.
+//!
+//! The cheapest cure is tried first: a mend of single values, then a copy, and without a donor a mend of all files.
 
 mod fetching;
+mod mending;
 mod recheck;
 mod stand_in;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftkv_protocol::internal::{FoundRows, Pieces, WantedRows};
 use raftkv_protocol::{NodeId, Repair, RepairKind, RepairStep};
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, EntryId, Index, RoleName, Time};
@@ -24,10 +29,13 @@ use crate::membership::Membership;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::types::damage_record::MOST_REPAIRS;
+use crate::replica::types::mend::{MendScope, Mended};
 use crate::replica::types::output::Output;
+use crate::replica::types::restart::Restart;
 use crate::replica::{DamageRecord, ReceivedState};
 use crate::store::StoreNumber;
 use fetching::Fetching;
+use mending::Mending;
 use recheck::Recheck;
 
 /// Time in which [`MOST_REPAIRS`] are allowed.
@@ -59,7 +67,7 @@ enum Stage {
     Done,
     Stopped,
     /// The files of the own state are intact again. Jobs on them were dropped, so the node starts again.
-    Passed,
+    Passed(Restart),
 }
 
 /// The repair of this node's state.
@@ -70,6 +78,7 @@ pub(crate) struct StateRepair {
     is_record_due: bool,
     switch: Option<StoreNumber>,
     fetching: Fetching,
+    mending: Mending,
     recheck: Recheck,
     /// Members that are damaged too or were just offered the leadership, and until when they are passed over.
     passed_over: BTreeMap<raft::NodeId, Time>,
@@ -99,7 +108,30 @@ impl StateRepair {
             (false, false) => Stage::Intact,
         };
         self.record = record;
+        self.begin_mend(core);
         !matches!(self.stage, Stage::Intact)
+    }
+
+    /// Continues the report of the repair that has caused this start.
+    pub(crate) fn continue_after_mend(&mut self) {
+        if matches!(self.stage, Stage::Intact) {
+            self.stage = Stage::CatchingUp;
+        }
+    }
+
+    /// Tries to mend single values. A read error can pass, so it causes no write. The second damage of a day checks all
+    /// values, so that one bad disk does not use up the repairs file by file.
+    fn begin_mend(&mut self, core: &Core) {
+        if matches!(self.stage, Stage::Fetching) && !self.record.is_read_error() {
+            let [.., before_us, last_us] = self.record.began_us;
+            let is_repeated =
+                before_us != 0 && Duration::from_micros(last_us.abs_diff(before_us)) < REPAIR_PERIOD;
+            let scope = match is_repeated {
+                true => MendScope::Values,
+                false => MendScope::File(self.record.cause.clone()),
+            };
+            self.mending.begin(core, scope);
+        }
     }
 
     /// Begins a repair.
@@ -135,6 +167,7 @@ impl StateRepair {
             true => Stage::Stopped,
             false => Stage::Fetching,
         };
+        self.begin_mend(core);
     }
 
     /// Takes the next step. `is_receiving`: a snapshot of the leader is being received or installed.
@@ -150,7 +183,10 @@ impl StateRepair {
         }
         core.clock.forget_committed(core.raft.commit());
         self.hand_over(core, now);
+        let is_copying = is_receiving || self.fetching.is_copying() || !matches!(self.stage, Stage::Fetching);
+        self.mending.poll(core, now, is_copying, out);
         match self.stage {
+            Stage::Fetching if self.mending.is_in_first_round() => {}
             Stage::Fetching => self.fetching.poll(core, now, is_receiving, out),
             Stage::Received(_) => self.switch_if_due(core, now, out),
             _ => {}
@@ -173,16 +209,62 @@ impl StateRepair {
                     false => Err("its state is missing or older than its log".to_owned()),
                 },
             );
-        if self.recheck.ended(core, now, fits) && matches!(self.stage, Stage::Fetching | Stage::Stopped) {
-            mark("damaged state passes its checks again");
-            self.stage = Stage::Passed;
-            (self.record.store, self.record.is_stopped, self.is_record_due) = (None, false, true);
+        if self.recheck.ended(core, now, fits) {
+            if matches!(self.stage, Stage::Fetching | Stage::Stopped) {
+                mark("damaged state passes its checks again");
+                self.pass(Restart::Recheck);
+            }
+        } else if matches!(self.stage, Stage::Fetching)
+            && self.mending.is_at_rest()
+            && self.recheck.is_final(self.record.is_read_error())
+        {
+            // A new store needs as much room as a copy.
+            let scope = match self.fetching.lacks_room() {
+                true => MendScope::Values,
+                false => MendScope::Everything,
+            };
+            self.mending.widen(core, scope);
         }
     }
 
-    /// Returns whether the node must start again with its own files.
-    pub(crate) fn has_passed(&self) -> bool {
-        matches!(self.stage, Stage::Passed)
+    /// Handles the result of a job of the mend. A complete one ends the damage, if the log continues its state.
+    pub(crate) fn mended(
+        &mut self,
+        core: &Core,
+        now: Time,
+        result: Mended,
+        is_receiving: bool,
+        out: &mut Outbox,
+    ) {
+        if let Some(Mended::Done { applied, store }) = self.mending.worked(core, now, result, out)
+            && matches!(self.stage, Stage::Fetching)
+            && !is_receiving
+            && core.raft.base().index <= applied.unwrap_or(Index::FIRST)
+        {
+            self.mending.adopt(store);
+            self.pass(Restart::Mended);
+        }
+    }
+
+    pub(crate) fn pieces_asked(&mut self, core: &Core, request: Pieces<WantedRows>) {
+        self.mending.asked(core, request);
+    }
+
+    pub(crate) fn pieces_answered(&mut self, core: &Core, now: Time, answer: Pieces<Option<FoundRows>>) {
+        self.mending.answered(core, now, answer);
+    }
+
+    fn pass(&mut self, restart: Restart) {
+        self.stage = Stage::Passed(restart);
+        (self.record.store, self.record.is_stopped, self.is_record_due) = (None, false, true);
+    }
+
+    /// The reason for which the node must start again with its own files.
+    pub(crate) fn restart(&self) -> Option<Restart> {
+        match self.stage {
+            Stage::Passed(restart) => Some(restart),
+            _ => None,
+        }
     }
 
     /// Requests the switch once the log continues the copy. After a crash the start then finds the log consistent
@@ -264,6 +346,9 @@ impl StateRepair {
         if matches!(self.stage, Stage::Found) {
             self.count(core, now);
         }
+        if core.is_damaged {
+            self.mending.end();
+        }
         if matches!(self.stage, Stage::Stopped) {
             core.raft.pause_applying();
         } else if std::mem::take(&mut core.is_damaged) {
@@ -283,14 +368,15 @@ impl StateRepair {
     pub(crate) fn next_deadline(&self) -> Time {
         match self.stage {
             Stage::Found => Time(0),
-            Stage::Fetching => self.fetching.next_deadline(),
+            Stage::Fetching => self.fetching.next_deadline().min(self.mending.next_deadline()),
             _ => Time::NEVER,
         }
     }
 
     /// Takes the durable work that is due. It precedes the parts of snapshots in its batch.
     pub(crate) fn take_outputs(&mut self) -> Vec<Output> {
-        let mut outputs = Vec::new();
+        // A mended store becomes the current one before the mark of the damage is removed.
+        let mut outputs = Vec::from_iter(self.mending.take_jobs());
         if std::mem::take(&mut self.is_record_due) {
             outputs.push(Output::RecordDamage(Box::new(self.record.clone())));
         }
@@ -311,13 +397,13 @@ impl StateRepair {
             Stage::Fetching if is_receiving || self.fetching.is_copying() => (RepairStep::Copying, None),
             Stage::Fetching => (RepairStep::Waiting, self.fetching.obstacle(core)),
             Stage::Received(_) | Stage::Switching(_) => (RepairStep::Copying, None),
-            Stage::CatchingUp | Stage::Passed => (RepairStep::CatchingUp, None),
+            Stage::CatchingUp | Stage::Passed(_) => (RepairStep::CatchingUp, None),
             Stage::Done => (RepairStep::Done, None),
             Stage::Stopped => (RepairStep::Stopped, Some(self.why_stopped(core))),
         };
         let mut repair = Repair::new(RepairKind::State, self.record.cause.as_str(), step);
         repair.copied_bytes = self.fetching.copied_bytes();
-        repair.obstacle = obstacle.map(|obstacle| self.recheck.added_to(obstacle));
+        repair.obstacle = obstacle.map(|obstacle| self.recheck.added_to(self.mending.added_to(obstacle)));
         Some(repair)
     }
 

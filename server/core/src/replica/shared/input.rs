@@ -9,6 +9,7 @@ use super::warnings::Warning;
 use crate::client::ClientKey;
 use crate::cold_files::FilesChecked;
 use crate::log::LogDamage;
+use crate::replica::types::mend::Mended;
 use crate::replica::{ForwardOutcome, Hop, LookupNumber, PartTaken, SnapshotNumber, Token};
 use crate::store::history::{HistoryRepair, HistoryStatistics};
 use crate::store::{
@@ -100,6 +101,8 @@ pub enum Input {
     DamageLocated { cause: String },
     /// Result of `Output::Recheck`: the last entry of the intact state (`None`: it is empty), or the damage.
     Rechecked(Result<Option<Index>, String>),
+    /// Result of `Output::Mend`.
+    Mended(Box<Mended>),
     /// The store of `Output::SwitchStore` is the current one. All later outputs refer to it.
     StoreSwitched,
     /// The damage that `Output::Fetch` has met, in place of an answer.

@@ -639,6 +639,7 @@ impl Cluster {
             | Output::CloseSnapshot(_)
             | Output::TakePart { .. }
             | Output::AbandonSnapshot
+            | Output::Mend(_)
             | Output::Install { .. } => self.carry_out_for_snapshot(machine, effect),
             other => self.machines[machine].unanswered.push(other),
         }
@@ -679,6 +680,10 @@ impl Cluster {
                     .take(&part, Some(&disk.files), reserve_bytes, incidents)
                     .unwrap()
             }
+            Output::Mend(job) => match disk.incoming.mend(*job, &disk.files, reserve_bytes).unwrap() {
+                Some(result) => result,
+                None => return,
+            },
             Output::AbandonSnapshot => return disk.incoming.give_up(),
             Output::Install { install, store } => {
                 disk.install(&install, store);

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{Consistency, ErrorCode};
+use raftkv_protocol::internal::{NodeMessage, Pieces, WantedRows};
+use raftkv_protocol::{Consistency, ErrorCode, Revision};
 
 use super::cluster::{Cluster, code, found, get, put};
 use super::flushes::write_many;
-use crate::replica::LogEvent;
+use crate::replica::{Input, LogEvent, Output};
 
 pub(super) fn quarantined(cluster: &Cluster) -> Vec<usize> {
     let is_it = |(_, log_event): &&(usize, LogEvent)| matches!(log_event, LogEvent::Quarantined { .. });
@@ -109,4 +110,34 @@ fn two_nodes_that_differ_say_so_and_go_on() {
         let warnings = cluster.node(machine).warnings(cluster.now);
         assert_eq!(warnings[0].kind, crate::replica::WarningKind::StatesDiffer);
     }
+}
+
+#[test]
+fn r123_a_node_in_quarantine_sends_no_pieces() {
+    let mut cluster = Cluster::ready(3);
+    let id = cluster.membership(0).unwrap().cluster;
+    write_many(&mut cluster, &[0, 1, 2], 20);
+    let odd = cluster.follower();
+    let (good, asking) = ((odd + 1) % 3, (odd + 2) % 3);
+    cluster.corrupt(odd);
+    assert!(cluster.call(good, put("k", "v")).outcome.is_ok());
+    cluster.run_until("it is found", |cluster| !quarantined(cluster).is_empty());
+    let reads = [good, odd].map(|machine| {
+        let request = Pieces {
+            cluster: id,
+            from: cluster.node(asking).identity(),
+            number: 1,
+            rows: WantedRows {
+                index: 1,
+                revision: Revision(1),
+                spans: Vec::new(),
+            },
+        };
+        let (now, mut outputs) = (cluster.now, Vec::new());
+        let node = cluster.node_mut(machine);
+        node.handle(now, Input::Message(NodeMessage::AskPieces(Box::new(request))));
+        node.poll(now, &mut outputs);
+        outputs.iter().any(|output| matches!(output, Output::Mend(_)))
+    });
+    assert_eq!(reads, [true, false]);
 }

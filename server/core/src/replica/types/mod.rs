@@ -6,6 +6,7 @@
 //! carried.rs        the values that inputs and outputs carry
 //! log_event.rs      log events for operators
 //! damage_record.rs  what a data directory remembers about damage
+//! mend.rs           the jobs of a mend, and their results
 //! quarantine.rs     the report of a diverged replica
 //! restart.rs        the reasons for which a node starts again
 //! ```
@@ -14,6 +15,7 @@ pub(super) mod carried;
 pub(super) mod config;
 pub(super) mod damage_record;
 pub(super) mod log_event;
+pub(super) mod mend;
 pub(super) mod output;
 pub(super) mod quarantine;
 pub(super) mod restart;

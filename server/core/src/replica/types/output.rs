@@ -128,6 +128,8 @@ pub enum Output {
     /// Survey the store that is current on the disk, and verify its whole state; answered by `Input::Rechecked`. An
     /// empty store can be open in its place.
     Recheck,
+    /// Run this job on the open store; most are answered by `Input::Mended`.
+    Mend(Box<super::mend::MendJob>),
     /// Try a handshake with a silent member; answered by `Input::ProbeAnswered` if it succeeds.
     Probe { member: NodeId, address: Address },
     /// Log this line as a warning.

@@ -19,4 +19,6 @@ pub enum Restart {
     SecondCluster,
     /// Its files had failed, and pass their checks now.
     Recheck,
+    /// It has replaced the damaged pieces of its state.
+    Mended,
 }

@@ -53,12 +53,20 @@ pub const MUTANTS: &[(&str, &str)] = &[
 /// Size at which a value file is complete, in bytes. Small, so that few values cause a collection.
 const FILE_BYTES: u64 = 1024;
 
+/// The keys of the values that cannot be read, until they are written again.
+type Unreadable = Arc<Mutex<BTreeSet<Bytes>>>;
+
+fn lock(unreadable: &Unreadable) -> MutexGuard<'_, BTreeSet<Bytes>> {
+    unreadable.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// An in-memory LSM store. All clones share the same data.
 #[derive(Clone, Debug, Default)]
 pub struct TwinBase {
     state: Arc<Mutex<State>>,
     updating: Arc<Mutex<()>>,
     ingesting: Arc<Mutex<()>>,
+    unreadable: Option<Unreadable>,
 }
 
 #[derive(Debug, Default)]
@@ -171,6 +179,16 @@ impl TwinBase {
         TwinBase::default()
     }
 
+    /// The same store, as a reader sees it for which some values are damaged. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_unreadable(&self, values: &Unreadable) -> TwinBase {
+        TwinBase {
+            unreadable: Some(Arc::clone(values)),
+            ..self.clone()
+        }
+    }
+
     /// Makes the next ingest fail after this many rows, once. If it has fewer rows, it fails at the end.
     pub fn fail_next_ingest(&self, after_rows: u64) {
         self.state().fail_after = Some(after_rows);
@@ -237,6 +255,9 @@ impl TwinBase {
         let (before, directory) = self.newest();
         let mut rows = before.rows.clone();
         for Row { key, value } in changed {
+            if let Some(unreadable) = &self.unreadable {
+                lock(unreadable).remove(&key);
+            }
             match value {
                 Some(value) => rows.insert(key, value),
                 None => rows.remove(&key),
@@ -291,7 +312,8 @@ impl Base for TwinBase {
     fn view(&self) -> Result<TwinView, StoreError> {
         let tree = Arc::clone(&self.state().newest);
         steps::pause(Step::Viewed);
-        Ok(TwinView { tree })
+        let unreadable = self.unreadable.clone();
+        Ok(TwinView { tree, unreadable })
     }
 
     fn ingest(&self, rows: &mut dyn Iterator<Item = Result<Row, StoreError>>) -> Result<(), StoreError> {
@@ -358,11 +380,22 @@ fn fail_if_due(fail_after: Option<u64>) -> Result<(), StoreError> {
 #[derive(Clone, Debug)]
 pub struct TwinView {
     tree: Arc<Tree>,
+    unreadable: Option<Unreadable>,
 }
 
 impl BaseView for TwinView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.tree.value_of(key, self.tree.rows.get(key).cloned())
+        let row = self.tree.rows.get(key).cloned();
+        if row.is_some()
+            && self
+                .unreadable
+                .as_ref()
+                .is_some_and(|values| lock(values).contains(key))
+        {
+            let (file, offset, what) = ("values".to_owned(), 0, "a simulated fault".to_owned());
+            return Err(StoreError::Damaged { file, offset, what });
+        }
+        self.tree.value_of(key, row)
     }
 
     fn range_with_tombstones(&self, from: &[u8], to: Option<&[u8]>) -> RowAndTombstoneIter {
@@ -375,7 +408,10 @@ impl BaseView for TwinView {
     }
 
     fn damaged_values(&self, cause: Option<&str>) -> Result<BTreeSet<Bytes>, StoreError> {
-        self.tree.damaged_values(cause)
+        match &self.unreadable {
+            Some(values) => Ok(lock(values).clone()),
+            None => self.tree.damaged_values(cause),
+        }
     }
 
     fn get_ascending(

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use raftkv_protocol::KeySpan;
 use raftkv_protocol::internal::{FoundRows, WantedRows};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{buggify, mark, mutant};
 
 use super::flushed::{Flushed, Readable, encoded, extent};
 use super::spans::{self, is_record};
@@ -85,7 +85,7 @@ impl Lacks {
                 if let Some(event) = event
                     .as_ref()
                     .and_then(|event| event.live())
-                    .filter(|it| it.mod_revision == revision)
+                    .filter(|it| it.mod_revision == revision && !buggify("history lacks a damaged value"))
                 {
                     mark("mend: value taken from the own history");
                     lacks.cure(key, event.value.clone());

@@ -130,7 +130,9 @@ impl World {
             // The reported free space does not depend on the files.
             Output::ReleaseAside { .. } => {}
             Output::Recheck => self.arrange_repair(id, RepairStep::Recheck),
-            Output::Restart(Restart::Recheck) => self.arrange_repair(id, RepairStep::Restart),
+            Output::Restart(restart @ (Restart::Recheck | Restart::Mended)) => {
+                self.arrange_repair(id, RepairStep::Restart(restart))
+            }
             Output::Restart(restart) => self.restart(id, restart),
             Output::Write(write) => {
                 let words = [
@@ -198,6 +200,7 @@ impl World {
             | Output::ReadPart { .. }
             | Output::TakePart { .. }
             | Output::AbandonSnapshot
+            | Output::Mend(_)
             | Output::Install { .. } => self.carry_out_for_snapshot(id, effect),
             Output::Quarantine(quarantine) => self.arrange_quarantine(id, quarantine),
             Output::LogEvent(log_event) => {

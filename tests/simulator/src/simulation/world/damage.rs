@@ -2,16 +2,20 @@
 //!
 //! The files of the LSM store stay as they are, because the observer reads them. Instead some reads of a damaged store
 //! fail like a wrong checksum, and so do some starts. In an outage they fail with `EIO` for a while, on any number of
-//! nodes (R100).
+//! nodes (R100). Half of the damages are those of single values, which only the jobs of a mend cannot read (R124).
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 
+use bytes::Bytes;
 use raftkv_core::data_directory::damage_record;
 use raftkv_core::internal::{Handled, Input, Output, Restart};
 use raftkv_core::jobs;
 use raftkv_core::replica::DamageRecord;
-use raftkv_core::store::{StoreError, StoreNumber, current_store, make_current};
+use raftkv_core::store::base::{Base, BaseView, TwinBase};
+use raftkv_core::store::{StoreError, StoreNumber, current_store, make_current, record_in};
 use raftkv_protocol::Answer;
+use raftkv_protocol::backup_file::rows::{RECORDS, VALUES};
 
 use super::machine::Machine;
 use super::store::StoreStep;
@@ -39,6 +43,8 @@ const SLOW_SYNC_US: u64 = 2_000_000;
 pub(super) struct Damage {
     /// The damaged store, and whether it cannot be opened.
     store: Option<(StoreNumber, bool)>,
+    /// The rows of its damaged values; `None` until the damage is found.
+    values: Option<Arc<Mutex<BTreeSet<Bytes>>>>,
     pub(super) faults: u32,
     /// The end of the latest outage. A run has either outages or damage that stays.
     outage_until: Option<Micros>,
@@ -63,6 +69,14 @@ impl Damage {
         self.store = None;
     }
 
+    /// A store as the jobs of a mend see it.
+    pub(super) fn as_mended(&self, store: StoreNumber, base: &TwinBase) -> TwinBase {
+        match (self.store, &self.values) {
+            (Some((damaged, _)), Some(values)) if damaged == store => base.with_unreadable(values),
+            _ => base.clone(),
+        }
+    }
+
     /// The text with which a read fails.
     pub(super) fn cause(&self) -> String {
         self.outage_until.map_or(CAUSE, |_| READ_ERROR).to_owned()
@@ -76,6 +90,15 @@ impl Damage {
     }
 }
 
+/// The keys of the rows of one kind.
+fn keys_in(base: &TwinBase, kind: u8) -> BTreeSet<Bytes> {
+    let rows = base
+        .view()
+        .into_iter()
+        .flat_map(|view| view.range(&[kind], Some(&[kind + 1])));
+    rows.flatten().map(|(key, _)| key).collect()
+}
+
 /// Disk operation of a repair. They complete in order.
 #[derive(Debug)]
 pub(super) enum RepairStep {
@@ -83,7 +106,7 @@ pub(super) enum RepairStep {
     Switch(StoreNumber),
     Recheck,
     /// The server completes the earlier steps before it starts again.
-    Restart,
+    Restart(Restart),
 }
 
 impl Machine {
@@ -123,6 +146,7 @@ impl World {
             return;
         }
         machine.damage.faults += 1;
+        machine.damage.values = None;
         machine.damage.store = Some((store, prevents_start));
         self.trace
             .note(self.now, Some(slot), Traced::Rot, [store.0, 1], || {
@@ -166,6 +190,12 @@ impl World {
         if process.node.store_number() != Some(store) {
             return true;
         }
+        if machine.damage.values.is_none() && machine.damage.outage_until.is_none() {
+            let mut values = keys_in(&machine.base, VALUES);
+            let is_of_values = machine.store_rng.bool();
+            values.retain(|_| is_of_values && machine.store_rng.bool());
+            machine.damage.values = Some(Arc::new(Mutex::new(values)));
+        }
         let (local, cause) = (machine.clock.local(self.now), machine.damage.cause());
         if process.node.handle(local, Input::StateDamaged { cause }) == Handled::Unrepairable {
             // The only voter stops, and an operator restores its files.
@@ -179,6 +209,26 @@ impl World {
         }
         self.wants_poll(id);
         true
+    }
+
+    /// Checks a store that a mend calls complete, and ends its damage.
+    pub(super) fn check_mended(&mut self, id: ProcessId, store: StoreNumber, base: &TwinBase) {
+        let is_readable = |key: &Bytes| base.view().and_then(|view| record_in(&view, &key[1..])).is_ok();
+        if !keys_in(base, RECORDS).iter().all(is_readable) {
+            let what = "a mend has left a damaged value".to_owned();
+            return self.observer.violate("I36", Some(id.slot), what);
+        }
+        let machine = &mut self.machines[id.slot];
+        if machine.damage.store.is_some_and(|(damaged, _)| damaged == store) {
+            machine.damage.undo();
+        }
+        if machine
+            .process
+            .as_ref()
+            .is_some_and(|process| process.store == store)
+        {
+            self.observer.flushed(id.slot, &machine.base);
+        }
     }
 
     /// Notes that a process starts on a store that is marked as damaged, or on an empty one in its place.
@@ -257,7 +307,7 @@ impl World {
                     self.handle(id, result);
                 }
             }
-            Some(RepairStep::Restart) => self.restart(id, Restart::Recheck),
+            Some(RepairStep::Restart(restart)) => self.restart(id, restart),
             Some(RepairStep::Record(record)) => {
                 let [.., counted_us] = record.began_us;
                 let is_counted = counted_us != 0 && machine.damage.counted_us.insert(counted_us);

@@ -34,7 +34,7 @@ impl World {
         });
         match reason {
             Restart::Admitted(_) => self.observer.gave_up_files(id.slot, identity),
-            Restart::Recheck => {}
+            Restart::Recheck | Restart::Mended => {}
             _ if machine.is_rotten => {}
             _ => {
                 let what = format!("gives up a data directory that is intact: {reason:?}");

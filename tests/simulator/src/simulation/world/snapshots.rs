@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use raftkv_core::internal::{Input, Output};
+use raftkv_core::internal::{Input, MendJob, Mended, Output};
 use raftkv_core::jobs::{self, Incident, Incoming, Outgoing, Part, ReceivedStores};
 use raftkv_core::life::SimulatedDirectory;
 use raftkv_core::replica::{PartTaken, WarningKind};
@@ -139,10 +139,35 @@ impl World {
                 });
                 (Worker::SnapshotIn, 0, job)
             }
+            Output::Mend(job) => return self.mend(id, *job),
             Output::Install { install, store } => return self.begin_install(id, install, store),
             other => unreachable!("not about snapshots: {other:?}"),
         };
         self.assign_after(id, worker, wait_us, job);
+    }
+
+    fn mend(&mut self, id: ProcessId, job: MendJob) {
+        let (machine, sync_us) = (&self.machines[id.slot], self.scenario.plan.store.seal_us);
+        let (Some(mut files), Some(process)) = (machine.files(id.life), &machine.process) else {
+            return;
+        };
+        files.base = machine.damage.as_mended(files.number, &files.base);
+        let (incoming, store, base) = (
+            process.snapshots.incoming.clone(),
+            files.number,
+            files.base.clone(),
+        );
+        let work = move || {
+            let mut incoming = incoming.try_lock().expect("a worker runs one job at a time");
+            incoming.mend(job, &files, 0)
+        };
+        let job = Job::new(sync_us / 4, work, move |world, input| {
+            if matches!(&input, Some(Input::Mended(result)) if matches!(**result, Mended::Done { .. })) {
+                world.check_mended(id, store, &base);
+            }
+            input.into_iter().for_each(|input| world.handle(id, input));
+        });
+        self.assign_after(id, Worker::SnapshotIn, sync_us / 10, job);
     }
 
     fn snapshot_incident(&mut self, id: ProcessId, incident: Incident) {

@@ -99,6 +99,10 @@ impl Fetching {
         self.transfer.as_ref().is_some_and(|it| it.backup.is_some())
     }
 
+    pub(super) fn lacks_room(&self) -> bool {
+        self.shortage.is_some()
+    }
+
     pub(super) fn copied_bytes(&self) -> u64 {
         self.copied_bytes
     }
@@ -246,7 +250,7 @@ impl Fetching {
         });
         Some(format!(
             "no member can send an intact state ({}). This node keeps its files and tries again. If all members stay \
-             damaged, restore a backup, or run `server recover --new-cluster --salvage` on one of them",
+             damaged, restore a backup, or run `server recover --new-cluster --salvage` on one of them, with `--with DIR` for each other",
             failures.collect::<Option<Vec<_>>>()?.join("; ")
         ))
     }

@@ -61,6 +61,11 @@ impl Recheck {
         self.failure.is_none()
     }
 
+    /// Returns whether the state has failed, and after a read error for so long that it is no outage.
+    pub(super) fn is_final(&self, is_read_error: bool) -> bool {
+        self.failure.is_some() && (!is_read_error || self.failures == MOST_DOUBLINGS)
+    }
+
     /// Adds the last failure to the description of an obstacle.
     pub(super) fn added_to(&self, obstacle: String) -> String {
         match &self.failure {
