@@ -287,7 +287,8 @@ fn watch_until(scene: &Scene, node: usize, text: &str) {
 #[test]
 fn two_nodes_that_cannot_open_their_states_vote_and_survive_kills_during_the_repair() {
     let mut scene = Scene::stopped(false);
-    fs::remove_file(scene.base(1).join("current")).expect("the list of tables exists");
+    remove_history(&scene.cluster);
+    fs::remove_dir_all(scene.base(1).join("values")).expect("the store has values");
     fs::write(scene.cluster.data_directory(2).join("store.current"), "damaged").expect("it is writable");
     for _ in 0..2 {
         for node in [1, 2] {
@@ -355,7 +356,8 @@ fn three_nodes_that_have_lost_the_same_value_stay_up_and_keep_their_files() {
 #[test]
 fn the_status_with_a_token_shows_a_node_that_cannot_check_it() {
     let mut scene = Scene::stopped(true);
-    fs::remove_file(scene.base(0).join("current")).expect("the list of tables exists");
+    remove_history(&scene.cluster);
+    fs::remove_dir_all(scene.base(0).join("values")).expect("the store has values");
     scene.cluster.start_node(0);
     scene.wait_until_damaged(0);
     let token = scene.cluster.token().expect("a token");
