@@ -130,11 +130,12 @@ fn a_value_is_mended_in_place_and_blocks_in_bounded_memory() {
         (0..(mib << 20) / LARGE_BYTES).for_each(|number| scene.put(&format!("filler{number}"), &filler));
     });
     remove_history(&scene.cluster);
-    scene.damage_value(1, 0);
+    // The first large value begins like those of `keys`.
+    scene.damage_value(1, 1);
     scene.cluster.start_all();
     scene.cluster.wait_until_ready();
     let start = Instant::now();
-    assert!(scene.read(1, "large0").as_deref() == Some(scene.large(0)));
+    assert!(scene.read(1, "large1").as_deref() == Some(scene.large(1)));
     println!(
         "with {mib} MiB, a damaged value was served after {:?}",
         start.elapsed()
