@@ -3,12 +3,14 @@
 
 mod holdings;
 mod message;
+mod pieces;
 mod reason;
 mod released_forms;
 mod statement;
 
 pub use holdings::{HOLDINGS, Holding, Holdings, HoldingsQuestion};
 pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore};
+pub use pieces::{FoundRows, PIECES, Pieces, WantedRows};
 pub use reason::Reason;
 pub use statement::{Account, Condition, Occasion, Residence, STATEMENTS, Statement, StopCause};
 

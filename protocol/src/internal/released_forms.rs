@@ -28,11 +28,14 @@ impl NodeMessage {
             | NodeMessage::PromisesNoted { .. }
             | NodeMessage::AskLogTime { .. }
             | NodeMessage::LogTime { .. }
-            | NodeMessage::Outdated { .. } => None,
+            | NodeMessage::Outdated { .. }
+            | NodeMessage::AskPieces(_)
+            | NodeMessage::Pieces(_) => None,
             NodeMessage::Statement(statement) => match statement.occasion.into() {
                 Message::Peer(message) => Some(message),
                 Message::Node(message) => message.to_released(),
             },
+
             NodeMessage::Restored {
                 introduction,
                 restore,

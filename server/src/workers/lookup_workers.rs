@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::pool::{Pool, Queue};
 use crate::error::ServerError;
 use crate::internal::Input;
-use crate::queues::{EventQueue, LoopEvent};
+use crate::queues::EventQueue;
 use crate::replica::LookupNumber;
 use crate::store::base::{Base, BaseView};
 use crate::store::{BaseRecords, ScanWanted, StoreError};
@@ -159,6 +159,7 @@ mod tests {
     use std::sync::Barrier;
 
     use super::*;
+    use crate::queues::LoopEvent;
     use crate::store::base::{Row, RowAndTombstoneIter};
 
     const PARALLEL: usize = 8;

@@ -9,9 +9,11 @@ mod flips;
 mod interrupted_flush;
 mod life;
 mod memory;
+mod mend;
 mod refetch;
 mod salvage;
 mod scrub;
+mod short_writes;
 mod starts;
 mod verdicts;
 

@@ -663,6 +663,7 @@ impl Cluster {
             | Output::CloseSnapshot(_)
             | Output::TakePart { .. }
             | Output::AbandonSnapshot
+            | Output::Mend(_)
             | Output::Install { .. } => self.carry_out_for_snapshot(machine, effect),
             Output::RecordStop(verdict) => {
                 stop::store(&self.machines[machine].disk.files.disk, &verdict).unwrap()
@@ -706,6 +707,10 @@ impl Cluster {
                     .take(&part, Some(&disk.files), reserve_bytes, incidents)
                     .unwrap()
             }
+            Output::Mend(job) => match disk.incoming.mend(*job, &disk.files, reserve_bytes).unwrap() {
+                Some(result) => result,
+                None => return,
+            },
             Output::AbandonSnapshot => return disk.incoming.give_up(),
             Output::Install { install, store } => {
                 disk.install(&install, store);
