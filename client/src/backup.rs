@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_protocol::archive::{ArchiveRequest, ChangePage, ChangesRequest, Source};
-use raftkv_protocol::{Answer, BackupPiece, BackupRequest, Request};
+use raftkv_protocol::internal::{LeasePage, OwnedPage};
+use raftkv_protocol::{Answer, BackupPiece, BackupRequest, ErrorCode, Request};
 use tokio::time::Instant;
 
 use crate::client::{Asked, Client, unexpected};
@@ -100,17 +101,42 @@ impl Client {
         Backup::begin_with(self.clone(), request).await
     }
 
-    /// Reads a page of changes.
+    /// Reads a page of changes with all its leases. Those beyond the first page of leases are from a later moment.
     #[doc(hidden)]
-    pub async fn archive_changes(&self, request: ChangesRequest) -> Result<ChangePage, Error> {
-        let request = Request::Backup(BackupRequest::Archive(ArchiveRequest::Changes(request)));
+    pub async fn archive_changes(&self, request: ChangesRequest) -> Result<OwnedPage, Error> {
+        let owned = self.archive_page(ArchiveRequest::OwnedChanges(request), OwnedPage::decode);
+        let mut page = match owned.await {
+            // The node is too old.
+            Err(error) if error.code() == Some(ErrorCode::BadRequest) => {
+                let page = self.archive_page(ArchiveRequest::Changes(request), ChangePage::decode);
+                page.await?.into()
+            }
+            page => page?,
+        };
+        while let Some(all) = page.leases.as_mut().filter(|all| all.has_more)
+            && let Some(last) = all.leases.last()
+        {
+            let next = self.archive_page(ArchiveRequest::LeasesAfter(last.id), LeasePage::decode);
+            let next = next.await?;
+            all.leases.extend(next.leases);
+            all.has_more = next.has_more;
+        }
+        Ok(page)
+    }
+
+    async fn archive_page<T>(
+        &self,
+        request: ArchiveRequest,
+        decode: fn(&[u8]) -> Option<T>,
+    ) -> Result<T, Error> {
+        let request = Request::Backup(BackupRequest::Archive(request));
         let deadline = Instant::now() + self.time_out();
         let answer = self.execute_until(Kind::Read, request, deadline).await?;
         let page = match &answer {
-            Answer::Backup(piece) => ChangePage::decode(&piece.bytes),
+            Answer::Backup(piece) => decode(&piece.bytes),
             _ => None,
         };
-        page.ok_or_else(|| unexpected("a page of changes", &answer, Applied::No))
+        page.ok_or_else(|| unexpected("a page of an archive", &answer, Applied::No))
     }
 
     /// Tells the first reachable endpoint the newest time that the archive can restore.

@@ -10,7 +10,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use raftkv_protocol::internal::HOLDINGS;
+use raftkv_protocol::BackupRequest;
+use raftkv_protocol::archive::ArchiveRequest;
+use raftkv_protocol::internal::{HOLDINGS, HoldingsQuestion, OWNED_COSTS};
 use raftkv_protocol::{
     Address, AuthCommand, AuthRequest, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FOLDERS,
     FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello,
@@ -295,6 +297,20 @@ impl Connection {
                     && self.features & HOLDINGS == 0 =>
             {
                 return Err(self.too_old_to("remember an archive"));
+            }
+            Request::Auth(auth)
+                if matches!(
+                    **auth,
+                    AuthRequest::Holdings(HoldingsQuestion::Occupied)
+                        | AuthRequest::Change(AuthCommand::Forget(_))
+                ) && self.features & OWNED_COSTS == 0 =>
+            {
+                return Err(self.too_old_to("show or drop stored answers"));
+            }
+            Request::Backup(BackupRequest::Archive(
+                ArchiveRequest::OwnedChanges(_) | ArchiveRequest::LeasesAfter(_),
+            )) if self.features & OWNED_COSTS == 0 => {
+                return Err(self.too_old_to("list leases in pages"));
             }
             Request::Auth(_) if self.features & USERS == 0 => return Err(self.too_old_to("have users")),
             Request::Roster(_) if self.features & ROSTER == 0 => {

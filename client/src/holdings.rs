@@ -1,8 +1,9 @@
 //! The requests of `kvctl quota`. They are no stable part of the library.
 
-use raftkv_protocol::internal::{Holding, Holdings, HoldingsQuestion};
+use raftkv_protocol::internal::{Forgetting, Holding, Holdings, HoldingsQuestion, Occupied};
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, ErrorCode, LeaseId, Owner, Request, SessionId,
+    Answer, AuthAnswer, AuthCommand, AuthRequest, CheckedCommand, Command, ErrorCode, LeaseId, Owner,
+    Request, SessionId,
 };
 
 use crate::client::{Client, unexpected};
@@ -10,12 +11,35 @@ use crate::error::{Applied, Error};
 use crate::request::NO_LIMITS;
 
 impl Client {
-    /// Returns the numbers of the leases, sessions and idempotency keys of each client.
+    /// Returns the numbers of the leases, sessions and idempotency keys of each client, and their space, if the node
+    /// reports it.
     #[doc(hidden)]
-    pub async fn holdings(&self) -> Result<Vec<Holding>, Error> {
-        match self.ask_holdings(HoldingsQuestion::Totals).await? {
-            Holdings::Totals(rows) => Ok(rows),
+    pub async fn holdings(&self) -> Result<Vec<(Holding, Option<Occupied>)>, Error> {
+        let holdings = match self.ask_holdings(HoldingsQuestion::Occupied).await {
+            // The node is too old.
+            Err(error) if error.code() == Some(ErrorCode::BadRequest) => {
+                self.ask_holdings(HoldingsQuestion::Totals).await
+            }
+            holdings => holdings,
+        };
+        match holdings? {
+            Holdings::Occupied(rows) => Ok(rows.into_iter().map(|(row, space)| (row, Some(space))).collect()),
+            Holdings::Totals(rows) => Ok(rows.into_iter().map(|row| (row, None)).collect()),
             other => Err(wrong(other)),
+        }
+    }
+
+    /// Drops the idempotency keys of a client, or else of those without a name. Returns their number.
+    #[doc(hidden)]
+    pub async fn forget_keys_of(&self, owner: Option<Owner>) -> Result<u64, Error> {
+        let mut all = 0;
+        loop {
+            let forget = AuthRequest::Change(AuthCommand::Forget(Forgetting::KeysOf(owner)));
+            match self.holdings_after(forget).await? {
+                Holdings::Forgotten { keys, has_more: true } => all += keys,
+                Holdings::Forgotten { keys, .. } => return Ok(all + keys),
+                other => return Err(wrong(other)),
+            }
         }
     }
 
@@ -50,8 +74,11 @@ impl Client {
     }
 
     async fn ask_holdings(&self, question: HoldingsQuestion) -> Result<Holdings, Error> {
-        let request = Request::Auth(Box::new(AuthRequest::Holdings(question)));
-        let other = match self.execute(request).await? {
+        self.holdings_after(AuthRequest::Holdings(question)).await
+    }
+
+    async fn holdings_after(&self, request: AuthRequest) -> Result<Holdings, Error> {
+        let other = match self.execute(Request::Auth(Box::new(request))).await? {
             Answer::Auth(answer) => match *answer {
                 AuthAnswer::Holdings(holdings) => return Ok(holdings),
                 other => Answer::Auth(Box::new(other)),

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::{ClusterId, ClusterVersion, HistoryEpoch, LeaseId, Revision};
 pub use state::{STATE_MAGIC, StatePart, StateReader, StateRecord, StateSummary};
 
-/// Maximum number of leases of a cluster that is archived. One answer lists all of them.
+/// Maximum number of leases for [`ArchiveRequest::Changes`], whose answer lists all of them. Later archivers read them
+/// in pages.
 pub const MAX_ARCHIVED_LEASES: usize = 2_000_000;
 
 /// A request of an archiver. None changes a key. Each is answered by a [`BackupPiece`](crate::BackupPiece).
@@ -34,6 +35,12 @@ pub enum ArchiveRequest {
     /// Begins a backup of what the node has applied, without a leader. It can lack acknowledged writes, so it is
     /// for operators, and no archiver sends it. It is here because only this type can grow.
     BeginStale,
+    /// Like [`ArchiveRequest::Changes`]. The piece is an encoded `OwnedPage`. The variant is unstable.
+    #[doc(hidden)]
+    OwnedChanges(ChangesRequest),
+    /// Reads the leases after this one. The piece is an encoded `LeasePage`. The variant is unstable.
+    #[doc(hidden)]
+    LeasesAfter(LeaseId),
 }
 
 /// Identity of an archived history.

@@ -20,8 +20,10 @@ impl ClusterVersion {
     pub const V3: ClusterVersion = ClusterVersion(3);
     /// The version that raftkv 0.5 adds.
     pub const V4: ClusterVersion = ClusterVersion(4);
+    /// The version that bounds the stored answers and the reads of a transaction.
+    pub const V5: ClusterVersion = ClusterVersion(5);
     /// The highest version that this build can apply.
-    pub const HIGHEST: ClusterVersion = ClusterVersion::V4;
+    pub const HIGHEST: ClusterVersion = ClusterVersion::V5;
 
     /// Returns whether this build can apply the version.
     #[must_use]

@@ -1,12 +1,14 @@
 //! Commands of the state machine. The client library or the listener encodes a command once; the same bytes
 //! go into the log and to the followers.
 
+pub(crate) mod key_terms;
 mod new_ids;
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use self::key_terms::KeyMaker;
 use crate::auth::is_guarded;
 use crate::owner::OWNED_KEY_BYTES;
 use crate::wire::append;
@@ -198,8 +200,10 @@ impl Command<'_> {
             Command::Auth(change) if change.is_about_limits() => ClusterVersion::V3,
             Command::Auth(change) if matches!(**change, AuthCommand::RenewKey(_)) => ClusterVersion::V3,
             Command::Auth(change) if matches!(**change, AuthCommand::ExpectArchive(_)) => ClusterVersion::V4,
+            Command::Auth(change) if matches!(**change, AuthCommand::Forget(_)) => ClusterVersion::V5,
             Command::Auth(_) | Command::Compact { .. } => ClusterVersion::V2,
             Command::Replay(_) => ClusterVersion::V2,
+            Command::Once { command, .. } if key_terms::split(command).0.is_some() => ClusterVersion::V5,
             Command::Once { command, .. } if new_ids::split(command).0.is_some() => ClusterVersion::V4,
             Command::Once { command, .. } => {
                 decode_command(command).map_or(ClusterVersion::V1, |inner| inner.cluster_version())
@@ -223,6 +227,8 @@ pub struct CheckedCommand {
     only_reads: bool,
     changes_users: bool,
     lacks_id: bool,
+    /// `None`: the command has no idempotency key.
+    key_maker: Option<KeyMaker>,
     cluster_version: ClusterVersion,
 }
 
@@ -259,8 +265,8 @@ impl CheckedCommand {
         };
         let (guard, unguarded) = split_guard(&encoded).map_err(invalid)?;
         limits.check_request(unguarded)?;
-        if new_ids::split(unguarded).0.is_some() {
-            let message = "a drawn id must follow an idempotency key";
+        if Command::without_drawn_id(unguarded).len() < unguarded.len() {
+            let message = "a drawn id and the terms of a key must follow an idempotency key";
             return Err(Failure::new(ErrorCode::BadRequest, message));
         }
         let command = decode_command(unguarded).map_err(invalid)?;
@@ -274,6 +280,7 @@ impl CheckedCommand {
         Ok(CheckedCommand {
             changes_users: matches!(command, Command::Auth(_)),
             lacks_id: command.lacks_id(),
+            key_maker: KeyMaker::of(&command),
             encoded,
             once: None,
             author: None,
@@ -308,6 +315,7 @@ impl CheckedCommand {
             only_reads: only_reads(command),
             changes_users: matches!(command, Command::Auth(_)),
             lacks_id: command.lacks_id(),
+            key_maker: KeyMaker::of(command),
         }
     }
 
@@ -497,15 +505,16 @@ fn only_reads(command: &Command<'_>) -> bool {
 
 fn grows(command: &Command<'_>) -> bool {
     match command {
-        Command::Put { .. }
-        | Command::GrantLease { .. }
-        | Command::OpenSession { .. }
-        | Command::OpenSessionAs { .. } => true,
+        Command::Put { .. } | Command::GrantLease { .. } => true,
         Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => txn.has_puts(),
         Command::Auth(change) => change.grows(),
         Command::Replay(step) => matches!(step, Replay::Changes { .. } | Replay::Part { .. }),
+        // A delete can need a session or an idempotency key. Sessions are few, and the leader drops stored answers
+        // that exceed their share of the disk (R130).
         Command::Once { command, .. } => decode_command(command).is_ok_and(|command| grows(&command)),
-        Command::Delete { .. }
+        Command::OpenSession { .. }
+        | Command::OpenSessionAs { .. }
+        | Command::Delete { .. }
         | Command::Tick
         | Command::WallTime { .. }
         | Command::Authors { .. }
@@ -596,8 +605,10 @@ fn check_once(idempotency_key: &[u8], command: &[u8], limits: &Limits) -> Result
             idempotency_key.len()
         ));
     }
+    let (terms, after_terms) = key_terms::split(command);
+    terms.unwrap_or_default().check()?;
     // Below cluster version 4, the command runs without its drawn id.
-    if let (Some(_), plain) = new_ids::split(command)
+    if let (Some(_), plain) = new_ids::split(after_terms)
         && let Ok(plain) = decode_command(plain)
     {
         check(&plain, limits)?;
@@ -627,12 +638,13 @@ pub enum CommandError {
 }
 
 /// Decodes a command from the log, where it was checked before it was proposed. The result borrows from
-/// `encoded`. A [`Guard`] is skipped, and an id that a node has drawn becomes part of the command.
+/// `encoded`. A [`Guard`] and the terms of an idempotency key are skipped, and an id that a node has drawn becomes
+/// part of the command.
 ///
 /// # Errors
 /// If the bytes are not exactly one command of this version.
 pub fn decode_command(encoded: &[u8]) -> Result<Command<'_>, CommandError> {
-    let (drawn, encoded) = new_ids::split(split_guard(encoded)?.1);
+    let (drawn, encoded) = new_ids::split(key_terms::split(split_guard(encoded)?.1).1);
     let (command, rest): (Command<'_>, _) = postcard::take_from_bytes(encoded)?;
     match (rest.len(), drawn) {
         (0, None) => Ok(command),

@@ -84,6 +84,7 @@ pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | RATE_LIMITS
     | crate::internal::NODE_MESSAGES
     | crate::internal::HOLDINGS
+    | crate::internal::OWNED_COSTS
     | FAIR_SHARES;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.

@@ -2,11 +2,14 @@
 //! and texts that it puts on the wire never change once released.
 
 mod holdings;
+mod lease_pages;
 mod message;
 mod reason;
 mod released_forms;
 
-pub use holdings::{HOLDINGS, Holding, Holdings, HoldingsQuestion};
+pub use crate::command::key_terms::{KeyTerms, MAX_KEY_SECONDS};
+pub use holdings::{Forgetting, HOLDINGS, Holding, Holdings, HoldingsQuestion, OWNED_COSTS, Occupied};
+pub use lease_pages::{ArchivedLease, LEASES_PER_PAGE, LeasePage, OwnedPage};
 pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore};
 pub use reason::Reason;
 

@@ -13,6 +13,7 @@ mod etcd_variables;
 mod file;
 mod flags;
 mod help;
+mod history_flags;
 mod invocation;
 mod limit_flags;
 mod login_flags;
@@ -45,6 +46,7 @@ pub use flags::{
     AskClients, Command, DevFlags, Flags, LogFlags, LogFormat, LogLevel, RecoverFlags, RestoreFlags,
     StorageFlags, TlsFlags, parse,
 };
+pub(crate) use history_flags::HistoryFlags;
 pub(crate) use invocation::grammar;
 pub use invocation::{Describe, Invocation};
 pub use limit_flags::LimitFlags;

@@ -6,6 +6,7 @@
 //! ...
 //! ```
 //! The time of the state follows the summary within its block. Release 0.3 does not write it, and ignores it.
+//! Likewise the callers of leases follow them within their block, which 0.5 and older ignore.
 
 use std::io::{self, Read};
 
@@ -15,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use super::Source;
 use crate::backup_file::{LONGEST_PART_BYTES, TOO_LONG, cut_off, expect_end, invalid};
 use crate::block::{BlockError, BlockFormat, HEADER_BYTES};
-use crate::{ClusterVersion, LeaseId, Record, Revision};
+use crate::internal::ArchivedLease;
+use crate::{ClusterVersion, LeaseId, Owner, Record, Revision};
 
 /// First bytes of a state file.
 pub const STATE_MAGIC: &[u8; 8] = b"raftkvST";
@@ -78,6 +80,14 @@ impl StatePart {
     pub fn encode(&self) -> Vec<u8> {
         block_of(self)
     }
+
+    /// Encodes a [`StatePart::Leases`] with their callers. The function is unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn encode_leases(leases: &[ArchivedLease]) -> Vec<u8> {
+        let (leases, callers) = ArchivedLease::split(leases);
+        block_of(&(StatePart::Leases(leases), callers))
+    }
 }
 
 impl StateSummary {
@@ -105,6 +115,7 @@ pub struct StateReader<R> {
     last_key: Bytes,
     items: u64,
     time_us: Option<u64>,
+    callers: Vec<Option<Owner>>,
 }
 
 impl<R: Read> StateReader<R> {
@@ -122,6 +133,7 @@ impl<R: Read> StateReader<R> {
                 last_key: Bytes::new(),
                 items: 0,
                 time_us: None,
+                callers: Vec::new(),
             }),
             Some([_]) => Err(invalid("a newer version of raftkv wrote it")),
             _ => Err(invalid("it is not a backup of raftkv")),
@@ -131,6 +143,12 @@ impl<R: Read> StateReader<R> {
     /// The time of the state in microseconds since 1970, once the summary is read; `None`: the file has none.
     pub fn time_us(&self) -> Option<u64> {
         self.time_us
+    }
+
+    /// Takes the callers of the last [`StatePart::Leases`]. The method is unstable.
+    #[doc(hidden)]
+    pub fn take_callers(&mut self) -> Vec<Option<Owner>> {
+        std::mem::take(&mut self.callers)
     }
 
     /// Reads the next part. [`StatePart::Summary`] is the last one.
@@ -156,7 +174,10 @@ impl<R: Read> StateReader<R> {
                 }
                 self.items += records.len() as u64;
             }
-            StatePart::Leases(leases) => self.items += leases.len() as u64,
+            StatePart::Leases(leases) => {
+                self.items += leases.len() as u64;
+                self.callers = postcard::from_bytes(rest).unwrap_or_default();
+            }
             StatePart::Summary(summary) if summary.items != self.items => {
                 return Err(invalid("a part is missing"));
             }
@@ -251,6 +272,18 @@ mod tests {
             let mut reader = StateReader::open(&file[..]).expect("intact");
             assert!(parts.iter().all(|part| reader.read().expect("intact") == *part));
             assert_eq!(reader.time_us(), time_us);
+        }
+    }
+
+    #[test]
+    fn the_callers_follow_the_bytes_that_older_programs_read() {
+        let (parts, callers) = (parts(), vec![Some(Owner::of("alice"))]);
+        let owned = StatePart::encode_leases(&ArchivedLease::joined(vec![(LeaseId(5), 7)], callers.clone()));
+        for (leases, callers) in [(owned, callers), (parts[1].encode(), Vec::new())] {
+            let file = [file(&parts[..1]), leases, parts[2].encode()].concat();
+            let mut reader = StateReader::open(&file[..]).expect("intact");
+            assert!(parts.iter().all(|part| reader.read().expect("intact") == *part));
+            assert_eq!(reader.take_callers(), callers);
         }
     }
 

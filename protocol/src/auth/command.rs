@@ -180,6 +180,10 @@ pub enum AuthCommand {
     /// Sets whether the cluster has an archive, so that its nodes warn when no archiver reports. Needs cluster version 4.
     #[doc(hidden)]
     ExpectArchive(bool),
+    /// Drops stored answers, and returns `Holdings::Forgotten`. Needs cluster version 5. It is here because
+    /// [`Command`](crate::Command) cannot grow.
+    #[doc(hidden)]
+    Forget(crate::internal::Forgetting),
 }
 
 impl AuthCommand {

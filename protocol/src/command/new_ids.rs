@@ -16,8 +16,9 @@
 
 use std::ops::Range;
 
+use super::key_terms::{self, KeyTerms};
 use super::{CheckedCommand, Command, CommandError, decode_command};
-use crate::{ClusterVersion, LeaseId, Owner, SessionId, split_guard};
+use crate::{ClusterVersion, Guard, Lane, LeaseId, Owner, SessionId, split_guard};
 
 /// First byte of a command with a drawn id. No variant of a command has this number.
 const MARK: u8 = 126;
@@ -38,7 +39,7 @@ impl Command<'_> {
     #[doc(hidden)]
     #[must_use]
     pub fn without_drawn_id(encoded: &[u8]) -> &[u8] {
-        split(encoded).1
+        split(key_terms::split(encoded).1).1
     }
 
     /// This command with another id for the lease or session that it creates.
@@ -97,12 +98,12 @@ impl CheckedCommand {
                 idempotency_key,
                 command,
             }) => {
-                let command = split(command).1;
+                let (terms, command) = (KeyTerms::before(command), Command::without_drawn_id(command));
                 let inner = decode_command(command).ok();
                 if let Some(id) = inner.and_then(|inner| inner.id_from(owner, random)) {
                     self.replace(&Command::Once {
                         idempotency_key,
-                        command: &[&[MARK], &id.to_le_bytes()[..], command].concat(),
+                        command: &terms.prefixed(&[&[MARK], &id.to_le_bytes()[..], command].concat()),
                     });
                 }
             }
@@ -119,18 +120,50 @@ impl CheckedCommand {
     #[must_use]
     pub fn has_drawn_id(&self) -> bool {
         self.cluster_version >= ClusterVersion::V4
-            && matches!(decode_command(&self.encoded), Ok(Command::Once { command, .. }) if split(command).0.is_some())
+            && matches!(decode_command(&self.encoded), Ok(Command::Once { command, .. })
+                if split(key_terms::split(command).1).0.is_some())
     }
 
-    /// Drops a drawn id that this cluster version cannot apply.
-    pub fn fit_drawn_id(&mut self, version: ClusterVersion) {
+    /// Tells the state machine that a client without a quota has chosen a lease id in the range of an [`Owner`].
+    /// Without a guard, the lease would count as that of a client of an access file.
+    pub fn exempt_from_quota(&mut self) {
+        if !self.has_guard() && self.grants_id_of_an_owner() {
+            self.set_guard(&Guard::Local);
+        }
+    }
+
+    fn grants_id_of_an_owner(&self) -> bool {
+        fn grants(encoded: &[u8]) -> bool {
+            match decode_command(encoded) {
+                Ok(Command::GrantLease { id, .. }) => id.and_then(Owner::of_lease).is_some(),
+                Ok(Command::Once { command, .. }) => grants(command),
+                _ => false,
+            }
+        }
+        self.effort.lane == Lane::Control && grants(&self.encoded)
+    }
+
+    /// Drops the additions of a node that this cluster version cannot apply.
+    pub fn fit_to(&mut self, version: ClusterVersion) {
         if self.cluster_version <= version {
             return;
         }
-        if let Ok(Command::Once {
-            idempotency_key,
-            command,
-        }) = decode_command(&self.encoded.clone())
+        if version < ClusterVersion::V5 {
+            self.set_key_terms(KeyTerms::default());
+        }
+        if version < ClusterVersion::V2
+            && self.grants_id_of_an_owner()
+            && let Ok((Some(Guard::Local), command)) = split_guard(&self.encoded.clone())
+            && let Ok(decoded) = decode_command(command)
+        {
+            self.encoded = self.encoded.slice_ref(command);
+            self.replace(&decoded);
+        }
+        if version < ClusterVersion::V4
+            && let Ok(Command::Once {
+                idempotency_key,
+                command,
+            }) = decode_command(&self.encoded.clone())
             && let (Some(_), command) = split(command)
         {
             self.replace(&Command::Once {
@@ -141,12 +174,13 @@ impl CheckedCommand {
     }
 
     /// Replaces the command. Its guard, session, author and sender stay.
-    fn replace(&mut self, command: &Command<'_>) {
+    pub(super) fn replace(&mut self, command: &Command<'_>) {
         let guard = split_guard(&self.encoded).ok().and_then(|(guard, _)| guard);
         *self = CheckedCommand {
             once: self.once,
             author: self.author.take(),
             sender: self.sender,
+            key_maker: self.key_maker,
             ..CheckedCommand::trusted(command)
         };
         if let Some(guard) = guard {
@@ -158,7 +192,7 @@ impl CheckedCommand {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Author, ErrorCode, Guard, Limits, Once};
+    use crate::{Author, ErrorCode, Limits, Once};
 
     const GRANT: Command<'_> = Command::GrantLease { id: None, ttl_ms: 9 };
     const OPEN: Command<'_> = Command::OpenSession { ttl_ms: 9 };
@@ -210,10 +244,23 @@ mod tests {
         assert_eq!(decode_command(&golden[6..]), GRANT.with_id((1 << 60) + 5));
         let forwarded = CheckedCommand::from_client(drawn.encoded().clone(), &Limits::default());
         assert_eq!(forwarded.unwrap().cluster_version(), ClusterVersion::V4);
-        drawn.fit_drawn_id(ClusterVersion::V4);
+        drawn.fit_to(ClusterVersion::V4);
         assert!(drawn.has_drawn_id() && !drawn.lacks_id());
-        drawn.fit_drawn_id(ClusterVersion::V3);
+        drawn.fit_to(ClusterVersion::V3);
         assert_eq!(drawn, asked);
+    }
+
+    #[test]
+    fn only_an_id_of_an_owner_gets_the_guard_of_a_client_without_a_quota() {
+        for (id, is_guarded) in [(7, false), (Owner::of("alice").id(7), true)] {
+            let asked = checked(&GRANT.with_id(id).unwrap());
+            let mut sent = asked.clone();
+            sent.exempt_from_quota();
+            sent.fit_to(ClusterVersion::V2);
+            assert_eq!(sent.has_guard(), is_guarded);
+            sent.fit_to(ClusterVersion::V1);
+            assert_eq!(sent, asked);
+        }
     }
 
     #[test]

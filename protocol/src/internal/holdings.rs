@@ -7,6 +7,10 @@ use crate::{LeaseId, Owner, SessionId};
 /// Feature bit: the listener answers a [`HoldingsQuestion`].
 pub const HOLDINGS: u64 = 1 << 30;
 
+/// Feature bit: the listener understands [`HoldingsQuestion::Occupied`], [`Forgetting`], and the requests for a
+/// [`LeasePage`](super::LeasePage).
+pub const OWNED_COSTS: u64 = 1 << 31;
+
 /// A question of an administrator. New variants are appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HoldingsQuestion {
@@ -16,6 +20,8 @@ pub enum HoldingsQuestion {
     HoldersOf(Vec<LeaseId>),
     /// Returns [`Holdings::Sessions`].
     SessionsOf(Owner),
+    /// Returns [`Holdings::Occupied`].
+    Occupied,
 }
 
 /// The answer to a [`HoldingsQuestion`]. New variants are appended.
@@ -27,6 +33,34 @@ pub enum Holdings {
     Holders(Vec<Option<Owner>>),
     /// The sessions of the client.
     Sessions(Vec<SessionId>),
+    /// Like [`Holdings::Totals`], with the space that each client takes.
+    Occupied(Vec<(Holding, Occupied)>),
+    /// The result of a [`Forgetting`].
+    Forgotten {
+        /// Number of the idempotency keys that were dropped.
+        keys: u64,
+        /// True if another command would drop more.
+        has_more: bool,
+    },
+}
+
+/// The stored answers to drop. One command drops a bounded part of them. New variants are appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Forgetting {
+    /// The idempotency keys of a client; `None`: those of clients without a name.
+    KeysOf(Option<Owner>),
+    /// The idempotency keys beyond this many bytes of disk, and likewise the results of sessions. The client with the
+    /// most loses first. The leader proposes it.
+    Beyond(u64),
+}
+
+/// The space that one client takes besides its keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Occupied {
+    /// Approximate size on disk of its idempotency keys with their answers, and of the results of its sessions.
+    pub answer_bytes: u64,
+    /// Approximate memory of the keys that are attached to its leases.
+    pub leased_bytes: u64,
 }
 
 /// The numbers of one client.

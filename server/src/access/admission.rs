@@ -41,13 +41,12 @@ impl Grants {
                     || (self.is_charged_by_guard && granted_lease(&decoded(command.encoded())?).is_some());
                 new_ids::draw(command, self.owner.filter(|_| !needs_none))?;
             }
+            // A node has no name, so a forwarded write keeps its author.
+            if let Some(author) = Author::new(&self.name) {
+                command.set_author(Some(author));
+                command.give_key_to_author();
+            }
             self.attach_guard(command, limits)?;
-        }
-        // A node has no name, so a forwarded write keeps its author.
-        if let Request::Write(command) = &mut request
-            && let Some(author) = Author::new(&self.name)
-        {
-            command.set_author(Some(author));
         }
         Ok(request)
     }
@@ -119,6 +118,9 @@ impl Grants {
         };
         let inner = decoded(command)?;
         self.check_command(&inner)?;
+        if checked.has_key_of_node() {
+            return Ok(None);
+        }
         // The id for cluster versions that drop the drawn one. A retry must have the same.
         let own = self.named(&inner, crc32c::crc32c(idempotency_key));
         let own = own.map(|own| CheckedCommand::new(&own, limits)).transpose()?;
@@ -128,7 +130,8 @@ impl Grants {
             idempotency_key: &owner.idempotency_key(idempotency_key),
             command: own.as_ref().map_or(command, |own| own.encoded()),
         };
-        let own = CheckedCommand::new(&once, limits)?;
+        let mut own = CheckedCommand::new(&once, limits)?;
+        own.set_key_terms(checked.key_terms());
         Ok(Some(match checked.once() {
             Some(once) => own.within(once),
             None => own,

@@ -160,11 +160,14 @@ impl Login {
         let Answer::Auth(mut answer) = response.outcome? else {
             return Err(unknown());
         };
-        if let (AuthAnswer::Holdings(Holdings::Totals(rows)), Some(file)) =
-            (&mut *answer, &self.credentials().rules)
-        {
+        if let (AuthAnswer::Holdings(holdings), Some(file)) = (&mut *answer, &self.credentials().rules) {
+            let rows: Vec<_> = match holdings {
+                Holdings::Totals(rows) => rows.iter_mut().collect(),
+                Holdings::Occupied(rows) => rows.iter_mut().map(|(row, _)| row).collect(),
+                Holdings::Holders(_) | Holdings::Sessions(_) | Holdings::Forgotten { .. } => Vec::new(),
+            };
             let access = file.access();
-            for row in rows.iter_mut().filter(|row| row.name.is_none()) {
+            for row in rows.into_iter().filter(|row| row.name.is_none()) {
                 row.name = row
                     .owner
                     .and_then(|owner| access.name_of(owner))

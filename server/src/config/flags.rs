@@ -397,7 +397,9 @@ pub(super) fn all_flags() -> clap::Command {
     let limits = LimitFlags::augment_args(clap::Command::new("limits").next_display_order(None));
     let repair = super::RepairFlags::augment_args(clap::Command::new("repair").next_display_order(None));
     let proxies = super::Proxies::augment_args(clap::Command::new("proxies").next_display_order(None));
+    let history = super::HistoryFlags::augment_args(clap::Command::new("history").next_display_order(None));
     Flags::command()
+        .args(history.get_arguments())
         .args(repair.get_arguments())
         .args(trust.get_arguments())
         .args(proxies.get_arguments())

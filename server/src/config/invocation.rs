@@ -11,8 +11,8 @@ use clap_complete::Shell;
 use super::flags::{Flags, all_flags, double_dashes};
 use super::settings::{self, Settings, Variables};
 use super::{
-    Config, ConfigError, EtcdSettings, LimitFlags, NodeTrustFlags, Proxies, RepairFlags, etcd, help,
-    small_volume,
+    Config, ConfigError, EtcdSettings, HistoryFlags, LimitFlags, NodeTrustFlags, Proxies, RepairFlags, etcd,
+    help, small_volume,
 };
 
 /// Name of the program in packages and images.
@@ -76,6 +76,7 @@ pub struct Invocation {
     /// Value in force for repairs.
     pub repair: RepairFlags,
     pub(crate) proxies: Proxies,
+    pub(crate) history: HistoryFlags,
     /// Source of each value. Empty for subcommands that read only their own flags.
     pub settings: Settings,
     /// Further settings of `server etcd`; `None`: the program runs with its own flags.
@@ -156,6 +157,7 @@ impl Invocation {
             limits: settings.flags()?,
             repair: settings.flags()?,
             proxies,
+            history: settings.flags()?,
             settings,
             etcd: None,
             salvage: false,

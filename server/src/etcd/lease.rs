@@ -207,7 +207,7 @@ pub(super) async fn list(session: &Session, _: Empty) -> Result<LeaseLeasesRespo
     }
 }
 
-/// Removes the leases of other users that have no keys. Only their ids protect them.
+/// Removes the leases without keys that are not those of the user. Only their ids protect them.
 async fn hide_foreign(session: &Session, page: &mut Vec<LeaseState>) -> Result<()> {
     let question = HoldingsQuestion::HoldersOf(page.iter().map(|lease| lease.id).collect());
     let request = Request::Auth(Box::new(AuthRequest::Holdings(question)));
@@ -223,7 +223,7 @@ async fn hide_foreign(session: &Session, page: &mut Vec<LeaseState>) -> Result<(
     page.retain(|lease| {
         holders
             .next()
-            .is_some_and(|holder| lease.key_count > 0 || holder.is_none() || *holder == own)
+            .is_some_and(|holder| lease.key_count > 0 || *holder == own)
     });
     Ok(())
 }

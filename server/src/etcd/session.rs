@@ -445,8 +445,9 @@ impl Session {
     }
 
     fn request(&self, command: &Command<'_>) -> Result<Request> {
+        // No call of etcd has an idempotency key of its client.
         CheckedCommand::new(command, self.limits())
-            .map(Request::Write)
+            .map(|command| Request::Write(command.with_key_of_node()))
             .map_err(errors::of_write)
     }
 

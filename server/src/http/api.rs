@@ -116,6 +116,7 @@ impl Api {
                 command: checked.encoded(),
             };
             checked = CheckedCommand::new(&once, &self.limits)?;
+            checked.set_key_terms(key.terms);
         }
         self.ask(Request::Write(checked)).await
     }

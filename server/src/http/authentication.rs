@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use axum::Extension;
@@ -12,9 +13,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture};
+use futures_util::stream;
 use hyper::body::Frame;
 use raftkv_protocol::{AuthError, Failure, KeySpan, LoginMethod, RuleSource};
 use raftkv_tls::token::TOKEN_PREFIX;
+use tokio::task::AbortHandle;
 
 use super::answer::{JSON, json_bytes};
 use super::api::Shared;
@@ -187,18 +190,51 @@ pub(super) fn complete(mut response: Response, login: Login, challenge: Challeng
         return response;
     }
     let need = response.extensions_mut().remove::<Need>();
-    let ended = match need {
-        Some(need) => login.lasts_while(move |login| login.continues(&need)).boxed(),
-        None => login.ended().boxed(),
+    let ended = || match need.clone() {
+        Some(need) => login
+            .clone()
+            .lasts_while(move |login| login.continues(&need))
+            .boxed(),
+        None => login.clone().ended().boxed(),
     };
-    let ended = ended.fuse();
-    response.map(|body| Body::new(WhileLoggedIn { body, ended }))
+    response.map(|body| Body::new(WhileLoggedIn::new(body, ended)))
 }
 
 /// A stream that breaks off when the login ends. A regular end would make a listing or backup look complete.
 struct WhileLoggedIn {
-    body: Body,
+    body: Arc<Mutex<Body>>,
     ended: Fuse<BoxFuture<'static, ()>>,
+    /// Frees the body at the end of the login, because nobody polls the stream of a client that does not read.
+    task: AbortHandle,
+}
+
+impl WhileLoggedIn {
+    fn new(body: Body, ended: impl Fn() -> BoxFuture<'static, ()>) -> WhileLoggedIn {
+        let body = Arc::new(Mutex::new(body));
+        let (held, end) = (Arc::downgrade(&body), ended());
+        let task = tokio::spawn(async move {
+            end.await;
+            if let Some(body) = held.upgrade() {
+                let rest = Body::from_stream(stream::iter([Err::<Bytes, _>(login_has_ended())]));
+                *body.lock().unwrap_or_else(PoisonError::into_inner) = rest;
+            }
+        });
+        WhileLoggedIn {
+            body,
+            ended: ended().fuse(),
+            task: task.abort_handle(),
+        }
+    }
+}
+
+impl Drop for WhileLoggedIn {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+fn login_has_ended() -> io::Error {
+    io::Error::other("the client's token or permissions have ended")
 }
 
 impl HttpBody for WhileLoggedIn {
@@ -210,10 +246,10 @@ impl HttpBody for WhileLoggedIn {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         // The check comes last, so that it sees each change of the rules that precedes the frame.
-        let frame = Pin::new(&mut self.body).poll_frame(context);
+        let frame =
+            Pin::new(&mut *self.body.lock().unwrap_or_else(PoisonError::into_inner)).poll_frame(context);
         if self.ended.is_terminated() || self.ended.poll_unpin(context).is_ready() {
-            let error = io::Error::other("the client's token or permissions have ended");
-            return Poll::Ready(Some(Err(axum::Error::new(error))));
+            return Poll::Ready(Some(Err(axum::Error::new(login_has_ended()))));
         }
         frame
     }

@@ -18,7 +18,7 @@ use super::number::{Seconds, whole, whole_ms, whole_of};
 
 /// Maximum number of values in a body. It limits the memory of a parsed body, in which `[]` takes more than
 /// its two bytes.
-const MAX_VALUES: usize = 200_000;
+const MAX_VALUES: usize = 8 * raftkv_protocol::MAX_TXN_OPS;
 
 /// A JSON value. An object keeps duplicate fields, so that they can be refused.
 #[derive(Debug)]
@@ -432,7 +432,7 @@ mod tests {
         let wide = format!("[{}1]", "[],".repeat(MAX_VALUES));
         let error = parse(wide.as_bytes(), "[]").expect_err("too many");
         assert!(
-            error.message().contains("more than 200000 values"),
+            error.message().contains("more than 400000 values"),
             "{}",
             error.message()
         );

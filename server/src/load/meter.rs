@@ -213,6 +213,16 @@ pub(crate) struct Sampling<'a> {
 }
 
 impl Sampling<'_> {
+    /// Counts an entry that takes the whole time of the sample.
+    pub(crate) fn add_running_entry(&self, client: &Client) {
+        let mut load = one_call(false, 0);
+        load.time_us = TOP_SAMPLE.as_micros() as u64;
+        load.costly_us = load.time_us;
+        if let Some(sample) = self.meter.state().samples.get_mut(&self.id) {
+            sample.add((client, None), &load);
+        }
+    }
+
     /// Ends the sample. It includes the unanswered calls, each with its start, and the memory that clients hold.
     pub(crate) fn end<'a>(
         self,

@@ -258,14 +258,14 @@ impl Drop for CountedCall {
 }
 
 impl Statistics {
-    /// Size of the LSM store and the memtables, in bytes. It is never 0, because etcdctl divides by it.
+    /// Size of the LSM store, the memtables and history, in bytes. It is never 0, because etcdctl divides by it.
     pub(crate) fn data_bytes(&self) -> u64 {
         let memtables = self
             .node
             .formed
             .as_ref()
             .map_or(0, |formed| formed.memtables.bytes);
-        (self.store.base_bytes + memtables).max(1)
+        (self.store.base_bytes + self.store.history_bytes + memtables).max(1)
     }
 
     /// The value of [`Statistics::data_bytes`] at which puts would be refused; `None`: free space is unknown.

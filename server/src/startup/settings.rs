@@ -128,6 +128,7 @@ fn replica(config: &Config, invocation: Option<&Invocation>) -> ReplicaSettings 
     history.events = is_default("history-events");
     history.bytes = is_default("history-mib");
     history.max_files = invocation.and_then(|_| open_files::for_history());
+    history.revisions = invocation.and_then(|given| given.history.history_revisions);
     memory.memtables = is_default("overlay-mib");
     memory.cache = is_default("cache-mib");
     let node = NodeConfig {

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use raftkv_protocol::internal::KeyTerms;
 use raftkv_protocol::{
     Answer, ClusterVersion, Command, ErrorCode, Guard, LeaseId, MAX_TTL_MS, Once, Owner, Revision,
-    SESSION_WINDOW, SessionId, decode_command, split_guard,
+    SESSION_WINDOW, SessionId, Txn, decode_command, split_guard,
 };
 use raftkv_raft::Entry;
 use raftkv_raft::simulation::mark;
@@ -211,7 +212,10 @@ impl Model {
 
     pub(super) fn execute_named(&mut self, name: &[u8], encoded: &[u8]) -> Option<Outcome> {
         let command = Command::without_drawn_id(encoded);
-        if let Some((_, named)) = self.names.all_now().find(|(_, named)| named.name == name) {
+        let KeyTerms { seconds, owner } = KeyTerms::before(encoded);
+        let own = owner.map_or(name.to_vec(), |owner| owner.idempotency_key(name));
+        let find = |name: &[u8]| self.names.all_now().find(|(_, named)| named.name == name);
+        if let Some((_, named)) = find(&own).or_else(|| find(name)) {
             if named.command == command {
                 return Some(named.outcome.clone());
             }
@@ -219,11 +223,16 @@ impl Model {
         }
         let decoded = decode_command(encoded).expect("it was checked before it was proposed");
         let outcome = self.execute(&decoded)?;
+        let is_read = matches!(&decoded, Command::Txn(txn) | Command::EtcdTxn(txn) if txn.only_reads() && *txn != Txn::default());
+        if self.version >= ClusterVersion::V5 && (is_read || outcome == Err(ErrorCode::Overloaded)) {
+            return Some(outcome);
+        }
         let named = Named {
-            name: name.to_vec(),
+            name: own,
             outcome: outcome.clone(),
             command: command.to_vec(),
-            until_us: self.log_time_us + REMEMBERED_US,
+            until_us: self.log_time_us
+                + seconds.map_or(REMEMBERED_US, |seconds| u64::from(seconds) * 1_000_000),
         };
         let index = self.index();
         self.names.set(index, &index, Some(named));

@@ -16,6 +16,22 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a proposed write that times out is reported as never applied (I18)",
     ),
     (
+        "answers_outlast_a_full_disk",
+        "stored answers do not give way, so requests without a put fill the reserve (R130)",
+    ),
+    (
+        "scan_loads_every_value",
+        "a transaction reads all values of its ranges, also for counts and revisions (R131)",
+    ),
+    (
+        "all_values_of_a_transaction_preloaded",
+        "a transaction holds the values of all its keys in memory at once (R131)",
+    ),
+    (
+        "permissions_joined_for_each_entry",
+        "each use of a lease sorts and joins all permissions of its user (R131)",
+    ),
+    (
         "read_served_before_applied",
         "a confirmed read does not wait until its index is applied (R69)",
     ),

@@ -25,6 +25,7 @@ pub(super) mod kind {
     pub(in super::super) const VERSION_RAISED: u64 = 15;
     /// A client has compacted history.
     pub(in super::super) const LEASE_CALLER: u64 = 16;
+    pub(in super::super) const RESULTS_DROPPED: u64 = 17;
     pub(in super::super) const COMPACTED: u64 = 30;
     /// A row of the users, roles and tokens was changed.
     pub(in super::super) const AUTH_ROW: u64 = 40;

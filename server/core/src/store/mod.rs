@@ -93,6 +93,8 @@ mod tables;
 mod tests;
 mod values;
 
+#[doc(hidden)]
+pub use apply::expiry::{DeadlinesFound, DeadlinesWanted};
 pub use apply::lookup::{BaseRecords, Looked, Missing, ReceiptsFound, ScanFound, ScanWanted};
 pub use apply::machine::{Applied, Store};
 #[doc(hidden)]

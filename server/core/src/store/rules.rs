@@ -76,6 +76,12 @@ pub(super) struct Rules {
     /// True if a lease is charged to the client that has granted it, whatever its id is, and the stored results of
     /// sessions have a quota (`tables/shares.rs`).
     pub(super) charges_callers: bool,
+    /// True if a client that may do everything has no quota of leases, whatever their ids are.
+    pub(super) exempts_chosen_ids: bool,
+    /// True if an idempotency key stores neither the answer of a read nor a temporary refusal.
+    pub(super) repeats_reads_and_refusals: bool,
+    /// Base of the limit for the bytes that a transaction examines (`apply/txn/work.rs`).
+    pub(super) max_examined_bytes: u64,
 }
 
 impl Rules {
@@ -112,6 +118,9 @@ impl Rules {
         max_receipt_bytes: 4 << 30,
         receipts_per_batch: 1000,
         charges_callers: false,
+        exempts_chosen_ids: false,
+        repeats_reads_and_refusals: false,
+        max_examined_bytes: u64::MAX,
     };
 
     pub(super) const V2: Rules = Rules {
@@ -149,6 +158,14 @@ impl Rules {
         ..Rules::V3
     };
 
+    pub(super) const V5: Rules = Rules {
+        version: ClusterVersion::V5,
+        exempts_chosen_ids: true,
+        repeats_reads_and_refusals: true,
+        max_examined_bytes: 512 << 20,
+        ..Rules::V4
+    };
+
     /// Checks the number and the total length of the keys that the ranges of a transaction delete.
     ///
     /// # Errors
@@ -172,6 +189,7 @@ impl Rules {
             ClusterVersion::V2 => &Rules::V2,
             ClusterVersion::V3 => &Rules::V3,
             ClusterVersion::V4 => &Rules::V4,
+            ClusterVersion::V5 => &Rules::V5,
             _ => {
                 unreachable!("data of the unknown cluster version {version} is refused before it is applied")
             }

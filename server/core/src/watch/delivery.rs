@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_protocol::{ErrorCode, Failure, Previous, Revision, WhenSlow};
+use raftkv_protocol::{ErrorCode, Failure, Previous, Revision, WatchEvent, WhenSlow};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{buggify, mark, planted};
 
@@ -26,6 +26,9 @@ pub(super) struct Round {
 
 /// Matching events of each group, by their index.
 type Matches = BTreeMap<GroupNumber, Vec<u32>>;
+
+/// The limit of messages is this many times as high for a watch without credit. Its protocol has no limit of its own.
+const UNMETERED_FACTOR: u64 = 4;
 
 /// Number of events from which a block is filtered before it is decoded for the hub.
 const LARGE_BLOCK_EVENTS: u64 = 10_000;
@@ -114,7 +117,7 @@ impl Hub {
         records: &impl Records,
         out: &mut Output,
     ) -> Result<(), StoreError> {
-        let looked = Looked::new(events, records);
+        let looked = Looked::new(events, records, self.settings.max_message_bytes);
         let (mut matches, mut count) = (Matches::new(), 0);
         for (place, event) in events.iter().enumerate() {
             let last = place.checked_sub(1).map(|before| events[before].revision);
@@ -165,6 +168,11 @@ impl Hub {
                 let bounds = Bounds {
                     through: round.through,
                     part_bytes: self.part_bytes(),
+                    most_bytes: members
+                        .iter()
+                        .map(|id| self.message_limit(*id))
+                        .max()
+                        .unwrap_or(0),
                 };
                 let parts = looked.parts((filter, previous), places, conflation, bounds);
                 self.offer(round, (members, first), parts, out)?;
@@ -243,8 +251,8 @@ impl Hub {
             let is_large = made.size_bytes > self.settings.max_message_bytes;
             let mut able = Vec::with_capacity(members.len());
             for id in members {
-                if is_large && self.watches.get(id.0).is_some_and(|watch| watch.is_metered) {
-                    self.end(id, Some(too_large(&made, self.settings.max_message_bytes)), out);
+                if is_large && made.size_bytes > self.message_limit(id) {
+                    self.end(id, Some(too_large(&made, self.message_limit(id))), out);
                 } else if self.charge(round.now, id, &made) {
                     able.push(id);
                 } else {
@@ -263,6 +271,16 @@ impl Hub {
             members = able;
         }
         Ok(())
+    }
+
+    /// Size of the largest message for a watch, in bytes (R133).
+    fn message_limit(&self, id: WatchId) -> u64 {
+        planted!("watch_part_without_a_limit" => return u64::MAX);
+        let limit = self.settings.max_message_bytes;
+        match self.watches.get(id.0).is_none_or(|watch| watch.is_metered) {
+            true => limit,
+            false => limit.saturating_mul(UNMETERED_FACTOR),
+        }
     }
 
     /// Deducts a part from the credit of the watch and from the free space of its connection's queue. Returns
@@ -302,9 +320,9 @@ impl Hub {
 
 fn too_large(made: &Made, limit: u64) -> Failure {
     let message = format!(
-        "revision {} changed more of the watched keys than one message may hold ({} bytes, the limit is \
-         {limit}): watch fewer keys, do not request previous values, or continue after that revision",
-        made.first, made.size_bytes
+        "revision {} changed more of the watched keys than one message may hold (the limit is {limit} bytes): \
+         watch fewer keys, do not request previous values, or continue after that revision",
+        made.part.events.last().map_or(made.first, WatchEvent::revision)
     );
     Failure::new(ErrorCode::TooLarge, message)
 }

@@ -105,6 +105,10 @@ impl Hub {
                 events.truncate(loading.next);
                 break;
             }
+            // The delivery reads the rest of a revision, for the watches that can take it.
+            if loading.loaded_bytes > self.settings.max_message_bytes {
+                break;
+            }
             if is_spent {
                 return Ok(false);
             }

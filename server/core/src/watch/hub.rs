@@ -235,7 +235,7 @@ impl Hub {
         }
     }
 
-    /// Exempts a watch from credit and from the size limit of messages. The queue of its connection still
+    /// Exempts a watch from credit, and allows it messages of four times the size limit. The queue of its connection still
     /// limits its memory.
     pub fn limit_by_queue_only(&mut self, id: WatchId) {
         if let Some(watch) = self.watches.get_mut(id.0) {

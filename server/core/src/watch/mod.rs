@@ -25,7 +25,8 @@
 //! # Invariants
 //! - Each watch receives parts with rising `through`, which contain every matching event after its start
 //!   exactly once, in order; with conflation, at least the last event of each key.
-//! - All events of one revision are in one part, so no client ever resumes within one.
+//! - All events of one revision are in one part, so no client ever resumes within one. A revision that is too
+//!   large for a message ends the watch, and is read only up to that size.
 //! - The memory of a watch does not grow with its lag: it has a position, credit, and an entry in an index. A
 //!   snapshot is released if its watch reads no page for [`HubSettings::held_state_idle`].
 //! - `through` is never ahead of the events sent: only live watches receive the head as progress. A watch that waits

@@ -1,6 +1,6 @@
 //! Creates the parts of a group from events: filtered, conflated if requested, and limited in size.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeSet;
 
 use raftkv_protocol::{EventFilter, KeyValue, PartKind, Previous, Record, Revision, WatchEvent, WatchPart};
@@ -59,11 +59,14 @@ impl Made {
     }
 }
 
-/// Events in order, with the records read for them: each at most once, however many watches need it.
+/// Events in order, with the records read for them: each at most once, however many watches need it, as long as
+/// they fit into one message.
 pub(super) struct Looked<'a, R> {
     pub(super) events: &'a [Event],
     records: &'a R,
     known: Vec<Known>,
+    /// Size of the previous values that can still be kept, in bytes.
+    room_bytes: Cell<u64>,
 }
 
 #[derive(Default)]
@@ -73,11 +76,12 @@ struct Known {
 }
 
 impl<'a, R: Records> Looked<'a, R> {
-    pub(super) fn new(events: &'a [Event], records: &'a R) -> Looked<'a, R> {
+    pub(super) fn new(events: &'a [Event], records: &'a R, message_bytes: u64) -> Looked<'a, R> {
         Looked {
             events,
             records,
             known: events.iter().map(|_| Known::default()).collect(),
+            room_bytes: Cell::new(message_bytes),
         }
     }
 
@@ -89,7 +93,12 @@ impl<'a, R: Records> Looked<'a, R> {
                 Some(previous) => previous.clone(),
                 None => {
                     let found = self.records.before(&event.key, event.revision)?;
-                    known.previous.get_or_init(|| found).clone()
+                    let bytes = found.as_ref().map_or(0, |record| record.value.len() as u64);
+                    if let Some(left) = self.room_bytes.get().checked_sub(bytes) {
+                        self.room_bytes.set(left);
+                        known.previous.get_or_init(|| found.clone());
+                    }
+                    found
                 }
             },
         };
@@ -136,7 +145,8 @@ impl<'a, R: Records> Looked<'a, R> {
     }
 
     /// Creates the parts of the events at `indices`, each when it is needed. The last part is complete up to
-    /// `through`. Returns none if the filter removes all events.
+    /// `through`. Returns none if the filter removes all events. A part that exceeds `most_bytes` is incomplete, and
+    /// must end its watches.
     pub(super) fn parts(
         &self,
         (filter, previous): (EventFilter, Previous),
@@ -171,6 +181,9 @@ impl<'a, R: Records> Looked<'a, R> {
                         return Ok(made);
                     }
                     made.push(event);
+                    if made.size_bytes > bounds.most_bytes {
+                        return Ok(made);
+                    }
                 }
                 made.part.through = bounds.through;
                 Ok(made)
@@ -198,6 +211,8 @@ pub(super) struct Bounds {
     pub(super) through: Revision,
     /// Size in bytes at which a part ends, with the next revision.
     pub(super) part_bytes: u64,
+    /// Size of the largest message that one of the watches takes, in bytes.
+    pub(super) most_bytes: u64,
 }
 
 pub(super) fn passes(filter: EventFilter, slot: &Slot) -> bool {

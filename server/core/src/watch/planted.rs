@@ -26,6 +26,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "watch_progress_ahead_of_events",
         "progress contains a revision that is not applied yet",
     ),
+    (
+        "watch_part_without_a_limit",
+        "a revision becomes one part, however large it is with its previous records (R133)",
+    ),
 ];
 
 impl<D: Disk, B: Base> Reader<D, B> {

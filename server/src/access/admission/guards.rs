@@ -28,7 +28,7 @@ impl Grants {
     pub(super) fn attach_guard(&self, command: &mut CheckedCommand, limits: &Limits) -> Result<(), Failure> {
         match &self.basis {
             Basis::Users(guard) => command.set_guard(guard),
-            Basis::File(_) if self.is_administrator() => {}
+            Basis::File(_) if self.is_administrator() => command.exempt_from_quota(),
             Basis::File(_) => {
                 // The guard of a grant names the client that the lease is charged to.
                 let plain = decoded(command.encoded())?;

@@ -124,11 +124,17 @@ impl Admitted {
 
     fn with_check(
         grants: Option<&Arc<Grants>>,
-        request: Request,
+        mut request: Request,
         limits: &Limits,
     ) -> Result<Admitted, Failure> {
         let grants = match grants {
-            None => return refuse_drawn_id(&request).and_then(|()| Admitted::unchecked(request)),
+            None => {
+                refuse_drawn_id(&request)?;
+                if let Request::Write(command) = &mut request {
+                    command.exempt_from_quota();
+                }
+                return Admitted::unchecked(request);
+            }
             Some(grants) if grants.is_administrator() => return Ok(grants.admit(request, limits)?.into()),
             Some(grants) => grants,
         };

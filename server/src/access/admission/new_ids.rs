@@ -14,12 +14,17 @@ pub(super) fn draw(command: &mut CheckedCommand, owner: Option<Owner>) -> Result
     Ok(())
 }
 
-/// Refuses a drawn id that a client has made. The command after it would escape the check of permissions.
+/// Refuses a drawn id that a client has made, because the command after it would escape the check of permissions.
+/// Likewise for the owner of an idempotency key.
 pub(super) fn refuse_drawn_id(request: &Request) -> Result<(), Failure> {
     match request {
         Request::Write(command) if command.has_drawn_id() => Err(Failure::new(
             ErrorCode::BadRequest,
             "only a node can put a drawn id before a command",
+        )),
+        Request::Write(command) if command.key_terms().owner.is_some() => Err(Failure::new(
+            ErrorCode::BadRequest,
+            "only a node can name the owner of an idempotency key",
         )),
         _ => Ok(()),
     }
@@ -27,12 +32,13 @@ pub(super) fn refuse_drawn_id(request: &Request) -> Result<(), Failure> {
 
 impl Admitted {
     /// Admits a request that needs no check: its client may do everything, or another node has checked it. An older
-    /// node forwards commands without an id.
+    /// node forwards commands without an id, and a lagging one drops the owner of an idempotency key.
     pub(crate) fn unchecked(mut request: Request) -> Result<Admitted, Failure> {
-        if let Request::Write(command) = &mut request
-            && command.lacks_id()
-        {
-            draw(command, None)?;
+        if let Request::Write(command) = &mut request {
+            if command.lacks_id() {
+                draw(command, None)?;
+            }
+            command.give_key_to_author();
         }
         Ok(request.into())
     }

@@ -267,7 +267,7 @@ fn what_is_sent_again_under_its_key_is_the_same() {
             let refused = Admitted::new(grants.as_ref(), Request::Write(command.clone()), &limits);
             assert_eq!(refused.unwrap_err().code, ErrorCode::BadRequest);
         }
-        command.fit_drawn_id(raftkv_protocol::ClusterVersion::V3);
+        command.fit_to(raftkv_protocol::ClusterVersion::V3);
         Request::Write(command)
     };
     assert_eq!(once(b"a"), once(b"a"));

@@ -125,6 +125,7 @@ fn of_users(change: &AuthCommand) -> Action {
         AuthCommand::RemoveLimit(scope) => Action::of_limit("remove limit", scope),
         AuthCommand::ExpectArchive(true) => Action::new("expect archive"),
         AuthCommand::ExpectArchive(false) => Action::new("forget archive"),
+        AuthCommand::Forget(_) => Action::new("drop idempotency keys"),
         _ => Action::new("change users"),
     }
 }

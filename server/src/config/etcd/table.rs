@@ -58,7 +58,7 @@ pub(super) const ROWS: &[(&str, Rule)] = &[
     ("max-txn-ops", Limit("max-txn-ops", raftkv_etcd::MAX_LIST_ELEMENTS)),
     ("watch-progress-notify-interval experimental-watch-progress-notify-interval", Translated("Sets `--watch-progress-notify-interval`; default 10m")),
     ("grpc-keepalive-interval grpc-keepalive-timeout", Translated("Sets the flag of the same name, up to 24h; default 2h and 20s")),
-    ("auto-compaction-mode auto-compaction-retention", Translated("Sets `--history-seconds` or `--history-events`")),
+    ("auto-compaction-mode auto-compaction-retention", Translated("Sets `--history-seconds` or `--history-revisions`")),
     ("quota-backend-bytes", Translated("Sets `--history-mib` to four times the quota. Only `--disk-reserve-mib` limits the data")),
     ("metrics", Translated("`extensive` adds the histogram `grpc_server_handling_seconds`")),
     ("log-level log-format", Translated("Sets the flag of the same name; default `info` and `json`")),

@@ -183,7 +183,7 @@ fn history_follows_the_retention_and_the_quota() {
         ),
         (
             "--auto-compaction-mode revision --auto-compaction-retention 1000",
-            "history-events=10000000",
+            "history-revisions=1000",
         ),
         (
             "RAFTKV_HISTORY_MIB=5 RAFTKV_HISTORY_SECONDS=5 --auto-compaction-retention 1",

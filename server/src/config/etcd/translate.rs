@@ -26,10 +26,6 @@ const HISTORY_PER_QUOTA: u64 = 4;
 const UNLIMITED_SECONDS: u64 = 100 * 365 * 86_400;
 const UNLIMITED_EVENTS: u64 = 1 << 60;
 
-/// A retention in revisions is a minimum, but `--history-events` is a maximum. These leave a wide margin.
-const EVENTS_PER_REVISION: u64 = 128;
-const LEAST_EVENTS: u64 = 10_000_000;
-
 const ELECTION_TIMEOUTS_MS: RangeInclusive<u64> = 300..=60_000;
 
 /// The costs that bcrypt defines, and the highest of them that the table of users stores.
@@ -308,13 +304,9 @@ impl Translator {
                     );
                 }
             }
-            "revision" => match self.revisions(&retention)?.saturating_mul(EVENTS_PER_REVISION) {
+            "revision" => match self.revisions(&retention)? {
                 0 => {}
-                events => self.set(
-                    "history-events",
-                    events.clamp(LEAST_EVENTS, UNLIMITED_EVENTS),
-                    &retention,
-                ),
+                revisions => self.set("history-revisions", revisions, &retention),
             },
             _ => return Err(mode.invalid("expected periodic or revision")),
         }

@@ -343,7 +343,7 @@ impl Watches {
     }
 
     /// Translates a response of the node. Returns its header if history lacks the next events of the watch.
-    /// The node's limit refuses or ends only this watch. Other failures end the stream, so that the client continues
+    /// The limits of the node refuse or end only this watch. Other failures end the stream, so that the client continues
     /// at another node.
     fn receive(&mut self, received: Received) -> Result<Option<Header>> {
         let Received {
@@ -357,13 +357,21 @@ impl Watches {
         let part = match outcome {
             Ok(shared) => Some(shared),
             Err(failure) if failure.code == ErrorCode::Compacted => None,
-            Err(failure) if Reason::of(&failure) == Some(Reason::WatchLimit) => {
+            Err(failure)
+                if failure.code == ErrorCode::TooLarge
+                    || Reason::of(&failure) == Some(Reason::WatchLimit) =>
+            {
                 let is_first = self.beginning.pop_front_if(|first| *first == request).is_some();
                 let created = is_first && !watch.is_announced;
                 let end = WatchResponse {
                     created,
                     canceled: true,
                     cancel_reason: format!("raftkv: {}", failure.message),
+                    // Clients then list the keys again. Otherwise they would resume, and meet the same revision.
+                    compact_revision: match failure.code {
+                        ErrorCode::TooLarge => header.revision.0.cast_signed() + 1,
+                        _ => 0,
+                    },
                     ..response(&header, if created { NO_WATCH } else { watch.id })
                 };
                 self.remove(request);

@@ -13,6 +13,10 @@ static IDEMPOTENCY_KEY: RequestHeader = RequestHeader {
     name: idempotency::IDEMPOTENCY_KEY,
     about: "A unique name for this write, 1 to 255 bytes. For 24 hours, a repeated request with the same name is not applied again and gets the first answer. The cluster keeps 10 million names.",
 };
+static IDEMPOTENCY_TTL: RequestHeader = RequestHeader {
+    name: idempotency::IDEMPOTENCY_TTL,
+    about: "Seconds for which the Idempotency-Key is kept, 1 to 86400. Default: 86400.",
+};
 static IF_MATCH: RequestHeader = RequestHeader {
     name: "if-match",
     about: "Condition: the key has this ETag. *: it exists.",
@@ -59,7 +63,7 @@ pub(super) static CALLS: &[Call] = &[
         ..call(("keys", "get_key"), Method::Get, "/get", "Reads a key.")
     },
     Call {
-        headers: &[&IDEMPOTENCY_KEY],
+        headers: &[&IDEMPOTENCY_KEY, &IDEMPOTENCY_TTL],
         takes: Content::Json(doc::Set::schema),
         answers: Content::Json(doc::Written::schema),
         handler: || post(handlers::set_key),
@@ -67,7 +71,7 @@ pub(super) static CALLS: &[Call] = &[
     },
     Call {
         parameters: &handlers::DELETE,
-        headers: &[&IDEMPOTENCY_KEY],
+        headers: &[&IDEMPOTENCY_KEY, &IDEMPOTENCY_TTL],
         answers: Content::Json(doc::Deleted::schema),
         handler: || delete(handlers::delete_key),
         ..call(
@@ -111,7 +115,7 @@ pub(super) static CALLS: &[Call] = &[
     },
     Call {
         parameters: &list::DELETE,
-        headers: &[&IDEMPOTENCY_KEY],
+        headers: &[&IDEMPOTENCY_KEY, &IDEMPOTENCY_TTL],
         answers: Content::Json(doc::DeletedRange::schema),
         handler: || delete(list::delete),
         ..call(
@@ -146,7 +150,7 @@ pub(super) static CALLS: &[Call] = &[
     },
     Call {
         parameters: &kv::PUT,
-        headers: &[&IF_MATCH, &IF_NONE_MATCH, &IDEMPOTENCY_KEY],
+        headers: &[&IF_MATCH, &IF_NONE_MATCH, &IDEMPOTENCY_KEY, &IDEMPOTENCY_TTL],
         takes: Content::Octets,
         answers: Content::Json(doc::Written::schema),
         handler: || put(kv::put),
@@ -159,7 +163,7 @@ pub(super) static CALLS: &[Call] = &[
     },
     Call {
         parameters: &kv::DELETE,
-        headers: &[&IF_MATCH, &IDEMPOTENCY_KEY],
+        headers: &[&IF_MATCH, &IDEMPOTENCY_KEY, &IDEMPOTENCY_TTL],
         answers: Content::Json(doc::Deleted::schema),
         handler: || delete(kv::delete),
         ..call(
@@ -170,7 +174,7 @@ pub(super) static CALLS: &[Call] = &[
         )
     },
     Call {
-        headers: &[&IDEMPOTENCY_KEY],
+        headers: &[&IDEMPOTENCY_KEY, &IDEMPOTENCY_TTL],
         takes: Content::Json(doc::Txn::schema),
         answers: Content::Json(doc::TxnResult::schema),
         handler: || post(txn::txn),
@@ -182,7 +186,7 @@ pub(super) static CALLS: &[Call] = &[
         )
     },
     Call {
-        headers: &[&IDEMPOTENCY_KEY],
+        headers: &[&IDEMPOTENCY_KEY, &IDEMPOTENCY_TTL],
         takes: Content::Json(doc::Increment::schema),
         answers: Content::Json(doc::Incremented::schema),
         handler: || post(txn::increment),
@@ -238,7 +242,7 @@ pub(super) static CALLS: &[Call] = &[
         )
     },
     Call {
-        headers: &[&IDEMPOTENCY_KEY],
+        headers: &[&IDEMPOTENCY_KEY, &IDEMPOTENCY_TTL],
         takes: Content::Json(doc::Grant::schema),
         answers: Content::Json(doc::LeaseTtl::schema),
         handler: || post(leases::grant),

@@ -1,7 +1,8 @@
 //! The plans of the undos that need several calls. Each is a file without a name in the data directory.
 //!
 //! A plan is a copy of history, so any request for the same keys and revisions can use it: the next page, a
-//! repeated one, or one whose cursor comes from another node.
+//! repeated one, or one whose cursor comes from another node. When all places are taken, the client with the most
+//! plans loses its oldest one. That undo continues from history.
 
 use std::fs::File;
 use std::io;
@@ -13,13 +14,15 @@ use bytes::Bytes;
 use raftkv_protocol::{
     DiffPage, ErrorCode, Failure, HistoryCursor, HistoryEpoch, KeySpan, Revision, UndoPlan,
 };
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
+use crate::client::ClientKey;
 use crate::runtime::Scratch;
+use crate::shares::Shares;
 
 /// Maximum number of plans of a node.
-const MAX_PLANS: usize = 8;
+const MAX_PLANS: u64 = 8;
 
 /// Time after which an unused plan is deleted.
 const MAX_IDLE: Duration = Duration::from_secs(600);
@@ -28,7 +31,7 @@ const MAX_IDLE: Duration = Duration::from_secs(600);
 #[derive(Debug)]
 pub(crate) struct UndoPlans {
     pub(crate) scratch: Scratch,
-    places: Arc<Semaphore>,
+    taken: Arc<Mutex<Shares<ClientKey>>>,
     complete: Mutex<Vec<Arc<Plan>>>,
 }
 
@@ -50,7 +53,20 @@ pub(super) struct Plan {
     pages: Mutex<UndoPlan<File>>,
     created: Instant,
     used: Arc<Notify>,
-    _place: OwnedSemaphorePermit,
+    place: Place,
+}
+
+/// The right to one plan, until it is dropped.
+#[derive(Debug)]
+struct Place {
+    owner: ClientKey,
+    taken: Arc<Mutex<Shares<ClientKey>>>,
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        lock(&self.taken).remove(&self.owner, 1);
+    }
 }
 
 impl UndoPlans {
@@ -61,17 +77,37 @@ impl UndoPlans {
                 directory,
                 reserve_bytes,
             },
-            places: Arc::new(Semaphore::new(MAX_PLANS)),
+            taken: Arc::default(),
             complete: Mutex::default(),
         })
     }
 
+    /// Takes a free place, or that of a complete plan of a client with more places. A deleted plan counts until its
+    /// file is closed.
+    fn place(&self, owner: ClientKey) -> Option<Place> {
+        let mut complete = lock(&self.complete);
+        let mut taken = lock(&self.taken);
+        if taken.total() >= MAX_PLANS {
+            let loser = taken.gives_way_to(&owner, 1)?;
+            let oldest = complete.iter().position(|plan| plan.place.owner == *loser)?;
+            close(complete.remove(oldest));
+        }
+        taken.add(&owner, 1);
+        let taken = Arc::clone(&self.taken);
+        Some(Place { owner, taken })
+    }
+
     /// Starts an empty plan.
-    pub(super) async fn start(&self, subject: Subject, epoch: HistoryEpoch) -> Result<Plan, Failure> {
-        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
+    pub(super) async fn start(
+        &self,
+        owner: ClientKey,
+        subject: Subject,
+        epoch: HistoryEpoch,
+    ) -> Result<Plan, Failure> {
+        let place = self.place(owner).ok_or_else(|| {
             let message = format!(
-                "this node holds {MAX_PLANS} unfinished undos; nothing was changed. Finish one, wait {} \
-                 minutes, or use kvctl undo",
+                "this node holds {MAX_PLANS} unfinished undos, and this client has its share of them; nothing was \
+                 changed. Finish one, wait {} minutes, or use kvctl undo",
                 MAX_IDLE.as_secs() / 60
             );
             Failure::new(ErrorCode::Overloaded, message)
@@ -85,7 +121,7 @@ impl UndoPlans {
             pages: Mutex::new(pages),
             created: Instant::now(),
             used: Arc::default(),
-            _place: place,
+            place,
         })
     }
 
@@ -142,10 +178,9 @@ impl UndoPlans {
     }
 
     fn delete(&self, is_unused: impl Fn(&Plan) -> bool) {
-        for plan in lock(&self.complete).extract_if(.., |plan| is_unused(plan)) {
-            // Closing a large file can take long.
-            tokio::task::spawn_blocking(move || drop(plan));
-        }
+        lock(&self.complete)
+            .extract_if(.., |plan| is_unused(plan))
+            .for_each(close);
     }
 }
 
@@ -165,6 +200,11 @@ impl Plan {
     fn age_ms(&self) -> u64 {
         self.created.elapsed().as_millis().try_into().unwrap_or(u64::MAX)
     }
+}
+
+/// Drops a plan on another thread, because closing a large file can take long.
+fn close(plan: Arc<Plan>) {
+    tokio::task::spawn_blocking(move || drop(plan));
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

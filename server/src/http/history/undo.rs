@@ -111,7 +111,11 @@ impl Api {
             return Ok(page);
         }
         let first = request.cursor()?;
-        let mut plan = self.undo_plans.start(subject(span, &page), header.epoch).await?;
+        let owner = self.node_handle.client().share();
+        let mut plan = self
+            .undo_plans
+            .start(owner, subject(span, &page), header.epoch)
+            .await?;
         loop {
             self.check_writes(&page)?;
             let next = page.cursor.clone();

@@ -6,6 +6,7 @@ use raftkv_protocol::{ErrorCode, Failure, Grouping, TOP_SAMPLE, Top};
 
 use super::super::{Inbox, MemoryBudget};
 use super::NodeLoop;
+use crate::client::Client;
 use crate::load::Sampling;
 use crate::queues::{Clock, TopQuestion};
 use crate::transport::{NodeContext, top_of_others};
@@ -19,6 +20,8 @@ struct Sources {
     inbox: Rc<Inbox>,
     context: Rc<NodeContext>,
     memory: MemoryBudget,
+    /// The client of an entry that has been running for longer than a sample. Its call may have timed out.
+    running: Option<Client>,
 }
 
 impl NodeLoop {
@@ -33,7 +36,12 @@ impl NodeLoop {
             return drop(answer.send(Err(Failure::new(ErrorCode::NotServing, USERS_UNKNOWN))));
         }
         let header = self.header(now);
+        let running = self
+            .node
+            .running_entry()
+            .filter(|(_, since)| now.since(*since) >= TOP_SAMPLE);
         let sources = Sources {
+            running: running.map(|(name, _)| Client::new(name.map(Into::into), None)),
             clock: self.clock,
             inbox: self.inbox.clone(),
             context: self.context.clone(),
@@ -64,6 +72,9 @@ impl Sources {
     }
 
     async fn own(&self, sampling: Sampling<'_>) -> Top {
+        if let Some(client) = &self.running {
+            sampling.add_running_entry(client);
+        }
         tokio::time::sleep(TOP_SAMPLE).await;
         let pending = self.inbox.pending();
         let calls = pending.all().map(|waiting| (&waiting.call, waiting.since));

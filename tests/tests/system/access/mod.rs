@@ -3,6 +3,7 @@
 mod audit;
 mod backup_role;
 mod connections;
+mod idempotency_keys;
 mod lockout;
 mod node_rights;
 mod own_password;

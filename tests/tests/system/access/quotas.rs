@@ -12,7 +12,7 @@ use super::{assert_denied, start};
 use crate::start_nodes;
 
 /// A node, with the tokens of the users `guest` and `billing`. They may write below `app/`.
-fn with_users() -> (Cluster, [String; 2]) {
+pub(super) fn with_users() -> (Cluster, [String; 2]) {
     let mut cluster = start_nodes(1);
     cluster.enable_users();
     ok(as_root(&cluster, "role add app"));
@@ -96,7 +96,10 @@ fn an_administrator_sees_and_frees_what_a_user_holds() {
     let hash = listed[0].split(' ').next().expect("a name");
     assert!(hash.starts_with("hash:"), "{listed:?}");
     let released = ok(as_root(&cluster, &format!("quota release {hash}")));
-    assert_eq!(released, "1001 leases revoked, 1 key deleted, 1 session closed\n");
+    assert_eq!(
+        released,
+        "1001 leases revoked, 1 key deleted, 1 session closed, 1 idempotency key dropped\n"
+    );
     assert_eq!(list(), ["billing 1 0 0"]);
     ok(as_user(&billing, &format!("lease renew {}", LeaseId(kept))));
     assert!(ok(as_root(&cluster, "quota release billing")).starts_with("1 lease revoked"));

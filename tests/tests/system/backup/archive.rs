@@ -3,6 +3,7 @@
 mod buckets;
 mod encrypted;
 mod later_users;
+mod leases;
 mod logged;
 mod mistakes;
 mod mock;

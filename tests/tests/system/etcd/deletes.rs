@@ -201,3 +201,67 @@ fn a_large_lease_lists_all_its_keys_and_ends_at_one_revision() {
         revoked.unwrap().header
     });
 }
+
+/// `WATCHED_MIB=1700` makes the delete ten times as large.
+#[test]
+fn a_watch_whose_revision_is_too_large_is_cancelled_with_the_reason_and_its_stream_continues() {
+    let (cluster, keys) = (start_nodes_with(1, &[]), setting("WATCHED_MIB").unwrap_or(170));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime").block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        etcd.fill(keys, 1 << 20).await;
+        let mut stream = etcd
+            .watch(message!(WatchCreateRequest {
+                key: "k",
+                range_end: "l",
+                prev_kv: true,
+                fragment: true
+            }))
+            .await;
+        let deleted = etcd.call::<Done>(
+            "KV/DeleteRange",
+            message!(DeleteRangeRequest {
+                key: "k",
+                range_end: "l"
+            }),
+        );
+        let revision = deleted
+            .await
+            .expect("a delete")
+            .header
+            .expect("a header")
+            .revision;
+        let end = next(&mut stream).await;
+        assert_eq!(
+            (end.canceled, end.events.len(), end.compact_revision),
+            (true, 0, revision + 1)
+        );
+        assert!(
+            end.cancel_reason
+                .contains(&format!("revision {revision} changed more")),
+            "{}",
+            end.cancel_reason
+        );
+        let create = message!(WatchCreateRequest {
+            key: "k",
+            start_revision: end.compact_revision
+        });
+        stream
+            .send(&message!(WatchRequest {
+                create_request: create
+            }))
+            .expect("sent");
+        assert!(next(&mut stream).await.created);
+    });
+    let status = std::fs::read_to_string(format!(
+        "/proc/{}/status",
+        cluster.node(0).process_id().expect("it runs")
+    ));
+    println!(
+        "{:?}",
+        status
+            .expect("Linux")
+            .lines()
+            .find(|line| line.starts_with("VmHWM"))
+    );
+}

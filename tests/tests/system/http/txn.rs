@@ -311,3 +311,17 @@ fn a_prefix_of_any_size_is_deleted_at_once() {
         assert!(error.contains(expected), "{path}: {error}");
     }
 }
+
+#[test]
+fn a_transaction_can_have_the_documented_number_of_puts() {
+    let cluster = crate::start_nodes(1);
+    let puts = (0..50_000).map(|number| json!({"put": {"key": number.to_string(), "value": ""}}));
+    let body = json!({ "then": Vec::from_iter(puts) }).to_string();
+    let reply = raftkv_harness::post(&cluster.url(0, "/v1/txn"), &body);
+    assert_eq!(
+        (reply.status, reply.revision()),
+        (200, Some(2)),
+        "{}",
+        reply.body["error"]
+    );
+}

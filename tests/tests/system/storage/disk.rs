@@ -2,6 +2,7 @@
 
 mod deletes;
 mod followers;
+mod giving_way;
 mod snapshots;
 
 use std::collections::BTreeMap;

@@ -21,13 +21,13 @@ fn a_new_cluster_shows_the_highest_version_also_after_a_crash() {
     let kvctl = cluster.kvctl();
     assert_eq!(
         ok(kvctl.run(&["cluster-version"])),
-        "cluster version 4 of 4\nn1  can apply up to 4\nn2  can apply up to 4\nn3  can apply up to 4\n"
+        "cluster version 5 of 5\nn1  can apply up to 5\nn2  can apply up to 5\nn3  can apply up to 5\n"
     );
     let status = kvctl.run(&["status"]);
-    assert!(status.stderr.contains("cluster version 4 of 4"), "{status:?}");
+    assert!(status.stderr.contains("cluster version 5 of 5"), "{status:?}");
     assert_eq!(
         ok(kvctl.run(&["cluster-version", "raise"])),
-        "cluster version 4\n"
+        "cluster version 5\n"
     );
 }
 
@@ -39,7 +39,7 @@ fn a_member_is_asked_at_the_endpoint_if_its_listed_address_is_unreachable() {
     let kvctl = cluster.kvctl();
     assert_eq!(
         ok(kvctl.run(&["cluster-version"])),
-        "cluster version 4 of 4\nn1  can apply up to 4\n"
+        "cluster version 5 of 5\nn1  can apply up to 5\n"
     );
     let scrub = ok(kvctl.run(&["scrub", "status"]));
     assert!(

@@ -2,7 +2,7 @@
 
 use raftkv_protocol::PeerMessage;
 use raftkv_raft::simulation::mark;
-use raftkv_raft::{EntryId, Envelope, Ready, Time, Transition};
+use raftkv_raft::{EntryId, Envelope, Ready, RoleName, Time, Transition};
 
 use super::Formed;
 use crate::replica::shared::outbox::Outbox;
@@ -95,6 +95,16 @@ impl Formed {
         if self.core.raft.leader().is_some() {
             self.forwards.hurry(&self.core, now);
         }
+    }
+
+    /// See [`Replica::running_entry`](crate::internal::Replica::running_entry).
+    pub(in crate::replica) fn running_entry(&self) -> Option<(Option<&str>, Time)> {
+        let entry = self
+            .unapplied
+            .front()
+            .filter(|_| self.core.raft.role() == RoleName::Leader)?;
+        let since = self.delays.running_since(entry.id.index)?;
+        Some((self.core.store.author_of(entry), since))
     }
 
     /// Applies committed entries in order and answers the clients that wait for them. Stops at an entry that

@@ -9,6 +9,7 @@ use raftkv_raft::Time;
 
 use super::Formed;
 use crate::replica::peers::{MAX_PENDING, Requested};
+use crate::replica::reading::archiving;
 use crate::replica::reading::consistency::ReadConsistency;
 use crate::replica::reading::lookups::several;
 use crate::replica::reading::ranges::AskedPage;
@@ -83,8 +84,19 @@ impl Formed {
                 let read = self.watches.take_request(&self.core, ticket, watch, out);
                 read.into_iter().for_each(|read| self.reads.push(read));
             }
-            Request::Backup(BackupRequest::Archive(ArchiveRequest::Changes(changes))) => {
+            Request::Backup(BackupRequest::Archive(
+                ref asked @ (ArchiveRequest::Changes(request) | ArchiveRequest::OwnedChanges(request)),
+            )) => {
+                let with_callers = matches!(asked, ArchiveRequest::OwnedChanges(_));
+                let changes = archiving::AskedChanges {
+                    request,
+                    with_callers,
+                };
                 self.take_page_request(now, ticket, AskedPage::Archive(changes, options.client), out)
+            }
+            Request::Backup(BackupRequest::Archive(ArchiveRequest::LeasesAfter(id))) => {
+                self.reads
+                    .push(PendingRead::linearizable(ticket, Wanted::ArchivedLeases(id)));
             }
             Request::Backup(BackupRequest::Archive(ArchiveRequest::Report { source, time_us })) => {
                 let outcome = self.core.take_archive_report(now, (source, time_us), out);
@@ -128,7 +140,7 @@ impl Formed {
                 ));
             }
             Request::Write(mut command) => {
-                command.fit_drawn_id(self.core.members.version());
+                command.fit_to(self.core.members.version());
                 self.writes.push(WaitingWrite {
                     ticket,
                     command,
@@ -205,6 +217,10 @@ impl Formed {
             Wanted::Record(_) | Wanted::Records(_) => self.lookups.answer(&mut self.core, now, read, out),
             Wanted::Page(_) | Wanted::History(_) => self.ranges.push(read),
             Wanted::Leases(query) => out.answer(read.ticket, self.core.leases(now, query)),
+            Wanted::ArchivedLeases(after) => {
+                let page = archiving::answer(self.core.store.archived_leases(after).encode());
+                out.answer(read.ticket, self.core.respond(Ok(page)));
+            }
             Wanted::LeaseKeys { id, from, limit } => {
                 let now_us = self.core.log_time_now_us(now);
                 let lease = self.core.store.lease_with_keys(id, now_us, &from, limit);

@@ -268,6 +268,12 @@ impl Replica {
         backlog.unwrap_or_default()
     }
 
+    /// The entry for whose lookups all later ones wait, if this node leads: the name of its client, and its start.
+    #[must_use]
+    pub fn running_entry(&self) -> Option<(Option<&str>, Time)> {
+        self.formed()?.running_entry()
+    }
+
     /// Present log time, in microseconds; `None` before the node belongs to a cluster.
     #[must_use]
     pub fn log_time_us(&self, now: Time) -> Option<u64> {

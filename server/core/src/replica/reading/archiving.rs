@@ -22,23 +22,39 @@ use crate::store::{HistoryQuery, HistoryWanted};
 /// Lag above which an archive is stale. The console and the alert have the same limit.
 const STALE: Duration = Duration::from_secs(60);
 
+/// A request for a page of changes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AskedChanges {
+    pub(crate) request: ChangesRequest,
+    /// False for an archiver of release 0.5 or older, which takes all leases in one page.
+    pub(crate) with_callers: bool,
+}
+
 /// The page of changes to read from the present state.
-pub(crate) fn wanted(core: &Core, now: Time, request: &ChangesRequest) -> Result<HistoryWanted, Failure> {
+pub(crate) fn wanted(core: &Core, now: Time, asked: &AskedChanges) -> Result<HistoryWanted, Failure> {
+    let AskedChanges {
+        request,
+        with_callers,
+    } = *asked;
     let (source, current) = (core.source(), core.store.revision());
     let after = request.after.filter(|(of, _)| *of == source);
     let after = after.map_or(ChangeCursor::after(current), |(_, after)| after);
     if after.revision > current {
         return Err(future(after.revision, current));
     }
-    if core.store.lease_count() > MAX_ARCHIVED_LEASES {
-        let message = format!("an archive can hold at most {MAX_ARCHIVED_LEASES} leases: revoke unused ones");
+    if !with_callers && core.store.lease_count() > MAX_ARCHIVED_LEASES {
+        let message = format!(
+            "this archiver can hold at most {MAX_ARCHIVED_LEASES} leases: upgrade kvctl, or revoke unused ones"
+        );
         return Err(Failure::new(ErrorCode::TooLarge, message));
     }
     let moment = Moment {
         time_us: wall_time_us(core, now)?,
         log_time_us: core.log_time_now_us(now),
     };
-    let wanted = core.store.archive_wanted((source, after), request.known, moment);
+    let wanted = core
+        .store
+        .archive_wanted((source, after), (request.known, with_callers), moment);
     Ok(HistoryWanted {
         query: HistoryQuery::Archive(Box::new(wanted)),
         to: current,

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use raftkv_protocol::archive::ChangesRequest;
 use raftkv_protocol::{
     Answer, At, Change, Consistency, DiffPage, Difference, ErrorCode, Failure, HistoryCursor, HistoryPage,
     HistoryRequest, HistorySubject, MAX_PAGE_CHANGES, Revision,
@@ -27,11 +26,11 @@ pub(crate) struct HistoryRead {
 enum Asked {
     /// The request, with the position of its cursor.
     History(HistoryRequest),
-    Archive(ChangesRequest),
+    Archive(archiving::AskedChanges),
 }
 
 impl HistoryRead {
-    pub(crate) fn for_archive(request: ChangesRequest, place: Arc<ClientKey>) -> HistoryRead {
+    pub(crate) fn for_archive(request: archiving::AskedChanges, place: Arc<ClientKey>) -> HistoryRead {
         HistoryRead {
             request: Asked::Archive(request),
             place,

@@ -60,6 +60,7 @@ fn kind_of(read: &PendingRead) -> Kind {
         Wanted::Record(_)
         | Wanted::Records(_)
         | Wanted::Leases(_)
+        | Wanted::ArchivedLeases(_)
         | Wanted::LeaseKeys { .. }
         | Wanted::Watch(_)
         | Wanted::Backup => Kind::Key,

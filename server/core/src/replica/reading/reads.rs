@@ -49,6 +49,8 @@ pub(crate) enum Wanted {
     History(Box<HistoryRead>),
     /// Information about leases, all of which are in memory.
     Leases(LeaseQuery),
+    /// The leases of an archive after this one.
+    ArchivedLeases(LeaseId),
     /// A lease with up to `limit` of its keys, from a key on.
     LeaseKeys {
         id: LeaseId,
@@ -81,6 +83,7 @@ impl PendingRead {
             | Wanted::Page(_)
             | Wanted::History(_)
             | Wanted::Leases(_)
+            | Wanted::ArchivedLeases(_)
             | Wanted::LeaseKeys { .. }
             | Wanted::Watch(_)
             | Wanted::Backup => None,

@@ -35,8 +35,14 @@ const IMAGES_OF_FREE: u64 = 4;
 const LEAST_IMAGES_OF_RESERVE: u64 = 32;
 const MOST_IMAGES_OF_RESERVE: u64 = 4;
 
-/// History beyond its default limits leaves this fraction of its possible space to data and to merges of tables.
+/// History leaves this fraction of its possible space to data and to merges of tables.
 const LEFT_BY_HISTORY: u64 = 4;
+
+/// Stored answers may take this fraction of the space that they share with history, and at least this fraction of the
+/// reserve, or these bytes.
+const ANSWERS_OF_POSSIBLE: u64 = 4;
+const LEAST_ANSWERS_OF_RESERVE: u64 = 16;
+const LEAST_ANSWER_BYTES: u64 = 1 << 20;
 
 /// A disk that was nearly full has recovered at this multiple of the reserve, or with the next put.
 const RECOVERED_RESERVES: u64 = 4;
@@ -189,12 +195,25 @@ impl Space {
         self.is_low() || now < self.member_low_until
     }
 
-    /// Size up to which history can exceed its default limits, if it has `history_bytes` now. Puts are far from
-    /// being refused at that size.
+    /// Space for data that can give way and has `bytes` now. Puts are far from being refused at that size.
+    fn possible_bytes(&self, bytes: u64) -> u64 {
+        let possible = self.free_bytes.saturating_add(bytes);
+        possible.saturating_sub(self.reserve_bytes.saturating_mul(2))
+    }
+
+    /// Maximum size of history, if it has `history_bytes` now (R130).
     pub(crate) fn most_history_bytes(&self, history_bytes: u64) -> u64 {
-        let possible = self.free_bytes.saturating_add(history_bytes);
-        let possible = possible.saturating_sub(self.reserve_bytes.saturating_mul(2));
+        let possible = self.possible_bytes(history_bytes);
         possible - possible / LEFT_BY_HISTORY
+    }
+
+    /// Maximum size of one kind of stored answers, if they and history have `bytes` now. History gives way to them.
+    pub(crate) fn most_answer_bytes(&self, bytes: u64) -> u64 {
+        let least = (self.reserve_bytes / LEAST_ANSWERS_OF_RESERVE).max(LEAST_ANSWER_BYTES);
+        match self.gives_up_history() {
+            true => least,
+            false => least.max(self.possible_bytes(bytes) / ANSWERS_OF_POSSIBLE),
+        }
     }
 
     pub(crate) fn statistics(&self) -> DiskStatistics {
@@ -332,6 +351,24 @@ mod tests {
         assert_eq!(space.most_history_bytes(300), 600);
         space.note_low_member(Time(5));
         assert_eq!([4, 5].map(|now| space.is_low_anywhere(Time(now))), [true, false]);
+    }
+
+    #[test]
+    fn answers_take_a_quarter_of_what_is_possible_and_a_sixteenth_of_the_reserve_on_a_full_disk() {
+        let mut space = Space::new(32 << 20);
+        let mut most_mib = |free_mib: u64, held_mib: u64| {
+            space.measured(free_mib << 20);
+            space.most_answer_bytes(held_mib << 20) >> 20
+        };
+        assert_eq!(
+            [
+                most_mib(224, 0),
+                most_mib(124, 100),
+                most_mib(64, 0),
+                most_mib(31, 900)
+            ],
+            [40, 40, 2, 2]
+        );
     }
 
     #[test]

@@ -21,7 +21,9 @@ use raftkv_protocol::{CheckedCommand, Command, Revision, decode_command};
 use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{Entry, EntryId, EntryKind, Index, RoleName, Term, Time};
 
+use super::answer_limits::AnswerLimits;
 use super::history_age::HistoryAge;
+use super::history_count::HistoryCount;
 use super::history_limits::oldest_within_limits;
 use super::last_trim::LastTrim;
 use crate::replica::shared::core::Core;
@@ -101,6 +103,8 @@ pub(crate) struct FlushCycle {
     history: Option<HistoryStatistics>,
     rate: FlushRate,
     age: HistoryAge,
+    count: HistoryCount,
+    answers: AnswerLimits,
 }
 
 impl FlushCycle {
@@ -125,6 +129,8 @@ impl FlushCycle {
             history: None,
             rate: FlushRate::default(),
             age: HistoryAge::new(core.config.retention.history.max_age_us, &core.store),
+            count: HistoryCount(now),
+            answers: AnswerLimits::default(),
         }
     }
 
@@ -506,11 +512,17 @@ impl FlushCycle {
         (oldest > core.store.oldest_kept()).then_some(oldest)
     }
 
-    /// Proposes to trim the history that has become too old, if this node leads.
+    /// Proposes to trim the history that has become too old, and to drop the answers without room, if this node leads.
     pub(crate) fn propose(&mut self, core: &mut Core, now: Time) {
-        if let Some(oldest) = self.age.take_too_old(core, now) {
+        if let Some(oldest) = self
+            .age
+            .take_too_old(core, now)
+            .max(self.count.take_excess(core, now))
+        {
             self.propose_keeping_from(core, now, oldest);
         }
+        let history_bytes = self.history.as_ref().map_or(0, |history| history.bytes);
+        self.answers.propose(core, now, history_bytes);
     }
 
     /// Begins anew with another state. A repaired leader keeps its log, and so the trim that it has proposed.
@@ -523,7 +535,8 @@ impl FlushCycle {
 
     /// Time at which there is something to flush or to trim.
     pub(crate) fn next_deadline(&self, core: &Core) -> Time {
-        self.next_freeze(core).min(self.age.next_deadline(core))
+        let trim = self.age.next_deadline(core).min(self.count.next_deadline(core));
+        self.next_freeze(core).min(trim)
     }
 
     /// Follows the state after a batch of entries.

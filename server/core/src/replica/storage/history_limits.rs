@@ -1,6 +1,6 @@
 //! How much history the leader keeps.
 //!
-//! A limit that the operator has set always holds. From cluster version 2 on, the default limits give way to
+//! The free space of the disk and a limit that the operator has set always hold. From cluster version 2 on, the default limits give way to
 //! clients that compact history themselves, as far as disks and open files allow:
 //! - While another compaction is expected, they do not apply.
 //! - Otherwise the last [`RECENT_US`] may exceed them by [`RECENT_FACTOR`]. kube-apiserver compacts for the first
@@ -32,13 +32,15 @@ pub(crate) fn oldest_within_limits(core: &Core, now: Time, history: &HistoryStat
         limits.max_bytes = 0;
         return oldest_within(history, limits, u64::MAX, now_us);
     }
+    let most_bytes = core.space.most_history_bytes(history.bytes);
+    limits.max_bytes = limits.max_bytes.min(most_bytes);
     if core.store.cluster_version() < ClusterVersion::V2 || core.space.is_low_anywhere(now) {
         return oldest_within(history, limits, u64::MAX, now_us);
     }
     let leeway = Leeway {
         defaults: core.config.history_defaults,
         is_compaction_expected: now_us < core.store.compaction_expected_until_us(),
-        max_bytes: core.space.most_history_bytes(history.bytes),
+        max_bytes: most_bytes,
     };
     oldest_with(leeway, history, limits, now_us)
 }
@@ -146,6 +148,7 @@ mod tests {
                 events: true,
                 bytes: true,
                 max_files: None,
+                revisions: None,
             },
             is_compaction_expected: true,
             max_bytes: u64::MAX,

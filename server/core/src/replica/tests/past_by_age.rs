@@ -160,6 +160,23 @@ fn default_limits_wait_for_a_client_that_compacts_also_at_the_next_leader() {
 }
 
 #[test]
+fn every_five_minutes_history_is_trimmed_to_a_number_of_revisions() {
+    let configs = (1..=3).map(super::flushes::tiny).map(|mut config| {
+        config.retention.history.max_events = u64::MAX;
+        config
+    });
+    let mut cluster = Cluster::new(configs.collect(), 5);
+    cluster.history_defaults.revisions = Some(10);
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    for (seconds, oldest) in [(280, 1), (30, 91), (260, 91), (40, 191)] {
+        super::flushes::write_many(&mut cluster, &[0], 50);
+        cluster.run_for(seconds * SECOND);
+        assert_eq!(cluster.node(0).store().unwrap().oldest_kept(), Revision(oldest));
+    }
+}
+
+#[test]
 fn a_node_warns_while_its_clock_differs_much_from_that_of_the_leader() {
     use super::archiving::warning_after;
     let warning = |cluster: &mut Cluster| warning_after(cluster, 6, crate::replica::WarningKind::Clock);

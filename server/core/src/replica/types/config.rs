@@ -167,6 +167,10 @@ pub struct HistoryDefaults {
     pub bytes: bool,
     /// Number of open files from which the defaults apply in any case; `None`: there is no such limit.
     pub max_files: Option<u64>,
+    /// Number of revisions to which history is trimmed every five minutes; `None`: there is no such limit. The field
+    /// is unstable.
+    #[doc(hidden)]
+    pub revisions: Option<u64>,
 }
 
 /// Which budgets of memory are defaults, and can shrink. By default none is.

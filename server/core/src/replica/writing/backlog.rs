@@ -88,6 +88,13 @@ impl Delays {
         done.map(|(index, since)| (index, now.since(since)))
     }
 
+    /// The time since which an entry has been waiting for its lookups.
+    pub(crate) fn running_since(&self, entry: Index) -> Option<Time> {
+        self.first
+            .filter(|(index, _)| *index == entry)
+            .map(|(_, since)| since)
+    }
+
     /// Notes that no entry waits.
     pub(crate) fn clear(&mut self) {
         self.commits.clear();

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, Branch, Command, Condition, Dialect, LeaseId, Once, Revision, SessionId, Txn, TxnResult,
+    Answer, AuthCommand, Branch, Command, Condition, Dialect, LeaseId, Once, Revision, SessionId, Txn,
+    TxnResult,
 };
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, Stamp};
@@ -66,7 +67,10 @@ impl Store {
                 idempotency_key,
                 command,
             } => self.execute_once(entry, idempotency_key, command),
-            Command::Auth(ref change) => Some(Ok(tables.auth.change_auth(change, context))),
+            Command::Auth(ref change) => Some(Ok(match **change {
+                AuthCommand::Forget(forgetting) => self.forget(forgetting),
+                _ => tables.auth.change_auth(change, context),
+            })),
             Command::GrantLease { id, ttl_ms } => {
                 let caller = tables.auth().caller(entry);
                 Some(tables.leases.grant_lease(name, id, ttl_ms, caller, context))
@@ -279,7 +283,7 @@ impl Store {
         }
         let lineage = given.unwrap_or(lineage);
         if let Some(deadline_us) = put.deadline_us {
-            self.tables.deadlines.add(deadline_us, key.into());
+            self.tables.deadlines.add(deadline_us, key);
         }
         let event = SlotRef::Live {
             value: put.value,

@@ -1,13 +1,47 @@
 //! Expiry of keys, leases, sessions, idempotency keys and rate limits. Runs before an entry's command, in a fixed order.
 
 use raftkv_raft::simulation::{mark, planted};
-use raftkv_raft::{Entry, EntryKind};
+use raftkv_raft::{Entry, EntryKind, Index};
 
 use super::lookup::{KEYS_PER_LOOKUP, Missing, Truth};
-use super::machine::Store;
+use super::machine::{Store, decoded};
 use super::ranges::ranges_of;
+use crate::store::base::BaseView;
 use crate::store::effects::kind;
+use crate::store::error::StoreError;
+use crate::store::reads::state::MemoryView;
+use crate::store::records::key::Key;
 use crate::store::records::record::Stored;
+use crate::store::tables::deadlines::Deadlines;
+
+/// Request for the deadlines from the horizon of memory on. The type is unstable.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct DeadlinesWanted {
+    entry: Index,
+    from: (u64, Key),
+    memory: MemoryView,
+}
+
+/// Result of a [`DeadlinesWanted`]. The type is unstable.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadlinesFound {
+    entry: Index,
+    next: Deadlines,
+}
+
+impl DeadlinesWanted {
+    /// Reads the deadlines. Returns `None` if `view` does not fit the snapshot view.
+    pub(super) fn read<V: BaseView>(self, view: V) -> Result<Option<DeadlinesFound>, StoreError> {
+        let Ok(state) = self.memory.over(view)? else {
+            return Ok(None);
+        };
+        let next = Deadlines::read_from(&self.from, state.view(), state.unflushed_deadlines())?;
+        let entry = self.entry;
+        Ok(Some(DeadlinesFound { entry, next }))
+    }
+}
 
 impl Store {
     /// Expires what is due at the current log time, up to `left` items. Stops at a lease that ends in steps;
@@ -35,7 +69,7 @@ impl Store {
             && !self.is_within_entry()
             && deadlines.any(|deadline_us| deadline_us <= self.log_time_of(entry))
             && entry.kind == EntryKind::Command
-            && !ranges_of(&entry.payload).is_empty()
+            && (!ranges_of(&entry.payload).is_empty() || self.is_wide(&decoded(entry)))
     }
 
     /// Expires keys, each in its own transaction.
@@ -113,15 +147,32 @@ impl Store {
                 return true;
             }
         }
-        true
+        self.tables.deadlines.reaches(log_time_us)
     }
 
-    /// Adds the keys that can expire by `log_time_us` and whose records are not in memory.
-    pub(super) fn miss_due(&self, log_time_us: u64, missing: &mut Missing) {
+    /// The lookup of the deadlines that follow those in memory; `None`: memory has all.
+    pub(super) fn deadlines_wanted(&self, entry: Index) -> Option<DeadlinesWanted> {
+        Some(DeadlinesWanted {
+            entry,
+            from: self.tables.deadlines.horizon()?.clone(),
+            memory: self.pin_within_entry(),
+        })
+    }
+
+    /// Stores the next deadlines, unless their entry has begun without them: readers can have brought its records.
+    pub(super) fn gather_deadlines(&mut self, found: DeadlinesFound) {
+        if self.applied() < Some(found.entry) && !self.is_within_entry() {
+            self.tables.deadlines.extend(found.next);
+        }
+    }
+
+    /// Adds the keys that can expire by `log_time_us` and whose records are not in memory. Returns whether further
+    /// deadlines are needed.
+    pub(super) fn miss_due(&self, log_time_us: u64, missing: &mut Missing) -> bool {
         let mut expiring = 0;
         for (deadline_us, key) in self.tables.deadlines.due(log_time_us) {
             if expiring >= self.rules.expiries_per_entry || missing.keys.len() >= KEYS_PER_LOOKUP {
-                return;
+                return false;
             }
             match self.truth(key.as_bytes()) {
                 Truth::Unknown => missing.add(key.as_bytes()),
@@ -129,5 +180,6 @@ impl Store {
                 Truth::Live(_) | Truth::Absent => {}
             }
         }
+        expiring < self.rules.expiries_per_entry && !self.tables.deadlines.reaches(log_time_us)
     }
 }

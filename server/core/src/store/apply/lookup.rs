@@ -6,10 +6,11 @@ mod planted;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raftkv_protocol::{Command, Keys, Record};
+use raftkv_protocol::{Command, Keys, Record, decode_command};
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{Entry, EntryKind, Index};
 
+use super::expiry::{DeadlinesFound, DeadlinesWanted};
 use super::machine::{Store, decoded};
 use super::needs::{Need, tell_needs};
 use super::ranges::{GatheredRanges, RangesFound, RangesWanted};
@@ -24,6 +25,9 @@ use crate::store::tables::once::receipts::{Receipt, StoredReceipts, receipts_of}
 
 /// Maximum number of keys in one lookup for waiting entries. Further keys follow in the next lookup.
 pub(super) const KEYS_PER_LOOKUP: usize = 4096;
+
+/// Maximum number of records that are preloaded for one transaction, each with its value.
+const MOST_PRELOADED: usize = 32;
 
 /// State of a key as far as memory knows it.
 pub(super) enum Truth<'a> {
@@ -69,6 +73,9 @@ pub enum ScanWanted {
     Pause,
     /// The receipts of these idempotency keys, in addition to another part.
     Receipts(BTreeSet<Bytes>, Option<Box<ScanWanted>>),
+    /// The next deadlines that memory does not hold. The variant is unstable.
+    #[doc(hidden)]
+    Deadlines(DeadlinesWanted),
 }
 
 /// Result of a [`ScanWanted`].
@@ -83,6 +90,9 @@ pub enum ScanFound {
     Pause,
     /// The receipts, and the result of the other part.
     Receipts(ReceiptsFound),
+    /// The next deadlines. The variant is unstable.
+    #[doc(hidden)]
+    Deadlines(DeadlinesFound),
 }
 
 /// Result of [`ScanWanted::Receipts`].
@@ -98,6 +108,7 @@ impl ScanWanted {
         Ok(match self {
             ScanWanted::Ranges(ranges) => Some(ScanFound::Ranges(Box::new(ranges.read(view.clone())?))),
             ScanWanted::Portion(portion) => portion.read(view.clone())?.map(ScanFound::Portion),
+            ScanWanted::Deadlines(deadlines) => deadlines.read(view.clone())?.map(ScanFound::Deadlines),
             ScanWanted::Pause => Some(ScanFound::Pause),
             ScanWanted::Receipts(keys, other) => Some(ScanFound::Receipts(ReceiptsFound {
                 receipts: receipts_of(view, keys.iter())?,
@@ -278,13 +289,25 @@ impl Store {
                 missing.ranges = self.step_wanted().map(Box::new);
                 break;
             }
-            self.miss_due(self.log_time_of(entry), &mut missing);
+            if self.miss_due(self.log_time_of(entry), &mut missing) && is_first && !self.is_within_entry() {
+                missing.ranges = self
+                    .deadlines_wanted(entry.id.index)
+                    .map(ScanWanted::Deadlines)
+                    .map(Box::new);
+                break;
+            }
             if entry.kind == EntryKind::Command {
                 let command = decoded(entry);
-                self.miss(&command, &mut missing);
-                receipts.extend(self.missing_receipt(&command).map(Bytes::copy_from_slice));
+                let is_wide = self.is_wide(&command);
+                if !is_wide {
+                    self.miss(&command, &mut missing);
+                }
+                receipts.extend(self.missing_receipts(&command));
                 if is_first && !self.expires_before_ranges(entry) {
-                    missing.ranges = self.ranges_wanted(entry).map(ScanWanted::Ranges).map(Box::new);
+                    missing.ranges = self
+                        .ranges_wanted(entry, is_wide)
+                        .map(ScanWanted::Ranges)
+                        .map(Box::new);
                 }
             }
             if missing.ranges.is_some() {
@@ -295,6 +318,25 @@ impl Store {
             missing.ranges = Some(Box::new(ScanWanted::Receipts(receipts, missing.ranges)));
         }
         missing
+    }
+
+    /// Returns whether a transaction lacks so many records that the lookup thread plans it, which reads only the values
+    /// that the result depends on. The result is the same.
+    pub(super) fn is_wide(&self, command: &Command<'_>) -> bool {
+        match command {
+            Command::Once { command, .. } => decode_command(command).is_ok_and(|inner| self.is_wide(&inner)),
+            Command::Txn(_) | Command::EtcdTxn(_) if self.rules.streams_ranges => {
+                planted!("all_values_of_a_transaction_preloaded" => return false);
+                let mut lacking = 0;
+                tell_needs(command, &mut |keys, need| {
+                    let is_open = lacking <= MOST_PRELOADED;
+                    lacking +=
+                        usize::from(is_open && matches!(keys, Keys::One(key) if !self.knows(key, need)));
+                });
+                lacking > MOST_PRELOADED
+            }
+            _ => false,
+        }
     }
 
     /// Adds the keys that a command depends on and that are not in memory.
@@ -330,6 +372,7 @@ impl Store {
                 self.gathered.receipts.extend(receipts);
                 self.gather_scan(other.map(|other| *other));
             }
+            Some(ScanFound::Deadlines(deadlines)) => self.gather_deadlines(deadlines),
             Some(found) => self.step(found),
             None => {}
         }
@@ -370,7 +413,10 @@ impl Store {
 
     /// Returns whether memory has all records that the entry's command depends on.
     pub(super) fn is_ready(&self, entry: Index, command: &Command<'_>) -> bool {
-        let mut is_ready = self.missing_receipt(command).is_none();
+        let mut is_ready = self.missing_receipts(command).is_empty();
+        if self.has_plan_of(entry) {
+            return is_ready;
+        }
         tell_needs(command, &mut |keys, need| {
             is_ready = is_ready
                 && match keys {

@@ -311,6 +311,11 @@ impl Store {
         self.rules.version
     }
 
+    /// Name of the client that has sent the next entry, if the log has it.
+    pub(crate) fn author_of(&self, entry: &Entry) -> Option<&str> {
+        self.authors.as_ref()?.of(entry.id)
+    }
+
     /// Executes the command of an entry, and records its author with its events.
     fn execute_with_author(&mut self, entry: &Entry, command: &Command<'_>) -> Option<Outcome> {
         assert!(

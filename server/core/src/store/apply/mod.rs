@@ -22,7 +22,7 @@
 
 mod budget;
 mod execute;
-mod expiry;
+pub(super) mod expiry;
 pub(super) mod lookup;
 pub(super) mod machine;
 mod needs;

@@ -1,10 +1,13 @@
 //! Commands with an idempotency key (`tables/once.rs`).
 
+use std::borrow::Cow;
 use std::time::Duration;
 
-use raftkv_protocol::{Command, decode_command};
+use bytes::Bytes;
+use raftkv_protocol::internal::{Forgetting, Holdings, KeyTerms};
+use raftkv_protocol::{Answer, AuthAnswer, Command, ErrorCode, Owner, Txn, decode_command};
 use raftkv_raft::Entry;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 
 use super::machine::Store;
 use crate::store::effects::kind;
@@ -12,21 +15,46 @@ use crate::store::tables::once::receipts::Receipt;
 use crate::store::tables::once::{REMEMBERED_US, fingerprint};
 use crate::store::tables::outcome::Outcome;
 
+/// The key under which the result of a command is stored.
+fn stored_key(key: &[u8], owner: Option<Owner>) -> Cow<'_, [u8]> {
+    owner.map_or(key.into(), |owner| owner.idempotency_key(key).into())
+}
+
+/// Returns whether a retry is better executed again than answered from a receipt. An empty transaction is no read: its
+/// only use is to take the key.
+fn is_repeated(command: &Command<'_>, outcome: &Outcome) -> bool {
+    matches!(command, Command::Txn(txn) | Command::EtcdTxn(txn) if txn.only_reads() && *txn != Txn::default())
+        || matches!(outcome, Err(failure) if failure.code == ErrorCode::Overloaded)
+}
+
 impl Store {
     /// Executes an encoded command, unless one was executed recently under the same idempotency key.
-    pub(super) fn execute_once(&mut self, entry: &Entry, key: &[u8], command: &[u8]) -> Option<Outcome> {
-        let fingerprint = fingerprint(Command::without_drawn_id(command));
-        let earlier = self.tables.once.find(key, fingerprint);
-        if let Some(outcome) = earlier.or_else(|| self.answer_of_receipt(key, fingerprint)) {
-            return Some(outcome);
+    pub(super) fn execute_once(&mut self, entry: &Entry, named: &[u8], command: &[u8]) -> Option<Outcome> {
+        let (terms, fingerprint) = (
+            KeyTerms::before(command),
+            fingerprint(Command::without_drawn_id(command)),
+        );
+        let key = stored_key(named, terms.owner);
+        let in_memory = |key| self.tables.once.find(key, fingerprint);
+        let earlier = in_memory(&key).or_else(|| in_memory(named)).or_else(|| {
+            let mut keys = self.keys_of_receipts(named, terms);
+            keys.find_map(|key| self.answer_of_receipt(&key, fingerprint))
+        });
+        if earlier.is_some() {
+            return earlier;
         }
         let decoded = decode_command(command).expect("a command with an idempotency key was checked");
         let outcome = self.execute(entry, &decoded)?;
+        if self.rules.repeats_reads_and_refusals && is_repeated(&decoded, &outcome) {
+            return Some(outcome);
+        }
         self.effects.add(kind::REMEMBERED, fingerprint);
-        let (command, result) = ((key, fingerprint), (&outcome, self.revision));
+        let (command, result) = ((&key[..], fingerprint), (&outcome, self.revision));
         let (tables, mut context) = self.tables_in_context();
         if context.rules.has_receipts {
-            tables.batches.remember(command, result, &mut context);
+            tables
+                .batches
+                .remember(command, result, terms.seconds, &mut context);
         } else {
             let (log_time_us, rules) = (context.log_time_us, context.rules);
             tables
@@ -34,6 +62,51 @@ impl Store {
                 .remember(entry.id.index, command, log_time_us, result, rules);
         }
         Some(outcome)
+    }
+
+    /// The keys under which an earlier attempt can have a receipt. Before cluster version 5, that of an administrator
+    /// had no owner.
+    fn keys_of_receipts<'a>(
+        &self,
+        named: &'a [u8],
+        terms: KeyTerms,
+    ) -> impl Iterator<Item = Cow<'a, [u8]>> + use<'a> {
+        let has_former = terms.owner.is_some() && self.tables.batches.has_keys_of(None);
+        std::iter::once(stored_key(named, terms.owner)).chain(has_former.then_some(named.into()))
+    }
+
+    /// Drops a bounded part of the stored answers.
+    pub(super) fn forget(&mut self, forgetting: Forgetting) -> Answer {
+        let revision = self.revision;
+        let (tables, mut context) = self.tables_in_context();
+        let before = tables.batches.key_count();
+        let has_more = match forgetting {
+            Forgetting::KeysOf(owner) => {
+                tables.batches.forget_keys_of(owner, &mut context);
+                tables.batches.has_keys_of(owner)
+            }
+            Forgetting::Beyond(most_bytes) => {
+                planted!("answers_outlast_a_full_disk" => let most_bytes = u64::MAX);
+                tables.batches.forget_beyond(most_bytes, &mut context);
+                tables
+                    .sessions
+                    .drop_results_beyond(most_bytes, revision, &mut context);
+                self.answer_bytes().iter().any(|bytes| *bytes > most_bytes)
+            }
+        };
+        let keys = before - self.tables.batches.key_count();
+        Answer::Auth(Box::new(AuthAnswer::Holdings(Holdings::Forgotten {
+            keys,
+            has_more,
+        })))
+    }
+
+    /// Approximate disk space of the receipts, and of the results of sessions, in bytes.
+    pub(crate) fn answer_bytes(&self) -> [u64; 2] {
+        [
+            self.tables.batches.disk_bytes(),
+            self.tables.sessions.kept_bytes(),
+        ]
     }
 
     fn answer_of_receipt(&self, key: &[u8], fingerprint: u64) -> Option<Outcome> {
@@ -59,14 +132,19 @@ impl Store {
         Some(gathered)
     }
 
-    /// The idempotency key of a command, if its receipt must be looked up.
-    pub(super) fn missing_receipt<'a>(&self, command: &Command<'a>) -> Option<&'a [u8]> {
-        match *command {
-            Command::Once {
-                idempotency_key: key, ..
-            } if self.receipt(key).is_none() => Some(key),
-            _ => None,
-        }
+    /// The keys whose receipts a command needs from the LSM store.
+    #[inline]
+    pub(super) fn missing_receipts(&self, command: &Command<'_>) -> Vec<Bytes> {
+        let Command::Once {
+            idempotency_key,
+            command,
+        } = *command
+        else {
+            return Vec::new();
+        };
+        let keys = self.keys_of_receipts(idempotency_key, KeyTerms::before(command));
+        let missing = keys.filter(|key| self.receipt(key).is_none());
+        missing.map(|key| Bytes::copy_from_slice(&key)).collect()
     }
 
     /// The stored idempotency keys at this log time.

@@ -150,13 +150,13 @@ impl GatheredRanges {
 
 impl Store {
     /// Ranges that the next entry's command depends on; `None`: there are none, or they are already
-    /// preloaded.
-    pub(super) fn ranges_wanted(&self, entry: &Entry) -> Option<Box<RangesWanted>> {
+    /// preloaded. A transaction that `is_wide` is planned even without ranges.
+    pub(super) fn ranges_wanted(&self, entry: &Entry, is_wide: bool) -> Option<Box<RangesWanted>> {
         if self.has_ranges_of(entry.id.index) {
             return None;
         }
         let named = named_in(&entry.payload);
-        if named.is_empty() {
+        if named.is_empty() && !is_wide {
             return None;
         }
         Some(Box::new(RangesWanted {
@@ -174,8 +174,18 @@ impl Store {
         ranges.is_some_and(|ranges| ranges.entry == entry)
     }
 
+    /// Returns whether the lookup thread has planned the transaction of this entry.
+    pub(super) fn has_plan_of(&self, entry: Index) -> bool {
+        let ranges = self.gathered.ranges.as_ref();
+        ranges.is_some_and(|ranges| ranges.entry == entry && ranges.planned.is_some())
+    }
+
     /// Stores the preloaded ranges of the next entry.
     pub(super) fn gather_ranges(&mut self, found: RangesFound) {
+        // Readers can have brought all records of a transaction without ranges.
+        if self.applied() >= Some(found.entry) {
+            return;
+        }
         let mut planned = None;
         let keys = match found.held {
             HeldInRanges::Planned(plan, deleted) => {

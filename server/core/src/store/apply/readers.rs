@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use raftkv_protocol::archive::{ChangeCursor, Digests, Moment, Source};
-use raftkv_protocol::internal::{Holdings, HoldingsQuestion};
+use raftkv_protocol::internal::{Holdings, HoldingsQuestion, LeasePage};
 use raftkv_protocol::{Command, Hold, LeaseId, LeaseState, Revision, decode_command};
 use raftkv_raft::Entry;
 
@@ -14,7 +14,7 @@ use crate::store::reads::scrub::{ScrubJob, ScrubNumber, ScrubWanted};
 use crate::store::reads::state::MemoryView;
 use crate::store::tables::auth::AuthState;
 use crate::store::tables::holdings::LeaseCallers;
-use crate::store::tables::leases::LeaseTimes;
+use crate::store::tables::leases::{LeaseTimes, page_of};
 
 impl Store {
     /// Takes a snapshot of the memtables.
@@ -68,13 +68,14 @@ impl Store {
     pub(crate) fn archive_wanted(
         &self,
         (source, after): (Source, ChangeCursor),
-        known: Option<Digests>,
+        (known, with_callers): (Option<Digests>, bool),
         now: Moment,
     ) -> ArchiveWanted {
         ArchiveWanted {
             source,
             after,
             known,
+            with_callers,
             now,
             wall_clock: self.wall_clock().clone(),
             cluster_version: self.cluster_version(),
@@ -82,6 +83,11 @@ impl Store {
             leases: self.tables.leases.copy(),
             users: self.auth().clone(),
         }
+    }
+
+    /// The next leases of an archive.
+    pub(crate) fn archived_leases(&self, after: LeaseId) -> LeasePage {
+        page_of(&self.tables.leases.copy(), std::ops::Bound::Excluded(after))
     }
 
     /// Sets whether [`EventBlock::take_replaced`](crate::store::history::EventBlock::take_replaced) returns

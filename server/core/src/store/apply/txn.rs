@@ -5,11 +5,13 @@
 //!
 //! The planner reads the state before the transaction from a [`Source`]: memory on the node thread, or a
 //! snapshot view on the lookup thread ([`view`]). The view serves ranges of any size, because the planner
-//! keeps only verdicts, counts and the records of the answer ([`best`]).
+//! keeps only verdicts, counts and the records of the answer ([`best`]). It reads a value only if the result depends
+//! on it ([`work`]).
 
 mod best;
 mod source;
 mod view;
+mod work;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -19,7 +21,7 @@ use bytes::Bytes;
 use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{
     Branch, Compare, Dialect, ErrorCode, Failure, KeyValue, Keys, LeaseId, Lifetime, Op, OpResult, Previous,
-    Query, Revision, Shape, Test, Txn, without_records,
+    Query, Record, Relation, Revision, Shape, Test, Txn, without_records,
 };
 use raftkv_raft::simulation::{mark, mutant, planted};
 
@@ -28,11 +30,11 @@ use super::needs::{Need, need_of, nested};
 use super::written::{Fate, Written};
 use crate::store::history::KeyRange;
 use crate::store::reads::empty_ranges::EmptyRange;
-use crate::store::records::record::{Lineage, Stored};
+use crate::store::records::record::{LazyRecord, Lineage, Stored, Value};
 use crate::store::rules::Rules;
 use crate::store::tables::context::deadline_after;
 use best::{Best, Room};
-use source::{Memory, Source, Stop, Visit, record_of};
+use source::{Memory, Source, Stop, Visit, outline_of};
 pub(super) use view::{Planned, Unplanned};
 
 /// Planned change of one key or range.
@@ -73,8 +75,7 @@ impl Store {
             return planned.at(self.revision);
         }
         self.check_ranges()?;
-        let mut source = Memory::of(self);
-        match Planner::new(&mut source, Moment::of(self), dialect).plan(txn) {
+        match Planner::new(&Memory::of(self), Moment::of(self), dialect).plan(txn) {
             Ok((plan, _)) => Ok(plan),
             Err(Stop::Refused(failure)) => Err(failure),
             Err(Stop::Failed(error)) => unreachable!("planning in memory reads no file: {error}"),
@@ -106,7 +107,7 @@ impl Moment {
 type Listed = Vec<(Bytes, Stored)>;
 
 struct Planner<'s, 'a, S> {
-    source: &'s mut S,
+    source: &'s S,
     before: Moment,
     dialect: Dialect,
     changes: Vec<(Cow<'a, [u8]>, Change<'a>)>,
@@ -127,7 +128,7 @@ struct Planner<'s, 'a, S> {
 }
 
 impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
-    fn new(source: &'s mut S, before: Moment, dialect: Dialect) -> Self {
+    fn new(source: &'s S, before: Moment, dialect: Dialect) -> Self {
         Planner {
             source,
             before,
@@ -170,16 +171,24 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
     }
 
     fn all_hold(&mut self, compares: &[Compare<'a>]) -> Result<bool, Stop> {
-        let rules = self.before.rules;
+        let (source, rules) = (self.source, self.before.rules);
         for Compare { keys, test } in compares {
             let mut verdict = None;
-            let mut judge = |_: &[u8], stored: &Stored| {
-                let holds = passes(Some(stored), test, rules);
+            let mut judge = |key: &[u8], stored: &LazyRecord| -> source::Flow {
+                let holds = match *test {
+                    Test::Value(relation @ (Relation::Equal | Relation::NotEqual), value)
+                        if value.len() != stored.value.len() =>
+                    {
+                        relation == Relation::NotEqual
+                    }
+                    Test::Value(relation, value) => relation.holds(&source.examine(key, stored)?[..], value),
+                    _ => passes(Some(&outline_of(stored)), test, rules),
+                };
                 verdict = Some(holds);
-                match holds {
+                Ok(match holds {
                     true => ControlFlow::Continue(()),
                     false => ControlFlow::Break(()),
-                }
+                })
             };
             match self.dialect {
                 Dialect::Native => self.each(*keys, need_of(test), &mut judge)?,
@@ -281,15 +290,14 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
             );
             return Err(Failure::new(ErrorCode::TooLarge, message).into());
         }
-        Ok(Cow::Owned(old.value.to_vec()))
+        Ok(Cow::Owned(self.source.load(key, &old)?.to_vec()))
     }
 
     fn increment(&mut self, key: &'a [u8], by: i64) -> Result<OpResult, Stop> {
         let current = self.current(key, Need::Record)?;
         let old = match &current {
-            Some(current) => {
-                number_in(&current.value).ok_or_else(|| not_a_number("value is not a number"))?
-            }
+            Some(current) => number_in(&self.source.examine(key, current)?)
+                .ok_or_else(|| not_a_number("value is not a number"))?,
             None => 0,
         };
         planted!("increment_done_twice" => let by = by * 2);
@@ -327,20 +335,19 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
         previous: Previous,
     ) -> Result<OpResult, Stop> {
         let (rules, query) = (self.before.rules, Query::default());
-        let mut best = Best::<S>::new(&query, shape_of(previous), self.room);
+        let mut best = Best::new(self.source, &query, shape_of(previous), self.room);
         let most_keys = rules.max_range_keys - self.listed.len();
         let most_bytes = rules.max_range_bytes - self.listed_bytes;
         let (mut listed, mut count, mut key_bytes, mut bytes) = (Vec::new(), 0, 0, 0);
         self.each(Keys::Range { from, to }, Need::Whole, &mut |key, stored| {
-            best.offer(key, stored);
+            best.offer(key, stored)?;
             count += 1;
             key_bytes += key.len() as u64;
             bytes += key.len() + stored.value.len();
             if count <= most_keys && bytes <= most_bytes {
-                let value = S::keep(&stored.value);
-                listed.push((Bytes::copy_from_slice(key), Stored { value, ..*stored }));
+                listed.push((Bytes::copy_from_slice(key), S::keep(stored)));
             }
-            ControlFlow::Continue(())
+            Ok(ControlFlow::Continue(()))
         })?;
         let previous = self.answered(best)?;
         self.written.delete_range(from, to)?;
@@ -353,9 +360,11 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
             to: to.map(Bytes::copy_from_slice),
         };
         if is_listed {
-            let delete = |(key, _): &(Bytes, Stored)| (Cow::Owned(key.to_vec()), Change::Delete);
-            self.changes.extend(listed.iter().map(delete));
-            self.listed.extend(listed);
+            for (key, record) in listed {
+                let value = self.source.load(&key, &record)?;
+                self.changes.push((Cow::Owned(key.to_vec()), Change::Delete));
+                self.listed.push((key, record.map(|_| value)));
+            }
             self.listed_bytes += bytes;
         } else {
             let to = range.to.clone();
@@ -378,11 +387,10 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
                 Shape::CountOnly => Need::Record,
                 Shape::Records | Shape::KeysOnly => Need::Whole,
             };
-            let mut best = Best::<S>::new(query, shape, self.room);
+            let mut best = Best::new(self.source, query, shape, self.room);
             self.each(keys, need, &mut |key, stored| {
-                best.offer(key, stored);
                 count += 1;
-                ControlFlow::Continue(())
+                best.offer(key, stored).map(ControlFlow::Continue)
             })?;
             kvs = self.answered(best)?;
         }
@@ -407,16 +415,16 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
             return Ok(Some(Vec::new()));
         }
         let query = Query::default();
-        let mut best = Best::<S>::new(&query, Shape::Records, self.room);
+        let mut best = Best::new(self.source, &query, Shape::Records, self.room);
         if let Some(stored) = self.current(key, Need::Whole)? {
-            best.offer(key, &stored);
+            best.offer(key, &stored)?;
         }
         self.answered(best)
     }
 
     /// Counts records towards the limit for answers; `None`: they exceed it and are omitted.
     fn answered(&mut self, best: Best<'_, S>) -> Result<Option<Vec<KeyValue>>, Stop> {
-        match (best.finish(), self.dialect) {
+        match (best.finish()?, self.dialect) {
             (Some((kvs, left)), _) => {
                 self.room = left;
                 Ok(Some(kvs))
@@ -446,7 +454,7 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
     }
 
     /// State of a key for the next operation.
-    fn current(&mut self, key: &[u8], need: Need) -> Result<Option<Stored>, Stop> {
+    fn current(&mut self, key: &[u8], need: Need) -> Result<Option<LazyRecord>, Stop> {
         let place = match fate(&self.written, key) {
             Fate::Untouched => return self.source.get(key, need),
             Fate::Gone => return Ok(None),
@@ -458,7 +466,11 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
             writes: 1,
         };
         if need == Need::Whole {
-            lineage = lineage.over(self.source.get(key, need)?.as_ref());
+            let beneath = self
+                .source
+                .get(key, need)?
+                .map(|record| record.map(|_| Bytes::new()));
+            lineage = lineage.over(beneath.as_ref());
         }
         let Change::Put {
             ref value,
@@ -470,7 +482,7 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
         };
         let copy = self.read_back.entry(place);
         Ok(Some(Stored {
-            value: copy.or_insert_with(|| Bytes::copy_from_slice(value)).clone(),
+            value: Value::Inline(copy.or_insert_with(|| Bytes::copy_from_slice(value)).clone()),
             mod_revision: revision,
             lineage,
             deadline_us,
@@ -483,35 +495,38 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
         let (from, to) = match keys {
             Keys::Range { from, to } => (from, to),
             Keys::One(key) => {
-                if let Some(stored) = self.current(key, need)? {
-                    let _ = visit(key, &stored);
-                }
-                return Ok(());
+                let record = self.current(key, need)?;
+                return record.map_or(Ok(()), |record| visit(key, &record).map(drop));
             }
         };
         let put: Vec<&[u8]> = self.written.put_in(from, to).collect();
         let mut own = Vec::with_capacity(put.len());
         for key in put {
+            self.source.work().examine(key.len())?;
             own.extend(self.current(key, need)?.map(|stored| (key, stored)));
         }
         self.source.count_own(own.len());
         let (mut own, written) = (own.into_iter().peekable(), &self.written);
         let mut flow = ControlFlow::Continue(());
-        let mut merge = |key: &[u8], stored: &Stored| {
+        let mut merge = |key: &[u8], stored: &LazyRecord| -> source::Flow {
             while let Some((earlier, stored)) = own.next_if(|(own, _)| *own < key) {
-                visit(earlier, &stored)?;
+                if visit(earlier, &stored)?.is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
             }
             match fate(written, key) {
                 Fate::Untouched => visit(key, stored),
-                Fate::Put(_) | Fate::Gone => ControlFlow::Continue(()),
+                Fate::Put(_) | Fate::Gone => Ok(ControlFlow::Continue(())),
             }
         };
         self.source.each(keys, need, &mut |key, stored| {
-            flow = merge(key, stored);
-            flow
+            flow = merge(key, stored)?;
+            Ok(flow)
         })?;
-        if flow.is_continue() {
-            let _ = own.try_for_each(|(key, stored)| visit(key, &stored));
+        while flow.is_continue()
+            && let Some((key, stored)) = own.next()
+        {
+            flow = visit(key, &stored)?;
         }
         Ok(())
     }
@@ -524,13 +539,13 @@ fn fate(written: &Written<'_>, key: &[u8]) -> Fate {
 }
 
 /// Returns whether a test holds for a key; `None` stands for a key that does not exist.
-fn passes(stored: Option<&Stored>, test: &Test<'_>, rules: &Rules) -> bool {
+fn passes(stored: Option<&Record>, test: &Test<'_>, rules: &Rules) -> bool {
     match *test {
         Test::Lease(relation, lease) if !rules.has_all_lease_ids => {
             let number = |lease: Option<LeaseId>| lease.map_or(0, |lease| lease.0);
             relation.holds(&number(stored.and_then(|stored| stored.lease)), &number(lease))
         }
-        _ => test.holds(stored.map(record_of).as_ref()),
+        _ => test.holds(stored),
     }
 }
 
@@ -550,7 +565,7 @@ fn shape_of(previous: Previous) -> Shape {
 }
 
 /// Deadline and lease of a key.
-fn lifetime_of(stored: Option<&Stored>) -> (Option<u64>, Option<LeaseId>) {
+fn lifetime_of(stored: Option<&LazyRecord>) -> (Option<u64>, Option<LeaseId>) {
     stored.map_or((None, None), |stored| (stored.deadline_us, stored.lease))
 }
 

@@ -23,7 +23,7 @@
 //! 10                       the reason why clients cannot write, and the state of a replay (`tables/hold.rs`)
 //! 250                      the number of the next receipt (`tables/once/batches.rs`)
 //! 250 number (BE)          the batch that begins with this receipt
-//! 251 owner number (BE)    the idempotency key of this receipt (`tables/once/receipts.rs`)
+//! 251 queue number (BE)    the idempotency key of this receipt (`tables/once/receipts.rs`)
 //! 252 key                  the receipt of an idempotency key
 //! 253 kind ...             the next number of a large value, and the replaced ones (`values/`)
 //! 254 number (BE)          a large value; the real store keeps these rows in value files

@@ -3,9 +3,13 @@
 //! The page reads only events. It leaves the lineage of blind puts to the archive, which has the previous record.
 //! So it needs no lookups, and can include trimmed events as long as their files exist.
 
+use std::ops::Bound;
+
+use bytes::Bytes;
 use raftkv_protocol::archive::{
     ArchivedChange, ArchivedPut, ChangeCursor, ChangePage, Digests, Moment, Present, Source,
 };
+use raftkv_protocol::internal::OwnedPage;
 use raftkv_protocol::{ClusterVersion, Revision};
 use raftkv_raft::simulation::{buggify, mutant};
 use xxhash_rust::xxh3::Xxh3;
@@ -14,7 +18,7 @@ use crate::disk::DiskFile;
 use crate::store::history::{Event, HistoryError, HistoryView};
 use crate::store::records::wall_clock::WallClock;
 use crate::store::tables::auth::AuthState;
-use crate::store::tables::leases::LeaseMap;
+use crate::store::tables::leases::{LeaseMap, page_of};
 
 /// Size of the changes at which a page ends, in bytes. Lower in tests, which have few changes.
 const PAGE_BYTES: usize = if cfg!(test) { 500 } else { 2 << 20 };
@@ -25,6 +29,8 @@ pub struct ArchiveWanted {
     pub(in crate::store) source: Source,
     pub(in crate::store) after: ChangeCursor,
     pub(in crate::store) known: Option<Digests>,
+    /// True if the client takes an [`OwnedPage`].
+    pub(in crate::store) with_callers: bool,
     pub(in crate::store) now: Moment,
     pub(in crate::store) wall_clock: WallClock,
     pub(in crate::store) cluster_version: ClusterVersion,
@@ -34,8 +40,34 @@ pub struct ArchiveWanted {
 }
 
 impl ArchiveWanted {
-    /// Reads the page. `to` is the revision of the tables.
+    /// Reads and encodes the page. `to` is the revision of the tables.
     pub(super) fn read<F: DiskFile>(
+        &self,
+        history: &HistoryView<F>,
+        to: Revision,
+    ) -> Result<Bytes, HistoryError> {
+        let mut page = self.without_leases(history, to)?;
+        let known = self.known.map(|known| known.leases);
+        let lacking = page
+            .present
+            .as_mut()
+            .filter(|present| known != Some(present.digests.leases));
+        if self.with_callers {
+            let leases = lacking.map(|_| page_of(&self.leases, Bound::Unbounded));
+            return Ok(OwnedPage { page, leases }.encode());
+        }
+        if let Some(present) = lacking {
+            present.leases = Some(
+                self.leases
+                    .iter()
+                    .map(|(id, lease)| (*id, lease.ttl_ms))
+                    .collect(),
+            );
+        }
+        Ok(page.encode())
+    }
+
+    fn without_leases<F: DiskFile>(
         &self,
         history: &HistoryView<F>,
         to: Revision,
@@ -97,10 +129,12 @@ impl ArchiveWanted {
     }
 
     fn present(&self) -> Present {
-        let leases = || self.leases.iter().map(|(id, lease)| (*id, lease.ttl_ms));
         let mut hash = Xxh3::new();
-        for (id, ttl_ms) in leases() {
-            hash.update([id.0.to_le_bytes(), ttl_ms.to_le_bytes()].as_flattened());
+        for (id, lease) in &self.leases {
+            hash.update([id.0.to_le_bytes(), lease.ttl_ms.to_le_bytes()].as_flattened());
+            if let Some(caller) = lease.caller.filter(|_| self.with_callers) {
+                hash.update(&caller.id(0).to_le_bytes());
+            }
         }
         let digests = Digests {
             leases: hash.digest(),
@@ -112,7 +146,7 @@ impl ArchiveWanted {
             cluster_version: self.cluster_version,
             last_id: self.last_id,
             digests,
-            leases: (known.map(|known| known.leases) != Some(digests.leases)).then(|| leases().collect()),
+            leases: None,
             users: (known.map(|known| known.users) != Some(digests.users))
                 .then(|| self.users.rows_for_client()),
         }

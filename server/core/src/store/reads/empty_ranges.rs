@@ -45,7 +45,7 @@ pub(in crate::store) struct EmptyRanges(Arc<Vec<EmptyRange>>);
 
 impl EmptyRanges {
     /// Adds a range and merges it with overlapping and adjacent ones.
-    fn learn(&mut self, found: EmptyRange) {
+    pub(super) fn learn(&mut self, found: EmptyRange) {
         let EmptyRange {
             mut range,
             mut passed,

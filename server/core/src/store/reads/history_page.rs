@@ -130,7 +130,7 @@ impl HistoryWanted {
                     items: Vec::new(),
                     origins: BTreeMap::new(),
                     next: None,
-                    archived: wanted.read(past.view(), self.to)?.encode(),
+                    archived: wanted.read(past.view(), self.to)?,
                 });
             }
             HistoryQuery::Key(_) | HistoryQuery::Changes { .. } => oldest_kept,

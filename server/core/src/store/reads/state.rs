@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftkv_protocol::Revision;
 use raftkv_raft::simulation::mutant;
 
-use super::empty_ranges::EmptyRanges;
+use super::empty_ranges::{EmptyRange, EmptyRanges};
 use super::keys::{PresenceVisitor, visit_keys};
 use super::merged::{Merged, Records, Side};
 use crate::store::base::{BaseView, RowAndTombstoneIter};
@@ -140,16 +140,23 @@ impl<V: BaseView> State<V> {
     /// # Errors
     /// If the LSM store fails.
     pub fn get(&self, key: &[u8]) -> Result<Option<Stored>, StoreError> {
+        let record = self.get_lazily(key)?;
+        record.map(|record| loaded(&self.view, key, record)).transpose()
+    }
+
+    /// Like [`State::get`], but does not read a value that is stored apart.
+    pub(in crate::store) fn get_lazily(&self, key: &[u8]) -> Result<Option<LazyRecord>, StoreError> {
         let newest = self.layers.iter().find_map(|layer| layer.get(key));
         match newest.map(|held| &held.slot) {
             Some(Slot::Deleted(_)) => return Ok(None),
-            Some(Slot::Live(stored)) if stored.record().is_some() => return Ok(Some(stored.clone())),
+            Some(Slot::Live(stored)) if stored.record().is_some() => {
+                return Ok(Some(stored.clone().map(Value::Inline)));
+            }
             Some(Slot::Live(_)) | None => {}
         }
         let base = lazy_record_in(&self.view, key)?;
         let slots = self.layers.iter().rev().filter_map(|layer| layer.get(key));
-        let record = slots.fold(base, |beneath, held| held.slot.on_top_of(beneath));
-        record.map(|record| loaded(&self.view, key, record)).transpose()
+        Ok(slots.fold(base, |beneath, held| held.slot.on_top_of(beneath)))
     }
 
     /// Newest slot of a key at or below `revision` in any layer. Each layer has only its newest slot; the LSM
@@ -239,6 +246,22 @@ impl<V: BaseView> State<V> {
             }
         }
         lists
+    }
+
+    /// The deadlines of the records that the LSM store lacks, in no order. Some can be outdated.
+    pub(in crate::store) fn unflushed_deadlines(&self) -> impl Iterator<Item = (u64, &[u8])> {
+        let rows = self
+            .layers
+            .iter()
+            .flat_map(|layer| layer.range(&[], None))
+            .flatten();
+        rows.filter(|row| row.held.slot.mod_revision() > self.flushed)
+            .filter_map(|row| Some((row.held.slot.live()?.deadline_us?, row.key.as_bytes())))
+    }
+
+    /// Lets later scans skip a range that a scan of this state has found empty.
+    pub(in crate::store) fn learn(&mut self, found: EmptyRange) {
+        self.empty.learn(found);
     }
 
     /// Ranges that were known to be empty at the moment of the snapshot.

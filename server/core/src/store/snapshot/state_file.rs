@@ -8,6 +8,7 @@ use std::io::Read;
 use raftkv_protocol::Member;
 use raftkv_protocol::archive::{StatePart, StateReader, StateRecord, StateSummary};
 use raftkv_protocol::backup_file::invalid;
+use raftkv_protocol::internal::ArchivedLease;
 
 use super::backup::BackupError;
 use super::builder::{Builder, first_metadata};
@@ -41,7 +42,13 @@ pub fn load_state<B: Base, D: Disk>(
                     builder.put(&state.key, &stored(state))?;
                 }
             }
-            StatePart::Leases(more) => leases.extend(more),
+            StatePart::Leases(more) => {
+                let more = ArchivedLease::joined(more, file.take_callers());
+                leases.extend(
+                    more.into_iter()
+                        .map(|lease| (lease.id, (lease.ttl_ms, lease.caller))),
+                );
+            }
             StatePart::Summary(summary) => break summary,
         }
     };
@@ -55,12 +62,12 @@ pub fn load_state<B: Base, D: Disk>(
         }
         builder.set(key, Some(value))?;
     }
-    for (id, ttl_ms) in leases {
+    for (id, (ttl_ms, caller)) in leases {
         let deadline_us = summary.log_time_us.saturating_add(ttl_ms.saturating_mul(1000));
         let lease = StoredLease {
             ttl_ms,
             deadline_us,
-            caller: None,
+            caller,
         };
         builder.set(&rows::lease_row(id), Some(&lease.encode()))?;
     }

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdMap;
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, Owner, Password, Permission, ROOT, SigningKey, StoredToken,
+    Answer, AuthAnswer, AuthCommand, KeySpan, Owner, Password, Permission, ROOT, SigningKey, StoredToken,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -106,13 +106,15 @@ struct Token {
 ///
 /// # Invariants
 /// * Each role of a user exists, or is `root`. The user of each token exists.
-/// * `owners` has each user once, and `token_hashes` each token.
+/// * `owners` has each user once, `writable` each role, and `token_hashes` each token.
 /// * While authentication is enabled, the user `root` has the role `root`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthState {
     settings: Arc<Settings>,
     users: OrdMap<String, Arc<User>>,
     roles: OrdMap<String, Arc<Vec<Permission>>>,
+    /// The keys that each role may write, ascending and disjoint.
+    writable: OrdMap<String, Arc<[KeySpan]>>,
     tokens: OrdMap<[u8; 32], Arc<Token>>,
     owners: OrdMap<Owner, String>,
     token_hashes: OrdMap<String, [u8; 32]>,
@@ -244,8 +246,16 @@ impl AuthState {
     fn set_role(&mut self, name: &str, role: Option<Vec<Permission>>) -> Row {
         let role = role.map(Arc::new);
         let old = match &role {
-            Some(role) => self.roles.insert(name.to_owned(), Arc::clone(role)),
-            None => self.roles.remove(name),
+            Some(role) => {
+                let writes = role.iter().filter(|permission| permission.writes());
+                let spans = KeySpan::joined(writes.map(Permission::span).collect());
+                self.writable.insert(name.to_owned(), spans.into());
+                self.roles.insert(name.to_owned(), Arc::clone(role))
+            }
+            None => {
+                self.writable.remove(name);
+                self.roles.remove(name)
+            }
         };
         self.counted(ROLE, name.as_bytes(), old.as_deref(), role.as_deref())
     }

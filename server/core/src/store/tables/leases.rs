@@ -8,6 +8,7 @@ mod commands;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use raftkv_protocol::internal::{ArchivedLease, LEASES_PER_PAGE, LeasePage};
 use raftkv_protocol::{LeaseId, Owner};
 use raftkv_raft::simulation::{mark, mutant, planted};
 
@@ -24,6 +25,11 @@ const WITH_CALLER: u8 = 2;
 /// Approximate memory use of a lease changed since the last freeze, in bytes: its id, and the nodes that the
 /// table no longer shares with the previous memtable's copy.
 const CHANGED_BYTES: u64 = 128;
+
+/// Approximate memory of a key that is attached to a lease, in bytes.
+fn attached_bytes(key_bytes: u64, keys: usize) -> usize {
+    2 * key_bytes as usize + 100 * keys
+}
 
 /// A lease without its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,16 +99,34 @@ impl StoredLease {
 /// Persistent map, so that a flush can read a copy taken in constant time.
 pub(in crate::store) type LeaseMap = imbl::OrdMap<LeaseId, StoredLease>;
 
+/// The first leases from `from` on, for an archive.
+pub(in crate::store) fn page_of(leases: &LeaseMap, from: std::ops::Bound<LeaseId>) -> LeasePage {
+    let mut rest = leases.range((from, std::ops::Bound::Unbounded));
+    let archived = |(id, lease): (&LeaseId, &StoredLease)| ArchivedLease {
+        id: *id,
+        ttl_ms: lease.ttl_ms,
+        caller: lease.caller,
+    };
+    LeasePage {
+        leases: rest.by_ref().take(LEASES_PER_PAGE).map(archived).collect(),
+        has_more: rest.next().is_some(),
+    }
+}
+
 /// All leases and their keys.
 ///
 /// # Invariants
-/// * `due` has each lease of `table` once, by its deadline; `owned` counts the leases of each holder.
+/// * `due` has each lease of `table` once, by its deadline; `owned` counts the leases of each holder, and
+///   `owned_bytes` the memory of their keys.
 /// * `attached` and `keys` contain the same pairs, only with leases in `table`; no set in `keys` is empty. The
 ///   keys of an ended lease stay in `attached` until the same entry deletes them.
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Leases {
     table: LeaseMap,
     pub(super) owned: Shares,
+    pub(super) owned_bytes: Shares,
+    /// Total length of the keys in `keys`.
+    key_bytes: u64,
     due: BTreeSet<(u64, LeaseId)>,
     keys: BTreeMap<LeaseId, KeySet>,
     attached: BTreeMap<Key, LeaseId>,
@@ -116,6 +140,7 @@ struct KeySet {
     keys: BTreeSet<Key>,
     /// Total length of the keys.
     bytes: u64,
+    holder: Option<Owner>,
 }
 
 /// Leases changed while a memtable was active, with their state when it was frozen.
@@ -215,15 +240,29 @@ impl Leases {
             self.owned.remove(lease.holder(id), 1);
         }
         self.changed.insert(id);
-        self.keys.remove(&id).unwrap_or_default().keys
+        let KeySet { keys, bytes, holder } = self.keys.remove(&id).unwrap_or_default();
+        self.key_bytes -= bytes;
+        self.owned_bytes.remove(holder, attached_bytes(bytes, keys.len()));
+        keys
+    }
+
+    /// Approximate memory of all attached keys, in bytes.
+    pub(super) fn attached_bytes(&self) -> u64 {
+        attached_bytes(self.key_bytes, self.attached.len()) as u64
     }
 
     /// Attaches a key to a lease, as part of a write of the key.
     pub(in crate::store) fn attach(&mut self, key: &Key, id: LeaseId) {
         self.attached.insert(key.clone(), id);
-        let set = self.keys.entry(id).or_default();
+        let set = self.keys.entry(id).or_insert_with(|| KeySet {
+            holder: self.table.get(&id).and_then(|lease| lease.holder(id)),
+            ..KeySet::default()
+        });
         if set.keys.insert(key.clone()) {
-            set.bytes += key.as_bytes().len() as u64;
+            let bytes = key.as_bytes().len() as u64;
+            set.bytes += bytes;
+            self.key_bytes += bytes;
+            self.owned_bytes.add(set.holder, attached_bytes(bytes, 1));
         }
     }
 
@@ -239,7 +278,10 @@ impl Leases {
         if let Some(set) = self.keys.get_mut(&id)
             && set.keys.remove(key)
         {
-            set.bytes -= key.len() as u64;
+            let bytes = key.len() as u64;
+            set.bytes -= bytes;
+            self.key_bytes -= bytes;
+            self.owned_bytes.remove(set.holder, attached_bytes(bytes, 1));
             if set.keys.is_empty() {
                 self.keys.remove(&id);
             }

@@ -13,7 +13,7 @@
 //! compactions.rs  table of the compactions and imports of clients
 //! auth.rs         table of users, roles and tokens
 //! hold.rs         table of the hold that keeps clients from writing
-//! deadlines.rs    index of keys that can expire
+//! deadlines.rs    index of the keys that expire next
 //! shares.rs       quotas: the part of these tables that one client can use
 //! holdings.rs     the part that each client uses
 //! outcome.rs      results of commands, stored for retries
@@ -39,7 +39,7 @@
 pub(super) mod auth;
 pub(super) mod compactions;
 pub(super) mod context;
-mod deadlines;
+pub(super) mod deadlines;
 pub(super) mod hold;
 pub(super) mod holdings;
 pub(super) mod leases;
@@ -165,7 +165,7 @@ impl Tables {
             .map_err(damaged)
     }
 
-    /// Deadlines of keys, ascending.
+    /// The first deadlines of keys, ascending: those that fit into memory.
     pub fn deadlines(&self) -> impl Iterator<Item = (u64, &Key)> {
         self.deadlines.due(u64::MAX)
     }

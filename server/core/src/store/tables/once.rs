@@ -11,6 +11,7 @@ pub(in crate::store) mod receipts;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use raftkv_protocol::internal::MAX_KEY_SECONDS;
 use raftkv_protocol::{ErrorCode, Failure, Owner, Revision};
 use raftkv_raft::Index;
 use raftkv_raft::simulation::{mark, mutant, planted};
@@ -27,7 +28,7 @@ use crate::store::rules::Rules;
 /// Maximum number of stored idempotency keys. Beyond it, the client with the most keys loses its oldest ones.
 pub(super) const MAX_REMEMBERED: usize = 100_000;
 /// Lifetime of an idempotency key, in microseconds of log time: one day.
-pub(in crate::store) const REMEMBERED_US: u64 = 24 * 3600 * 1_000_000;
+pub(in crate::store) const REMEMBERED_US: u64 = MAX_KEY_SECONDS as u64 * 1_000_000;
 /// Maximum size of all stored results, in bytes.
 const MAX_BYTES: usize = 256 << 20;
 
@@ -165,10 +166,13 @@ struct Share {
 }
 
 impl OnceTable {
-    /// Number of the keys of each owner.
-    pub(super) fn counts_by_owner(&self) -> impl Iterator<Item = (Option<Owner>, u64)> {
+    /// Each owner, with the number of its keys and their approximate size in bytes.
+    pub(super) fn sizes_by_owner(&self) -> impl Iterator<Item = (Option<Owner>, u64, u64)> {
         let shares = self.by_owner.iter();
-        shares.map(|(owner, share)| (*owner, share.indexes.len() as u64))
+        shares.map(|(owner, share)| {
+            let keys = share.indexes.len() as u64;
+            (*owner, keys, keys * ROW_BYTES + share.kept_bytes as u64)
+        })
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Index, &Remembered)> {

@@ -80,6 +80,20 @@ impl Kept {
         }
     }
 
+    /// Keeps only the fact that the command was executed. `present` stands in if the result names no revision.
+    pub(super) fn drop_content(&mut self, present: Revision) {
+        if self.size_bytes() > 0 {
+            *self = Kept::TooLarge(match self.outcome() {
+                Ok(
+                    Answer::Txn(TxnResult { revision, .. })
+                    | Answer::Deleted { revision, .. }
+                    | Answer::LeaseRevoked { revision, .. },
+                ) => revision,
+                _ => present,
+            });
+        }
+    }
+
     /// Answer to a retry of the command.
     ///
     /// # Panics

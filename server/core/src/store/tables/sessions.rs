@@ -8,17 +8,19 @@ mod commands;
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
 use bytes::Bytes;
 use raftkv_protocol::{Answer, ErrorCode, Failure, Once, Owner, Revision, SESSION_WINDOW, SessionId};
 use raftkv_raft::simulation::{mark, planted};
 use serde::{Deserialize, Serialize};
 
+use super::context::Context;
 use super::outcome::{Kept, Outcome};
 use super::shares::{Shares, share_of};
 use super::{ChangedRows, SHORT_KEY, Table};
 use crate::store::base::Row;
+use crate::store::effects::kind;
 use crate::store::records::rows;
 use crate::store::rules::Rules;
 
@@ -26,6 +28,9 @@ use crate::store::rules::Rules;
 const MAX_BYTES_PER_SESSION: usize = 1 << 20;
 /// Maximum size of the results stored for all sessions, in bytes.
 const MAX_BYTES: usize = 256 << 20;
+
+/// Size of results after which one command drops no further ones, in bytes.
+const DROPPED_AT_ONCE_BYTES: usize = 8 << 20;
 
 /// Approximate memory use of a session's row in addition to its stored results, in bytes.
 const ROW_BYTES: u64 = 128;
@@ -163,7 +168,7 @@ pub(super) enum MembershipStatus {
 pub(in crate::store) struct Sessions {
     by_id: BTreeMap<SessionId, Session>,
     pub(super) owned: Shares,
-    owned_bytes: Shares,
+    pub(super) owned_bytes: Shares,
     hints: BTreeSet<(u64, SessionId)>,
     /// Sessions opened, used or ended since the last freeze; can contain duplicates.
     changed: Vec<SessionId>,
@@ -282,6 +287,40 @@ impl Sessions {
         let at = once.sequence - session.first_unacknowledged;
         planted!("X25_answer_kept_for_another_sequence" => let at = at + 1);
         session.keep(at, kept);
+    }
+
+    /// Size of the results of all sessions, in bytes.
+    pub(in crate::store) fn kept_bytes(&self) -> u64 {
+        self.kept_bytes as u64
+    }
+
+    /// Drops the results of the largest sessions while all have more than `most_bytes`. A retry is still not applied
+    /// again. `revision` is the present one.
+    pub(in crate::store) fn drop_results_beyond(
+        &mut self,
+        most_bytes: u64,
+        revision: Revision,
+        context: &mut Context<'_>,
+    ) {
+        let until_bytes = most_bytes.max(self.kept_bytes.saturating_sub(DROPPED_AT_ONCE_BYTES) as u64);
+        if self.kept_bytes() <= until_bytes {
+            return;
+        }
+        let sizes = self.by_id.iter().map(|(id, session)| (session.kept_bytes, *id));
+        let mut largest: BinaryHeap<_> = sizes.collect();
+        while self.kept_bytes() > until_bytes
+            && let Some((bytes, id)) = largest.pop()
+            && let Some(session) = self.by_id.get_mut(&id)
+        {
+            let results = session.outcomes.iter_mut().flatten();
+            results.for_each(|kept| kept.drop_content(revision));
+            (session.kept_bytes, session.is_changed) = (0, true);
+            self.kept_bytes -= bytes;
+            self.owned_bytes.remove(Owner::of_session(id), bytes);
+            self.changed.push(id);
+            self.changed_bytes += ROW_BYTES;
+            context.effects.add(kind::RESULTS_DROPPED, id.0);
+        }
     }
 
     /// The earliest session that has expired at `log_time_us`. Updates outdated hints on the way.

@@ -9,7 +9,8 @@ use raftkv_protocol::{ErrorCode, Failure, Owner};
 /// The client that the guard of an entry names (R105).
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Caller {
-    pub(super) owner: Owner,
+    /// `None`: it has no name, and may do everything.
+    pub(super) owner: Option<Owner>,
     pub(super) has_quota: bool,
 }
 

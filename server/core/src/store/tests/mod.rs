@@ -2,7 +2,9 @@
 
 mod authors;
 mod commands;
+mod costs;
 pub(super) mod damage;
+mod deadlines;
 mod empty;
 mod given_up;
 mod history_pages;

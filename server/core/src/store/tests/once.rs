@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use raftkv_protocol::internal::{Forgetting, Holdings, KeyTerms};
 use raftkv_protocol::{
-    Answer, CheckedCommand, ClusterVersion, Command, Condition, ErrorCode, Keys, Limits, Op, Owner, Previous,
-    Txn,
+    Answer, AuthAnswer, AuthCommand, CheckedCommand, ClusterVersion, Command, Condition, ErrorCode, Keys,
+    Limits, Once, Op, Owner, Previous, SessionId, Shape, Txn,
 };
 use raftkv_raft::{Entry, EntryKind};
 
@@ -58,10 +59,10 @@ fn key_of(user: &str, number: u64) -> Vec<u8> {
     Owner::of(user).idempotency_key(&number.to_be_bytes())
 }
 
-/// A store at cluster version 4 that drops each memtable after its flush.
+/// A store with these rules that drops each memtable after its flush.
 fn applier(rules: &'static Rules) -> Applier {
     let mut a = Applier::with_memtables(0);
-    a.raise_version();
+    a.raise_to(rules.version);
     a.store.rules = rules;
     a
 }
@@ -286,6 +287,162 @@ fn replicas_agree_whenever_they_flush_and_no_retry_within_the_window_is_applied(
         }
     }
     assert!(kept > 1000 && lost > 1000, "{kept} and {lost}");
+}
+
+fn write_on(
+    a: &mut Applier,
+    log_time_ms: u64,
+    key: &[u8],
+    (seconds, owner): (Option<u32>, Option<&str>),
+) -> Outcome {
+    let (mut command, owner) = (
+        once(key, &put(b"k", b"v", Condition::Always, None)),
+        owner.map(Owner::of),
+    );
+    command.set_key_terms(KeyTerms { seconds, owner });
+    a.apply_checked(log_time_ms, &command).unwrap()
+}
+
+/// Returns the number of the dropped keys, and whether more remain.
+fn forget(a: &mut Applier, forgetting: Forgetting) -> (u64, bool) {
+    let answer = a.apply_checked(0, &CheckedCommand::auth(AuthCommand::Forget(forgetting)));
+    match answer.unwrap().unwrap() {
+        Answer::Auth(answer) => match *answer {
+            AuthAnswer::Holdings(Holdings::Forgotten { keys, has_more }) => (keys, has_more),
+            other => panic!("{other:?}"),
+        },
+        other => panic!("{other:?}"),
+    }
+}
+
+fn read_of(key: &[u8]) -> Op<'_> {
+    let (keys, shape, limit) = (Keys::One(key), Shape::Records, None);
+    Op::Get { keys, shape, limit }
+}
+
+fn txn(then: Vec<Op<'_>>) -> Command<'_> {
+    Command::Txn(Txn {
+        then,
+        ..Txn::default()
+    })
+}
+
+#[test]
+fn a_key_with_a_short_time_frees_its_rows_before_older_keys() {
+    let mut a = applier(&Rules::V5);
+    let daily = write(&mut a, 0, b"daily");
+    let first = write_on(&mut a, 5, b"short", (Some(100), None));
+    restart(&mut a);
+    assert_eq!(write(&mut a, 100_004, b"short"), first);
+    let second = write_on(&mut a, 100_005, b"short", (Some(1000), None));
+    assert_ne!(second, first);
+    // The first queue keeps its receipts for 128 s. Its end leaves the second receipt of the key.
+    a.apply(128_005, &Command::Tick);
+    restart(&mut a);
+    assert_eq!((stored_rows(&a), keys(&a).count), ([3, 2, 2], 2));
+    assert_eq!(write(&mut a, 1_100_004, b"short"), second);
+    a.apply(1_124_005, &Command::Tick);
+    flush(&mut a);
+    assert_eq!((stored_rows(&a), keys(&a).is_shortened), ([2, 1, 1], false));
+    assert_eq!(write(&mut a, DAY_MS - 1, b"daily"), daily);
+}
+
+#[test]
+fn a_key_of_an_administrator_is_its_own_and_answers_across_the_raise() {
+    let mut a = Applier::with_memtables(0);
+    a.raise_to(ClusterVersion::V4);
+    let before = write(&mut a, 0, b"before");
+    a.raise_version();
+    restart(&mut a);
+    assert_eq!(write_on(&mut a, 0, b"before", (None, Some("ann"))), before);
+    let of_ann = write_on(&mut a, 0, b"nightly", (None, Some("ann")));
+    assert_ne!(write_on(&mut a, 0, b"nightly", (None, Some("bob"))), of_ann);
+    restart(&mut a);
+    let without_the_role = Owner::of("ann").idempotency_key(b"nightly");
+    assert_eq!(write(&mut a, 0, &without_the_role), of_ann);
+}
+
+#[test]
+fn from_version_5_on_neither_a_read_nor_a_temporary_refusal_is_stored() {
+    static FULL: [Rules; 2] = [
+        Rules {
+            max_leases: 0,
+            ..Rules::V4
+        },
+        Rules {
+            max_leases: 0,
+            ..Rules::V5
+        },
+    ];
+    for (rules, counts) in [(&FULL[0], [1, 2, 3]), (&FULL[1], [0, 0, 1])] {
+        let mut a = applier(rules);
+        let commands = [
+            txn(vec![read_of(b"k")]),
+            Command::GrantLease { id: None, ttl_ms: 9 },
+            txn(Vec::new()),
+        ];
+        let stored = [0, 1, 2].map(|at| {
+            a.apply_checked(0, &once(&[at as u8], &commands[at]));
+            keys(&a).count
+        });
+        assert_eq!(stored, counts);
+    }
+}
+
+#[test]
+fn keys_are_dropped_in_bounded_steps_for_one_owner_or_for_space() {
+    let mut a = applier(&Rules::V5);
+    let of_bob = write(&mut a, 0, &key_of("bob", 0));
+    for at in 0..1500 {
+        write(&mut a, 0, &key_of("alice", at)).unwrap();
+        write_on(&mut a, 0, &key_of("carol", at), (Some(1 << (6 + at % 3)), None)).unwrap();
+    }
+    flush(&mut a);
+    let alice = Forgetting::KeysOf(Some(Owner::of("alice")));
+    assert_eq!(
+        [(); 3].map(|()| forget(&mut a, alice)),
+        [(1000, true), (500, false), (0, false)]
+    );
+    assert!(!keys(&a).is_shortened, "an administrator has asked for it");
+    assert_eq!(
+        [(); 2].map(|()| forget(&mut a, Forgetting::Beyond(200))),
+        [(1000, true), (500, false)]
+    );
+    restart(&mut a);
+    assert_eq!((stored_rows(&a), keys(&a).is_shortened), ([2, 1, 1], true));
+    assert_eq!(write(&mut a, 0, &key_of("bob", 0)), of_bob);
+}
+
+#[test]
+fn a_session_that_has_lost_its_results_for_space_still_applies_each_write_once() {
+    let mut a = applier(&Rules::V5);
+    let session = SessionId(1 << 61);
+    a.apply(0, &Command::OpenSessionAs { session, ttl_ms: 9 });
+    a.apply(0, &put(b"large", &[7; 3000], Condition::Always, None));
+    let command = txn(vec![read_of(b"large"), Op::Increment { key: b"n", by: 1 }]);
+    let command = CheckedCommand::new(&command, &Limits::default())
+        .unwrap()
+        .within(Once {
+            session,
+            sequence: 1,
+            first_unacknowledged: 1,
+        });
+    let first = a.apply_checked(0, &command);
+    flush(&mut a);
+    forget(&mut a, Forgetting::Beyond(4000));
+    assert_eq!(a.apply_checked(0, &command), first);
+    a.put(0, "later", None);
+    forget(&mut a, Forgetting::Beyond(2000));
+    restart(&mut a);
+    let retried = a.apply_checked(0, &command).unwrap().unwrap_err();
+    assert!(
+        retried.message.contains("applied, with the store at revision 3"),
+        "{retried}"
+    );
+    assert_eq!(
+        (a.store.answer_bytes(), &a.get(b"n").unwrap().value[..]),
+        ([0, 0], &b"1"[..])
+    );
 }
 
 /// Prints the memory of this process, and the size of the LSM store.

@@ -2,8 +2,8 @@
 
 use raftkv_protocol::internal::{Holdings, HoldingsQuestion};
 use raftkv_protocol::{
-    AuthCommand, CheckedCommand, ClusterVersion, Command, ErrorCode, Guard, LeaseId, Limits, Owner, Password,
-    ROOT, SessionId,
+    AuthCommand, CheckedCommand, ClusterVersion, Command, ErrorCode, Guard, LeaseId, Lifetime, Limits, Op,
+    Owner, Password, Permission, PermissionKind, Previous, ROOT, SessionId, SigningKey, Txn,
 };
 
 use super::rig::Applier;
@@ -20,6 +20,7 @@ const fn small(rules: &Rules) -> Rules {
 
 static V3: Rules = small(&Rules::V3);
 static V4: Rules = small(&Rules::V4);
+static V5: Rules = small(&Rules::V5);
 
 fn with_users(rules: &'static Rules) -> Applier {
     let mut a = Applier::new();
@@ -156,4 +157,107 @@ fn a_user_with_all_its_sessions_takes_none_of_another() {
     assert_eq!([1, 2, 3].map(|number| open("guest", number)), [None, None, FULL]);
     assert_eq!(open("billing", 1), None);
     assert_eq!(totals(&a), ["guest 0 2", "billing 0 1"]);
+}
+
+#[test]
+fn from_version_5_on_a_client_that_may_do_everything_has_no_quota_for_chosen_ids() {
+    for (rules, third) in [(&V4, FULL), (&V5, None)] {
+        let mut a = with_users(rules);
+        let refusals =
+            [0, 1, 2].map(|number| send(&mut a, &Guard::Local, &grant(0x3000_0000_0000_0000 + number)));
+        assert_eq!(refusals, [None, None, third]);
+    }
+}
+
+fn attach(a: &mut Applier, key: &str) -> Option<ErrorCode> {
+    let put = Op::Put {
+        key: key.as_bytes(),
+        value: b"",
+        lifetime: Lifetime::Lease(LeaseId(1)),
+        previous: Previous::Unwanted,
+    };
+    let txn = Txn {
+        then: vec![put],
+        ..Txn::default()
+    };
+    as_user(a, ROOT, &Command::Txn(txn))
+}
+
+#[test]
+fn the_memory_of_leased_keys_is_charged_to_the_holder_of_their_lease() {
+    let mut a = with_users(&V5);
+    let charged = |a: &Applier| match a.store.holdings(&HoldingsQuestion::Occupied) {
+        Holdings::Occupied(rows) => Vec::from_iter(
+            rows.into_iter()
+                .map(|(row, space)| (row.name, space.leased_bytes)),
+        ),
+        other => panic!("{other:?}"),
+    };
+    as_user(&mut a, "guest", &grant(1));
+    for key in ["0123456789", "gone", "0123456789"] {
+        attach(&mut a, key);
+    }
+    a.put(0, "gone", None);
+    a.freeze();
+    a.flush_memtable();
+    for _ in 0..2 {
+        assert_eq!(charged(&a), [(Some("guest".to_owned()), 120)]);
+        a.restart();
+    }
+    a.apply(0, &Command::RevokeLease { id: LeaseId(1) });
+    assert_eq!(charged(&a), []);
+}
+
+#[test]
+fn a_user_may_use_a_lease_if_its_roles_together_cover_all_keys() {
+    let mut verdicts = [0; 2];
+    for seed in 0..200 {
+        let (mut a, mut rng) = (with_users(&V5), fastrand::Rng::with_seed(seed));
+        as_user(&mut a, ROOT, &grant(1));
+        let keys = [(); 3].map(|()| rng.char('a'..='l').to_string());
+        keys.iter().for_each(|key| assert_eq!(attach(&mut a, key), None));
+        let (mut changes, mut granted) = (Vec::new(), Vec::new());
+        for role in ["one", "two", "three"].map(str::to_owned) {
+            changes.push(AuthCommand::AddRole(role.clone()));
+            for from in [(); 3].map(|()| rng.u8(b'a'..=b'l')) {
+                let permission = Permission {
+                    kind: PermissionKind::ReadWrite,
+                    key: vec![from].into(),
+                    end: vec![from + rng.u8(1..4)].into(),
+                };
+                granted.push(permission.span());
+                changes.push(AuthCommand::GrantPermission {
+                    role: role.clone(),
+                    permission,
+                });
+            }
+            changes.push(AuthCommand::GrantRole {
+                user: "guest".to_owned(),
+                role,
+            });
+        }
+        for change in changes
+            .into_iter()
+            .chain([AuthCommand::Enable(SigningKey([1; 32]))])
+        {
+            a.apply_checked(0, &CheckedCommand::auth(change));
+        }
+        let is_covered = keys
+            .iter()
+            .all(|key| granted.iter().any(|span| span.contains(key.as_bytes())));
+        let refusal = as_user(
+            &mut a,
+            "guest",
+            &Command::RenewLeases {
+                ids: vec![LeaseId(1)],
+            },
+        );
+        assert_eq!(
+            refusal,
+            (!is_covered).then_some(ErrorCode::PermissionDenied),
+            "seed {seed}"
+        );
+        verdicts[usize::from(is_covered)] += 1;
+    }
+    assert!(verdicts.iter().all(|count| *count > 30), "{verdicts:?}");
 }

@@ -484,3 +484,66 @@ fn version_2_limits_repeated_visits_returned_records_and_kept_values() {
         assert_refused(a, &touch(&[b"000000", b"000001"]), "kept values");
     });
 }
+
+#[test]
+fn a_plan_is_dropped_if_readers_have_let_its_transaction_run_in_memory() {
+    let mut a = Applier::with_memtables(1 << 20);
+    a.raise_version();
+    a.freeze();
+    a.flush_memtable();
+    let keys = Vec::from_iter((0..40_u8).map(|number| [number]));
+    let increments = |count: usize| {
+        let then = keys[..count]
+            .iter()
+            .map(|key| Op::Increment { key, by: 1 })
+            .collect();
+        Command::Txn(Txn {
+            then,
+            ..Txn::default()
+        })
+    };
+    let wide = CheckedCommand::new(&increments(40), &Limits::default()).unwrap();
+    let entry = a.entry(EntryKind::Command, 0, wide.encoded().clone());
+    assert_eq!(a.store.apply(&entry), Applied::Waits);
+    let missing = a.store.missing([&entry].into_iter());
+    assert!(missing.keys.is_empty(), "no value is preloaded");
+    let found = BaseRecords::read(&a.base().view().unwrap(), &[], missing.ranges).unwrap();
+    keys.iter().for_each(|key| a.look_up(key));
+    assert!(matches!(a.store.apply(&entry), Applied::Done(Some(Ok(_)))));
+    a.store.gathered(entry.id.index, found);
+    a.apply(0, &increments(1));
+    assert_eq!([0, 1].map(|key| a.get(&[key]).unwrap().value), ["2", "1"]);
+}
+
+#[test]
+fn values_can_be_compared_twice_and_up_to_a_limit_wherever_they_are_stored() {
+    static SMALL: Rules = Rules {
+        max_examined_bytes: 1000,
+        ..Rules::V5
+    };
+    for is_flushed in [false, true] {
+        let mut a = Applier::with_memtables(0);
+        a.raise_version();
+        a.store.rules = &SMALL;
+        a.apply(0, &put(b"k", &[1; 1000], Condition::Always, None));
+        if is_flushed {
+            a.freeze();
+            a.flush_memtable();
+        }
+        let mut refusal = |test: Test<'_>, count| {
+            let txn = Txn {
+                compare: vec![Compare { keys: ALL, test }; count],
+                ..Txn::default()
+            };
+            let outcome = a.execute(0, &Command::Txn(txn)).unwrap();
+            outcome.err().map(|failure| failure.code)
+        };
+        assert_eq!(refusal(Test::Value(Relation::Greater, b""), 3), None);
+        assert_eq!(
+            refusal(Test::Value(Relation::Greater, b""), 4),
+            Some(ErrorCode::TooLarge)
+        );
+        assert_eq!(refusal(Test::Value(Relation::NotEqual, b""), 100), None);
+        assert_eq!(refusal(Test::Exists, 100), None);
+    }
+}

@@ -184,3 +184,32 @@ fn permissions_are_checked_before_the_first_write_and_for_each_use_of_a_plan() {
     let anonymous = post(&cluster.url(0, "/v1/undo"), &body.to_string());
     assert!([401, 403].contains(&anonymous.status) && !anonymous.body.to_string().contains("p/000"));
 }
+
+#[test]
+fn a_client_with_many_unfinished_undos_gives_way_to_another() {
+    let mut cluster = emptied(1);
+    cluster.enable_users();
+    let root = cluster.token().expect("a token").to_owned();
+    let as_root = |line: &[&str]| ok(cluster.kvctl().run(&[line, &["--token", &root]].concat()));
+    as_root(&["user", "add", "script", "--role", "root", "--no-password"]);
+    let script = as_root(&["token", "issue", "script"]).trim().to_owned();
+    let begin = |token: &str| {
+        // Each undo ends at another revision, so it needs a plan of its own.
+        as_root(&["set", "other", "value"]);
+        let body = json!({"prefix": "p/", "to_revision": 2, "apply": true, "force": true}).to_string();
+        let request = agent()
+            .post(cluster.url(0, "/v1/undo"))
+            .header("authorization", format!("Bearer {token}"));
+        let status = request.send(body).expect("an answer").status().as_u16();
+        let request = agent()
+            .delete(cluster.url(0, "/v1/kv?prefix=p/"))
+            .header("authorization", format!("Bearer {root}"));
+        assert_eq!(request.call().expect("an answer").status(), 200);
+        status
+    };
+    assert_eq!(
+        [(); 9].map(|()| begin(&script)),
+        [200, 200, 200, 200, 200, 200, 200, 200, 429]
+    );
+    assert_eq!(begin(&root), 200);
+}

@@ -2,9 +2,9 @@
 
 use clap::{Args, Subcommand};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use raftkv_client::{Client, LeaseId};
-use raftkv_protocol::internal::Holding;
-use raftkv_protocol::{Command, Owner};
+use raftkv_client::{Client, Error, LeaseId};
+use raftkv_protocol::internal::{Holding, Occupied};
+use raftkv_protocol::{Command, ErrorCode, Owner};
 use serde_json::json;
 
 use super::auth::{listing, name};
@@ -15,10 +15,13 @@ use crate::output::{self, Format};
 /// Stands before the hash of a client whose name the cluster no longer has.
 const HASH: &str = "hash:";
 
+/// The name of the row with all that is charged to nobody.
+const NOBODY: &str = "-";
+
 /// Number of leases or sessions that are ended at once.
 const IN_FLIGHT: usize = 256;
 
-/// Show or free the leases and sessions that each user holds
+/// Show or free the leases, sessions and stored answers that each user holds
 ///
 /// Example: kvctl quota release guest
 #[derive(Args, Debug)]
@@ -31,13 +34,16 @@ pub(crate) struct QuotaArguments {
 enum Action {
     /// Print the numbers of leases, sessions and idempotency keys of each user
     ///
-    /// The user with the most comes first. The row - has the rest, such as those of anonymous clients.
+    /// The table and JSON also have the disk space of its answers that are stored for retries, and the memory of the
+    /// keys of its leases. The user with the most comes first. The row - has the rest, such as those of anonymous clients.
     List,
-    /// Revoke all leases of a user, which deletes their keys, and close its sessions
+    /// Revoke all leases of a user, which deletes their keys, close its sessions, and drop its idempotency keys
     ///
-    /// The user can get new ones, unless it has the rate 0 or is deleted. The command can be repeated.
+    /// A retry of one of its earlier writes is then applied again. The user can get new ones, unless it has the rate 0
+    /// or is deleted. The command can be repeated.
     Release {
-        /// Name of the user, which may be deleted, or its hash from kvctl quota list
+        /// Name of the user, which may be deleted, or its hash from kvctl quota list. With -,
+        /// only the idempotency keys of anonymous clients are dropped
         name: String,
     },
 }
@@ -47,7 +53,9 @@ impl QuotaArguments {
         let client = options.client()?;
         match &self.action {
             Action::List => print(options.output, &client.holdings().await?),
-            Action::Release { name } => release(&client, owner_of(name), options.output).await,
+            Action::Release { name } => {
+                release(&client, (name != NOBODY).then(|| owner_of(name)), options.output).await
+            }
         }
     }
 }
@@ -65,28 +73,88 @@ fn owner_of(label: &str) -> Owner {
     owner.unwrap_or_else(|| Owner::of(label))
 }
 
-fn print(format: Format, holdings: &[Holding]) -> Result<Outcome, Trouble> {
-    let row = |one: &Holding| {
-        let numbers = [one.leases, one.sessions, one.idempotency_keys].map(|number| number.to_string());
-        [&[name(label(one).as_deref().unwrap_or("-"))], &numbers[..]].concat()
+fn print(format: Format, holdings: &[(Holding, Option<Occupied>)]) -> Result<Outcome, Trouble> {
+    let sizes = |space: &Option<Occupied>| {
+        [
+            space.map(|space| space.answer_bytes),
+            space.map(|space| space.leased_bytes),
+        ]
     };
-    let object = |one: &Holding| {
+    let row = |(one, space): &(Holding, Option<Occupied>)| {
+        let mut row = vec![name(label(one).as_deref().unwrap_or(NOBODY))];
+        row.extend([one.leases, one.sessions, one.idempotency_keys].map(|number| number.to_string()));
+        // Scripts read the lines of the text format, so those keep their fields.
+        if format == Format::Table {
+            row.extend(sizes(space).map(|bytes| bytes.map_or("-".to_owned(), output::size)));
+        }
+        row
+    };
+    let object = |(one, space): &(Holding, Option<Occupied>)| {
+        let [answer_bytes, leased_bytes] = sizes(space);
         json!({
             "name": label(one),
             "leases": one.leases,
             "sessions": one.sessions,
             "idempotency_keys": one.idempotency_keys,
+            "answer_bytes": answer_bytes,
+            "leased_key_bytes": leased_bytes,
         })
     };
     listing(
         format,
-        &["NAME", "LEASES", "SESSIONS", "IDEMPOTENCY KEYS"],
+        &[
+            "NAME",
+            "LEASES",
+            "SESSIONS",
+            "IDEMPOTENCY KEYS",
+            "ANSWERS",
+            "LEASED KEYS",
+        ],
         holdings.iter().map(row).collect(),
         &json!({ "users": holdings.iter().map(object).collect::<Vec<_>>() }),
     )
 }
 
-async fn release(client: &Client, owner: Owner, format: Format) -> Result<Outcome, Trouble> {
+async fn release(client: &Client, owner: Option<Owner>, format: Format) -> Result<Outcome, Trouble> {
+    let (leases, deleted, sessions) = match owner {
+        Some(owner) => end_leases_and_sessions(client, owner).await?,
+        None => (0, 0, 0),
+    };
+    let keys = match client.forget_keys_of(owner).await {
+        // The node is too old, or the cluster version too low.
+        Err(Error::Rejected(failure)) if failure.code == ErrorCode::BadRequest => {
+            eprintln!("kvctl: idempotency keys stay: {}", failure.message);
+            0
+        }
+        keys => keys?,
+    };
+    if leases + sessions == 0 && keys == 0 {
+        eprintln!(
+            "kvctl: nothing is charged to this name; `kvctl quota list` shows the names that hold something"
+        );
+    }
+    output::write_change(&match format {
+        Format::Text | Format::Table => {
+            let dropped = match keys {
+                0 => String::new(),
+                _ => format!(", {} dropped", counted(keys, "idempotency key")),
+            };
+            let (leases, keys, sessions) = (
+                counted(leases, "lease"),
+                counted(deleted, "key"),
+                counted(sessions, "session"),
+            );
+            format!("{leases} revoked, {keys} deleted, {sessions} closed{dropped}\n").into_bytes()
+        }
+        Format::Json => output::document(
+            &json!({ "leases": leases, "deleted": deleted, "sessions": sessions, "idempotency_keys": keys }),
+        ),
+    })?;
+    Ok(Outcome::Done)
+}
+
+/// Returns the numbers of the leases, of their keys, and of the sessions.
+async fn end_leases_and_sessions(client: &Client, owner: Owner) -> Result<(usize, u64, usize), Trouble> {
     let (mut leases, mut deleted, mut after) = (0, 0, LeaseId(0));
     loop {
         let ids = Vec::from_iter(client.leases(after).await?.iter().map(|lease| lease.id));
@@ -110,25 +178,7 @@ async fn release(client: &Client, owner: Owner, format: Format) -> Result<Outcom
             .collect(),
     )
     .await?;
-    if leases + sessions == 0 {
-        eprintln!(
-            "kvctl: nothing is charged to this name; `kvctl quota list` shows the names that hold something"
-        );
-    }
-    output::write_change(&match format {
-        Format::Text | Format::Table => {
-            let (leases, keys, sessions) = (
-                counted(leases, "lease"),
-                counted(deleted, "key"),
-                counted(sessions, "session"),
-            );
-            format!("{leases} revoked, {keys} deleted, {sessions} closed\n").into_bytes()
-        }
-        Format::Json => {
-            output::document(&json!({ "leases": leases, "deleted": deleted, "sessions": sessions }))
-        }
-    })?;
-    Ok(Outcome::Done)
+    Ok((leases, deleted, sessions))
 }
 
 /// Returns the number of deleted keys.

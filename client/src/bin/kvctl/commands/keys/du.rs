@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use raftkv_client::{At, Revision, Usage, UsageEntry};
+use raftkv_client::{At, Client, Consistency, Revision, Usage, UsageEntry};
 use serde_json::{Map, Value, json};
 
 use crate::connection::Options;
@@ -11,11 +11,15 @@ use crate::outcome::{Outcome, Trouble};
 use crate::output::escape::escaped;
 use crate::output::{self, Format, progress};
 
+/// Size from which the stored answers are named, in bytes.
+const NAMED_ANSWER_BYTES: u64 = 1 << 20;
+
 /// Show the keys and bytes of each folder, largest first
 ///
 /// Prints a line for each folder and key directly below the prefix: its size, its number of keys, and its name.
 /// The total follows on standard error. A size is the sum of the lengths of keys and values, at one revision; it
-/// includes neither history nor compression. The values are not transferred.
+/// includes neither history nor compression. The values are not transferred. For all keys, an administrator also gets
+/// the size of the answers that are stored for retries.
 ///
 /// Example: kvctl du /registry/
 #[derive(Args, Debug)]
@@ -61,7 +65,26 @@ impl Du {
             usage.at,
         );
         eprintln!("kvctl: {size} in {keys} at revision {at}{cut}");
+        if self.prefix.is_none()
+            && self.at_revision.is_none()
+            && !Consistency::from(options.consistency).is_local()
+        {
+            self.report_answers(&client).await;
+        }
         Ok(Outcome::Done)
+    }
+
+    /// Names the space of the stored answers, unless it is small or the client may not know it.
+    async fn report_answers(&self, client: &Client) {
+        let holdings = client.holdings().await.unwrap_or_default();
+        let spaces = holdings.iter().filter_map(|(_, space)| *space);
+        let bytes: u64 = spaces.map(|space| space.answer_bytes).sum();
+        if bytes >= NAMED_ANSWER_BYTES {
+            let size = self.size(bytes);
+            eprintln!(
+                "kvctl: answers for retries take {size} more; `kvctl quota list --output table` names their users"
+            );
+        }
     }
 
     fn lines(&self, usage: &Usage, format: Format) -> String {

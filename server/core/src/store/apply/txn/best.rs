@@ -1,12 +1,10 @@
 //! The records that an operation returns, selected from a scan in bounded memory.
 
-use std::marker::PhantomData;
-
 use bytes::Bytes;
-use raftkv_protocol::{ErrorCode, Failure, KeyValue, Query, Record, Shape};
+use raftkv_protocol::{ErrorCode, Failure, KeyValue, Query, Record, Shape, SortBy};
 
-use super::source::{Source, record_of};
-use crate::store::records::record::Stored;
+use super::source::{Source, Stop, outline_of};
+use crate::store::records::record::LazyRecord;
 use crate::store::rules::Rules;
 
 /// Space in the answer of a transaction.
@@ -41,25 +39,43 @@ impl Room {
     }
 }
 
+/// A record that may become part of the answer.
+struct Candidate {
+    kv: KeyValue,
+    /// The source of the value, if `kv` still lacks it.
+    unread: Option<LazyRecord>,
+}
+
+impl Candidate {
+    fn size_bytes(&self) -> usize {
+        let unread = self.unread.as_ref().map_or(0, |record| record.value.len());
+        self.kv.key.len() + self.kv.record.value.len() + unread
+    }
+
+    fn parts(&self) -> (&[u8], &Record) {
+        (&self.kv.key, &self.kv.record)
+    }
+}
+
 /// The first records in the order of a query, among those offered so far. It holds at most twice its room,
-/// and one more record.
+/// and one more record. It reads only the values of the result, unless they decide the order.
 pub(super) struct Best<'q, S> {
     query: &'q Query,
     shape: Shape,
     limit: usize,
     room: Room,
-    kvs: Vec<KeyValue>,
+    kvs: Vec<Candidate>,
     /// Size of the keys and values in `kvs`.
     bytes: usize,
     /// `kvs` begins with `limit` sorted records.
     is_full: bool,
     /// The selected records have exceeded the room.
     is_too_large: bool,
-    source: PhantomData<S>,
+    source: &'q S,
 }
 
 impl<'q, S: Source> Best<'q, S> {
-    pub(super) fn new(query: &'q Query, shape: Shape, room: Room) -> Self {
+    pub(super) fn new(source: &'q S, query: &'q Query, shape: Shape, room: Room) -> Self {
         Best {
             query,
             shape,
@@ -72,58 +88,66 @@ impl<'q, S: Source> Best<'q, S> {
             bytes: 0,
             is_full: false,
             is_too_large: false,
-            source: PhantomData,
+            source,
         }
     }
 
-    pub(super) fn offer(&mut self, key: &[u8], stored: &Stored) {
-        if self.limit == 0 || self.is_too_large {
-            return;
+    pub(super) fn offer(&mut self, key: &[u8], stored: &LazyRecord) -> Result<(), Stop> {
+        let mut record = outline_of(stored);
+        if self.limit == 0 || self.is_too_large || !self.query.admits(&record) {
+            return Ok(());
         }
-        let mut record = record_of(stored);
-        if self.shape == Shape::KeysOnly {
-            record.value = Bytes::new();
+        let has_values = self.shape == Shape::Records;
+        let is_read = has_values && self.query.sort_by == SortBy::Value;
+        if is_read {
+            record.value = self.source.examine(key, stored)?;
         }
-        let is_behind = |last: &KeyValue| self.query.compare((key, &record), parts(last)).is_gt();
-        if !self.query.admits(&record) || (self.is_full && is_behind(&self.kvs[self.limit - 1])) {
-            return;
+        let is_behind = |last: &Candidate| self.query.compare((key, &record), last.parts()).is_gt();
+        if self.is_full && is_behind(&self.kvs[self.limit - 1]) {
+            return Ok(());
         }
-        record.value = S::keep(&record.value);
         let key = Bytes::copy_from_slice(key);
-        self.bytes += key.len() + record.value.len();
-        self.kvs.push(KeyValue { key, record });
+        let candidate = Candidate {
+            kv: KeyValue { key, record },
+            unread: (has_values && !is_read).then(|| S::keep(stored)),
+        };
+        self.bytes += candidate.size_bytes();
+        self.kvs.push(candidate);
         let most = self.limit.min(self.room.records + 1);
         if self.kvs.len() / 2 >= most || self.bytes / 2 > self.room.bytes {
             self.cut();
         }
+        Ok(())
     }
 
     /// Drops the records beyond the limit, or all if the rest exceeds the room.
     fn cut(&mut self) {
-        self.kvs.sort_by(|a, b| self.query.compare(parts(a), parts(b)));
+        self.kvs.sort_by(|a, b| self.query.compare(a.parts(), b.parts()));
         self.kvs.truncate(self.limit);
         self.is_full = self.kvs.len() == self.limit;
-        let sizes = self.kvs.iter().map(|kv| kv.key.len() + kv.record.value.len());
-        self.bytes = sizes.sum();
+        self.bytes = self.kvs.iter().map(Candidate::size_bytes).sum();
         if self.kvs.len() > self.room.records || self.bytes > self.room.bytes {
             (self.kvs, self.is_too_large) = (Vec::new(), true);
         }
     }
 
     /// Returns the records and the room that they leave; `None`: they exceed it.
-    pub(super) fn finish(mut self) -> Option<(Vec<KeyValue>, Room)> {
+    pub(super) fn finish(mut self) -> Result<Option<(Vec<KeyValue>, Room)>, Stop> {
         self.cut();
         if self.is_too_large {
-            return None;
+            return Ok(None);
         }
         let left = Room {
             records: self.room.records - self.kvs.len(),
             bytes: self.room.bytes - self.bytes,
         };
-        Some((self.kvs, left))
+        let mut kvs = Vec::with_capacity(self.kvs.len());
+        for Candidate { mut kv, unread } in self.kvs {
+            if let Some(record) = unread {
+                kv.record.value = self.source.load(&kv.key, &record)?;
+            }
+            kvs.push(kv);
+        }
+        Ok(Some((kvs, left)))
     }
-}
-
-fn parts(kv: &KeyValue) -> (&[u8], &Record) {
-    (&kv.key, &kv.record)
 }

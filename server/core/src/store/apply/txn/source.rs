@@ -1,16 +1,18 @@
 //! The state before a transaction, as the planner reads it.
 
+use std::cell::Cell;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use raftkv_protocol::{ErrorCode, Failure, Keys, LeaseId, Record, Revision};
 
 use super::lease_not_found;
+use super::work::Work;
 use crate::store::apply::lookup::Truth;
 use crate::store::apply::machine::Store;
 use crate::store::apply::needs::Need;
 use crate::store::error::StoreError;
-use crate::store::records::record::Stored;
+use crate::store::records::record::{LazyRecord, Lineage, Stored, Value};
 
 /// Reason why planning has ended early.
 pub(super) enum Stop {
@@ -32,19 +34,27 @@ impl From<StoreError> for Stop {
     }
 }
 
-/// Receiver of keys with their records.
-pub(super) type Visit<'v> = &'v mut dyn FnMut(&[u8], &Stored) -> ControlFlow<()>;
+/// The decision of a visitor whether a scan continues.
+pub(super) type Flow = Result<ControlFlow<()>, Stop>;
 
-/// The state before a transaction. It limits the work of scans.
+/// Receiver of keys with their records.
+pub(super) type Visit<'v> = &'v mut dyn FnMut(&[u8], &LazyRecord) -> Flow;
+
+/// The state before a transaction. It limits the work of scans, and reads a value only on request.
 pub(super) trait Source {
     /// The record of a key. Only with [`Need::Whole`] is its lineage certain to be resolved.
-    fn get(&self, key: &[u8], need: Need) -> Result<Option<Stored>, Stop>;
+    fn get(&self, key: &[u8], need: Need) -> Result<Option<LazyRecord>, Stop>;
 
     /// Visits the keys of a range, ascending.
-    fn scan(&mut self, from: &[u8], to: Option<&[u8]>, need: Need, visit: Visit<'_>) -> Result<(), Stop>;
+    fn scan(&self, from: &[u8], to: Option<&[u8]>, need: Need, visit: Visit<'_>) -> Result<(), Stop>;
+
+    /// The value of a record. It does not count as work, so the caller needs another limit.
+    fn load(&self, key: &[u8], record: &LazyRecord) -> Result<Bytes, Stop>;
+
+    fn work(&self) -> &Work;
 
     /// Adds keys that the transaction has put to the work of the next scan.
-    fn count_own(&mut self, keys: usize);
+    fn count_own(&self, keys: usize);
 
     /// Checks that a put can attach `key` to the lease.
     fn check_lease(&self, id: LeaseId, key: &[u8]) -> Result<(), Failure>;
@@ -54,46 +64,61 @@ pub(super) trait Source {
         false
     }
 
-    /// Returns a value in a form that keeps no other data in memory.
-    fn keep(value: &Bytes) -> Bytes;
+    /// Returns a record in a form that keeps little other data in memory.
+    fn keep(record: &LazyRecord) -> LazyRecord {
+        record.clone()
+    }
+
+    /// The value of a record, which counts as work.
+    fn examine(&self, key: &[u8], record: &LazyRecord) -> Result<Bytes, Stop> {
+        self.work().examine(record.value.len())?;
+        self.load(key, record)
+    }
 
     /// Visits a key if it exists, or the keys of a range.
-    fn each(&mut self, keys: Keys<'_>, need: Need, visit: Visit<'_>) -> Result<(), Stop> {
+    fn each(&self, keys: Keys<'_>, need: Need, visit: Visit<'_>) -> Result<(), Stop> {
         match keys {
             Keys::Range { from, to } => self.scan(from, to, need, visit),
-            Keys::One(key) => {
-                if let Some(stored) = self.get(key, need)? {
-                    let _ = visit(key, &stored);
-                }
-                Ok(())
-            }
+            Keys::One(key) => match self.get(key, need)? {
+                Some(record) => visit(key, &record).map(drop),
+                None => Ok(()),
+            },
         }
     }
 }
 
-/// The record of a key. If the lineage is unresolved, creation revision and version are 0.
-pub(super) fn record_of(stored: &Stored) -> Record {
-    stored.record().unwrap_or_else(|| Record {
-        value: stored.value.clone(),
-        create_revision: Revision(0),
-        mod_revision: stored.mod_revision,
-        version: 0,
-        lease: stored.lease,
-    })
+/// A record with an empty value. If the lineage is unresolved, creation revision and version are 0.
+pub(super) fn outline_of(record: &LazyRecord) -> Record {
+    let (create_revision, version) = match record.lineage {
+        Lineage::Known {
+            create_revision,
+            version,
+        } => (create_revision, version),
+        Lineage::Over { .. } => (Revision(0), 0),
+    };
+    Record {
+        value: Bytes::new(),
+        create_revision,
+        mod_revision: record.mod_revision,
+        version,
+        lease: record.lease,
+    }
 }
 
 /// The records and ranges that were preloaded for the entry (`lookup.rs`, `ranges.rs`).
 pub(super) struct Memory<'s> {
     store: &'s Store,
     /// Number of keys visited by ranges so far.
-    keys_passed: usize,
+    keys_passed: Cell<usize>,
+    work: Work,
 }
 
 impl Memory<'_> {
     pub(super) fn of(store: &Store) -> Memory<'_> {
         Memory {
             store,
-            keys_passed: 0,
+            keys_passed: Cell::new(0),
+            work: Work::new(store.rules),
         }
     }
 
@@ -111,15 +136,17 @@ impl Memory<'_> {
 }
 
 impl Source for Memory<'_> {
-    fn get(&self, key: &[u8], need: Need) -> Result<Option<Stored>, Stop> {
-        Ok(self.find(key, need).cloned())
+    fn get(&self, key: &[u8], need: Need) -> Result<Option<LazyRecord>, Stop> {
+        Ok(self
+            .find(key, need)
+            .map(|stored| stored.clone().map(Value::Inline)))
     }
 
-    fn scan(&mut self, from: &[u8], to: Option<&[u8]>, need: Need, visit: Visit<'_>) -> Result<(), Stop> {
+    fn scan(&self, from: &[u8], to: Option<&[u8]>, need: Need, visit: Visit<'_>) -> Result<(), Stop> {
         let keys = self.store.gathered_in(from, to);
-        self.keys_passed += 1 + keys.len();
+        self.count_own(1 + keys.len());
         let most = self.store.rules.max_keys_passed;
-        if self.keys_passed > most {
+        if self.keys_passed.get() > most {
             let message = format!(
                 "the ranges of the transaction visit more than {most} keys, counting a key once for each range that contains \
                  it; nothing was changed. Use fewer or narrower ranges"
@@ -127,13 +154,29 @@ impl Source for Memory<'_> {
             return Err(Failure::new(ErrorCode::TooLarge, message).into());
         }
         // Some of the keys may have expired with this entry.
-        let mut live = keys.iter().filter_map(|key| Some((key, self.find(key, need)?)));
-        let _ = live.try_for_each(|(key, stored)| visit(key, stored));
+        for key in keys {
+            if let Some(record) = self.get(key, need)?
+                && visit(key, &record)?.is_break()
+            {
+                break;
+            }
+        }
         Ok(())
     }
 
-    fn count_own(&mut self, keys: usize) {
-        self.keys_passed += keys;
+    fn load(&self, _: &[u8], record: &LazyRecord) -> Result<Bytes, Stop> {
+        match &record.value {
+            Value::Inline(value) => Ok(value.clone()),
+            Value::Apart(_) => unreachable!("preloaded records have their values"),
+        }
+    }
+
+    fn work(&self) -> &Work {
+        &self.work
+    }
+
+    fn count_own(&self, keys: usize) {
+        self.keys_passed.set(self.keys_passed.get() + keys);
     }
 
     fn check_lease(&self, id: LeaseId, key: &[u8]) -> Result<(), Failure> {
@@ -144,9 +187,5 @@ impl Source for Memory<'_> {
             .tables
             .leases
             .check_lease_room(id, key, self.store.rules)
-    }
-
-    fn keep(value: &Bytes) -> Bytes {
-        value.clone()
     }
 }

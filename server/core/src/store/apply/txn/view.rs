@@ -1,10 +1,11 @@
-//! Planning on the lookup thread, for a transaction with ranges.
+//! Planning on the lookup thread, for a transaction with ranges, or with many keys that are not in memory.
 //!
 //! The snapshot view is the exact state that the command runs on: the expiry of its entry is done, and no other
 //! entry is applied until the plan arrives. The limits count only live keys, so they do not depend on how a
 //! node stores its data.
 
 use std::borrow::Cow;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -13,9 +14,10 @@ use raftkv_protocol::{
     key_after,
 };
 use raftkv_raft::Entry;
-use raftkv_raft::simulation::buggify;
+use raftkv_raft::simulation::{buggify, planted};
 
 use super::source::{Memory, Source, Stop, Visit};
+use super::work::Work;
 use super::{Change, Listed, Moment, Plan, Planner};
 use crate::store::apply::machine::Store;
 use crate::store::apply::needs::{Need, nested};
@@ -25,10 +27,13 @@ use crate::store::history::{Direction, KeyRange, Layers};
 use crate::store::reads::empty_ranges::{EmptyFinder, EmptyRange};
 use crate::store::reads::scan::Scanned;
 use crate::store::reads::state::State;
-use crate::store::records::record::Stored;
+use crate::store::records::record::{LazyRecord, Value};
 
 /// Number of repeated visits that each key in the ranges adds to the limit.
 const REPEATS_PER_KEY: usize = 8;
+
+/// Size up to which a value can be a small part of a block of the LSM store, in bytes.
+const SLICED_BYTES: usize = 8 << 10;
 
 /// A transaction, with what its plan depends on apart from records.
 #[derive(Clone, Debug)]
@@ -99,15 +104,16 @@ impl Unplanned {
         empty: &mut Vec<EmptyRange>,
     ) -> Result<(Planned, Listed), StoreError> {
         let (txn, dialect) = txn_in(&self.command).expect("the command was decoded before");
-        let mut view = View {
+        let view = View {
             unplanned: self,
-            state,
-            empty,
-            visited: Spans::default(),
-            keys: 0,
-            repeats: 0,
+            state: RefCell::new(state.clone()),
+            empty: RefCell::new(empty),
+            visited: RefCell::default(),
+            keys: Cell::new(0),
+            repeats: Cell::new(0),
+            work: Work::new(self.before.rules),
         };
-        let (plan, listed) = match Planner::new(&mut view, self.before, dialect).plan(&txn) {
+        let (plan, listed) = match Planner::new(&view, self.before, dialect).plan(&txn) {
             Ok((plan, listed)) => (Ok(owned(plan)), listed),
             Err(Stop::Refused(failure)) => (Err(failure), Vec::new()),
             Err(Stop::Failed(error)) => return Err(error),
@@ -154,20 +160,22 @@ fn owned(plan: Plan<'_>) -> Plan<'static> {
 
 struct View<'v, V> {
     unplanned: &'v Unplanned,
-    state: &'v State<V>,
-    empty: &'v mut Vec<EmptyRange>,
+    /// It learns the empty ranges of each scan, so the next ones do not pass their tombstones again.
+    state: RefCell<State<V>>,
+    empty: RefCell<&'v mut Vec<EmptyRange>>,
     /// Parts of the key space that were scanned.
-    visited: Spans<Bytes>,
+    visited: RefCell<Spans<Bytes>>,
     /// Number of distinct keys that were visited, and of the further visits.
-    keys: usize,
-    repeats: usize,
+    keys: Cell<usize>,
+    repeats: Cell<usize>,
+    work: Work,
 }
 
 impl<V> View<'_, V> {
     /// Limits the work of overlapping ranges, for which all later entries wait.
     fn check_repeats(&self) -> Result<(), Failure> {
         let most = self.unplanned.before.rules.max_repeated_visits;
-        if self.repeats <= most + REPEATS_PER_KEY * self.keys {
+        if self.repeats.get() <= most + REPEATS_PER_KEY * self.keys.get() {
             return Ok(());
         }
         let message = format!(
@@ -179,18 +187,18 @@ impl<V> View<'_, V> {
 }
 
 impl<V: BaseView> Source for View<'_, V> {
-    fn get(&self, key: &[u8], _: Need) -> Result<Option<Stored>, Stop> {
-        Ok(self.state.get(key)?)
+    fn get(&self, key: &[u8], _: Need) -> Result<Option<LazyRecord>, Stop> {
+        Ok(self.state.borrow().get_lazily(key)?)
     }
 
-    fn scan(&mut self, from: &[u8], to: Option<&[u8]>, _: Need, visit: Visit<'_>) -> Result<(), Stop> {
+    fn scan(&self, from: &[u8], to: Option<&[u8]>, _: Need, visit: Visit<'_>) -> Result<(), Stop> {
         self.check_repeats()?;
         let mut range = KeyRange {
             from: Bytes::copy_from_slice(from),
             to: to.map(Bytes::copy_from_slice),
         };
         let mut finder = EmptyFinder::new(&range, Direction::Ascending);
-        for scanned in self.state.scan(&range, Direction::Ascending) {
+        for scanned in self.state.borrow().scan(&range, Direction::Ascending) {
             let (key, stored) = match scanned? {
                 Scanned::Live(key, stored) => (key, stored),
                 Scanned::Deleted(_) => {
@@ -203,24 +211,39 @@ impl<V: BaseView> Source for View<'_, V> {
                 }
             };
             finder.live(&Bytes::copy_from_slice(&key));
-            match self.visited.contains(&key) {
-                true => self.repeats += 1,
-                false => self.keys += 1,
+            if self.visited.borrow().contains(&key) {
+                self.count_own(1);
+            } else {
+                self.keys.set(self.keys.get() + 1);
+                self.work.allow(key.len(), stored.value.len());
             }
             self.check_repeats()?;
-            if visit(&key, &self.state.load(&key, stored)?).is_break() {
+            self.work.examine(key.len())?;
+            planted!("scan_loads_every_value" => self.load(&key, &stored)?);
+            if visit(&key, &stored)?.is_break() {
                 range.to = Some(key_after(&key));
                 break;
             }
         }
         // After a break, no tombstone follows the last live key, so the finder adds nothing behind it.
-        self.empty.extend(finder.finish(None));
-        self.visited.insert(range.from, range.to);
+        for found in finder.finish(None) {
+            self.state.borrow_mut().learn(found.clone());
+            self.empty.borrow_mut().push(found);
+        }
+        self.visited.borrow_mut().insert(range.from, range.to);
         Ok(())
     }
 
-    fn count_own(&mut self, keys: usize) {
-        self.repeats += keys;
+    fn load(&self, key: &[u8], record: &LazyRecord) -> Result<Bytes, Stop> {
+        Ok(unsliced(&self.state.borrow().load(key, record.clone())?.value))
+    }
+
+    fn work(&self) -> &Work {
+        &self.work
+    }
+
+    fn count_own(&self, keys: usize) {
+        self.repeats.set(self.repeats.get() + keys);
     }
 
     fn check_lease(&self, id: LeaseId, key: &[u8]) -> Result<(), Failure> {
@@ -232,8 +255,18 @@ impl<V: BaseView> Source for View<'_, V> {
         buggify("a range is deleted in steps")
     }
 
-    /// Copies the value, because it can be a slice of a block of the LSM store.
-    fn keep(value: &Bytes) -> Bytes {
-        Bytes::copy_from_slice(value)
+    fn keep(record: &LazyRecord) -> LazyRecord {
+        record.clone().map(|value| match value {
+            Value::Inline(value) => Value::Inline(unsliced(&value)),
+            apart @ Value::Apart(_) => apart,
+        })
+    }
+}
+
+/// Copies a value that could keep a much larger block in memory.
+fn unsliced(value: &Bytes) -> Bytes {
+    match value.len() <= SLICED_BYTES {
+        true => Bytes::copy_from_slice(value),
+        false => value.clone(),
     }
 }

@@ -1,12 +1,15 @@
 //! Guards: a node admits a request by the rules that it has applied, which can be outdated. The guard names
 //! those rules, and is checked again where the request takes effect.
 
-use raftkv_protocol::internal::Reason;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use raftkv_protocol::internal::{Forgetting, Reason};
 use raftkv_protocol::{
-    AuthCommand, Command, ErrorCode, Failure, Guard, Hold, KeySpan, LeaseId, Owner, Permission, Replay,
-    split_guard,
+    AuthCommand, Command, ErrorCode, Failure, Guard, Hold, KeySpan, LeaseId, Owner, Replay, split_guard,
 };
 use raftkv_raft::Entry;
+use raftkv_raft::simulation::planted;
 
 use super::{AuthState, User};
 use crate::store::tables::leases::Leases;
@@ -71,11 +74,12 @@ impl AuthState {
         let (guard, _) = split_guard(&entry.payload).expect("the command was decoded");
         let (owner, has_quota) = match guard? {
             Guard::User { name, .. } => (
-                Owner::of(&name),
+                Some(Owner::of(&name)),
                 !self.user(&name).is_some_and(User::is_administrator),
             ),
-            Guard::File { name, .. } => (Owner::of(&name), true),
-            Guard::Local | Guard::Public { .. } | Guard::Node => return None,
+            Guard::File { name, .. } => (Some(Owner::of(&name)), true),
+            Guard::Local | Guard::Node => (None, false),
+            Guard::Public { .. } => return None,
         };
         Some(Caller { owner, has_quota })
     }
@@ -103,22 +107,24 @@ impl AuthState {
         }
         leases.sort_unstable();
         leases.dedup();
-        let mut writes = match &guard {
+        let of_file;
+        let writes: Vec<&[KeySpan]> = match &guard {
             Guard::File { name, writes } => {
                 leases.retain(|id| Owner::of_lease(*id) != Some(Owner::of(name)));
-                writes.to_vec()
+                of_file = KeySpan::joined(writes.to_vec());
+                vec![&of_file[..]]
             }
             Guard::User { name, .. } => match self.user(name) {
                 Some(user) if self.is_enabled() && !user.is_administrator() => {
-                    let writes = self.permissions(user).filter(|permission| permission.writes());
-                    writes.map(Permission::span).collect()
+                    let of_roles = user.roles.iter().filter_map(|role| self.writable.get(role));
+                    of_roles.map(|spans| &spans[..]).collect()
                 }
                 _ => return Ok(()),
             },
             Guard::Public { .. } => Vec::new(),
             Guard::Local | Guard::Node => return Ok(()),
         };
-        writes = KeySpan::joined(writes);
+        planted!("permissions_joined_for_each_entry" => drop(KeySpan::joined(writes.concat())));
         match leases
             .into_iter()
             .find(|id| !has_only_keys_in(table, *id, &writes))
@@ -133,17 +139,27 @@ impl AuthState {
     }
 }
 
-/// Returns whether all keys of a lease lie in these ascending, disjoint spans. It looks at one key for each
-/// span, however many the lease has.
-fn has_only_keys_in(table: &Leases, id: LeaseId, spans: &[KeySpan]) -> bool {
-    let mut from: &[u8] = &[];
-    while let Some(key) = table.keys_from(id, from).next() {
+/// Returns whether each key of a lease lies in one of these lists of ascending, disjoint spans. It looks at one key for
+/// each span, however many the lease has, and passes each list only once.
+fn has_only_keys_in(table: &Leases, id: LeaseId, lists: &[&[KeySpan]]) -> bool {
+    let mut rests = lists.to_vec();
+    let starts = lists.iter().enumerate();
+    let mut starts: BinaryHeap<_> = starts
+        .filter_map(|(at, spans)| Some(Reverse((&spans.first()?.from[..], at))))
+        .collect();
+    let mut next = table.keys_from(id, &[]).next();
+    while let Some(key) = next {
         let key = key.as_bytes();
-        let last_before = spans[..spans.partition_point(|span| span.from <= key)].last();
-        match last_before.filter(|span| span.contains(key)).map(|span| &span.to) {
-            None => return false,
-            Some(None) => return true,
-            Some(Some(to)) => from = to,
+        let Some(Reverse((_, at))) = starts.pop().filter(|Reverse((from, _))| *from <= key) else {
+            return false;
+        };
+        let spans = rests[at];
+        let rest = &spans[spans.partition_point(|span| span.to.as_ref().is_some_and(|to| to[..] <= *key))..];
+        rests[at] = rest;
+        let Some(span) = rest.first() else { continue };
+        starts.push(Reverse((&span.from[..], at)));
+        if span.contains(key) {
+            next = span.to.as_ref().and_then(|to| table.keys_from(id, to).next());
         }
     }
     true
@@ -152,7 +168,10 @@ fn has_only_keys_in(table: &Leases, id: LeaseId, spans: &[KeySpan]) -> bool {
 /// Returns false for the leader's own commands.
 fn needs_guard(command: &Command<'_>) -> bool {
     if let Command::Auth(change) = command {
-        return !matches!(**change, AuthCommand::ExpectArchive(true));
+        return !matches!(
+            **change,
+            AuthCommand::ExpectArchive(true) | AuthCommand::Forget(Forgetting::Beyond(_))
+        );
     }
     !matches!(
         command,

@@ -33,9 +33,12 @@ impl Leases {
             let message = format!("lease {id} already exists; nothing was changed");
             return Err(Failure::new(ErrorCode::LeaseExists, message));
         }
-        let caller = caller.filter(|_| context.rules.charges_callers);
+        let caller = caller.filter(|caller| match caller.owner {
+            Some(_) => context.rules.charges_callers,
+            None => context.rules.exempts_chosen_ids,
+        });
         let limited = match caller {
-            Some(Caller { owner, has_quota }) => has_quota.then_some(owner),
+            Some(Caller { owner, has_quota }) => owner.filter(|_| has_quota),
             None => Owner::of_lease(id),
         };
         check_room(
@@ -44,7 +47,7 @@ impl Leases {
             context.rules.max_leases,
             "attach more keys to each lease, and revoke unused ones",
         )?;
-        let caller = caller.map(|caller| caller.owner);
+        let caller = caller.and_then(|caller| caller.owner);
         self.start(id, ttl_ms, caller, context);
         if let Some(caller) = caller {
             context.effects.add(kind::LEASE_CALLER, caller.id(0));

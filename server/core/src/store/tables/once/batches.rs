@@ -1,18 +1,22 @@
 //! Batches of receipts: which idempotency keys still count, from cluster version 4 on?
 //!
 //! Memory cannot hold millions of receipts, and applying an entry cannot read them. So consecutive receipts of
-//! one owner form a batch, and this table holds only the totals of each batch. Receipts are forgotten in whole
-//! batches, and each owner loses its oldest batch first. A receipt therefore counts if it has not expired, and
-//! its number is not below the first batch of its owner.
+//! one queue form a batch, and this table holds only the totals of each batch. Receipts are forgotten in whole
+//! batches, and each queue loses its oldest batch first. A receipt therefore counts if it has not expired, and
+//! its number is not below the first batch of its queue.
+//!
+//! A queue has the receipts of one owner whose times are about equal. Its number is that of the owner, plus the
+//! seconds for which it keeps them; 0 stands for a day, the only time before cluster version 5.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use raftkv_protocol::internal::MAX_KEY_SECONDS;
 use raftkv_protocol::{Owner, Revision, SessionId};
 use raftkv_raft::simulation::planted;
 use serde::{Deserialize, Serialize};
 
-use super::receipts::{ChangedReceipts, Receipt, owner_of};
+use super::receipts::{ChangedReceipts, Receipt};
 use super::{REMEMBERED_US, decode_row, encode_row, is_of_a_client};
 use crate::store::base::Row;
 use crate::store::effects::kind;
@@ -29,10 +33,32 @@ const BATCH_US: u64 = 3600 * 1_000_000;
 /// Approximate memory to add or delete a receipt, in addition to its key and result, in bytes.
 const RECEIPT_BYTES: u64 = 320;
 
-/// Consecutive receipts of one owner. Format on disk: a released struct never changes.
+/// Approximate disk space of a receipt, in addition to its key and result, in bytes.
+const ROWS_BYTES: u64 = 96;
+
+/// The time of the shortest queue, in seconds.
+const LEAST_QUEUE_SECONDS: u32 = 64;
+
+/// Memory after which one command forgets no further batch, in bytes; see [`Size::memory_bytes`].
+const FORGOTTEN_AT_ONCE_BYTES: u64 = if cfg!(test) { 200 << 10 } else { 8 << 20 };
+
+/// The owner of a queue.
+fn owner_in(queue: u64) -> u64 {
+    queue >> 32 << 32
+}
+
+/// The time for which a queue keeps its receipts, in microseconds.
+fn kept_us(queue: u64) -> u64 {
+    match queue as u32 {
+        0 => REMEMBERED_US,
+        seconds => u64::from(seconds) * 1_000_000,
+    }
+}
+
+/// Consecutive receipts of one queue. Format on disk: a released struct never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Batch {
-    owner: u64,
+    queue: u64,
     /// Number of the last receipt.
     last: u64,
     /// Log times of the first and the last receipt, in microseconds.
@@ -59,6 +85,10 @@ impl Size {
         self.bytes -= other.bytes;
     }
 
+    fn disk_bytes(self) -> u64 {
+        self.keys * ROWS_BYTES + self.bytes
+    }
+
     /// Approximate memory that a memtable and its flush need to add or delete these receipts, in bytes.
     fn memory_bytes(self) -> u64 {
         self.keys * RECEIPT_BYTES + 3 * self.bytes
@@ -74,7 +104,7 @@ struct Head {
     displaced_until_us: u64,
 }
 
-/// The batches of one owner.
+/// The batches of one queue.
 #[derive(Clone, Debug, Default)]
 struct Share {
     /// Numbers of their first receipts, ascending.
@@ -86,12 +116,14 @@ struct Share {
 ///
 /// # Invariants
 /// * `by_first` is ordered by the number of the first receipt, and therefore also by `first_us`.
-/// * `by_owner` has the same batches, and no empty share. Each size is the sum of its batches.
+/// * `by_time` and `by_queue` have the same batches. No share is empty. Each size is the sum of its batches.
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Batches {
     head: Head,
     by_first: BTreeMap<u64, Batch>,
-    by_owner: BTreeMap<u64, Share>,
+    /// The seconds of the queue of each batch, and the number of its first receipt.
+    by_time: BTreeSet<(u32, u64)>,
+    by_queue: BTreeMap<u64, Share>,
     size: Size,
     /// Batches that were extended or forgotten since the last freeze.
     changed: BTreeSet<u64>,
@@ -103,7 +135,7 @@ pub(in crate::store) struct Batches {
 impl Batches {
     /// Returns whether the last receipt of `key` still answers a retry.
     pub(in crate::store) fn counts(&self, key: &[u8], receipt: &Receipt, log_time_us: u64) -> bool {
-        let share = self.by_owner.get(&owner_of(key));
+        let share = self.by_queue.get(&receipt.queue(key));
         let first = share.and_then(|share| share.batches.front());
         log_time_us < receipt.until_us && first.is_some_and(|first| *first <= receipt.number)
     }
@@ -113,10 +145,28 @@ impl Batches {
         self.size.keys
     }
 
-    /// Number of the receipts of each owner.
-    pub(in crate::store) fn counts_by_owner(&self) -> impl Iterator<Item = (Option<Owner>, u64)> {
-        let shares = self.by_owner.iter();
-        shares.map(|(owner, share)| (Owner::of_session(SessionId(*owner)), share.size.keys))
+    /// Approximate disk space of all receipts, in bytes.
+    pub(in crate::store) fn disk_bytes(&self) -> u64 {
+        self.size.disk_bytes()
+    }
+
+    /// The owner of each queue, with the number of its receipts and their disk space in bytes.
+    pub(in crate::store) fn sizes_by_owner(&self) -> impl Iterator<Item = (Option<Owner>, u64, u64)> {
+        self.by_queue.iter().map(|(queue, Share { size, .. })| {
+            (Owner::of_session(SessionId(*queue)), size.keys, size.disk_bytes())
+        })
+    }
+
+    /// The queues of an owner; `None`: clients without a name.
+    fn queues_of(&self, owner: Option<Owner>) -> impl Iterator<Item = &Share> {
+        let first = owner.map_or(0, |owner| owner.id(0));
+        let queues = self.by_queue.range(first..=first | u64::from(u32::MAX));
+        queues.map(|(_, share)| share)
+    }
+
+    /// Returns whether an owner has any receipt.
+    pub(in crate::store) fn has_keys_of(&self, owner: Option<Owner>) -> bool {
+        self.queues_of(owner).next().is_some()
     }
 
     /// The latest expiry of a receipt that a limit has displaced, in microseconds of log time.
@@ -124,16 +174,20 @@ impl Batches {
         self.head.displaced_until_us
     }
 
-    /// Stores the result of a command that was executed under `key`.
+    /// Stores the result of a command that was executed under `key`, for `seconds` or else for a day.
     pub(in crate::store) fn remember(
         &mut self,
         (key, fingerprint): (&[u8], u64),
         (outcome, revision): (&Outcome, Revision),
+        seconds: Option<u32>,
         context: &mut Context<'_>,
     ) {
+        let seconds = seconds.unwrap_or(MAX_KEY_SECONDS);
+        let rounded = seconds.next_power_of_two().max(LEAST_QUEUE_SECONDS);
         let receipt = Receipt {
             number: self.head.next,
-            until_us: context.log_time_us.saturating_add(REMEMBERED_US),
+            until_us: context.log_time_us.saturating_add(u64::from(seconds) * 1_000_000),
+            queue_seconds: if rounded < MAX_KEY_SECONDS { rounded } else { 0 },
             fingerprint,
             kept: Kept::of(outcome, revision, MAX_KEPT_BYTES, context.rules),
         };
@@ -141,8 +195,8 @@ impl Batches {
             keys: 1,
             bytes: (key.len() + receipt.kept.size_bytes()) as u64,
         };
+        self.extend(receipt.queue(key), size, context);
         self.receipts.added.insert(key.into(), receipt);
-        self.extend(owner_of(key), size, context);
         while self.size.keys > context.rules.max_receipts {
             self.displace(|size| size.keys, context);
         }
@@ -151,22 +205,23 @@ impl Batches {
         }
     }
 
-    /// Adds the next receipt to the last batch of its owner, or to a new one.
-    fn extend(&mut self, owner: u64, size: Size, context: &Context<'_>) {
+    /// Adds the next receipt to the last batch of its queue, or to a new one.
+    fn extend(&mut self, queue: u64, size: Size, context: &Context<'_>) {
         let (number, now_us) = (self.head.next, context.log_time_us);
         self.head.next += 1;
-        let share = self.by_owner.entry(owner).or_default();
+        let share = self.by_queue.entry(queue).or_default();
         let open = share.batches.back().copied().filter(|first| {
             let batch = &self.by_first[first];
             batch.size.keys < context.rules.receipts_per_batch
                 && batch.size.bytes < BATCH_BYTES
-                && now_us.saturating_sub(batch.first_us) < BATCH_US
+                && now_us.saturating_sub(batch.first_us) < BATCH_US.min(kept_us(queue) / 4)
         });
         let first = open.unwrap_or(number);
         let batch = self.by_first.entry(first).or_insert_with(|| {
             share.batches.push_back(first);
+            self.by_time.insert((queue as u32, first));
             Batch {
-                owner,
+                queue,
                 last: number,
                 first_us: now_us,
                 last_us: now_us,
@@ -181,39 +236,70 @@ impl Batches {
         self.changed_bytes += size.memory_bytes();
     }
 
-    /// Forgets the oldest batch of the largest owner, so that a client with many writes displaces only its own
-    /// receipts.
+    /// Forgets the oldest batch in the largest queue of the largest owner, so that a client with many writes displaces
+    /// only its own receipts.
     fn displace(&mut self, measure: impl Fn(Size) -> u64, context: &mut Context<'_>) {
-        let largest = self.by_owner.values().max_by_key(|share| measure(share.size));
-        let first = largest.expect("a limit is exceeded").batches[0];
+        let mut totals = BTreeMap::<u64, u64>::new();
+        for (queue, share) in &self.by_queue {
+            *totals.entry(owner_in(*queue)).or_default() += measure(share.size);
+        }
+        let largest = totals.into_iter().max_by_key(|(_, total)| *total);
+        let (owner, _) = largest.expect("a limit is exceeded");
+        let queues = self.queues_of(Owner::of_session(SessionId(owner)));
+        let largest = queues.max_by_key(|share| measure(share.size));
+        let first = largest.expect("an owner has a queue").batches[0];
         let batch = self.forget(first, context);
-        if is_of_a_client(batch.owner) {
+        if is_of_a_client(owner) {
             let until_us = batch.last_us.saturating_add(REMEMBERED_US);
             self.head.displaced_until_us = self.head.displaced_until_us.max(until_us);
         }
     }
 
-    /// Forgets the oldest batches whose receipts have all expired. Each receipt counts towards `left`.
-    pub(in crate::store) fn expire(&mut self, left: &mut usize, context: &mut Context<'_>) {
-        while *left > 0
-            && let Some((&first, batch)) = self.by_first.first_key_value()
-            && batch.last_us.saturating_add(REMEMBERED_US) <= context.log_time_us
-        {
-            *left = left.saturating_sub(self.forget(first, context).size.keys as usize);
+    /// Displaces some batches while the receipts take more than `most_bytes` on disk.
+    pub(in crate::store) fn forget_beyond(&mut self, most_bytes: u64, context: &mut Context<'_>) {
+        let until_bytes = self.size.memory_bytes().saturating_sub(FORGOTTEN_AT_ONCE_BYTES);
+        while self.disk_bytes() > most_bytes && self.size.memory_bytes() > until_bytes {
+            self.displace(Size::disk_bytes, context);
         }
     }
 
-    /// Forgets a batch, which is the oldest one of its owner.
+    /// Forgets some batches of an owner.
+    pub(in crate::store) fn forget_keys_of(&mut self, owner: Option<Owner>, context: &mut Context<'_>) {
+        let until_bytes = self.size.memory_bytes().saturating_sub(FORGOTTEN_AT_ONCE_BYTES);
+        let oldest = |this: &Batches| Some(this.queues_of(owner).next()?.batches[0]);
+        while self.size.memory_bytes() > until_bytes
+            && let Some(first) = oldest(self)
+        {
+            self.forget(first, context);
+        }
+    }
+
+    /// Forgets the oldest batches of each time whose receipts have all expired. Each receipt counts towards `left`.
+    pub(in crate::store) fn expire(&mut self, left: &mut usize, context: &mut Context<'_>) {
+        let mut from_seconds = 0;
+        while *left > 0
+            && let Some(&(seconds, first)) = self.by_time.range((from_seconds, 0)..).next()
+        {
+            let batch = self.by_first[&first];
+            match batch.last_us.saturating_add(kept_us(batch.queue)) <= context.log_time_us {
+                true => *left = left.saturating_sub(self.forget(first, context).size.keys as usize),
+                false => from_seconds = seconds + 1,
+            }
+        }
+    }
+
+    /// Forgets a batch, which is the oldest one of its queue.
     fn forget(&mut self, first: u64, context: &mut Context<'_>) -> Batch {
         let batch = self.by_first.remove(&first).expect("the batch exists");
-        let share = self.by_owner.get_mut(&batch.owner).expect("a batch has a share");
+        self.by_time.remove(&(batch.queue as u32, first));
+        let share = self.by_queue.get_mut(&batch.queue).expect("a batch has a share");
         assert_eq!(share.batches.pop_front(), Some(first), "the oldest goes first");
         share.size.subtract(batch.size);
         if share.batches.is_empty() {
-            self.by_owner.remove(&batch.owner);
+            self.by_queue.remove(&batch.queue);
         }
         self.size.subtract(batch.size);
-        let forgotten = self.receipts.forgotten.entry(batch.owner);
+        let forgotten = self.receipts.forgotten.entry(batch.queue);
         let numbers = forgotten.or_insert(first..=batch.last);
         *numbers = *numbers.start()..=batch.last;
         self.changed.insert(first);
@@ -239,7 +325,8 @@ impl Table for Batches {
             return Err("a batch of idempotency keys has impossible numbers");
         }
         planted!("idempotency_keys_lost_at_a_restart" => return Ok(()));
-        let share = self.by_owner.entry(batch.owner).or_default();
+        self.by_time.insert((batch.queue as u32, first));
+        let share = self.by_queue.entry(batch.queue).or_default();
         share.batches.push_back(first);
         share.size.add(batch.size);
         self.size.add(batch.size);
@@ -281,7 +368,7 @@ mod tests {
             table.restore(key, value).unwrap();
         }
         let expected = Batch {
-            owner: 7,
+            queue: 7,
             last: 6,
             first_us: 4,
             last_us: 5,

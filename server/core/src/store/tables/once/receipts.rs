@@ -2,7 +2,7 @@
 //!
 //! Like a record, a receipt is in memory until its memtable is dropped, and is looked up in the LSM store
 //! afterwards. Its batch alone decides whether it still counts (`batches.rs`), so it does not matter when a
-//! replica deletes the row. A second row, in the order of owners and numbers, lets a flush find the receipts
+//! replica deletes the row. A second row, in the order of queues and numbers, lets a flush find the receipts
 //! of forgotten batches.
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use crate::store::records::reading::damaged;
 use crate::store::records::rows;
 use crate::store::tables::outcome::{Kept, Outcome};
 
-/// The number of the owner of an idempotency key; 0: clients with unrestricted permissions.
+/// The number of the owner of an idempotency key; 0: clients without a name. Its low 32 bits are 0.
 pub(super) fn owner_of(key: &[u8]) -> u64 {
     Owner::of_idempotency_key(key).map_or(0, |owner| owner.id(0))
 }
@@ -34,25 +34,40 @@ pub(in crate::store) struct Receipt {
     /// Hash of the command.
     pub(super) fingerprint: u64,
     pub(super) kept: Kept,
+    /// The time of its queue in seconds; 0: a day.
+    pub(super) queue_seconds: u32,
 }
 
 impl Receipt {
+    /// The number of the queue in which the receipt of this key is (`batches.rs`).
+    pub(super) fn queue(&self, key: &[u8]) -> u64 {
+        owner_of(key) | u64::from(self.queue_seconds)
+    }
+
     /// Answer to a command with this hash and the idempotency key of the receipt.
     pub(in crate::store) fn answer(&self, fingerprint: u64) -> Outcome {
         answer_again((self.fingerprint, &self.kept), fingerprint)
     }
 
     fn encode(&self) -> Bytes {
-        encode_row(&(self.number, self.until_us, self.fingerprint, self.kept.encode()))
+        let fields = (self.number, self.until_us, self.fingerprint, self.kept.encode());
+        match self.queue_seconds {
+            0 => encode_row(&fields),
+            seconds => encode_row(&(fields, seconds)),
+        }
     }
 
     fn decode(row: &[u8]) -> Result<Receipt, &'static str> {
-        let (number, until_us, fingerprint, kept): (_, _, _, &[u8]) = decode_row(row)?;
+        type Fields<'a> = (u64, u64, u64, &'a [u8]);
+        let fields =
+            decode_row::<(Fields<'_>, u32)>(row).or_else(|_| decode_row(row).map(|fields| (fields, 0)));
+        let ((number, until_us, fingerprint, kept), queue_seconds) = fields?;
         Ok(Receipt {
             number,
             until_us,
             fingerprint,
             kept: Kept::decode(kept)?,
+            queue_seconds,
         })
     }
 }
@@ -103,7 +118,7 @@ pub fn remembered_in(view: &impl BaseView) -> Result<BTreeMap<Vec<u8>, Outcome>,
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct ChangedReceipts {
     pub(super) added: BTreeMap<Box<[u8]>, Receipt>,
-    /// For each owner, the numbers from its first to its last forgotten receipt.
+    /// For each queue, the numbers from its first to its last forgotten receipt.
     pub(super) forgotten: BTreeMap<u64, RangeInclusive<u64>>,
 }
 
@@ -114,7 +129,7 @@ impl ChangedReceipts {
     }
 
     fn is_forgotten(&self, key: &[u8], receipt: &Receipt) -> bool {
-        let numbers = self.forgotten.get(&owner_of(key));
+        let numbers = self.forgotten.get(&receipt.queue(key));
         numbers.is_some_and(|numbers| numbers.contains(&receipt.number))
     }
 
@@ -125,9 +140,9 @@ impl ChangedReceipts {
     pub(in crate::store) fn rows(&self, view: &impl BaseView) -> Result<Vec<Row>, StoreError> {
         let (mut changes, mut keys) = (Vec::new(), Vec::new());
         let mut change = |key, value| changes.push(Row { key, value });
-        for (&owner, numbers) in &self.forgotten {
-            let from = rows::receipt_order_row(owner, *numbers.start());
-            let to = rows::receipt_order_row(owner, *numbers.end() + 1);
+        for (&queue, numbers) in &self.forgotten {
+            let from = rows::receipt_order_row(queue, *numbers.start());
+            let to = rows::receipt_order_row(queue, *numbers.end() + 1);
             for row in view.range(&from, Some(&to)) {
                 // The copies do not keep blocks of the LSM store in memory.
                 let (row, key) = row?;
@@ -153,7 +168,7 @@ impl ChangedReceipts {
                 continue;
             }
             mark("idempotency key: receipt flushed");
-            let order_row = rows::receipt_order_row(owner_of(key), receipt.number);
+            let order_row = rows::receipt_order_row(receipt.queue(key), receipt.number);
             change(order_row, Some(Bytes::copy_from_slice(key)));
             change(rows::receipt_row(key), Some(receipt.encode()));
         }
@@ -178,9 +193,16 @@ mod tests {
             until_us: 300,
             fingerprint: 0x1234,
             kept: Kept::Put(Revision(3)),
+            queue_seconds: 0,
         };
         let row = receipt.encode();
         assert_eq!(row[..], *b"\x01\x05\xac\x02\xb4\x24\x02\x00\x03");
+        let short = Receipt {
+            queue_seconds: 64,
+            ..receipt.clone()
+        };
+        assert_eq!(short.encode(), [&row[..], &[64]].concat());
+        assert_eq!(Receipt::decode(&short.encode()), Ok(short));
         assert_eq!(Receipt::decode(&row), Ok(receipt));
         for length in 0..row.len() {
             assert!(Receipt::decode(&row[..length]).is_err(), "{length} bytes");

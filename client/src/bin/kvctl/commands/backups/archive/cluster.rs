@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use raftkv_client::{Backup, Client, Error};
-use raftkv_protocol::archive::{ChangePage, ChangesRequest, Source};
+use raftkv_protocol::archive::{ChangesRequest, Source};
+use raftkv_protocol::internal::OwnedPage;
 
 use crate::commands::backups::backup;
 use crate::connection::Options;
@@ -11,7 +12,7 @@ use crate::connection::Options;
 pub(super) trait Cluster {
     type Backup;
 
-    async fn changes(&self, request: ChangesRequest) -> Result<ChangePage, Error>;
+    async fn changes(&self, request: ChangesRequest) -> Result<OwnedPage, Error>;
 
     async fn begin_backup(&self, source: Source) -> Result<Self::Backup, Error>;
 
@@ -47,7 +48,7 @@ impl Nodes {
 impl Cluster for Nodes {
     type Backup = Backup;
 
-    async fn changes(&self, request: ChangesRequest) -> Result<ChangePage, Error> {
+    async fn changes(&self, request: ChangesRequest) -> Result<OwnedPage, Error> {
         self.client.archive_changes(request).await
     }
 

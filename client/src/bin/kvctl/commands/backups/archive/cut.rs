@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftkv_protocol::archive::{ArchivedChange, Moment, Source, StateSummary};
+use raftkv_protocol::internal::ArchivedLease;
 use raftkv_protocol::{ClusterVersion, LeaseId, Revision};
 
 use super::format::{Sample, Segment};
@@ -42,10 +43,10 @@ pub(super) struct Cut {
     is_reached: bool,
     cluster_version: ClusterVersion,
     last_id: u64,
-    leases: BTreeMap<LeaseId, u64>,
+    leases: BTreeMap<LeaseId, ArchivedLease>,
     users: Vec<(Bytes, Bytes)>,
     /// New leases of the first sample after the target, ascending.
-    later: Option<Vec<(LeaseId, u64)>>,
+    later: Option<Vec<ArchivedLease>>,
 }
 
 impl Cut {
@@ -98,7 +99,8 @@ impl Cut {
         match sample {
             Some(sample) if self.is_reached => {
                 self.beyond.get_or_insert(sample.moment);
-                self.later.get_or_insert(sample.granted);
+                self.later
+                    .get_or_insert(ArchivedLease::joined(sample.granted, sample.callers));
             }
             Some(sample) => self.apply(sample),
             None => {}
@@ -132,7 +134,9 @@ impl Cut {
         for id in &sample.ended {
             self.leases.remove(id);
         }
-        self.leases.extend(sample.granted);
+        let granted = ArchivedLease::joined(sample.granted, sample.callers);
+        self.leases
+            .extend(granted.into_iter().map(|lease| (lease.id, lease)));
         if let Some(users) = sample.users {
             self.users = users;
         }
@@ -178,13 +182,14 @@ impl Cut {
     pub(super) fn need_lease(&mut self, id: LeaseId) {
         let later = self.later.as_deref().unwrap_or_default();
         self.leases.entry(id).or_insert_with(|| {
-            let found = later.binary_search_by_key(&id, |(id, _)| *id);
-            found.map_or(UNSEEN_LEASE_MS, |at| later[at].1)
+            let found = later.binary_search_by_key(&id, |lease| lease.id);
+            let (ttl_ms, caller) = (UNSEEN_LEASE_MS, None);
+            found.map_or(ArchivedLease { id, ttl_ms, caller }, |at| later[at])
         });
     }
 
     /// The leases, and the summary of a state with this many keys.
-    pub(super) fn finish(self, keys: u64) -> (BTreeMap<LeaseId, u64>, StateSummary) {
+    pub(super) fn finish(self, keys: u64) -> (Vec<ArchivedLease>, StateSummary) {
         let summary = StateSummary {
             source: self.source,
             revision: self.revision,
@@ -194,6 +199,6 @@ impl Cut {
             items: keys + self.leases.len() as u64,
             users: self.users,
         };
-        (self.leases, summary)
+        (self.leases.into_values().collect(), summary)
     }
 }

@@ -266,10 +266,8 @@ impl<'a> Output<'a> {
         } else {
             self.write_records()?;
             let (leases, summary) = self.cut.finish(keys);
-            let mut leases = leases.into_iter().peekable();
-            while leases.peek().is_some() {
-                let part = StatePart::Leases(leases.by_ref().take(PART_LEASES).collect());
-                self.copy.push(&part.encode())?;
+            for part in leases.chunks(PART_LEASES) {
+                self.copy.push(&StatePart::encode_leases(part))?;
             }
             self.copy.push(&summary.encode_at(point.time_us))?;
         }

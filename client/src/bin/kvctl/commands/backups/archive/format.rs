@@ -24,7 +24,7 @@ use std::fmt;
 use bytes::{Buf, BufMut, Bytes};
 use raftkv_protocol::archive::{ArchivedChange, ChangeCursor, Moment, Source, StateRecord};
 use raftkv_protocol::block::{self, BlockError, BlockFormat};
-use raftkv_protocol::{ClusterId, ClusterVersion, HistoryEpoch, LeaseId, Revision};
+use raftkv_protocol::{ClusterId, ClusterVersion, HistoryEpoch, LeaseId, Owner, Revision};
 use raftkv_tls::encryption::{PublicKeys, SecretKeys};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -51,8 +51,8 @@ pub(super) const TRAILER_BYTES: u64 = BLOCK_BYTES as u64 + 7 * 8;
 pub(super) const SEAL_BYTES: u64 = BLOCK_BYTES as u64 + 3 * 8;
 /// Bit of the stored span that marks the trailer of an encrypted backup.
 const HAS_SEAL: u64 = 1 << 63;
-/// Upper bound of the data of a block, in bytes.
-const LONGEST_BLOCK_BYTES: u32 = 96 << 20;
+/// Upper bound of the data of a block, in bytes. A sample can replace all 4 million leases of a cluster.
+const LONGEST_BLOCK_BYTES: u32 = 192 << 20;
 const BLOCKS: BlockFormat = BlockFormat::counting_data(LONGEST_BLOCK_BYTES);
 
 pub(super) const TRUNCATED: &str = "it is truncated";
@@ -222,6 +222,9 @@ pub(super) struct Sample {
     pub(super) is_complete: bool,
     /// New leases, with their times to live in milliseconds.
     pub(super) granted: Vec<(LeaseId, u64)>,
+    /// Their callers. The list follows the body, where release 0.5 and older neither write nor read it.
+    #[serde(skip)]
+    pub(super) callers: Vec<Option<Owner>>,
     pub(super) ended: Vec<LeaseId>,
     /// All rows of users, roles and tokens; `None`: they have not changed.
     pub(super) users: Option<Vec<(Bytes, Bytes)>>,
@@ -240,7 +243,16 @@ impl Segment {
         let mut file = [&SEGMENT_MAGIC[..], &[version(keys.is_some())]].concat();
         let header = self.header.encode();
         put_block(&mut file, &header);
-        put_compressed(&mut file, &encode(&self.body), (Place::Body(&header), keys));
+        let mut body = encode(&self.body);
+        if let Some(sample) = self
+            .body
+            .sample
+            .as_ref()
+            .filter(|sample| !sample.callers.is_empty())
+        {
+            body.extend(encode(&sample.callers));
+        }
+        put_compressed(&mut file, &body, (Place::Body(&header), keys));
         file.into()
     }
 
@@ -251,7 +263,11 @@ impl Segment {
             return Err("extra data follows its end".into());
         }
         let keys = header.seal.map(|_| keys);
-        let body = decode(&decompress(block, (Place::Body(&header.encode()), keys))?)?;
+        let data = decompress(block, (Place::Body(&header.encode()), keys))?;
+        let (mut body, callers): (Body, _) = postcard::take_from_bytes(&data).map_err(|_| INVALID)?;
+        if let Some(sample) = body.sample.as_mut().filter(|_| !callers.is_empty()) {
+            sample.callers = decode(callers)?;
+        }
         Ok(Segment { header, body })
     }
 }

@@ -3,6 +3,7 @@
 use raftkv_protocol::archive::{
     ArchivedChange, ChangeCursor, ChangePage, ChangesRequest, Digests, Present, Source,
 };
+use raftkv_protocol::internal::{ArchivedLease, LeasePage};
 use raftkv_protocol::{ClusterVersion, LeaseId};
 
 use super::format::{Body, Header, Sample, Segment};
@@ -36,7 +37,7 @@ pub(super) struct Recorder {
 struct Known {
     digests: Digests,
     cluster_version: ClusterVersion,
-    leases: Vec<(LeaseId, u64)>,
+    leases: Vec<ArchivedLease>,
 }
 
 impl Recorder {
@@ -76,7 +77,12 @@ impl Recorder {
 
     /// Takes the answer to the request. Returns a segment if enough has changed, or if the page reaches the present and
     /// anything has changed or `is_demanded`.
-    pub(super) fn take(&mut self, page: ChangePage, is_demanded: bool) -> Option<Segment> {
+    pub(super) fn take(
+        &mut self,
+        page: ChangePage,
+        leases: Option<LeasePage>,
+        is_demanded: bool,
+    ) -> Option<Segment> {
         self.bytes += page.changes.iter().map(ArchivedChange::size_bytes).sum::<usize>();
         self.changes.extend(page.changes);
         self.cursor = Some(page.next);
@@ -92,7 +98,7 @@ impl Recorder {
         if !is_demanded && self.last.is_some_and(is_current) && self.known.as_ref().is_some_and(is_same) {
             return None;
         }
-        let sample = self.sample(present);
+        let sample = self.sample(present, leases.map(|all| all.leases));
         self.cut(Some(sample))
     }
 
@@ -103,26 +109,28 @@ impl Recorder {
         rest
     }
 
-    fn sample(&mut self, present: Present) -> Sample {
+    fn sample(&mut self, present: Present, leases: Option<Vec<ArchivedLease>>) -> Sample {
         let is_complete = self.known.is_none();
         let old = self.known.take().map_or_else(Vec::new, |known| known.leases);
-        let (mut granted, mut ended) = (Vec::new(), Vec::new());
-        if let Some(new) = &present.leases {
+        let (mut granted, mut ended) = (Vec::<ArchivedLease>::new(), Vec::new());
+        if let Some(new) = &leases {
             granted.extend(new.iter().filter(|lease| old.binary_search(lease).is_err()));
-            let is_gone = |id: &LeaseId| new.binary_search_by_key(id, |(id, _)| *id).is_err();
-            ended.extend(old.iter().map(|(id, _)| *id).filter(is_gone));
+            let is_gone = |id: &LeaseId| new.binary_search_by_key(id, |lease| lease.id).is_err();
+            ended.extend(old.iter().map(|lease| lease.id).filter(is_gone));
         }
         self.known = Some(Known {
             digests: present.digests,
             cluster_version: present.cluster_version,
-            leases: present.leases.unwrap_or(old),
+            leases: leases.unwrap_or(old),
         });
+        let (granted, callers) = ArchivedLease::split(&granted);
         Sample {
             moment: present.moment,
             cluster_version: present.cluster_version,
             last_id: present.last_id,
             is_complete,
             granted,
+            callers,
             ended,
             users: present.users,
         }

@@ -17,6 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_client::{Error, ErrorCode};
 use raftkv_protocol::archive::{ChangesRequest, Source};
+use raftkv_protocol::internal::OwnedPage;
 use raftkv_tls::encryption::PublicKeys;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -90,7 +91,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         settings: Settings<'a>,
         stop: impl Future<Output = ()>,
     ) -> Result<(), Trouble> {
-        let page = cluster.changes(ChangesRequest::default()).await?;
+        let page = cluster.changes(ChangesRequest::default()).await?.page;
         let archiver = Archiver {
             storage,
             cluster,
@@ -292,7 +293,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
             }
             page => Ok(Some(page?)),
         };
-        let Some(page) = self.persist(read).await? else {
+        let Some(OwnedPage { page, leases }) = self.persist(read).await? else {
             say("the cluster no longer has the next changes: the archive gets a gap, and a new full backup");
             self.store(recorder.skip_gap()).await?;
             return Ok(false);
@@ -302,7 +303,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
             return Err(ArchiveError::OtherCluster { archived, found }.into());
         }
         let now_us = page.present.as_ref().map(|present| present.moment.time_us);
-        self.store(recorder.take(page, is_demanded)).await?;
+        self.store(recorder.take(page, leases, is_demanded)).await?;
         if let Some((last, backup)) = self.written.borrow().zip(self.backup.get())
             && last.span == backup.span
             && self.is_checked.get()

@@ -15,6 +15,7 @@ use raftkv_protocol::archive::{
     StateRecord,
 };
 use raftkv_protocol::backup_file::{self as file, Content, Head, Position, Title};
+use raftkv_protocol::internal::OwnedPage;
 use raftkv_protocol::{ClusterId, ClusterVersion, HistoryEpoch, LeaseId, Record, Revision};
 use tokio::task::yield_now;
 use tokio::time::sleep;
@@ -411,9 +412,9 @@ impl World {
 impl Cluster for World {
     type Backup = VecDeque<Bytes>;
 
-    async fn changes(&self, request: ChangesRequest) -> Result<ChangePage, Error> {
+    async fn changes(&self, request: ChangesRequest) -> Result<OwnedPage, Error> {
         self.step().await?;
-        self.model.borrow_mut().page(request)
+        self.model.borrow_mut().page(request).map(OwnedPage::from)
     }
 
     async fn begin_backup(&self, _: Source) -> Result<Self::Backup, Error> {
