@@ -161,7 +161,7 @@ class Client:
             raise NotHeld(f"{lock.key} is no longer held")
 
     def _call(self, method: str, path: str, body: Json | None, seconds: float) -> Json:
-        headers = {} if method == "GET" else {"Idempotency-Key": str(uuid.uuid4())}
+        headers = {} if method == "GET" else {"Idempotency-Key": str(uuid.uuid4()), "Idempotency-TTL": "600"}
         deadline = time.monotonic() + CALL_SECONDS
         while time.monotonic() < deadline:
             with self._attempt() as node, self._send(method, node, path, body, headers, seconds) as answer:

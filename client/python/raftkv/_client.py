@@ -159,7 +159,8 @@ class AsyncClient:
         key = (idempotency_key or uuid.uuid4().hex) if writes(body) else None
         if guard:
             body = {"compare": [Check.create_revision(guard.key, "=", guard.revision)._json], "then": [{"txn": body}]}
-        answer = branch = await self._transport.call(Request("POST", "/v1/txn", {}, body, key))
+        request = Request("POST", "/v1/txn", {}, body, key, is_key_named=idempotency_key is not None)
+        answer = branch = await self._transport.call(request)
         if guard:
             if not answer["succeeded"]:
                 raise NotHeld(f"the lock with the token {guard.revision} is no longer held; nothing was changed")

@@ -25,6 +25,9 @@ Query = Mapping[str, object]
 # A node waits up to 2.5 s for a leader before it answers.
 ATTEMPT_SECONDS = 3.0
 # Further calls wait, so that a burst does not use up the connections of a node.
+LATE_ATTEMPT_SECONDS = 300
+"""Time after a call for which its key is kept, because an attempt can still be under way."""
+MAX_KEY_SECONDS = 86_400
 PARALLEL_CALLS = 64
 TEMPORARY_CODES = {"no_leader", "overloaded", "watch_too_slow", "outcome_unknown"}
 
@@ -55,6 +58,8 @@ class Request:
     idempotency_key: str | None = None
     """Only writes have one."""
     last_event_id: str | None = None
+    is_key_named: bool = False
+    """The caller has chosen the key, so it must outlast the call."""
 
 
 def failure_of(document: Json) -> Failure | Refused:
@@ -117,6 +122,8 @@ class Transport:
         """Makes one attempt, and yields an answer with the status 200. Raises `Failure` or an `Error`."""
         url = URL(f"{URL(node)}{request.path}?{_encode(request.query)}", encoded=True)
         fields = {"Idempotency-Key": request.idempotency_key, "Last-Event-ID": request.last_event_id}
+        if request.idempotency_key and not request.is_key_named:
+            fields["Idempotency-TTL"] = str(int(min(self.timeout + LATE_ATTEMPT_SECONDS, MAX_KEY_SECONDS)))
         fields["Authorization"] = self._login() if self._login else None
         headers = {name: value for name, value in fields.items() if value}
         # The errors of aiohttp can contain the header fields of the request, so none is passed on.

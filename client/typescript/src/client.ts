@@ -116,6 +116,7 @@ export class Client implements AsyncDisposable {
       path: '/v1/txn',
       body: guard ? { compare: [Check.createRevision(guard.key, '=', guard.revision)], then: [{ txn }] } : txn,
       idempotencyKey: writes ? idempotencyKey : undefined,
+      isKeyNamed: transaction.idempotencyKey !== undefined,
       signal,
     });
     const branch = guard ? answer.results[0]?.txn : answer;

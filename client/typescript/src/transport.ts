@@ -20,12 +20,17 @@ export interface Request {
   body?: object;
   /** Only writes have one. */
   idempotencyKey?: string;
+  /** The caller has chosen the key, so it must outlast the call. */
+  isKeyNamed?: boolean;
   lastEventId?: string;
   signal?: AbortSignal;
 }
 
 /** Further calls wait, so that a burst does not use up the connections of a node. */
 const PARALLEL_CALLS = 64;
+/** Time after a call for which its key is kept, because an attempt can still be under way. */
+const LATE_ATTEMPT_SECONDS = 300;
+const MAX_KEY_SECONDS = 86_400;
 
 export class Transport {
   readonly #http = new http.Agent({ keepAlive: true });
@@ -96,12 +101,14 @@ export class Transport {
    * or to each piece of a stream.
    */
   async *send(node: string, request: Request, limitMs: number, isStream = false): AsyncGenerator<Buffer> {
-    const { method, path, query = {}, body, idempotencyKey, lastEventId, signal } = request;
+    const { method, path, query = {}, body, idempotencyKey, isKeyNamed, lastEventId, signal } = request;
     signal?.throwIfAborted();
     if (this.#isClosed && method !== 'DELETE') throw new RaftkvError('the client is closed');
+    const keySeconds = Math.min(Math.floor(this.timeoutMs / 1000) + LATE_ATTEMPT_SECONDS, MAX_KEY_SECONDS);
     const headers = {
       ...(body && { 'Content-Type': 'application/json' }),
       ...(idempotencyKey && { 'Idempotency-Key': idempotencyKey }),
+      ...(idempotencyKey && !isKeyNamed && { 'Idempotency-TTL': String(keySeconds) }),
       ...(lastEventId && { 'Last-Event-ID': lastEventId }),
       ...(this.#login && { Authorization: this.#login() }),
     };
