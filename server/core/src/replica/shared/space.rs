@@ -201,10 +201,13 @@ impl Space {
         possible.saturating_sub(self.reserve_bytes.saturating_mul(2))
     }
 
-    /// Maximum size of history, if it has `history_bytes` now (R130).
+    /// Maximum size of history, if it has `history_bytes` now (R130). Up to half of the reserve stays until puts are
+    /// about to be refused, so that a delete on a tight disk can be undone.
     pub(crate) fn most_history_bytes(&self, history_bytes: u64) -> u64 {
         let possible = self.possible_bytes(history_bytes);
-        possible - possible / LEFT_BY_HISTORY
+        let before_refusals = self.free_bytes.saturating_add(history_bytes);
+        let before_refusals = before_refusals.saturating_sub(self.reserve_bytes + self.reserve_bytes / 8);
+        (possible - possible / LEFT_BY_HISTORY).max(before_refusals.min(self.reserve_bytes / 2))
     }
 
     /// Maximum size of one kind of stored answers, if they and history have `bytes` now. History gives way to them.
@@ -349,6 +352,8 @@ mod tests {
         let mut space = Space::new(100);
         space.measured(700);
         assert_eq!(space.most_history_bytes(300), 600);
+        space.measured(120);
+        assert_eq!([100, 10].map(|bytes| space.most_history_bytes(bytes)), [50, 18]);
         space.note_low_member(Time(5));
         assert_eq!([4, 5].map(|now| space.is_low_anywhere(Time(now))), [true, false]);
     }

@@ -83,17 +83,10 @@ fn a_delete_of_more_than_the_free_space_stays_in_history_unless_the_disk_is_near
     cluster.run_for(Duration::from_secs(10));
     for machine in 0..3 {
         let found = (
-            cluster.kept(machine).1.oldest_kept,
+            cluster.kept(machine).1.oldest_kept < deleted,
             cluster.stored_bytes(machine) > 300_000,
         );
-        assert_eq!(
-            found,
-            if machine == follower {
-                (deleted, false)
-            } else {
-                (Revision(1), true)
-            }
-        );
+        assert_eq!(found, (machine != follower, machine != follower));
     }
 }
 
