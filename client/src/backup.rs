@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_protocol::archive::{ArchiveRequest, ChangePage, ChangesRequest, Source};
+use raftkv_protocol::internal::{LeasePage, OwnedPage};
 use raftkv_protocol::{Answer, BackupPiece, BackupRequest, ErrorCode, Request};
 use tokio::time::Instant;
 
@@ -100,10 +101,39 @@ impl Client {
         Backup::begin_with(self.clone(), request).await
     }
 
-    /// Reads a page of changes.
+    /// Reads a page of changes with all its leases. Those beyond the first page of leases are from a later moment.
     #[doc(hidden)]
-    pub async fn archive_changes(&self, request: ChangesRequest) -> Result<ChangePage, Error> {
-        self.changes_at(&Asked::Anyone, request).await
+    pub async fn archive_changes(&self, request: ChangesRequest) -> Result<OwnedPage, Error> {
+        let owned = self.archive_page(
+            &Asked::Anyone,
+            ArchiveRequest::OwnedChanges(request),
+            OwnedPage::decode,
+        );
+        let mut page = match owned.await {
+            // The node is too old.
+            Err(error) if error.code() == Some(ErrorCode::BadRequest) => {
+                let page = self.archive_page(
+                    &Asked::Anyone,
+                    ArchiveRequest::Changes(request),
+                    ChangePage::decode,
+                );
+                page.await?.into()
+            }
+            page => page?,
+        };
+        while let Some(all) = page.leases.as_mut().filter(|all| all.has_more)
+            && let Some(last) = all.leases.last()
+        {
+            let next = self.archive_page(
+                &Asked::Anyone,
+                ArchiveRequest::LeasesAfter(last.id),
+                LeasePage::decode,
+            );
+            let next = next.await?;
+            all.leases.extend(next.leases);
+            all.has_more = next.has_more;
+        }
+        Ok(page)
     }
 
     /// Asks all nodes for a page of changes, because one can have a shorter history than the others. `None`: each has
@@ -113,7 +143,14 @@ impl Client {
         // The answer names the members.
         let mut result = self.status().await.map(|_| None);
         for endpoint in self.endpoints(|endpoints| endpoints.all()) {
-            match self.changes_at(&Asked::Node(endpoint), request).await {
+            match self
+                .archive_page(
+                    &Asked::Node(endpoint),
+                    ArchiveRequest::Changes(request),
+                    ChangePage::decode,
+                )
+                .await
+            {
                 Ok(page) => return Ok(Some(page)),
                 Err(Error::Rejected(failure)) if failure.code == ErrorCode::Compacted => {}
                 Err(error) => result = Err(error),
@@ -122,15 +159,20 @@ impl Client {
         result
     }
 
-    async fn changes_at(&self, asked: &Asked, request: ChangesRequest) -> Result<ChangePage, Error> {
-        let request = Request::Backup(BackupRequest::Archive(ArchiveRequest::Changes(request)));
+    async fn archive_page<T>(
+        &self,
+        asked: &Asked,
+        request: ArchiveRequest,
+        decode: fn(&[u8]) -> Option<T>,
+    ) -> Result<T, Error> {
+        let request = Request::Backup(BackupRequest::Archive(request));
         let deadline = Instant::now() + self.time_out();
         let (answer, _) = self.execute_at(asked, Kind::Read, request, deadline).await?;
         let page = match &answer {
-            Answer::Backup(piece) => ChangePage::decode(&piece.bytes),
+            Answer::Backup(piece) => decode(&piece.bytes),
             _ => None,
         };
-        page.ok_or_else(|| unexpected("a page of changes", &answer, Applied::No))
+        page.ok_or_else(|| unexpected("a page of an archive", &answer, Applied::No))
     }
 
     /// Tells the first reachable endpoint the newest time that the archive can restore.

@@ -86,6 +86,7 @@ pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | crate::internal::STATEMENTS
     | crate::internal::HOLDINGS
     | crate::internal::PIECES
+    | crate::internal::OWNED_COSTS
     | FAIR_SHARES;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.

@@ -2,13 +2,16 @@
 //! and texts that it puts on the wire never change once released.
 
 mod holdings;
+mod lease_pages;
 mod message;
 mod pieces;
 mod reason;
 mod released_forms;
 mod statement;
 
-pub use holdings::{HOLDINGS, Holding, Holdings, HoldingsQuestion};
+pub use crate::command::key_terms::{KeyTerms, MAX_KEY_SECONDS};
+pub use holdings::{Forgetting, HOLDINGS, Holding, Holdings, HoldingsQuestion, OWNED_COSTS, Occupied};
+pub use lease_pages::{ArchivedLease, LEASES_PER_PAGE, LeasePage, OwnedPage};
 pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore};
 pub use pieces::{FoundRows, PIECES, Pieces, WantedRows};
 pub use reason::Reason;

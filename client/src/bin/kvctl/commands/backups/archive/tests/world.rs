@@ -15,6 +15,7 @@ use raftkv_protocol::archive::{
     StateRecord,
 };
 use raftkv_protocol::backup_file::{self as file, Content, Head, Position, Title};
+use raftkv_protocol::internal::OwnedPage;
 use raftkv_protocol::{ClusterId, ClusterVersion, HistoryEpoch, LeaseId, Record, Revision};
 use tokio::task::yield_now;
 use tokio::time::sleep;
@@ -423,12 +424,12 @@ impl World {
 impl Cluster for World {
     type Backup = VecDeque<Bytes>;
 
-    async fn changes(&self, request: ChangesRequest) -> Result<ChangePage, Error> {
+    async fn changes(&self, request: ChangesRequest) -> Result<OwnedPage, Error> {
         self.step().await?;
         if self.first_lacks_history.get() && request.after.is_some() {
             return Err(Error::Rejected(Failure::new(ErrorCode::Compacted, "damaged")));
         }
-        self.model.borrow_mut().page(request)
+        self.model.borrow_mut().page(request).map(OwnedPage::from)
     }
 
     async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<ChangePage>, Error> {
