@@ -3,8 +3,11 @@
 //! | trouble | successor |
 //! |---|---|
 //! | The disk has no space, so puts are refused. | It has reported space. |
-//! | A write to the log hangs. | It has stored more of the log than the leader, and so has a majority. |
+//! | A write to the log hangs. | Any other voter. |
 //! | Some work is stuck (`waits.rs`). | Its waits are much shorter, and so were the leader's own. |
+//!
+//! An election needs disks, and a leader can renew leases and confirm reads without them. So the leader first appends an
+//! empty entry, the *probe*. It gives way only if the successor and a quorum store that at once (R145).
 //!
 //! A node with stuck work reports that to the voters, and they reply to their leader with their own waits. An older
 //! build does not reply, so it is no successor in the third case.
@@ -16,10 +19,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use raftkv_protocol::NodeId;
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_raft::simulation::{mark, planted};
-use raftkv_raft::{self as raft, PeerProgress, Time};
+use raftkv_raft::{self as raft, EntryId, EntryKind, PeerProgress, Proposal, Stamp, Time};
 
 use super::Peers;
 use super::rooms::{REPORT_HOLDS, Rooms};
@@ -36,6 +40,9 @@ const MUCH_LONGER: u32 = 4;
 
 /// Interval between the reports of a node with stuck work.
 const STUCK_INTERVAL: Duration = Duration::from_secs(1);
+
+// A stuck voter must not pass for a successor between two reports.
+const _: () = assert!(2 * STUCK_INTERVAL.as_micros() < REPORT_HOLDS.as_micros());
 
 /// The waits of a member, and the arrival of their report.
 #[derive(Debug)]
@@ -54,6 +61,8 @@ pub(super) struct Relief {
     report_at: Time,
     /// Earliest time of the next transfer because of this node's disk.
     not_before: Time,
+    /// The last probe, and the time of its proposal.
+    probe: Option<(EntryId, Time)>,
 }
 
 impl Relief {
@@ -85,24 +94,10 @@ impl Relief {
         if core.space.is_low()
             && let Some(successor) = successor(&|peer| self.rooms.has_room(now, peer.peer))
         {
-            mark("leader without room hands over");
             return Some((Trouble::NoRoom, successor));
         }
-        let (hang, persisted) = (
-            core.config.raft.election_timeout * HANGS_AFTER,
-            core.raft.persisted_index(),
-        );
-        let log_hangs = core
-            .raft
-            .writes_since()
-            .is_some_and(|since| now.since(since) >= hang);
-        if log_hangs && persisted < core.raft.last().index && core.raft.commit() <= persisted {
-            // The disks of a majority hang, and could store no votes. Until they return, this leader can renew leases.
-            return None;
-        }
-        if log_hangs && let Some(successor) = successor(&|peer| peer.matched > Some(persisted)) {
-            mark("leader whose disk hangs hands over");
-            return Some((Trouble::DiskHangs, successor));
+        if log_hangs(core, now) {
+            return Some((Trouble::DiskHangs, successor(&|_| true)?));
         }
         planted!("stuck_leader_stays" => return None);
         let (_, since) = core.waits.stuck(now)?;
@@ -110,9 +105,37 @@ impl Relief {
         let successor = successor(&|peer| {
             peer.matched >= Some(core.raft.commit()) && self.waits_less(core, now, peer.peer, since)
         })?;
-        mark("leader with stuck work hands over");
         Some((Trouble::DiskHangs, successor))
     }
+
+    /// Returns whether the disks that `successor` needs for its election work now. Begins a probe to find that out.
+    fn can_win(&mut self, core: &mut Core, now: Time, successor: raft::NodeId) -> bool {
+        let matched = core.raft.progress(successor).and_then(|peer| peer.matched);
+        let is_stored = |core: &Core, index| matched.min(Some(core.raft.commit())) >= Some(index);
+        if let Some((probe, at)) = self.probe.filter(|(probe, _)| probe.term == core.raft.term()) {
+            if !is_stored(core, probe.index) {
+                return false;
+            }
+            if now.since(at) < core.config.raft.election_timeout {
+                return true;
+            }
+        }
+        // Without a log time it ends no lease. So it need not wait for promises, which stuck work can hold up (R106).
+        let probe = Proposal {
+            kind: EntryKind::Noop,
+            stamp: Stamp::default(),
+            payload: Bytes::new(),
+        };
+        self.probe = core.raft.propose(now, vec![probe]).ok().map(|probe| (probe, now));
+        // A log that takes no entry although the others have all waits for this node's disk. No lease can be renewed.
+        self.probe.is_none() && is_stored(core, core.raft.last().index)
+    }
+}
+
+fn log_hangs(core: &Core, now: Time) -> bool {
+    let limit = core.config.raft.election_timeout * HANGS_AFTER;
+    let since = core.raft.writes_since();
+    since.is_some_and(|since| now.since(since) >= limit)
 }
 
 /// Returns whether this node could not do the work of a leader now.
@@ -178,8 +201,14 @@ impl Peers {
             return;
         }
         if let Some((trouble, successor)) = self.relief.find(core, now)
+            && self.relief.can_win(core, now, successor)
             && core.raft.transfer(now, successor).is_ok()
         {
+            match trouble {
+                Trouble::NoRoom => mark("leader without room hands over"),
+                Trouble::DiskHangs if log_hangs(core, now) => mark("leader whose disk hangs hands over"),
+                Trouble::DiskHangs => mark("leader with stuck work hands over"),
+            }
             self.relief.not_before = now.after(INTERVAL);
             out.log_event(LogEvent::SeeksRelief { trouble });
         }

@@ -36,6 +36,11 @@ const MOST_PER_INTERVAL: usize = 4_000;
 /// Largest log time between a promise and the previous renewal. A restarted leader prolongs no lease by more.
 const REACH_US: u64 = 60_000_000;
 
+// One gathering overlaps two such intervals at most, and must fit into one entry: a node that has applied its log time
+// forgets all its promises.
+const _: () = assert!(2 * MOST_PER_INTERVAL <= MAX_TXN_KEYS);
+const _: () = assert!(INTERVAL_US < REACH_US);
+
 /// Time after which a restarted node repeats its question for the log time.
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -86,6 +91,11 @@ impl Promises {
         self.forgotten = Forgotten::Any { ask_at: Time(0) };
     }
 
+    /// Returns whether this leader has proposed all its promises up to this log time.
+    pub(crate) fn are_proposed_until(&self, log_time_us: u64) -> bool {
+        self.gathered.is_empty() || log_time_us < self.gathered_from_us
+    }
+
     fn note(&mut self, id: LeaseId, promise: Promise) {
         let known = self.noted.entry(id).or_insert(promise);
         *known = promise.max(*known);
@@ -130,12 +140,16 @@ impl Core {
             .promised_at_us(id, lease.ttl_ms)
             .unwrap_or(0)
             .max(lease.renewed_us);
-        self.clock.now_us(now) + INTERVAL_US < renewed_us + REACH_US.min(lease.ttl_ms * 1000)
+        self.clock.now_us(now) + INTERVAL_US < reach_us(renewed_us, lease)
     }
 
     /// Makes a promise, after [`Core::can_promise`] and [`Core::is_promisable`].
     pub(crate) fn promise(&mut self, now: Time, id: LeaseId, ttl_ms: u64) {
         let (term, log_time_us) = (self.raft.term(), self.clock.now_us(now));
+        assert!(
+            self.promises.taken_over == Some(term) && log_time_us < self.promises_due_us(),
+            "a promise follows those of earlier leaders, and its entry gets no earlier log time (R106)"
+        );
         let promises = &mut self.promises;
         if promises.gathered.is_empty() {
             promises.gathered_from_us = log_time_us;
@@ -231,6 +245,14 @@ impl Core {
         false
     }
 
+    /// Repeats a refused proposal of promises before its time, because no further promise is possible without it.
+    pub(crate) fn propose_overdue_promises(&mut self, now: Time) {
+        if self.clock.now_us(now) >= self.promises_due_us() {
+            // After another refusal, renewals are ordinary writes.
+            let _ = self.propose_promises(now);
+        }
+    }
+
     /// Finds out when the store has all that an earlier process has noted.
     fn outlive_forgotten(&mut self, now: Time, out: &mut Outbox) {
         match self.promises.forgotten {
@@ -319,7 +341,7 @@ impl Core {
             let (end_us, uptime) = (self.store.log_time_us(), now.since(self.started_at));
             let may_have_promise = |(id, lease): &(LeaseId, LeaseTimes)| {
                 let is_forgotten = has_restarted && uptime < Duration::from_millis(lease.ttl_ms);
-                end_us < lease.renewed_us + REACH_US.min(lease.ttl_ms * 1000)
+                end_us < reach_us(lease.renewed_us, *lease)
                     && (is_forgotten || self.promises.noted.contains_key(id))
             };
             let ids = Vec::from_iter(
@@ -356,12 +378,21 @@ impl Core {
             planted!("promises_stamped_after_a_pause" => let log_time_us = self.clock.stamp_us(now));
             self.promises.gathered.sort_unstable();
             self.promises.gathered.dedup();
+            assert!(
+                self.promises.gathered.len() <= MAX_TXN_KEYS,
+                "one entry has all promises before its log time (R106)"
+            );
             self.raft
                 .propose(now, renewals(&self.promises.gathered, log_time_us))?;
             self.promises.gathered.clear();
         }
         Ok(())
     }
+}
+
+/// The log time before which a lease can get a promise after this renewal. A new leader relies on the same bound.
+fn reach_us(renewed_us: u64, lease: LeaseTimes) -> u64 {
+    renewed_us + REACH_US.min(lease.ttl_ms * 1000)
 }
 
 /// Entries that renew these leases. The rights of their clients were checked for the promises.

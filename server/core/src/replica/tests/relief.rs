@@ -111,6 +111,37 @@ fn leader_whose_disk_stalls_answers_and_hands_over_only_if_that_lasts() {
 }
 
 #[test]
+fn leader_whose_log_takes_no_more_entries_hands_over() {
+    let mut cluster = started(|number| {
+        let mut settings = config(number, &[1, 2, 3]);
+        settings.raft.max_uncommitted_bytes = 100;
+        settings
+    });
+    let stuck = cluster.leader().unwrap();
+    cluster.stall_disk(stuck);
+    cluster.call(stuck, put("k", &"v".repeat(200))).outcome.unwrap();
+    assert_relieved(&mut cluster, stuck);
+}
+
+#[test]
+fn leader_without_room_stays_while_no_successor_could_store_its_vote() {
+    let mut cluster = ready(7);
+    let (leader, before) = (cluster.leader().unwrap(), elections(&cluster));
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    followers
+        .into_iter()
+        .for_each(|machine| cluster.stall_disk(machine));
+    cluster.measure(leader, 0);
+    cluster.run_for(Duration::from_secs(3));
+    assert_eq!((cluster.leader(), elections(&cluster)), (Some(leader), before));
+    followers
+        .into_iter()
+        .for_each(|machine| cluster.resume_disk(machine));
+    cluster.run_for(Duration::from_millis(50));
+    assert!(followers.contains(&cluster.leader().unwrap()));
+}
+
+#[test]
 fn process_that_sleeps_for_seconds_as_a_follower_disturbs_nobody() {
     let mut cluster = ready(5);
     let (follower, before) = (cluster.follower(), elections(&cluster));
@@ -257,13 +288,21 @@ fn leadership_stays_where_all_flushes_hang_or_are_slow() {
 
 #[test]
 fn snapshot_that_is_slow_at_every_leader_still_arrives() {
+    let mut quick = started(tiny);
+    let receiver = lagging(&mut quick);
+    quick.start(receiver);
+    quick.run_until("it arrives", |cluster| installs(cluster, receiver) > 0);
+    let read = Duration::from_secs(6);
+
     let mut cluster = started(tiny);
     let (lagging, before) = (lagging(&mut cluster), elections(&cluster));
-    (0..3).for_each(|machine| cluster.slow_down(machine, is_snapshot_read, Duration::from_secs(6)));
+    (0..3).for_each(|machine| cluster.slow_down(machine, is_snapshot_read, read));
     cluster.start(lagging);
     let started = cluster.now;
     while installs(&cluster, lagging) == 0 {
-        assert!(cluster.now.since(started) < Duration::from_secs(7200));
+        // Only the reads take time, apart from the openings and the transfer, and the snapshot is sent only once.
+        assert!(cluster.now.since(started) < read * (u32::try_from(cluster.parts).unwrap() + 6));
+        assert!(cluster.parts < quick.parts * 3 / 2, "{} parts", quick.parts);
         cluster.run_for(Duration::from_secs(10));
     }
     assert!(

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{Answer, Command, LeaseId, Request};
+use raftkv_protocol::{Answer, Command, Force, LeaseId, MemberCommand, Request};
 
-use super::cluster::{Cluster, config, put};
+use super::cluster::{Cluster, config, name, put};
 use super::tenure::{granted, lease, write};
-use crate::replica::Token;
+use crate::replica::{Input, Token};
 
 /// Longer than a round trip, and shorter than the time for which promises gather.
 const AT_ONCE: Duration = Duration::from_millis(2);
@@ -16,6 +16,24 @@ const SECOND: Duration = Duration::from_secs(1);
 /// A cluster with one lease, and its leader.
 pub(super) fn with_lease(seed: u64, ttl_ms: u64) -> (Cluster, usize, LeaseId) {
     let mut cluster = Cluster::ready(seed);
+    let id = granted(&cluster.call(0, write(&Command::GrantLease { id: None, ttl_ms })));
+    let leader = cluster.leader().unwrap();
+    (cluster, leader, id)
+}
+
+/// Starts a node that knows the time of day, like the server.
+fn start(cluster: &mut Cluster, machine: usize) {
+    cluster.start(machine);
+    let origin_us = 1 << 50;
+    cluster.tell(machine, Input::WallClock { origin_us });
+}
+
+/// Like [`with_lease`], for any number of such nodes.
+fn nodes_with_lease(nodes: usize, ttl_ms: u64) -> (Cluster, usize, LeaseId) {
+    let all = Vec::from_iter(1..=nodes);
+    let mut cluster = Cluster::new(all.iter().map(|number| config(*number, &all)).collect(), 1);
+    (0..nodes).for_each(|machine| start(&mut cluster, machine));
+    cluster.run_until("all are ready", Cluster::all_ready);
     let id = granted(&cluster.call(0, write(&Command::GrantLease { id: None, ttl_ms })));
     let leader = cluster.leader().unwrap();
     (cluster, leader, id)
@@ -200,4 +218,66 @@ fn waiting_renewals_follow_the_leadership() {
         cluster.leader().is_some_and(|next| next != leader)
     });
     assert!(remaining_ms(&mut cluster, id) > 9_950);
+}
+
+#[test]
+fn a_lease_outlasts_disks_that_stall_in_any_order() {
+    const STEP: Duration = Duration::from_millis(100);
+    // The distances lie around the time after which a leader gives way, which is 12 steps.
+    let cases = [(3, 2), (3, 3), (5, 3), (5, 5)]
+        .into_iter()
+        .flat_map(|(nodes, stalled)| {
+            let firsts = (0..nodes).flat_map(|first| [0, 3, 11, 14].map(|distance| (first, distance)));
+            firsts.map(move |(first, distance)| (nodes, stalled, first, distance))
+        });
+    for case @ (nodes, stalled, first, distance) in cases {
+        let (mut cluster, leader, id) = nodes_with_lease(nodes, 2_000);
+        // It ends after work counts as stuck.
+        for step in 0..stalled * distance + 56 {
+            for place in (0..stalled).filter(|place| place * distance == step) {
+                cluster.stall_disk((leader + first + place) % nodes);
+            }
+            if step % 4 == 0 {
+                cluster.ask(step % nodes, put("k", "v"));
+            }
+            let token = cluster.ask(step % nodes, renewal(id));
+            cluster.run_for(STEP);
+            assert!(
+                is_renewed(&cluster, token),
+                "no renewal in step {step} of {case:?}"
+            );
+        }
+        let leader = cluster.leader().unwrap();
+        assert!(
+            lease(&mut cluster, leader, id).unwrap().remaining_ms > 1_800,
+            "{case:?}"
+        );
+    }
+}
+
+#[test]
+fn renewals_continue_after_a_failed_transfer() {
+    let (mut cluster, leader, id) = with_lease(10, 10_000);
+    (0..3).for_each(|machine| cluster.stall_disk(machine));
+    cluster.ask(leader, put("under", "way"));
+    assert!(is_renewed_at_once(&mut cluster, leader, id));
+    let to = Some(name(cluster.follower() + 1));
+    cluster.ask(leader, Request::Member(MemberCommand::TransferLeader { to }));
+    let token = cluster.ask(leader, renewal(id));
+    cluster.run_for(cluster.settings(leader).raft.election_timeout - AT_ONCE);
+    assert!(cluster.answer(token).is_none(), "it waits for the transfer");
+    cluster.run_for(3 * AT_ONCE);
+    assert!(is_renewed(&cluster, token), "it waits for the disks");
+}
+
+#[test]
+fn a_change_of_members_follows_the_promises() {
+    let (mut cluster, leader, id) = nodes_with_lease(5, 10_000);
+    cluster.run_for(6 * SECOND);
+    assert!(is_renewed_at_once(&mut cluster, leader, id));
+    let (name, force) = (name(cluster.follower() + 1), Force::No);
+    let removal = Request::Member(MemberCommand::Remove { name, force });
+    cluster.call(leader, removal).outcome.unwrap();
+    cluster.kill(leader);
+    assert!(remaining_ms(&mut cluster, id) > 9_900, "the renewal is lost");
 }

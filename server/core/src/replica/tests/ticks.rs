@@ -88,3 +88,14 @@ fn a_restart_of_all_nodes_prolongs_a_lease_by_the_time_since_the_last_tick() {
     cluster.run_until("all are ready", Cluster::all_ready);
     assert_passed(&mut cluster, id, 80_000..80_600);
 }
+
+#[test]
+fn a_restart_of_all_nodes_gives_a_lease_of_the_last_minute_its_full_time() {
+    let (mut cluster, _, id) = with_lease(6, HOUR_MS);
+    cluster.run_for(Duration::from_secs(39));
+    assert_passed(&mut cluster, id, 38_990..39_010);
+    (0..3).for_each(|machine| cluster.kill(machine));
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("all are ready", Cluster::all_ready);
+    assert_passed(&mut cluster, id, 0..600);
+}

@@ -54,6 +54,10 @@ impl Renewals {
         batch: &mut Vec<WaitingWrite>,
         out: &mut Outbox,
     ) {
+        if batch.is_empty() {
+            return;
+        }
+        core.propose_overdue_promises(now);
         let (mut leases, mut times) = (Vec::new(), Vec::new());
         let is_promised = |write: &mut WaitingWrite| {
             let effort = write.command.effort();
@@ -93,6 +97,10 @@ impl Renewals {
             leases,
         });
         let configuration = core.raft.configuration();
+        assert!(
+            configuration.outgoing.is_none(),
+            "a round asks each node that can be the next leader (R106)"
+        );
         let members = configuration.voters.iter().chain(&configuration.learners);
         for to in members
             .filter(|member| **member != itself)
@@ -163,6 +171,10 @@ impl Writes {
         };
         while let Some(round) = self.renewals.rounds.pop_front_if(is_applied) {
             mark("promise answered by the log");
+            assert!(
+                core.promises.are_proposed_until(round.log_time_us),
+                "no later log time overtakes a promise (R106)"
+            );
             round.answer(core, out);
         }
     }
