@@ -28,6 +28,9 @@ const NOTABLE: Duration = Duration::from_secs(1);
 /// Time for which such a wait is remembered.
 const MEMORY: Duration = Duration::from_secs(60);
 
+// A node that has been stuck remembers it, so that leadership does not return to it at once.
+const _: () = assert!(NOTABLE.as_secs() <= STUCK_AFTER.as_secs() && STUCK_AFTER.as_secs() < MEMORY.as_secs());
+
 /// Work that a node passes to its workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {

@@ -18,6 +18,9 @@ use crate::replica::shared::core::Core;
 const KEPT: u64 = 2;
 const KEPT_IF_NEEDED: u64 = 8;
 
+// A needed node must store more than it would otherwise, and leave room for deletes (R104).
+const _: () = assert!(1 < KEPT && KEPT < KEPT_IF_NEEDED);
+
 /// Time for which appends are dropped after a cut, and for which a needed node makes no further cut.
 const PAUSE: Duration = Duration::from_secs(1);
 

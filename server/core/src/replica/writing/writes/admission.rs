@@ -35,6 +35,10 @@ const MOST_HALVINGS: u64 = 32;
 /// Delay of a follower from which it no longer slows the cluster: it is faulty, and a majority serves without it.
 const HOPELESS_DELAY: Duration = Duration::from_secs(2);
 
+// Otherwise no delay of a follower would slow the writes (R90).
+const _: () = assert!(REPORTED_DELAY.as_micros() < HOPELESS_DELAY.as_micros());
+const _: () = assert!((LONE_US as u128) < HOPELESS_DELAY.as_micros());
+
 /// Interval between attempts, as while a flush delays writes.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(1);
 

@@ -38,6 +38,10 @@ const MOST_IDLE_US: u64 = 250_000;
 const MOST_OPEN_OF_ONE: u64 = 32;
 const MOST_OPEN: usize = 64;
 
+// One client must leave room for the others (R91).
+const _: () = assert!(MOST_OPEN_OF_ONE < MOST_OPEN as u64);
+const _: () = assert!(LEAST_RATE <= FIRST_RATE && FIRST_RATE <= MOST_RATE);
+
 /// Assumed time of an open-ended write of a client without earlier ones, in microseconds.
 const UNMEASURED_US: u64 = 1_000;
 
