@@ -124,4 +124,4 @@ pub use schedule::{
 };
 pub use search::{Found, in_parallel, run_worlds, search, search_until};
 pub use shrink::shrink;
-pub use tenants::{Call, TenantPlan};
+pub use tenants::{Call, Strike, TenantPlan};

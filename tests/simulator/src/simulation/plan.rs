@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 use super::fault::FaultKind;
 use super::floods::FloodPlan;
 use super::jobs::JobPlan;
-use super::observer::Timekeeping;
 use super::operators::OperatorPlan;
 use super::tenants::TenantPlan;
 
@@ -551,15 +550,6 @@ impl Plan {
         let lie = [FaultKind::ClockJump, FaultKind::ClockRate, FaultKind::LeaderStall];
         let is_true = !self.kinds.iter().any(|kind| lie.contains(kind));
         is_true.then_some(self.clock_drift_ppm)
-    }
-
-    /// Returns the guarantees about time in this run.
-    pub(crate) fn timekeeping(&self) -> Timekeeping {
-        // A leader sends a message every 500 ms at the latest. One of them may find no space in a queue.
-        Timekeeping {
-            drift_ppm: self.clock_bound_ppm(),
-            ends_within_us: (self.kinds.is_empty() && !self.busy).then_some(1_100_000),
-        }
     }
 
     /// Returns the number of nodes that take part in the bootstrap.

@@ -55,6 +55,8 @@ pub(super) enum Part {
     Flood,
     Hang,
     History,
+    Holder,
+    LongLease,
     Operators,
     ReadOutages,
     Recovery,

@@ -127,7 +127,7 @@ fn draw_optional_parts(plan: &mut Plan, profile: &Profile) {
 }
 
 /// Draws delays below the election timeout. One process at a time sleeps for a good part of it, and one disk
-/// or all disks stall.
+/// stalls, or all disks do, each at a time of its own.
 fn draw_lateness(plan: &Plan) -> Vec<Step> {
     let mut steps = Vec::new();
     if !plan.busy {
@@ -155,10 +155,10 @@ fn draw_lateness(plan: &Plan) -> Vec<Step> {
         let for_us = log_uniform(rng, 1_000, 2 * timeout_us);
         let nodes = if all { 0..plan.nodes } else { first..first + 1 };
         steps.extend(nodes.map(|node| Step {
-            at_us,
+            at_us: at_us + rng.u64(..for_us),
             action: Action::DiskStall { node, for_us },
         }));
-        at_us += for_us + timeout_us + exponential(rng, 4 * timeout_us);
+        at_us += 2 * for_us + timeout_us + exponential(rng, 4 * timeout_us);
     }
     steps
 }

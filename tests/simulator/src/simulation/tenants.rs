@@ -5,10 +5,13 @@
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
-use super::plan::Plan;
+use super::plan::{Ending, Plan};
 use super::profile::{Part, Profile};
 use super::random::{Stream, exponential, log_uniform, stream};
 use super::schedule::{Action, Step};
+
+/// Longest time between two renewals for which a leader promises the second one.
+const REACH_MS: u64 = 60_000;
 
 /// Load from tenants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +34,19 @@ pub struct TenantPlan {
     pub lease_percent: u32,
     /// Whether everything with a time to live must have expired when the cluster is at rest.
     pub must_end: bool,
+    /// Time to live of the leases of one further tenant, the *holder*, in milliseconds; 0: there is none. It renews each
+    /// lease late in its life, and then abandons it. So the end of that lease shows what the cluster remembers.
+    #[serde(default)]
+    pub holder_ttl_ms: u64,
+}
+
+/// Fault that follows the answer to a renewal at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs)]
+pub enum Strike {
+    LeaderCrash,
+    PowerFailure,
 }
 
 /// Request of a tenant.
@@ -72,6 +88,10 @@ pub enum Call {
     },
     /// Renewal of all leases recently granted to the tenant.
     Renew,
+    /// Like `Renew`, but the tenant then forgets its leases.
+    RenewLast {
+        strike: Option<Strike>,
+    },
     Revoke,
     /// Read of a lease.
     Look,
@@ -105,7 +125,17 @@ pub(super) fn draw_tenants(plan: &mut Plan, profile: &Profile) {
         session_ttl_ms: log_uniform(rng, 100, 20_000),
         lease_percent: rng.u32(..60),
         must_end: rng.u32(..4) == 0,
+        holder_ttl_ms: rng.u64(500..4_000),
     };
+    if !profile.has(Part::Holder, rng.bool()) {
+        plan.tenants.holder_ttl_ms = 0;
+    } else if profile.has(Part::LongLease, rng.u32(..16) == 0 && plan.ending != Ending::Calm) {
+        // A light load keeps the cost of the long run low.
+        plan.tenants.holder_ttl_ms = REACH_MS + rng.u64(..15_000);
+        plan.length_us = 1_000 * plan.tenants.holder_ttl_ms + 5_000_000;
+        (plan.workload.operations_per_second, plan.tenants.calls_per_second) = (2, 2);
+        plan.tenants.must_end = false;
+    }
     if plan.tenants.must_end {
         plan.tenants.session_ttl_ms = plan.tenants.session_ttl_ms.min(3_000);
     }
@@ -128,6 +158,27 @@ pub(super) fn draw_calls(plan: &Plan) -> Vec<Step> {
         };
         steps.push(Step { at_us, action });
         at_us += exponential(rng, mean_us).max(1);
+    }
+    steps.extend(draw_holds(plan));
+    steps
+}
+
+/// Draws the calls of the holder, for one lease after another.
+fn draw_holds(plan: &Plan) -> Vec<Step> {
+    let (tenant, ttl_ms) = (plan.tenants.tenants, plan.tenants.holder_ttl_ms);
+    let rng = &mut stream(plan.seed, Stream::Tenants, 2);
+    let (mut steps, mut at_us) = (Vec::new(), 1_000_000);
+    while ttl_ms > 0 && at_us + 1_000 * ttl_ms < plan.length_us {
+        let strike = [None, Some(Strike::LeaderCrash), Some(Strike::PowerFailure)][rng.usize(..3)];
+        let strike = strike.filter(|_| !plan.kinds.is_empty());
+        let renewed_us = at_us + ttl_ms * rng.u64(800..980);
+        let grant = Call::Grant { ttl_ms, id: None };
+        for (at_us, call) in [(at_us, grant), (renewed_us, Call::RenewLast { strike })] {
+            let via = rng.usize(..plan.nodes);
+            let action = Action::Call { tenant, call, via };
+            steps.push(Step { at_us, action });
+        }
+        at_us = renewed_us + 1_000_000;
     }
     steps
 }

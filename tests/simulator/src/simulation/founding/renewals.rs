@@ -3,7 +3,7 @@
 
 use fastrand::Rng;
 use raftkv_protocol::{Answer, Command, LeaseId};
-use raftkv_raft::Index;
+use raftkv_raft::{Index, Term};
 
 use super::SECOND;
 use super::site::{Machine, Site};
@@ -28,27 +28,7 @@ pub(super) fn story(site: &mut Site, rng: &mut Rng) {
     site.run_for(SECOND);
     let (all, ttl_us) = (0..site.machines.len(), rng.u64(1..=4) * SECOND);
     grant(site, ttl_us);
-    let stalls = rng.u8(..3);
-    for slot in all.clone() {
-        site.stall(slot, stalls == 0 || (stalls == 1 && rng.bool()));
-    }
-    for _ in 0..rng.u8(..6) {
-        renew(site);
-        site.run_for(rng.u64(..ttl_us * 3 / 4));
-    }
-    renew_and_wait(site);
-    if site
-        .checks
-        .lease
-        .as_ref()
-        .is_none_or(|lease| lease.until < site.now + ttl_us - SECOND / 10)
-    {
-        return site.violate(
-            "I26",
-            None,
-            "a renewal gets no answer in time, although only disks stall",
-        );
-    }
+    stall_disks(site, rng, ttl_us);
     site.run_for(rng.u64(..ttl_us * 9 / 10));
     if rng.u8(..4) == 0 {
         site.cut_off(&[rng.usize(all.clone())]);
@@ -81,6 +61,56 @@ pub(super) fn story(site: &mut Site, rng: &mut Rng) {
         site.run_for(log_uniform(rng, 100, 2 * SECOND));
     }
     end(site, ttl_us);
+}
+
+/// Stalls some disks, each at a time of its own, and demands that all renewals succeed (R145). The demand ends if a disk
+/// stalls within a transfer of leadership, which needs it.
+fn stall_disks(site: &mut Site, rng: &mut Rng, ttl_us: Micros) {
+    let mut slots = Vec::from_iter(0..site.machines.len());
+    rng.shuffle(&mut slots);
+    slots.truncate([0, slots.len(), rng.usize(1..=slots.len())][rng.usize(..3)]);
+    for slot in slots {
+        let term = settled_term(site);
+        site.stall(slot, true);
+        site.run_for(site.delay_us + 1);
+        if term.is_none() || settled_term(site) != term {
+            return;
+        }
+        if rng.u8(..4) > 0 {
+            keep_alive(site, rng.u64(..2 * SECOND), ttl_us);
+        }
+    }
+    keep_alive(site, rng.u64(1..2 * ttl_us), ttl_us);
+}
+
+/// The term of a leader that has completed its election, and transfers nothing.
+fn settled_term(site: &Site) -> Option<Term> {
+    let (slot, term) = site.leader()?;
+    let raft = site.machines[slot].node.as_ref()?.raft()?;
+    (raft.has_committed_in_term() && raft.transfer_target().is_none()).then_some(term)
+}
+
+/// Renews the lease ten times a second. A transfer that succeeds delays that by a few round trips.
+fn keep_alive(site: &mut Site, for_us: Micros, ttl_us: Micros) {
+    let end = site.now + for_us;
+    while site.now < end && site.checks.violation.is_none() {
+        let wanted = site.now + ttl_us;
+        let is_renewed = (0..8).any(|_| {
+            renew_and_wait(site);
+            site.checks
+                .lease
+                .as_ref()
+                .is_some_and(|lease| lease.until >= wanted)
+        });
+        if !is_renewed {
+            site.violate(
+                "I26",
+                None,
+                "a renewal gets no answer in time, although only disks stall",
+            );
+        }
+        site.run_for(end.saturating_sub(site.now).min(SECOND / 10));
+    }
 }
 
 pub(super) fn grant(site: &mut Site, ttl_us: Micros) {

@@ -101,6 +101,9 @@ impl Observer {
         }
         match self.chains.insert((index, term), mirrored.chain) {
             None => {
+                if entry.configuration.is_some() {
+                    self.note_live_learners(view, entry.id);
+                }
                 let (entry, since) = (entry.clone(), self.now);
                 self.undecided.insert(mirrored.chain, Undecided { entry, since });
             }
@@ -402,10 +405,15 @@ impl Observer {
                 continue;
             }
             let before = std::mem::replace(last, (term, matched));
-            // A match can be withdrawn as a whole (R99).
-            let fell = before.0 == term && matched != 0 && matched < before.1;
             let own = self.views[view].identity;
             let acknowledged = |peer: usize| self.acknowledged.get(&(peer, own)).copied();
+            // A match is withdrawn as a whole, and only if the peer has refused an entry that it had acknowledged (R99).
+            let has_revoked = |&peer: &usize| {
+                let (_, highest) = acknowledged(peer).unwrap_or_default();
+                (before.1..=highest).any(|index| self.refused.contains(&(peer, own, term, index)))
+            };
+            let is_withdrawn = || matched == 0 && self.by_identity.get(&known.peer.0).is_none_or(has_revoked);
+            let fell = before.0 == term && matched < before.1 && !is_withdrawn();
             let is_reported = matched == 0
                 || self
                     .by_identity

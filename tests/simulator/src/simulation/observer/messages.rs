@@ -37,6 +37,9 @@ impl Observer {
         match &message.body {
             RaftBody::VoteReply { granted: true } => self.check_vote(view, message),
             RaftBody::AppendAccepted { matched, .. } => self.check_ack(view, message, *matched),
+            RaftBody::AppendRefused { refused, .. } => {
+                self.refused.insert((view, message.to.0, message.term, *refused));
+            }
             RaftBody::Append { entries, .. } => {
                 let bytes: usize = entries
                     .iter()
@@ -56,7 +59,6 @@ impl Observer {
             | RaftBody::PreVoteRequest { .. }
             | RaftBody::PreVoteReply { .. }
             | RaftBody::VoteRequest { .. }
-            | RaftBody::AppendRefused { .. }
             | RaftBody::Heartbeat { .. }
             | RaftBody::HeartbeatReply { .. }
             | RaftBody::ReadIndexRequest { .. }

@@ -25,6 +25,7 @@
 //! replay.rs     replay of another store
 //! tenure.rs     transactions, leases, sessions
 //! renewals.rs   renewals that are answered before the log has them
+//! timekeeping.rs  the clocks of a run
 //! watches.rs    watch events
 //! sights.rs     what clients may see, and the state after a restart
 //! states.rs     state in memory and on disk
@@ -48,6 +49,7 @@ mod roster;
 mod sights;
 mod states;
 mod tenure;
+mod timekeeping;
 mod view;
 mod watches;
 
@@ -68,7 +70,8 @@ pub(crate) use recovered::Recovery;
 pub(crate) use roster::RosterRequestSent;
 pub(crate) use sights::Sight;
 pub(crate) use states::PastCheck;
-pub(crate) use tenure::{Floor, Timekeeping, is_outcome};
+pub(crate) use tenure::{Floor, is_outcome};
+pub(crate) use timekeeping::Timekeeping;
 pub(crate) use watches::WatchView;
 
 use self::view::NodeView;
@@ -141,6 +144,8 @@ pub(crate) struct Observer {
     state_hashes: HashMap<u64, u64>,
     /// Highest index that each peer acknowledged to each leader, with its term: (peer, leader).
     acknowledged: HashMap<(usize, u64), (u64, u64)>,
+    /// Entries that each peer has refused: (peer, leader, term, index).
+    refused: BTreeSet<(usize, u64, u64, u64)>,
     model: Model,
     rosters: roster::Rosters,
     rejoins: rejoins::Rejoins,
@@ -198,6 +203,7 @@ impl Observer {
             matches: HashMap::new(),
             state_hashes: HashMap::new(),
             acknowledged: HashMap::new(),
+            refused: BTreeSet::new(),
             model: Model::new(cluster_version_in),
             rosters: roster::Rosters::default(),
             rejoins: rejoins::Rejoins::default(),
@@ -371,6 +377,7 @@ impl Observer {
         self.check_commit(view, raft);
         self.check_changes(view);
         self.check_progress(view, raft);
+        self.note_learners_heard(view, raft);
         if let Some(store) = node.store().filter(|_| !node.is_state_damaged()) {
             self.check_applied(view, store);
         }

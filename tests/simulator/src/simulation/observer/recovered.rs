@@ -150,6 +150,7 @@ impl Observer {
         self.undecided.clear();
         self.matches.clear();
         self.acknowledged.clear();
+        self.refused.clear();
         self.failed_attempts.clear();
         self.trim = None;
         self.renewals = super::renewals::Renewals::default();

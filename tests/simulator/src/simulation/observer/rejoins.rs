@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_core::membership::Membership;
 use raftkv_protocol::{Member, NodeId, NodeName};
-use raftkv_raft::Entry;
+use raftkv_raft::{Entry, EntryId, Raft, Time};
 
 use super::Observer;
 use crate::simulation::queue::Micros;
@@ -12,7 +12,7 @@ use crate::simulation::queue::Micros;
 /// Maximum number of automatic replacements of one member. No run lasts a day.
 const MAX_REPLACEMENTS: u32 = 3;
 
-/// Least age of a replacement beside which another one may begin. The leader waits twice as long, by its own clock.
+/// Least age and silence of a learner beside which another replacement may begin. The leader waits twice as long, by its own clock.
 const DEAD_AFTER_US: Micros = 5_000_000;
 
 /// The last committed members, and the number of their automatic replacements.
@@ -24,9 +24,34 @@ pub(super) struct Rejoins {
     held: BTreeSet<NodeId>,
     /// Time of the admission of each member that has joined.
     admitted: BTreeMap<NodeId, Micros>,
+    /// The last answer of each learner to each view, by the clocks of that node and of the world.
+    heard: BTreeMap<(usize, NodeId), (Time, Micros)>,
+    /// The learners that had just answered the leader when it proposed the configuration of this term and index.
+    live: BTreeSet<(u64, u64, NodeId)>,
 }
 
 impl Observer {
+    pub(super) fn note_learners_heard(&mut self, view: usize, raft: &Raft) {
+        for learner in &raft.configuration().learners {
+            let Some(at) = raft.progress(*learner).and_then(|peer| peer.last_heard) else {
+                continue;
+            };
+            let known = self.rejoins.heard.entry((view, NodeId(learner.0))).or_default();
+            if known.0 != at {
+                *known = (at, self.now);
+            }
+        }
+    }
+
+    /// Records the learners that are not silent when a leader proposes a configuration.
+    pub(super) fn note_live_learners(&mut self, view: usize, id: EntryId) {
+        for (&(leader, learner), &(_, at)) in &self.rejoins.heard {
+            if leader == view && self.timekeeping.is_early(at, self.now, DEAD_AFTER_US) {
+                self.rejoins.live.insert((id.term.0, id.index.get(), learner));
+            }
+        }
+    }
+
     /// Checks the new members of a committed configuration.
     pub(super) fn rejoins_decided(&mut self, entry: &Entry) {
         let after = Membership::decode(&entry.payload).expect("a node has decoded it");
@@ -43,7 +68,7 @@ impl Observer {
             if old.is_empty() || self.rosters.was_replace_commanded(&new.name) {
                 continue;
             }
-            if let Some(what) = self.wrong_rejoin(&old, new, &after) {
+            if let Some(what) = self.wrong_rejoin(entry.id, &old, new, &after) {
                 self.violate(
                     "I37",
                     None,
@@ -53,7 +78,13 @@ impl Observer {
         }
     }
 
-    fn wrong_rejoin(&mut self, old: &[&Member], new: &Member, after: &Membership) -> Option<&'static str> {
+    fn wrong_rejoin(
+        &mut self,
+        id: EntryId,
+        old: &[&Member],
+        new: &Member,
+        after: &Membership,
+    ) -> Option<&'static str> {
         let count = self.rejoins.counts.entry(new.name.clone()).or_default();
         *count += 1;
         let is_too_often = *count > MAX_REPLACEMENTS;
@@ -67,6 +98,7 @@ impl Observer {
                 .get(learner)
                 .is_some_and(|at| self.now < at + DEAD_AFTER_US)
         };
+        let is_live = |learner| self.rejoins.live.contains(&(id.term.0, id.index.get(), learner));
         let mut others = after.replacing.iter().filter(|pair| pair.new != new.identity);
         let rules = [
             (old.iter().any(has_its_disk), "which has its data"),
@@ -80,7 +112,7 @@ impl Observer {
             ),
             (new.voter, "by a voter"),
             (
-                others.any(|pair| is_recent(&pair.new)),
+                others.any(|pair| is_recent(&pair.new) || is_live(pair.new)),
                 "during another replacement",
             ),
             (is_too_often, "beyond the limit"),

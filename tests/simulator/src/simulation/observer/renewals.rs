@@ -78,17 +78,18 @@ impl Observer {
 
     pub(super) fn check_renewed(&mut self, id: LeaseId) {
         let Renewals { asked, expired } = &self.renewals;
-        let (Some(asked), Some(expired), Some(drift_ppm)) =
-            (asked.get(&id), expired.get(&id), self.timekeeping.drift_ppm)
-        else {
+        let (Some(asked), Some(expired)) = (asked.get(&id), expired.get(&id)) else {
             return;
         };
         let mut pairs = asked
             .iter()
             .flat_map(|asked| expired.iter().map(move |end| (*asked, *end)));
         let is_early = |(asked, end): &(Fact, Fact)| {
-            let promised_us = asked.ttl_ms * 1000 - asked.ttl_ms * drift_ppm / 1000 - 1;
-            asked.index < end.index && asked.ttl_ms == end.ttl_ms && end.at_us < asked.at_us + promised_us
+            asked.index < end.index
+                && asked.ttl_ms == end.ttl_ms
+                && self
+                    .timekeeping
+                    .is_early(asked.at_us, end.at_us, asked.ttl_ms * 1000)
         };
         if let Some((asked, end)) = pairs.find(is_early) {
             self.violate(

@@ -11,10 +11,10 @@
 //! committed, a position before a state that was visible when the operation began, and an effect of a
 //! proposal that was reported as failed.
 //!
-//! **Time.** Log time runs no faster than the fastest clock (only in runs without clock jumps). A lease
+//! **Time.** Log time runs no faster than the fastest clock (`timekeeping.rs`). A lease
 //! therefore lives at least as long in the world as it was granted or renewed for, counted from the request
-//! of its client. It expires soon after its deadline under a leader that no fault affects, and it has expired
-//! once the cluster is at rest (I20).
+//! of its client. Under any faults, it expires with the first command after it has had leaders for that time.
+//! That command comes soon under a leader that no fault affects, and at the latest when the cluster is at rest (I20).
 
 use bytes::Bytes;
 use raftkv_model::{Done, Outcome, ProposalId};
@@ -22,23 +22,17 @@ use raftkv_protocol::{Answer, Command, ErrorCode, LeaseState, Response, Revision
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, EntryKind};
 
-use super::{Attempt, Observer};
+use super::{Attempt, Observer, Undecided};
 use crate::simulation::queue::Micros;
+
+/// Error of the simulated clocks over several terms.
+const ROUNDING_US: Micros = 100;
 
 /// State that an operation must see: the one that other clients had seen when it began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Floor {
     pub(crate) index: u64,
     pub(crate) revision: u64,
-}
-
-/// Guarantees about time in this run.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Timekeeping {
-    /// Maximum deviation of any clock from true speed; `None`: unlimited.
-    pub(crate) drift_ppm: Option<u64>,
-    /// Maximum delay of an expiry after its deadline, under one leader that no fault affects.
-    pub(crate) ends_within_us: Option<Micros>,
 }
 
 /// Copies of one proposal in transit.
@@ -128,24 +122,23 @@ impl Observer {
     /// Checks that nothing expires before its deadline, or much later.
     fn check_ended(&mut self) {
         for ended in self.model.take_ended() {
-            let Some(drift_ppm) = self.timekeeping.drift_ppm else {
-                continue;
-            };
             if let Some(id) = ended.lease {
                 self.renewals
                     .expired(id, self.model.index(), ended.ttl_ms, ended.at.seen_us);
                 self.check_renewed(id);
             }
             let ttl_us = ended.ttl_ms * 1000;
-            let drift_us = ttl_us * drift_ppm / 1_000_000 + 1;
+            let drift_us = self.timekeeping.drift_us(ttl_us);
             let (at, renewed) = (ended.at, ended.renewed);
             let is_early = renewed
                 .asked_us
-                .is_some_and(|asked_us| at.seen_us - asked_us + drift_us < ttl_us);
+                .is_some_and(|asked_us| self.timekeeping.is_early(asked_us, at.seen_us, ttl_us));
             let is_late = self.timekeeping.ends_within_us.is_some_and(|within_us| {
                 at.term == renewed.term && at.seen_us - renewed.seen_us > ttl_us + 2 * drift_us + within_us
             });
-            if is_early || is_late {
+            let is_overdue = !self.timekeeping.may_be_slow(renewed.seen_us, at.seen_us)
+                && self.led_us(renewed.seen_us, at.seen_us) > ttl_us + 2 * drift_us + ROUNDING_US;
+            if is_early || is_late || is_overdue {
                 let what = format!(
                     "{} had a lifetime of {} ms, was last renewed at {renewed:?}, and expired at {at:?}",
                     ended.what, ended.ttl_ms
@@ -153,6 +146,24 @@ impl Observer {
                 self.violate("I26", None, what);
             }
         }
+    }
+
+    /// Returns the time from `from` until before `to` that lies between committed commands of one leader. Renewals do
+    /// not count, because those of promises have the log time of an earlier moment.
+    fn led_us(&self, from: Micros, to: Micros) -> Micros {
+        let recent = self.decided_entries.iter().rev();
+        let recent = recent.take_while(|decided| decided.since >= from);
+        let shows_its_time = |decided: &&Undecided| {
+            decided.since < to
+                && decided.entry.kind == EntryKind::Command
+                && !matches!(
+                    decode_command(&decided.entry.payload),
+                    Ok(Command::RenewLeases { .. })
+                )
+        };
+        let commands = Vec::from_iter(recent.filter(shows_its_time));
+        let terms = commands.chunk_by(|one, other| one.entry.id.term == other.entry.id.term);
+        terms.map(|term| term[0].since - term[term.len() - 1].since).sum()
     }
 
     /// Returns whether anything will expire without a request.

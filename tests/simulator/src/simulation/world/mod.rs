@@ -107,7 +107,7 @@ use self::visitors::{VisitStep, Visitors};
 use self::watchers::{WatchStep, Watchers};
 use self::wire::{describe, fingerprint};
 use super::network::{Arrival, Network};
-use super::observer::{AppendLimits, Attempt, Observer};
+use super::observer::{AppendLimits, Attempt, Observer, Timekeeping};
 use super::plan::{Accusation, CALM_AFTER_US, Ending};
 use super::queue::{Micros, Queue};
 use super::schedule::{Action, NodeSet, Scenario};
@@ -372,7 +372,7 @@ impl World {
                     entries: plan.raft.max_append_entries,
                     bytes: plan.raft.max_append_bytes,
                 },
-                plan.timekeeping(),
+                Timekeeping::of(&scenario),
             ),
             trace: Trace::new(out),
             effects: 0,

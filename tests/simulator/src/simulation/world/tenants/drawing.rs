@@ -54,7 +54,7 @@ impl World {
                 }),
                 ttl_ms,
             }),
-            Call::Renew => material.renew()?,
+            Call::Renew | Call::RenewLast { .. } => material.renew()?,
             Call::Revoke => checked(&Command::RevokeLease { id: lease? }),
             // Servers choose such session ids for clients with limited permissions.
             Call::OpenSession { ttl_ms } if tenant % 2 == 1 => {
