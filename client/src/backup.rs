@@ -104,19 +104,31 @@ impl Client {
     /// Reads a page of changes with all its leases. Those beyond the first page of leases are from a later moment.
     #[doc(hidden)]
     pub async fn archive_changes(&self, request: ChangesRequest) -> Result<OwnedPage, Error> {
-        let owned = self.archive_page(
-            &Asked::Anyone,
-            ArchiveRequest::OwnedChanges(request),
-            OwnedPage::decode,
-        );
+        self.archive_changes_at(&Asked::Anyone, request).await
+    }
+
+    /// Asks all nodes for a page of changes, because one can have a shorter history than the others. `None`: each has
+    /// answered that it no longer has them.
+    #[doc(hidden)]
+    pub async fn archive_changes_of_any(&self, request: ChangesRequest) -> Result<Option<OwnedPage>, Error> {
+        // The answer names the members.
+        let mut result = self.status().await.map(|_| None);
+        for endpoint in self.endpoints(|endpoints| endpoints.all()) {
+            match self.archive_changes_at(&Asked::Node(endpoint), request).await {
+                Ok(page) => return Ok(Some(page)),
+                Err(Error::Rejected(failure)) if failure.code == ErrorCode::Compacted => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+
+    async fn archive_changes_at(&self, asked: &Asked, request: ChangesRequest) -> Result<OwnedPage, Error> {
+        let owned = self.archive_page(asked, ArchiveRequest::OwnedChanges(request), OwnedPage::decode);
         let mut page = match owned.await {
             // The node is too old.
             Err(error) if error.code() == Some(ErrorCode::BadRequest) => {
-                let page = self.archive_page(
-                    &Asked::Anyone,
-                    ArchiveRequest::Changes(request),
-                    ChangePage::decode,
-                );
+                let page = self.archive_page(asked, ArchiveRequest::Changes(request), ChangePage::decode);
                 page.await?.into()
             }
             page => page?,
@@ -124,39 +136,12 @@ impl Client {
         while let Some(all) = page.leases.as_mut().filter(|all| all.has_more)
             && let Some(last) = all.leases.last()
         {
-            let next = self.archive_page(
-                &Asked::Anyone,
-                ArchiveRequest::LeasesAfter(last.id),
-                LeasePage::decode,
-            );
+            let next = self.archive_page(asked, ArchiveRequest::LeasesAfter(last.id), LeasePage::decode);
             let next = next.await?;
             all.leases.extend(next.leases);
             all.has_more = next.has_more;
         }
         Ok(page)
-    }
-
-    /// Asks all nodes for a page of changes, because one can have a shorter history than the others. `None`: each has
-    /// answered that it no longer has them.
-    #[doc(hidden)]
-    pub async fn archive_changes_of_any(&self, request: ChangesRequest) -> Result<Option<ChangePage>, Error> {
-        // The answer names the members.
-        let mut result = self.status().await.map(|_| None);
-        for endpoint in self.endpoints(|endpoints| endpoints.all()) {
-            match self
-                .archive_page(
-                    &Asked::Node(endpoint),
-                    ArchiveRequest::Changes(request),
-                    ChangePage::decode,
-                )
-                .await
-            {
-                Ok(page) => return Ok(Some(page)),
-                Err(Error::Rejected(failure)) if failure.code == ErrorCode::Compacted => {}
-                Err(error) => result = Err(error),
-            }
-        }
-        result
     }
 
     async fn archive_page<T>(

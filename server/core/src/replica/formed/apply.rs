@@ -127,6 +127,7 @@ impl Formed {
             {
                 out.push(Output::Record(events));
             }
+            let revision = self.core.store.revision();
             let Applied::Done(outcome) = self.core.store.apply(entry) else {
                 self.lookups
                     .look_up_for_entries(&mut self.core, &self.unapplied, out);
@@ -135,6 +136,9 @@ impl Formed {
             };
             let (id, size_bytes) = (entry.id, entry.size_bytes());
             self.commit_writes.note_applied(entry);
+            self.core
+                .restoring
+                .note_applied(entry, revision, self.core.store.revision());
             self.unapplied.pop_front();
             self.flushes
                 .note_applied(id.index, size_bytes, &self.core.config.retention);

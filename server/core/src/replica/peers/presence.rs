@@ -173,6 +173,7 @@ impl Peers {
                     return;
                 }
                 Verdict::Itself => {
+                    core.presences.forget_copy_at(&presence.address);
                     self.take_note(core, now, presence, condition, out);
                     let start = account.and_then(|account| account.term_start);
                     if let Some((term, Some(index))) =
@@ -224,8 +225,7 @@ impl Peers {
         let name = &core.config.introduction.name;
         let explanation = format!(
             "{name} has moved to {address}, and this data directory is an older copy: stop this server. If the directory at \
-             {address} is lost, move this one away, start the node with --join, and run `kvctl member replace {name}`. If the \
-             servers at the new addresses were only a drill, stop them, and delete the file `stopped` in this directory"
+             {address} is lost, move this one away, start the node with --join, and run `kvctl member replace {name}`"
         );
         if incarnation == core.presences.incarnation {
             core.stop(StopCause::Outdated, explanation, out);

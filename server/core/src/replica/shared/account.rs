@@ -119,10 +119,9 @@ impl Core {
         }
         let (members, itself) = (self.members.current(), self.config.introduction.identity);
         let accounts = || self.statements.accounts_of(members.cluster);
-        let first = self
-            .restoring
-            .first_revision()
-            .or_else(|| accounts().find_map(|account| account.first_revision));
+        let told = || accounts().find_map(|account| account.first_revision);
+        let first = self.restoring.first_revision().or_else(told);
+        let first = first.map(|first| self.restoring.past_expiries(first));
         // A cluster that has outlived its first node is in use.
         let Some(first) = first.filter(|first| self.store.revision() <= *first) else {
             return Some(true);

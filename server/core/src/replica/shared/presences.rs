@@ -247,6 +247,11 @@ impl Presences {
         self.copy_heard = Some((presence.clone(), now));
     }
 
+    /// Ends the warning about an address at which a member is welcome now.
+    pub(crate) fn forget_copy_at(&mut self, address: &Address) {
+        self.copy_heard.take_if(|(copy, _)| copy.address == *address);
+    }
+
     pub(crate) fn copy_warning(&self, now: Time) -> Option<Warning> {
         let (Presence { name, address, .. }, heard) = self.copy_heard.as_ref()?;
         (now.since(*heard) < COPY_WARNING).then(|| {

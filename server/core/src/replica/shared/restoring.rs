@@ -25,11 +25,14 @@
 //! A restored node sends a [`Restore`] with each introduction.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use raftkv_protocol::internal::Restore;
-use raftkv_protocol::{Address, ClusterId, FormedIn, Introduction, NodeId, NodeName, Revision};
-use raftkv_raft::{Index, Time};
+use raftkv_protocol::{
+    Address, CheckedCommand, ClusterId, FormedIn, Introduction, NodeId, NodeName, Revision,
+};
+use raftkv_raft::{Entry, EntryKind, Index, Time};
 
 use super::core::{Core, Ending};
 use super::members::Members;
@@ -126,6 +129,8 @@ enum Obstacle {
 #[derive(Debug)]
 pub(crate) struct Restoring {
     origin: Option<Origin>,
+    /// The revisions before and after the latest run of changes that the leader's own entries have caused.
+    expiries: (Revision, Revision),
     stage: Stage,
     /// The nodes that it knows of; empty unless this node is the only voter that its restored cluster ever had.
     peers: Vec<Peer>,
@@ -168,6 +173,7 @@ impl Restoring {
     pub(crate) fn new(members: &Members, config: &NodeConfig, now: Time) -> Restoring {
         let mut restoring = Restoring {
             origin: None,
+            expiries: (Revision(0), Revision(0)),
             stage: Stage::Begun,
             peers: Vec::new(),
             copies: BTreeSet::new(),
@@ -217,8 +223,28 @@ impl Restoring {
         matches!(self.stage, Stage::Waiting | Stage::Superseded)
     }
 
+    /// The last revision that the cluster has reached without a write of its own.
     pub(crate) fn first_revision(&self) -> Option<Revision> {
-        self.origin?.revision
+        Some(self.past_expiries(self.origin?.revision?))
+    }
+
+    /// Moves a revision past the expiries that follow it directly.
+    pub(crate) fn past_expiries(&self, revision: Revision) -> Revision {
+        let (before, after) = self.expiries;
+        if before <= revision {
+            revision.max(after)
+        } else {
+            revision
+        }
+    }
+
+    /// Notes the revisions around an applied entry. An expiry is no write: the predecessor makes it too.
+    pub(crate) fn note_applied(&mut self, entry: &Entry, before: Revision, after: Revision) {
+        static TICK: LazyLock<CheckedCommand> = LazyLock::new(CheckedCommand::tick);
+        if before != after && (entry.kind != EntryKind::Command || entry.payload == *TICK.encoded()) {
+            let continues = self.expiries.1 == before;
+            self.expiries = (if continues { self.expiries.0 } else { before }, after);
+        }
     }
 
     pub(crate) fn is_superseded(&self) -> bool {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftkv_protocol::{Consistency, ErrorCode};
 
-use super::cluster::{Cluster, address, code, config, found, get, put};
+use super::cluster::{Cluster, address, code, config, found, get, put, put_with_ttl};
 use crate::replica::{DamagedFiles, DataLoss, NodeConfig, WarningKind};
 
 const WHILE: Duration = Duration::from_secs(12);
@@ -233,6 +233,24 @@ fn r110_a_successor_without_a_write_gives_way_to_a_live_majority() {
 }
 
 #[test]
+fn r110_an_expiry_is_no_write_of_the_successor() {
+    let mut cluster = site(3, 0, 12);
+    let former = cluster.remains(0).membership;
+    (0..3).for_each(|machine| cluster.kill(machine));
+    cluster.restore_with(0, None, &former, put_with_ttl("lock", "v", Some(5000)));
+    list(&mut cluster, 0, &[]);
+    cluster.start(0);
+    wait_for(&mut cluster, [0]);
+    assert!(has(&mut cluster, 0, "lock"));
+    cluster.run_for(WHILE * 2);
+    assert!(!has(&mut cluster, 0, "lock"));
+    (1..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(has_stopped(&cluster, 0));
+    write(&mut cluster, 1, "old");
+}
+
+#[test]
 fn r110_a_drill_at_another_address_stops_nothing() {
     let mut cluster = site(3, 1, 7);
     let production = cluster.remains(0).membership;
@@ -326,7 +344,7 @@ fn r112_the_advice_names_the_damaged_node_that_has_the_most() {
     cluster.isolate(leader);
     cluster.ask(leader, put("last", "v"));
     let fullest = format!(
-        "`server recover --salvage` on a copy of the data directory of node{}",
+        "`server recover --new-cluster --salvage` on a copy of the data directory of node{}",
         leader + 1
     );
     (0..2).for_each(|machine| damage(&mut cluster, machine));

@@ -1,7 +1,7 @@
 //! What can an operator do if no majority votes? The advice tells silent members from those that run without their data,
 //! and names the node with the most for a recovery (R112).
 
-use raftkv_protocol::internal::Condition;
+use raftkv_protocol::internal::{Condition, StopCause};
 use raftkv_protocol::{Address, ClusterId, Member};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::mutant;
@@ -17,7 +17,9 @@ pub(crate) struct Census<'a> {
     suspended: Vec<&'a str>,
     /// The others that run without a usable log.
     lost: Vec<&'a str>,
-    /// Whether this node is such a voter.
+    /// Those at whose address a node of another cluster runs.
+    foreign: Vec<&'a str>,
+    /// Whether this node is a voter without a usable log.
     has_lost_itself: bool,
     fullest: Option<Source<'a>>,
 }
@@ -25,6 +27,8 @@ pub(crate) struct Census<'a> {
 /// The files of a running node, ordered by their worth for a recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Source<'a> {
+    /// Whether it has committed entries that the others have lost, whatever their terms are (R109).
+    has_lost_writes: bool,
     /// Term and index of the last readable entry.
     last: (u64, u64),
     is_intact: bool,
@@ -65,6 +69,8 @@ impl<'a> Census<'a> {
                 ),
             };
             let source = last.map(|last| Source {
+                has_lost_writes: account
+                    .is_some_and(|account| account.condition == Condition::Stopped(StopCause::OtherHistory)),
                 last,
                 is_intact,
                 name,
@@ -81,6 +87,9 @@ impl<'a> Census<'a> {
                 (true, _) if is_own || votes => census.voting += 1,
                 (true, _) => census.suspended.push(name),
                 (false, _) if is_own => census.has_lost_itself = true,
+                (false, Some(said)) if said.cluster.is_some_and(|other| other != cluster) => {
+                    census.foreign.push(name)
+                }
                 (false, Some(_)) => census.lost.push(name),
                 (false, None) => census.silent.push(name),
             }
@@ -98,7 +107,7 @@ impl<'a> Census<'a> {
 
     /// Returns whether another voter runs, and does not vote.
     pub(crate) fn knows_a_cause(&self) -> bool {
-        !(self.lost.is_empty() && self.suspended.is_empty())
+        !(self.lost.is_empty() && self.foreign.is_empty() && self.suspended.is_empty())
     }
 
     /// The condition for a majority, and the way to it.
@@ -108,6 +117,11 @@ impl<'a> Census<'a> {
             steps.extend((!names.is_empty()).then(|| format!("{before}{}{after}", names.join(", "))));
         };
         name(&self.lost, "the data is damaged or lost on ", "");
+        name(
+            &self.foreign,
+            "another cluster runs on ",
+            ", so check first whether it has replaced this one",
+        );
         name(&self.suspended, "see the status of the suspended ", "");
         let can_return = self.voting + self.silent.len() + self.suspended.len() >= self.needed();
         name(
@@ -120,12 +134,13 @@ impl<'a> Census<'a> {
             },
         );
         let recovery = match self.fullest {
-            Some(Source { last: (_, index), is_intact, name }) => format!(
-                "run `server recover{}` on a copy of the data directory of {name}, which has the most of all running nodes \
-                 (entry {index}), and keep the other directories",
-                if is_intact { "" } else { " --salvage" }
+            Some(Source { last: (_, index), is_intact, name, .. }) => format!(
+                "run `server recover --new-cluster{}` on a copy of the data directory of {name}, which has the most of all running nodes \
+                 (entry {index}), and keep the other directories{}",
+                if is_intact { "" } else { " --salvage" },
+                if is_intact { "" } else { "; `--with DIR` takes what is damaged from a copy of another one" }
             ),
-            None => "run `server recover` on a copy of a surviving data directory, with --salvage if all are damaged".to_owned(),
+            None => "run `server recover --new-cluster` on a copy of a surviving data directory, with --salvage if all are damaged".to_owned(),
         };
         steps.push(match (can_return, self.has_lost_itself) {
             (true, _) => format!("if the majority is lost for ever, {recovery}"),

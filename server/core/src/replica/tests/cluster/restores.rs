@@ -30,6 +30,18 @@ impl Cluster {
         backup: Option<u64>,
         old: &Membership,
     ) {
+        let content = put("backup", &backup.unwrap_or_default().to_string());
+        self.restore_with(machine, backup, old, content);
+    }
+
+    /// The same for a backup with the result of one write.
+    pub(in crate::replica::tests) fn restore_with(
+        &mut self,
+        machine: usize,
+        backup: Option<u64>,
+        old: &Membership,
+        content: Request,
+    ) {
         self.wipe(machine);
         let m = &mut self.machines[machine];
         let (disk, ours) = (&mut m.disk, &m.config.introduction);
@@ -40,7 +52,7 @@ impl Cluster {
         };
 
         let mut loader = Loader::new(files, old, &Roster::default());
-        let Request::Write(command) = put("backup", &backup.unwrap_or_default().to_string()) else {
+        let Request::Write(command) = content else {
             unreachable!("a put is a write")
         };
         loader.execute(&command).unwrap();

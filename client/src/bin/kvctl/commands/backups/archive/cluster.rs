@@ -15,7 +15,7 @@ pub(super) trait Cluster {
     async fn changes(&self, request: ChangesRequest) -> Result<OwnedPage, Error>;
 
     /// Asks all nodes. `None`: each has answered that it no longer has the changes.
-    async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<ChangePage>, Error>;
+    async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<OwnedPage>, Error>;
 
     async fn begin_backup(&self, source: Source) -> Result<Self::Backup, Error>;
 
@@ -55,7 +55,7 @@ impl Cluster for Nodes {
         self.client.archive_changes(request).await
     }
 
-    async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<ChangePage>, Error> {
+    async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<OwnedPage>, Error> {
         self.client.archive_changes_of_any(request).await
     }
 

@@ -1,6 +1,7 @@
 //! The steps of an archiver that cannot be undone. Each first tests its reason again, because an error can pass (R122).
 
-use raftkv_protocol::archive::{ChangePage, ChangesRequest};
+use raftkv_protocol::archive::ChangesRequest;
+use raftkv_protocol::internal::OwnedPage;
 use tokio::time::{Instant, sleep};
 
 use super::{Archiver, LONGEST_PAUSE, say};
@@ -45,7 +46,7 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
     }
 
     /// The changes that one node no longer has; `None` if no other node has them, or answers in time.
-    pub(super) async fn changes_elsewhere(&self, request: ChangesRequest) -> Option<ChangePage> {
+    pub(super) async fn changes_elsewhere(&self, request: ChangesRequest) -> Option<OwnedPage> {
         let ask = async || self.cluster.changes_of_any(request).await;
         self.retested(ask, Result::is_err).await.ok().flatten()
     }

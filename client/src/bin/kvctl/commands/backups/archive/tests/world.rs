@@ -432,9 +432,9 @@ impl Cluster for World {
         self.model.borrow_mut().page(request).map(OwnedPage::from)
     }
 
-    async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<ChangePage>, Error> {
+    async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<OwnedPage>, Error> {
         self.step().await?;
-        Ok(self.model.borrow_mut().page(request).ok())
+        Ok(self.model.borrow_mut().page(request).ok().map(OwnedPage::from))
     }
 
     async fn begin_backup(&self, _: Source) -> Result<Self::Backup, Error> {
