@@ -148,8 +148,8 @@ impl Observer {
         }
     }
 
-    /// Returns the time from `from` until before `to` that lies between committed commands of one leader. Renewals do
-    /// not count, because those of promises have the log time of an earlier moment.
+    /// Returns the time from `from` until before `to` that lies between committed commands of one leader. Promises,
+    /// trims and notes of an archive do not count, because they can get their log time before the poll that writes them.
     fn led_us(&self, from: Micros, to: Micros) -> Micros {
         let recent = self.decided_entries.iter().rev();
         let recent = recent.take_while(|decided| decided.since >= from);
@@ -158,7 +158,7 @@ impl Observer {
                 && decided.entry.kind == EntryKind::Command
                 && !matches!(
                     decode_command(&decided.entry.payload),
-                    Ok(Command::RenewLeases { .. })
+                    Ok(Command::RenewLeases { .. } | Command::KeepHistoryFrom { .. } | Command::Auth(_))
                 )
         };
         let commands = Vec::from_iter(recent.filter(shows_its_time));
