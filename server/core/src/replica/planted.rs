@@ -402,6 +402,22 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a new leader renews leases at the time of its last entry, and continues at a later one (R106)",
     ),
     (
+        "promise_beyond_the_reach_of_a_restart",
+        "a lease gets a promise more than a minute after its last renewal (R106)",
+    ),
+    (
+        "configuration_drops_promises",
+        "a change of members overtakes the promises of its leader, which are lost (R106)",
+    ),
+    (
+        "overdue_promises_hold_up_renewals",
+        "after a failed transfer, renewals wait for the disks (R106)",
+    ),
+    (
+        "successor_judged_by_past_writes",
+        "a leader gives way if any write has committed since its own disk stalled (R145)",
+    ),
+    (
         "two_rejoins_at_once",
         "a member is replaced automatically during another replacement",
     ),

@@ -18,7 +18,7 @@ use raftkv_protocol::{
     Address, Answer, ClusterVersion, ErrorCode, Introduction, MemberCommand, NodeId, NodeName, Request,
     Response, RosterChange, RosterError, RosterRequest, Urls,
 };
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{self as raft, ChangeChecks, ChangeError, ConfigurationChange, Index, RoleName, Time};
 
 use super::ForLeader;
@@ -457,6 +457,7 @@ pub(super) fn propose_with_roster(
         version >= core.members.version(),
         "the cluster version never decreases"
     );
+    planted!("configuration_drops_promises" => core.promises.gathered.clear());
     core.propose_promises(now)
         .map_err(|_| ChangeError::NotCommittedInTerm)?;
     let stamp = core.stamp(now);

@@ -112,6 +112,7 @@ impl Relief {
     fn can_win(&mut self, core: &mut Core, now: Time, successor: raft::NodeId) -> bool {
         let matched = core.raft.progress(successor).and_then(|peer| peer.matched);
         let is_stored = |core: &Core, index| matched.min(Some(core.raft.commit())) >= Some(index);
+        planted!("successor_judged_by_past_writes" => return is_stored(core, core.raft.persisted_index().next()));
         if let Some((probe, at)) = self.probe.filter(|(probe, _)| probe.term == core.raft.term()) {
             if !is_stored(core, probe.index) {
                 return false;

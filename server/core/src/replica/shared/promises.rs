@@ -76,7 +76,7 @@ pub(crate) struct Promises {
     /// The term in which this node has taken over the promises of earlier leaders.
     taken_over: Option<Term>,
     /// This leader's promises that are not proposed yet.
-    gathered: Vec<LeaseId>,
+    pub(crate) gathered: Vec<LeaseId>,
     /// Log time of the first of them.
     gathered_from_us: u64,
     /// Time at which a refused proposal of them is repeated.
@@ -140,6 +140,7 @@ impl Core {
             .promised_at_us(id, lease.ttl_ms)
             .unwrap_or(0)
             .max(lease.renewed_us);
+        planted!("promise_beyond_the_reach_of_a_restart" => return self.clock.now_us(now) + INTERVAL_US < renewed_us + lease.ttl_ms * 1000);
         self.clock.now_us(now) + INTERVAL_US < reach_us(renewed_us, lease)
     }
 
@@ -247,6 +248,7 @@ impl Core {
 
     /// Repeats a refused proposal of promises before its time, because no further promise is possible without it.
     pub(crate) fn propose_overdue_promises(&mut self, now: Time) {
+        planted!("overdue_promises_hold_up_renewals" => return);
         if self.clock.now_us(now) >= self.promises_due_us() {
             // After another refusal, renewals are ordinary writes.
             let _ = self.propose_promises(now);
