@@ -418,6 +418,18 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a leader gives way if any write has committed since its own disk stalled (R145)",
     ),
     (
+        "each_restart_prolongs_a_lease",
+        "a crash loop keeps the lease of a dead client (R146)",
+    ),
+    (
+        "prolonged_lease_promised",
+        "a lease gets a promise that the next restart will ignore (R146)",
+    ),
+    (
+        "promise_before_the_mark_is_applied",
+        "a restarted leader promises a lease that it has just marked in its log (R146)",
+    ),
+    (
         "two_rejoins_at_once",
         "a member is replaced automatically during another replacement",
     ),

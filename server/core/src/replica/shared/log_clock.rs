@@ -241,13 +241,19 @@ impl LogClock {
     }
 
     /// Notes a wall-clock record that was proposed.
-    fn record_proposed(&mut self, now: Time, wall_time: WallTime) {
+    pub(super) fn record_proposed(&mut self, now: Time, wall_time: WallTime) {
         self.recorded = Some(wall_time);
         self.stamped(now);
         self.running = Some(Running {
             from_us: wall_time.log_time_us,
             since: now,
         });
+    }
+
+    /// Returns whether this leader has proposed a wall-clock record with a later log time.
+    pub(super) fn has_record_after(&self, log_time_us: u64) -> bool {
+        self.recorded
+            .is_some_and(|record| record.log_time_us > log_time_us)
     }
 
     /// Time at which log time reaches this value, if this node leads; otherwise never.

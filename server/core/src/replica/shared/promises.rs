@@ -9,7 +9,10 @@
 //!
 //! So each entry with a later log time follows the renewal, and a node forgets a promise when it has applied such an entry.
 //! A restarted node asks its leader for the log time, because all that it has forgotten lies before that.
-//! `docs/rules.md` has the argument.
+//!
+//! A restarted leader *prolongs* the leases whose promises it may have forgotten. Such a lease gets no promise before its
+//! client has renewed it in the log, so the next restart need not prolong it again (R146). The mark in the state is a record
+//! of the wall-clock time, one microsecond after the renewal. `docs/rules.md` has the arguments.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +26,7 @@ use raftkv_raft::{EntryId, EntryKind, Proposal, ProposeError, RoleName, Stamp, T
 
 use super::core::Core;
 use super::outbox::Outbox;
-use crate::store::LeaseTimes;
+use crate::store::{LeaseTimes, WallTime};
 
 /// Time for which promises gather for one entry.
 const INTERVAL: Duration = Duration::from_millis(20);
@@ -43,6 +46,9 @@ const _: () = assert!(INTERVAL_US < REACH_US);
 
 /// Time after which a restarted node repeats its question for the log time.
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Time after a restart in which a leader ticks often, because another restart loses the time since the last tick.
+const CRASH_LOOP: Duration = Duration::from_secs(60);
 
 /// The promises that an earlier process of this node may have noted, and that its store may lack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,6 +74,7 @@ pub(crate) struct Promise {
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
     forgotten: Forgotten,
+    has_earlier_process: bool,
     /// The first entry of this node as a leader.
     pub(crate) noop: Option<EntryId>,
     noted: BTreeMap<LeaseId, Promise>,
@@ -89,6 +96,7 @@ impl Promises {
     /// Notes that this node has had an earlier process.
     pub(crate) fn restart(&mut self) {
         self.forgotten = Forgotten::Any { ask_at: Time(0) };
+        self.has_earlier_process = true;
     }
 
     /// Returns whether this leader has proposed all its promises up to this log time.
@@ -116,6 +124,8 @@ impl Core {
             && self.promises.made.0 + leases <= MOST_PER_INTERVAL
             && self.has_applied_its_term()
             && self.applied() == self.raft.commit()
+            && (!self.clock.has_record_after(self.store.log_time_us())
+                || mutant("promise_before_the_mark_is_applied"))
             && self.members.latest_index() <= self.applied()
             && configuration.outgoing.is_none()
             && configuration.voters.iter().all(is_alive)
@@ -134,8 +144,18 @@ impl Core {
         ((promise.term, promise.ttl_ms) == (self.raft.term(), ttl_ms)).then_some(promise.log_time_us)
     }
 
-    /// Returns whether a lease certainly outlives the next entry of promises, and was renewed recently.
+    /// Returns whether the last renewal of a lease has the mark of a restarted leader. Any other renewal right before a
+    /// record counts too, which only makes the next one wait for the disks. Older builds ignore the mark.
+    fn is_prolonged(&self, lease: LeaseTimes) -> bool {
+        self.members.version() >= ClusterVersion::V5
+            && self.store.wall_clock().has_record_at(lease.renewed_us + 1)
+    }
+
+    /// Returns whether a lease certainly outlives the next entry of promises, and its client has renewed it recently.
     pub(crate) fn is_promisable(&self, now: Time, id: LeaseId, lease: LeaseTimes) -> bool {
+        if self.is_prolonged(lease) && !mutant("prolonged_lease_promised") {
+            return false;
+        }
         let renewed_us = self
             .promised_at_us(id, lease.ttl_ms)
             .unwrap_or(0)
@@ -240,6 +260,9 @@ impl Core {
         if self.promises.taken_over != Some(self.raft.term()) {
             return self.take_over_promises(now);
         }
+        if self.promises.has_earlier_process && now.since(self.started_at) < CRASH_LOOP {
+            self.clock.want_stamp();
+        }
         if now >= self.promises_due() && self.propose_promises(now).is_err() {
             self.promises.retry_at = now.after(INTERVAL);
         }
@@ -342,7 +365,9 @@ impl Core {
             }
             let (end_us, uptime) = (self.store.log_time_us(), now.since(self.started_at));
             let may_have_promise = |(id, lease): &(LeaseId, LeaseTimes)| {
-                let is_forgotten = has_restarted && uptime < Duration::from_millis(lease.ttl_ms);
+                let is_forgotten = has_restarted
+                    && uptime < Duration::from_millis(lease.ttl_ms)
+                    && (!self.is_prolonged(*lease) || mutant("each_restart_prolongs_a_lease"));
                 end_us < reach_us(lease.renewed_us, *lease)
                     && (is_forgotten || self.promises.noted.contains_key(id))
             };
@@ -354,11 +379,19 @@ impl Core {
             );
             if !ids.is_empty() {
                 mark("a new leader renews leases that can have promises");
-                if self.raft.propose(now, renewals(&ids, end_us)).is_err() {
+                let wall_us = self.clock.own_wall_us(now).filter(|_| has_restarted);
+                let log_time_us = end_us + 1;
+                let record = wall_us.map(|wall_us| WallTime { log_time_us, wall_us });
+                let mut proposals = renewals(&ids, end_us);
+                proposals.extend(record.map(|record| record.proposal(self.members.version())));
+                if self.raft.propose(now, proposals).is_err() {
                     return false;
                 }
                 // Only the time in the log is known to end no such lease.
                 self.clock.start_at_the_last_entry(now);
+                if let Some(record) = record {
+                    self.clock.record_proposed(now, record);
+                }
             }
         }
         self.promises.taken_over = Some(self.raft.term());

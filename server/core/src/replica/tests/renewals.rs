@@ -281,3 +281,76 @@ fn a_change_of_members_follows_the_promises() {
     cluster.kill(leader);
     assert!(remaining_ms(&mut cluster, id) > 9_900, "the renewal is lost");
 }
+
+#[test]
+fn the_lease_of_a_dead_client_ends_in_a_series_of_restarts() {
+    // The nodes, those that run, whether each of them stops gracefully in turn, and the time to live in seconds.
+    for case @ (nodes, running, is_rolling, ttl) in [
+        (1, 1, false, 6),
+        (1, 1, false, 50),
+        (3, 2, false, 6),
+        (3, 3, true, 6),
+    ] {
+        let (mut cluster, _, id) = nodes_with_lease(nodes, 1_000 * ttl);
+        (running..nodes).for_each(|machine| cluster.kill(machine));
+        // A crash loses up to half a second of these two.
+        for _ in 0..ttl * 2 / 3 + 2 {
+            cluster.run_until("a node leads", |cluster| cluster.leader().is_some());
+            cluster.run_for(2 * SECOND);
+            let leader = cluster.leader().unwrap();
+            let restarted = if is_rolling {
+                vec![(leader + 1) % 3, (leader + 2) % 3, leader]
+            } else {
+                vec![leader]
+            };
+            for machine in restarted {
+                if is_rolling {
+                    cluster.shut_down(machine);
+                    cluster.run_until("it has handed over", |cluster| {
+                        !cluster.node(machine).is_handing_over()
+                    });
+                }
+                cluster.kill(machine);
+                start(&mut cluster, machine);
+                cluster.run_until("it is ready", |cluster| {
+                    cluster.node(machine).status(cluster.now).ready
+                });
+            }
+        }
+        assert_eq!(remaining_ms(&mut cluster, id), 0, "the lease lives in {case:?}");
+    }
+}
+
+#[test]
+fn a_prolonged_lease_gets_promises_only_after_a_renewal_in_the_log() {
+    let (mut cluster, _, id) = nodes_with_lease(1, 10_000);
+    let restart = |cluster: &mut Cluster| {
+        cluster.kill(0);
+        cluster.resume_disk(0);
+        start(cluster, 0);
+        cluster.run_until("it leads", |cluster| cluster.leader().is_some());
+    };
+    let is_promised = |cluster: &mut Cluster| {
+        cluster.stall_disk(0);
+        let token = cluster.ask(0, renewal(id));
+        is_renewed(cluster, token)
+    };
+    cluster.run_for(SECOND);
+    restart(&mut cluster);
+    cluster.run_until("it has applied its log", |cluster| {
+        let node = cluster.node(0);
+        let raft = node.raft().unwrap();
+        node.store().unwrap().applied() == Some(raft.commit())
+    });
+    assert!(
+        !is_promised(&mut cluster),
+        "it is promised before the mark is applied"
+    );
+    cluster.run_for(3 * SECOND);
+    assert!(!is_promised(&mut cluster), "it is promised with its mark");
+    cluster.resume_disk(0);
+    cluster.run_for(3 * SECOND);
+    assert!(is_promised(&mut cluster));
+    restart(&mut cluster);
+    assert!(remaining_ms(&mut cluster, id) > 9_900);
+}

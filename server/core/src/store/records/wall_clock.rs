@@ -126,6 +126,14 @@ impl WallClock {
         self.0.back().copied()
     }
 
+    /// Returns whether there is a record with exactly this log time.
+    pub(crate) fn has_record_at(&self, log_time_us: u64) -> bool {
+        let found = self
+            .0
+            .binary_search_by_key(&log_time_us, |record| record.log_time_us);
+        found.is_ok()
+    }
+
     /// The oldest record; `None` if there is none.
     #[must_use]
     pub fn oldest(&self) -> Option<WallTime> {
