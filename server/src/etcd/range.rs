@@ -163,7 +163,8 @@ pub(super) fn stream(
                     .boxed(),
             );
         }
-        let pages = begin_pages(&session, &request, &selection).await?;
+        let mut pages = begin_pages(&session, &request, &selection).await?;
+        pages.is_streamed = true;
         Ok(stream::try_unfold((session, pages), next_part).boxed())
     };
     stream::once(begin)
@@ -209,6 +210,8 @@ pub(super) struct Pages {
     /// Number of keys in the pages so far.
     keys: u64,
     is_begun: bool,
+    /// Whether the client gets each page at once.
+    is_streamed: bool,
 }
 
 impl Pages {
@@ -219,6 +222,7 @@ impl Pages {
             request,
             keys: 0,
             is_begun: false,
+            is_streamed: false,
         })
     }
 
@@ -259,10 +263,12 @@ impl Pages {
         Ok((header, page))
     }
 
-    /// Lets the client repeat a read of the latest state that a compaction has overtaken.
+    /// Lets the client repeat a read of the latest state that a compaction has overtaken. A stream names the compaction.
     fn repeatable<T>(&self, outcome: Result<T>) -> Result<T> {
         match outcome {
-            Err(status) if status == errors::COMPACTED && self.request.at == At::Latest => {
+            Err(status)
+                if status == errors::COMPACTED && self.request.at == At::Latest && !self.is_streamed =>
+            {
                 Err(errors::TIMED_OUT)
             }
             outcome => outcome,

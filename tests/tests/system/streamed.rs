@@ -314,19 +314,43 @@ fn a_removal_fails_a_backup_of_kvctl() {
     );
 }
 
+fn compact(cluster: &Cluster) {
+    let revision = cluster.set(0, "later", "").revision().unwrap();
+    let request = format!(r#"{{"revision":{revision}}}"#);
+    let compacted = cluster
+        .node(0)
+        .http()
+        .post("/v3/kv/compaction", request.as_bytes());
+    assert_eq!(compacted.unwrap().status, 200);
+    cluster.wait_until_caught_up();
+}
+
+#[test]
+fn a_history_that_a_compaction_overtakes_names_its_true_beginning() {
+    let (cluster, [target, _]) = start();
+    let mut command = target.kvctl.command(&["--timeout=10s", "--token", &target.token]);
+    command.args(["history", "--prefix", "k", "-o", "json"]);
+    let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+    let (mut output, mut text) = (child.stdout.take().unwrap(), vec![0; 1000]);
+    output.read_exact(&mut text).unwrap();
+    compact(&cluster);
+    output.read_to_end(&mut text).unwrap();
+    assert!(child.wait().unwrap().success());
+    let history: serde_json::Value = serde_json::from_slice(&text).unwrap();
+    let changes = history["changes"].as_array().unwrap();
+    assert!(changes.len() < KEYS);
+    assert_eq!(history["oldest_revision"], changes.last().unwrap()["revision"]);
+}
+
 #[test]
 fn a_compaction_leaves_no_part_that_looks_whole() {
-    // A history always ends where the retained changes do, and names that revision.
-    let failed = read_across(&all_but(HISTORY), |cluster, _paused| {
-        let revision = cluster.set(0, "later", "").revision().unwrap();
-        let request = format!(r#"{{"revision":{revision}}}"#);
-        let compacted = cluster
-            .node(0)
-            .http()
-            .post("/v3/kv/compaction", request.as_bytes());
-        assert_eq!(compacted.unwrap().status, 200);
-        cluster.wait_until_caught_up();
-    });
+    let failed = read_across(&all_but(HISTORY), |cluster, _paused| compact(cluster));
+    for (reader, error) in &failed {
+        assert!(
+            *reader != Reader::Grpc("KV/RangeStream") || error.contains("compacted"),
+            "{error}"
+        );
+    }
     assert_listing_failed(&failed, r#""code":"compacted""#);
 }
 

@@ -66,19 +66,23 @@ impl History {
         let limit = self.limit.map_or(u64::MAX, u64::from);
         let header = ["KEY", "REVISION", "TIME", "AUTHOR", "LEASE", "CHANGE", "VALUE"];
         let mut report = Report::new(options.output, "changes", &header);
-        let mut oldest = None;
+        let (mut oldest, mut last_shown) = (None, None);
         while report.count() < limit {
             let page = match changes.next_page().await {
                 Ok(Some(page)) => page,
                 Ok(None) => break,
-                // The rest of history was trimmed while the newer changes were read.
-                Err(error) if oldest.is_some() && error.code() == Some(ErrorCode::Compacted) => break,
+                // The rest of history was trimmed while the newer changes were read, so it begins later now.
+                Err(error) if last_shown.is_some() && error.code() == Some(ErrorCode::Compacted) => {
+                    oldest = last_shown;
+                    break;
+                }
                 Err(error) => return Err(error.into()),
             };
             oldest = Some(page.from.0);
             for difference in &page.differences {
                 if report.count() < limit {
                     self.add_with_key(&mut report, difference);
+                    last_shown = Some(difference.change.revision.0);
                 }
             }
             if report.write()? == Reader::Gone {
