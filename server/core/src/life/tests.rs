@@ -1,4 +1,5 @@
 //! A search on real files, because the simulator has no tables: each file gets each fault, and each step a crash.
+//! It includes the rules for the directory: one process (R147), and no foreign file deleted (R148).
 
 mod member;
 

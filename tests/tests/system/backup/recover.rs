@@ -64,26 +64,20 @@ fn a_survivor_becomes_a_new_cluster_with_all_that_was_acknowledged() {
     let members = get(&cluster.url(0, "/v1/members"));
     assert_eq!(members.body["members"].as_array().map(Vec::len), Some(1));
 
-    // The recovered node stops while the old majority runs, and never joins it.
+    // The recovered node has accepted a write, so the old majority stops, and never joins it (R110).
     cluster.stop(0);
-    cluster.start_node(0);
-    cluster.start_node(1);
-    cluster.start_node(2);
-    eventually("the survivor gives way", || {
-        let reason = get(&cluster.url(0, "/readyz")).body["error"].clone();
-        reason
-            .as_str()
-            .is_some_and(|reason| reason.contains("stop that cluster and restart this node"))
-    });
-    assert_eq!(cluster.set(0, "beside", "v").status, 503);
-    eventually("the old two serve what they had", || {
-        cluster.get(1, "k1").status == 200
-    });
-    assert_eq!(cluster.get(1, "after").status, 404);
-    assert_eq!(cluster_id(&cluster, 1), old);
-    (0..3).for_each(|k| cluster.stop(k));
-    cluster.start_node(0);
+    (0..3).for_each(|k| cluster.start_node(k));
+    for k in [1, 2] {
+        eventually("the old node gives way", || {
+            let reason = get(&cluster.url(k, "/readyz")).body["error"].clone();
+            reason
+                .as_str()
+                .is_some_and(|reason| reason.contains("This cluster has stopped"))
+        });
+        assert_eq!(cluster.set(k, "beside", "v").status, 503);
+    }
     eventually("the survivor serves", || cluster.get(0, "after").status == 200);
+    (1..3).for_each(|k| cluster.stop(k));
     let members = get(&cluster.url(0, "/v1/members"));
     assert_eq!(members.body["members"].as_array().map(Vec::len), Some(1));
 

@@ -161,7 +161,10 @@ fn a_member_without_its_data_rejoins_and_the_runbook_still_works() {
             before[k]
         );
     }
-    assert!(path("m2/raftkv/damaged.1/identity").exists());
+    assert!(
+        !path("m2/raftkv/damaged.1").exists(),
+        "the log names the identity"
+    );
 
     // A script still has the id from before the loss.
     site.call(0, "cluster/member/remove", &json!({"ID": before[2]}));

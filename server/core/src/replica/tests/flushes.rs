@@ -213,7 +213,9 @@ fn a_nearly_full_disk_refuses_puts_and_takes_deletes_until_there_is_room_again()
         "the log is given up at once: {base}, applied {applied}"
     );
     (0..3).for_each(|machine| cluster.measure(machine, 1250));
-    assert!(cluster.call(0, put("more", "x")).outcome.is_ok());
+    // The reports of the followers reach the leader.
+    cluster.run_for(Duration::from_millis(100));
+    cluster.call(0, put("more", "x")).outcome.unwrap();
 }
 
 /// Ten flushed records of 30,000 bytes; the disk reserve is 400,000 bytes.

@@ -66,6 +66,10 @@ fn a_survey_reads_the_state_and_names_each_missing_or_cut_file() {
             match surveyed_rows(directory) {
                 Err(StoreError::Damaged { file: named, .. }) => assert_eq!(Path::new(&named), file),
                 Ok(None) => assert!(length.is_none() && file.ends_with("current")),
+                // The loss of a note is no damage (R120).
+                Ok(Some(rows)) if file.parent().unwrap().ends_with("checksums") => {
+                    assert!(rows == state_after(ROUNDS_THERE));
+                }
                 other => panic!("{} of {length:?} bytes: {:?}", file.display(), other.err()),
             }
         }
