@@ -376,9 +376,10 @@ fn small_values_written_over_large_ones_return_their_space_on_a_nearly_full_disk
     // The free space is below the reserve, so the node gives up history and with it the large values.
     let taken = leave_mib(&disk, 20);
     wait_for("the space", Deadline::seconds(PATIENCE_SECONDS), || {
-        // They and their events took about 62 MiB.
-        let free = free_mib(&disk);
-        (free >= 20 + 56).then_some(()).ok_or(free)
+        // They took 32 MiB, and their events as much again. The log stays.
+        let of_others = taken.metadata().expect("the file").len() >> 20;
+        let used = u64::from(SMALL_MIB) - free_mib(&disk) - of_others;
+        (used <= 12).then_some(()).ok_or(used)
     });
     for number in 0..500 {
         let got = cluster.node(0).http().get(key(number)).expect("an answer");
@@ -412,5 +413,5 @@ fn history_and_log_alone_never_fill_the_disk() {
             panic!("no space is left after {number} puts on 100 keys: {refusal}");
         }
     }
-    assert_never_stopped(cluster.node(0));
+    assert!(cluster.node(0).is_running(), "{}", cluster.node(0).output_tail());
 }

@@ -95,7 +95,9 @@ fn three_nodes_with_three_different_damaged_values_return() {
 #[test]
 fn three_nodes_with_damaged_tables_and_flushed_logs_return() {
     let keys = keys(0);
-    let mut scene = Scene::stopped_after(true, |scene| write(scene, &keys));
+    // This tail leaves a file before the newest one, which has the term and the vote.
+    let flags = "--log-segment-mib 1 --log-tail-mib 2 --disk-reserve-mib 16";
+    let mut scene = Scene::stopped_with(flags, true, |scene| write(scene, &keys));
     damage_blocks(&scene, &keys);
     let names = [0, 1, 2].map(|node| {
         let name = format!("{:016}.raftlog", scene.cluster.data_files(node).segments[0]);

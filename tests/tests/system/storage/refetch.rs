@@ -31,7 +31,11 @@ impl Scene {
 
     /// Likewise, after some writes that the log no longer has.
     pub(super) fn stopped_after(has_users: bool, write: impl FnOnce(&Scene)) -> Scene {
-        let flags: Vec<&str> = SHORT_LOG.split(' ').collect();
+        Scene::stopped_with(SHORT_LOG, has_users, write)
+    }
+
+    pub(super) fn stopped_with(flags: &str, has_users: bool, write: impl FnOnce(&Scene)) -> Scene {
+        let flags: Vec<&str> = flags.split(' ').collect();
         let mut scene = Scene {
             cluster: Cluster::prepare_with(3, Links::Direct, &flags),
             values: incompressible(LARGE_KEYS * LARGE_BYTES),

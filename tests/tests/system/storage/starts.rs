@@ -178,36 +178,23 @@ fn a_node_stops_when_its_volume_arrives_late() {
 }
 
 #[test]
-fn a_node_without_its_identity_keeps_its_state_and_resumes_when_files_return() {
+fn a_missing_or_damaged_identity_is_rebuilt_from_the_log() {
     let mut cluster = started(3);
     write_round(&cluster, 0);
-    let identity = |cluster: &Cluster, node| cluster.data_directory(node).join("identity");
-    cluster.stop(2);
-    fs::remove_file(identity(&cluster, 2)).expect("it exists");
-    cluster.start_node(2);
-    assert_keys(&cluster, 2, 1);
-    cluster.wait_until_ready();
-    assert_eq!(cluster.data_files(2).stores, [1], "it has needed no snapshot");
-    let aside = cluster.data_directory(2).join("damaged.1");
-    assert!(aside.join("cause.txt").exists() && !aside.join("base-0001").exists());
+    let files = [0, 1, 2].map(|node| cluster.data_directory(node).join("identity"));
+    let contents = || files.each_ref().map(|file| fs::read(file).expect("it exists"));
+    let before = contents();
 
-    // No majority is left that could admit these two.
+    // No majority is left that could admit them under new identities.
     cluster.kill9_all();
-    let kept = [0, 1].map(|node| fs::read(identity(&cluster, node)).expect("it exists"));
-    for node in [0, 1] {
-        fs::write(identity(&cluster, node), "damaged").expect("the directory is writable");
+    fs::remove_file(&files[2]).expect("it exists");
+    for file in &files[..2] {
+        fs::write(file, "damaged").expect("the directory is writable");
     }
     cluster.start_all();
-    for node in [0, 1] {
-        wait_for("the wait", deadline(), || match cluster.node(node).ready() {
-            Err(reason) if reason.contains("identity is damaged") => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
-    }
-    for (node, bytes) in kept.iter().enumerate() {
-        fs::write(identity(&cluster, node), bytes).expect("the directory is writable");
-    }
     for node in 0..3 {
         assert_keys(&cluster, node, 1);
+        assert_eq!(cluster.data_files(node).stores, [1], "it has needed no snapshot");
     }
+    assert_eq!(contents(), before);
 }

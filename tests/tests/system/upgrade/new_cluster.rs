@@ -14,8 +14,8 @@ fn a_new_cluster_shows_the_highest_version_also_after_a_crash() {
         let status = get(&cluster.url(node, "/status")).body;
         let metrics = cluster.node(node).metrics();
         for name in ["cluster_version", "highest_cluster_version"] {
-            assert_eq!(status[name], 4, "{status}");
-            assert!(metrics.contains(&format!("\nraftkv_{name} 4\n")), "{metrics}");
+            assert_eq!(status[name], 5, "{status}");
+            assert!(metrics.contains(&format!("\nraftkv_{name} 5\n")), "{metrics}");
         }
     }
     let kvctl = cluster.kvctl();
