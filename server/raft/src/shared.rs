@@ -1,5 +1,6 @@
 //! State that a node has in every role.
 
+mod halt;
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
 
@@ -11,7 +12,7 @@ use crate::log::Log;
 use crate::membership::Configurations;
 use crate::outbox::Outbox;
 use crate::patience::Patience;
-use crate::simulation::{mark, mutant, planted};
+use crate::simulation::{mark, planted};
 use crate::{
     Config, Configuration, Entry, EntryId, Envelope, Fetch, FetchPurpose, HardState, Index, Install, Message,
     NodeId, ReadId, ReadOutcome, Restored, Term, Time, Transition, Write, WriteNumber,
@@ -230,25 +231,6 @@ impl Shared {
         );
         self.log.truncate(from);
         self.configurations.truncate(from);
-    }
-
-    /// Halts the node if this entry of a present leader contradicts a committed one (R19). Returns whether it has halted.
-    pub(crate) fn halt_if_contradicted(&mut self, theirs: EntryId) -> bool {
-        let base = self.log.base();
-        let contradicts = match theirs.index < base.index {
-            // Terms do not fall along a log.
-            true => theirs.term > base.term && !mutant("other_history_below_the_base_accepted"),
-            false => theirs.index <= self.commit && !self.log.holds(theirs),
-        };
-        if contradicts {
-            self.halt();
-        }
-        contradicts
-    }
-
-    /// Stops all part in consensus, because some node has lost durable data and each further step would spread that.
-    pub(crate) fn halt(&mut self) {
-        (self.is_behind, self.has_other_history) = (true, true);
     }
 
     /// Replaces state, log and configurations by a snapshot up to `last` (R50, R51). Term and vote remain, so

@@ -214,7 +214,9 @@ impl<D: Directory> Mender<D> {
             (self.patch, self.unopened) = (None, None);
             return Ok(Mended::Failed(why));
         }
-        if let Some(first) = wanted(&Bytes::new()).filter(|_| !mutant("mend_ends_with_lacking_values")) {
+        if let Some(first) = wanted(&Bytes::new())
+            && !mutant("mend_ends_with_lacking_values")
+        {
             return Ok(Mended::Lacks(Lacking {
                 first,
                 rest: next.and_then(wanted),

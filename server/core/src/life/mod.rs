@@ -124,7 +124,7 @@ pub fn start<D: Directory>(
     mut left: Option<Left>,
     fresh: NodeId,
 ) -> Result<Opened<D>, Fault> {
-    planted!("X22_wiped_disk_keeps_identity" => let fresh = NodeId(crc32c::crc32c(settings.name.to_string().as_bytes()).into()));
+    planted!("X22_wiped_disk_keeps_identity" => let fresh = NodeId(crc32c::crc32c(settings.name.0.as_bytes()).into()));
     let (mut found, mut tried) = (Found::default(), Tried::default());
     found.is_mended = left.as_ref().is_some_and(|left| left.reason == Restart::Mended);
     let disk = directory.disk();

@@ -445,7 +445,7 @@ fn r19_leader_of_another_history_below_the_base_halts() {
         let mut node = Lone::new();
         let offer = offer(2, 2, id(9, 2));
         assert_eq!(
-            node.node.raft.install(node.now, offer, voters(3)),
+            node.node.receive(node.now, offer, snapshot(id(9, 2), voters(3))),
             SnapshotVerdict::Accepted
         );
         node.hear(3, 3, append(id(5, term), 1, Vec::new()));

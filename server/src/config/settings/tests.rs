@@ -36,7 +36,8 @@ fn every_flag_is_a_variable_and_a_key() {
                 read.node_trust,
                 read.limits,
                 read.repair,
-                read.proxies
+                read.proxies,
+                read.history
             )
         )
     };

@@ -178,23 +178,29 @@ fn a_node_stops_when_its_volume_arrives_late() {
 }
 
 #[test]
-fn a_missing_or_damaged_identity_is_rebuilt_from_the_log() {
+fn a_damaged_identity_is_rebuilt_from_the_log_and_a_missing_one_costs_no_state() {
     let mut cluster = started(3);
     write_round(&cluster, 0);
     let files = [0, 1, 2].map(|node| cluster.data_directory(node).join("identity"));
-    let contents = || files.each_ref().map(|file| fs::read(file).expect("it exists"));
-    let before = contents();
-
-    // No majority is left that could admit them under new identities.
-    cluster.kill9_all();
+    cluster.stop(2);
     fs::remove_file(&files[2]).expect("it exists");
+    cluster.start_node(2);
+    assert_keys(&cluster, 2, 1);
+    cluster.wait_until_ready();
+    assert_eq!(cluster.data_files(2).stores, [1], "it has needed no snapshot");
+    let aside = cluster.data_directory(2).join("damaged.1");
+    assert!(aside.join("cause.txt").exists() && !aside.join("base-0001").exists());
+
+    // No majority is left that could admit these two under new identities.
+    cluster.kill9_all();
+    let contents = || [0, 1].map(|node| fs::read(&files[node]).expect("it exists"));
+    let before = contents();
     for file in &files[..2] {
         fs::write(file, "damaged").expect("the directory is writable");
     }
     cluster.start_all();
     for node in 0..3 {
         assert_keys(&cluster, node, 1);
-        assert_eq!(cluster.data_files(node).stores, [1], "it has needed no snapshot");
     }
     assert_eq!(contents(), before);
 }

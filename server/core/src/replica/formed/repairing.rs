@@ -67,8 +67,11 @@ impl Formed {
 
     /// Handles the events of the repair, and drops the results of work on a damaged state. Returns all others.
     pub(super) fn pass_to_repair(&mut self, now: Time, event: Input, out: &mut Outbox) -> Option<Input> {
+        if !self.core.is_damaged {
+            return Some(event);
+        }
+        planted!("damaged_node_stops_voting" if matches!(event, Input::Peer(_) | Input::Message(_)) => return None);
         match event {
-            _ if !self.core.is_damaged => return Some(event),
             Input::Forwarded { token, outcome } if self.repair.awaits(token) => {
                 self.repair.answered(&mut self.core, now, outcome, out);
             }
@@ -79,10 +82,7 @@ impl Formed {
             | Input::MemtableFlushed { .. }
             | Input::Scrubbed { .. }
             | Input::LookedUp { .. } => {}
-            other => {
-                planted!("damaged_node_stops_voting" if matches!(other, Input::Peer(_) | Input::Message(_)) => return None);
-                return Some(other);
-            }
+            other => return Some(other),
         }
         None
     }

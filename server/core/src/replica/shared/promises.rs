@@ -160,8 +160,9 @@ impl Core {
             .promised_at_us(id, lease.ttl_ms)
             .unwrap_or(0)
             .max(lease.renewed_us);
-        planted!("promise_beyond_the_reach_of_a_restart" => return self.clock.now_us(now) + INTERVAL_US < renewed_us + lease.ttl_ms * 1000);
-        self.clock.now_us(now) + INTERVAL_US < reach_us(renewed_us, lease)
+        let next_us = self.clock.now_us(now) + INTERVAL_US;
+        planted!("promise_beyond_the_reach_of_a_restart" => return next_us < renewed_us + lease.ttl_ms * 1000);
+        next_us < reach_us(renewed_us, lease)
     }
 
     /// Makes a promise, after [`Core::can_promise`] and [`Core::is_promisable`].

@@ -4,7 +4,7 @@
 use raftkv_protocol::internal::{Condition, StopCause};
 use raftkv_protocol::{Address, ClusterId, Member};
 use raftkv_raft::Time;
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::planted;
 
 use super::statements::Statements;
 
@@ -75,9 +75,8 @@ impl<'a> Census<'a> {
                 is_intact,
                 name,
             });
-            census.fullest = census
-                .fullest
-                .max(source.filter(|_| is_intact || !mutant("damaged_files_count_as_empty")));
+            planted!("damaged_files_count_as_empty" => let source = source.filter(|_| is_intact));
+            census.fullest = census.fullest.max(source);
             if !member.voter {
                 continue;
             }

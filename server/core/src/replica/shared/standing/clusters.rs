@@ -167,7 +167,9 @@ impl Rival {
                  both could accept writes. One of them may have begun on empty data directories"
             ),
             Ground::Fellow => {
-                format!("cluster {cluster} at {address} competes with this cluster for one of its members")
+                format!(
+                    "cluster {cluster} at {address} competes with this cluster for one of its members, so both could accept writes"
+                )
             }
         };
         let verb = if matches!(self.ground, Ground::Majority | Ground::OneMember) {
