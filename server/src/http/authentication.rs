@@ -170,7 +170,7 @@ impl Challenge {
 
 /// Completes an answer: a refused anonymous client is asked to log in, and a stream ends with its login or
 /// with the [`Need`] among its extensions.
-pub(super) fn complete(mut response: Response, login: Login, challenge: Challenge) -> Response {
+pub(super) fn complete(mut response: Response, login: &Login, challenge: Challenge) -> Response {
     // The node has counted the calls that it has answered.
     let is_error =
         response.status() >= StatusCode::BAD_REQUEST || response.extensions().get::<Refused>().is_some();

@@ -183,7 +183,7 @@ impl Services {
         let api = self.api_of(&login);
         let meter = self.meter(&api, client);
         short.answer(api, meter, request, move |response| {
-            authentication::complete(response, login, challenge)
+            authentication::complete(response, &login, challenge)
         })
     }
 
@@ -222,7 +222,7 @@ impl Services {
             match called {
                 Ok((meter, routes, request, login)) => {
                     let response = meter.call(routes, request).await;
-                    authentication::complete(response, login, challenge)
+                    authentication::complete(response, &login, challenge)
                 }
                 Err((reason, limit, request)) => {
                     // A client that still sends would see a reset connection instead of the refusal.

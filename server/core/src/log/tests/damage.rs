@@ -162,12 +162,18 @@ fn r48_a_damaged_or_missing_segment_is_cut_only_if_the_state_has_all_its_entries
 
 /// A flipped bit in a proven batch of the newest segment is damage, never a torn tail.
 fn rot_is_refused(seed: u64) {
-    let (disk, _) = proven_log(seed);
-    let image = disk.durable_image();
-    let newest = segments(&image).pop().unwrap();
-    disk.flip_bit(&newest, 512 + 100, 3).unwrap();
-    let refused = Log::open(disk, config(), NODE).map(|_| ());
-    assert!(matches!(refused, Err(LogError::Damaged { .. })), "{refused:?}");
+    for has_noted_end in [true, false] {
+        let mut image = proven_log(seed).0.durable_image();
+        if !has_noted_end {
+            // As a release writes it. The headers of later batches are the only proof then.
+            image.files.get_mut(crate::log::names::MADE).unwrap().truncate(12);
+        }
+        let newest = segments(&image).pop().unwrap();
+        let disk = SimulatedDisk::with_image(seed, image);
+        disk.flip_bit(&newest, 512 + 100, 3).unwrap();
+        let refused = Log::open(disk, config(), NODE).map(|_| ());
+        assert!(matches!(refused, Err(LogError::Damaged { .. })), "{refused:?}");
+    }
 }
 
 #[test]

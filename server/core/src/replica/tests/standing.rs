@@ -27,12 +27,10 @@ fn is_ready(cluster: &Cluster, machine: usize) -> bool {
     cluster.node(machine).status(cluster.now).ready
 }
 
-fn wait_for(cluster: &mut Cluster, machines: impl IntoIterator<Item = usize> + Clone) {
+fn wait_for(cluster: &mut Cluster, machines: impl IntoIterator<Item = usize>) {
+    let machines = Vec::from_iter(machines);
     cluster.run_until("they are ready", |cluster| {
-        machines
-            .clone()
-            .into_iter()
-            .all(|machine| is_ready(cluster, machine))
+        machines.iter().all(|machine| is_ready(cluster, *machine))
     });
 }
 

@@ -325,10 +325,8 @@ impl Observer {
                 // that reports a difference is therefore wrong.
                 Output::LogEvent(
                     log_event @ (LogEvent::StatesDiffer { .. } | LogEvent::Quarantined { .. }),
-                ) => {
-                    if !self.accused.contains(&view) {
-                        self.violate_at("I7", view, format!("{log_event:?}"));
-                    }
+                ) if !self.accused.contains(&view) => {
+                    self.violate_at("I7", view, format!("{log_event:?}"));
                 }
                 _ => {}
             }

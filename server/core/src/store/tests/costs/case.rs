@@ -53,8 +53,8 @@ impl Choices<'_> {
         usize::from(*self.0.next().expect("there are enough genes"))
     }
 
-    fn one_of<T: Clone, const N: usize>(&mut self, all: [T; N]) -> T {
-        all[self.gene() * N / 256].clone()
+    fn one_of<T, const N: usize>(&mut self, all: [T; N]) -> T {
+        all.into_iter().nth(self.gene() * N / 256).unwrap()
     }
 
     fn flag(&mut self) -> bool {

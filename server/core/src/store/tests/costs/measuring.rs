@@ -4,6 +4,7 @@
 //! has a part for the limits of the rules, and parts in proportion to the request and to the changes that it makes.
 
 use std::fmt;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use raftkv_protocol::internal::Forgetting;
@@ -136,13 +137,13 @@ fn apply(a: &mut Rig, entry: &Entry, memory: &mut Memory) -> (Outcome, u64) {
     let mut allocated = 0;
     loop {
         let (missing, bytes) = memory.during(|| match a.store.apply(entry) {
-            Applied::Done(outcome) => Err(outcome.expect("the command has an answer")),
-            Applied::Waits => Ok(a.store.missing([entry].into_iter())),
+            Applied::Done(outcome) => ControlFlow::Break(outcome.expect("the command has an answer")),
+            Applied::Waits => ControlFlow::Continue(a.store.missing([entry].into_iter())),
         });
         allocated += bytes;
         let missing = match missing {
-            Ok(missing) => missing,
-            Err(outcome) => return (outcome, allocated),
+            ControlFlow::Continue(missing) => missing,
+            ControlFlow::Break(outcome) => return (outcome, allocated),
         };
         let (keys, view) = (Vec::<Bytes>::from_iter(missing.keys), a.base().view().unwrap());
         let (found, _) = memory.during(|| BaseRecords::read(&view, &keys, missing.ranges).unwrap());
