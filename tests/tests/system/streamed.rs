@@ -1,5 +1,7 @@
 //! Each streamed answer is complete, or its transfer fails. All of them are begun, paused, disturbed, and read on.
 
+#![allow(clippy::unwrap_used, reason = "a failed step of a test is a panic")]
+
 use std::io::{self, Read};
 use std::process::{Command, Stdio};
 use std::sync::{RwLock, mpsc};

@@ -302,7 +302,7 @@ fn exit_of_code(code: ErrorCode) -> Exit {
 }
 
 /// Formats a number with its noun, such as `1 key` or `2 keys`.
-pub(crate) fn counted<N: std::fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+pub(crate) fn counted<N: Copy + std::fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
     format!("{count} {noun}{}", if count == N::from(1) { "" } else { "s" })
 }
 

@@ -69,6 +69,8 @@ enum Content {
     Json(Describe),
     /// JSON, or one object of its list per line, depending on `Accept`.
     JsonOrLines(Describe),
+    /// A value, or with `prefix` a listing.
+    OctetsOrListing(Describe),
 }
 
 /// Adds the schema of a document, and returns a reference to it.

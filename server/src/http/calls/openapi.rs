@@ -187,6 +187,13 @@ fn contents(content: Content, schemas: &mut Schemas) -> Vec<(&'static str, Optio
         Content::Text => vec![("text/plain", text("One metric per line."))],
         Content::Events => vec![("text/event-stream", text(super::super::watch::EVENTS))],
         Content::Json(document) => vec![("application/json", Some(document("", schemas)))],
+        Content::OctetsOrListing(document) => {
+            let forms = [Content::Octets, Content::JsonOrLines(document)];
+            forms
+                .into_iter()
+                .flat_map(|form| contents(form, schemas))
+                .collect()
+        }
         Content::JsonOrLines(document) => vec![
             ("application/json", Some(document("", schemas))),
             ("application/x-ndjson", text("One record per line.")),

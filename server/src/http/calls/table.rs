@@ -139,7 +139,7 @@ pub(super) static CALLS: &[Call] = &[
     Call {
         parameters: &kv::READ,
         headers: &[&IF_MATCH, &IF_NONE_MATCH],
-        answers: Content::Octets,
+        answers: Content::OctetsOrListing(doc::Listing::schema),
         handler: || get(kv::read),
         ..call(
             ("keys", "get_value"),

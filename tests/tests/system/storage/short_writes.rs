@@ -10,7 +10,7 @@ use raftkv_harness::{Binaries, Cluster, Links, incompressible};
 /// Compiles a library for `LD_PRELOAD`.
 pub(super) fn compiled(directory: &Path, text: &str) -> PathBuf {
     let (source, library) = (directory.join("preloaded.c"), directory.join("preloaded.so"));
-    fs::write(&source, text).unwrap();
+    fs::write(&source, text).expect("the directory is writable");
     let mut compiler = Command::new("cc");
     compiler.args(["-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o"]);
     let status = compiler.args([&library, &source]).status();

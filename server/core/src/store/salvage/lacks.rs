@@ -14,7 +14,7 @@ use crate::store::base::{Base, BaseView, LsmView, ReadableBase, Row};
 use crate::store::error::StoreError;
 use crate::store::records::flush_metadata::FlushMetadata;
 use crate::store::records::reading::{damaged, record_of_row};
-use crate::store::records::record::LazyRecord;
+use crate::store::records::record::{LazyRecord, Stored};
 use crate::store::records::rows::{self, ATTACHED, DEADLINES};
 use crate::store::snapshot::Builder;
 use crate::store::values::{value_key, value_row};
@@ -168,11 +168,8 @@ impl Lacks {
     pub(crate) fn take<V: BaseView, F: DiskFile>(&mut self, own: &Flushed<'_, V, F>, found: &FoundRows) {
         for (key, row) in &found.rows {
             let theirs = row.clone().and_then(|row| record_of_row(row).ok()?.into_inline());
-            // A key and a revision determine a value.
             if let Some((ours, theirs)) = self.lost.get(key).zip(theirs)
-                && ours.value.len() == theirs.value.len()
-                && (ours.clone().map(drop) == theirs.clone().map(drop)
-                    || mutant("mend_takes_another_revision"))
+                && is_same_write(ours, &theirs)
             {
                 mark("mend: value taken from another node");
                 self.cure(key.clone(), theirs.value);
@@ -309,4 +306,38 @@ pub(crate) fn rebuild(
         }
     }
     builder.finish(metadata)
+}
+
+/// Returns whether two records of a key have one value: a key and a revision determine it.
+fn is_same_write(ours: &LazyRecord, theirs: &Stored) -> bool {
+    let has_same_revision = ours.clone().map(drop) == theirs.clone().map(drop);
+    ours.value.len() == theirs.value.len() && (has_same_revision || mutant("mend_takes_another_revision"))
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_protocol::Revision;
+
+    use super::*;
+    use crate::store::records::record::Lineage;
+
+    #[test]
+    fn r123_a_lost_value_is_taken_only_from_the_same_write() {
+        let record = |value: &'static str, revision| Stored {
+            value: Bytes::from(value),
+            mod_revision: Revision(revision),
+            lineage: Lineage::Known {
+                create_revision: Revision(2),
+                version: revision - 1,
+            },
+            deadline_us: None,
+            lease: None,
+        };
+        let ours = record("???", 5).into();
+        let theirs = [record("new", 5), record("old", 4), record("longer", 5)];
+        assert_eq!(
+            theirs.map(|theirs| is_same_write(&ours, &theirs)),
+            [true, false, false]
+        );
+    }
 }
