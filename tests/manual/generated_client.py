@@ -10,7 +10,8 @@ from itertools import islice
 import httpx
 import schemathesis
 from raftkv_api import Client
-from raftkv_api.api.history import get_history, undo as run_undo
+from raftkv_api.api.history import get_history
+from raftkv_api.api.history import undo as run_undo
 from raftkv_api.api.keys import delete_range, get_key, list_keys, run_transaction, set_key, watch
 from raftkv_api.api.leases import grant_lease, renew_lease, revoke_lease
 from raftkv_api.api.node import get_status
