@@ -1,4 +1,4 @@
-//! What a node says about itself and its files. Each statement extends an older message, which older nodes get instead.
+//! The statement of a node about itself and its files. Each one extends an older message, which older nodes get instead.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! What does a worker do for an output of the replica? **This module is unstable.**
+//! The jobs that workers run for the outputs of the replica. **This module is unstable.**
 //!
 //! Each job is one function from an output and the files to an input. The threads of the server and the coroutines of the
 //! simulator only decide when these functions run, so the searches cover the order of their file operations.
@@ -31,7 +31,7 @@ pub use self::store::StoreFiles;
 use crate::replica::Warning;
 use crate::store::{StoreError, StoreNumber};
 
-/// What a job has met on the way to its result.
+/// The findings of a job besides its result.
 #[derive(Debug)]
 #[allow(missing_docs)]
 pub enum Incident {

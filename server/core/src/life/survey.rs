@@ -340,7 +340,7 @@ pub fn members_in(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> Vec<Memb
         .unwrap_or_default()
 }
 
-/// What is readable of files that a node cannot use; `None`: they name no cluster.
+/// The readable part of files that a node cannot use; `None`: they name no cluster.
 pub(super) fn remains_in(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> Option<Remains> {
     let membership = Membership::decode(&last_configuration(disk, flushed)?).ok()?;
     let in_log = ReadableLog::survey(disk).ok().and_then(|log| log.last_readable());

@@ -1,4 +1,4 @@
-//! What holds between the parts of a node after each poll. Every build asserts it: a node that stops loses less
+//! The invariants between the parts of a node after each poll. Every build asserts them: a node that stops loses less
 //! than one that continues with a wrong state.
 
 use raftkv_raft::Time;
