@@ -16,7 +16,7 @@ use crate::internal::Input;
 use crate::queues::EventQueue;
 use crate::replica::LookupNumber;
 use crate::store::base::{Base, BaseView};
-use crate::store::{BaseRecords, ScanWanted, StoreError};
+use crate::store::{BaseRecords, LOOKUP_BYTES, ScanWanted, StoreError};
 use crate::sync::Mutex;
 
 /// Maximum number of parallel reads. It follows the queues of disks, not the number of cores.
@@ -110,7 +110,7 @@ impl<B: Base> Reader<B> {
             LookupJob::Whole { lookup, keys, ranges } => {
                 let view = self.base.view()?;
                 if keys.len() < 2 || self.slow_reads.load(Ordering::Relaxed) < SLOW_READS_TO_SPLIT {
-                    return Ok(Some((lookup, self.read(&view, &keys, ranges)?)));
+                    return Ok(Some((lookup, self.read(&view, &keys, ranges, LOOKUP_BYTES)?)));
                 }
                 let keys_per_part = keys.len().div_ceil(MOST_THREADS);
                 let parts = keys.len().div_ceil(keys_per_part);
@@ -127,7 +127,13 @@ impl<B: Base> Reader<B> {
         };
         let keys = split.keys.chunks(split.keys_per_part).nth(part);
         // A view has a position of its own, so each thread uses a clone.
-        let found = self.read(&split.view.clone(), keys.expect("each part has keys"), ranges)?;
+        let room_bytes = LOOKUP_BYTES / split.keys.len().div_ceil(split.keys_per_part);
+        let found = self.read(
+            &split.view.clone(),
+            keys.expect("each part has keys"),
+            ranges,
+            room_bytes,
+        )?;
         Ok(split.add(part, found).map(|found| (split.lookup, found)))
     }
 
@@ -136,9 +142,10 @@ impl<B: Base> Reader<B> {
         view: &B::View,
         keys: &[Bytes],
         ranges: Option<Box<ScanWanted>>,
+        room_bytes: usize,
     ) -> Result<BaseRecords, StoreError> {
         let (began, has_only_keys) = (Instant::now(), ranges.is_none() && !keys.is_empty());
-        let found = BaseRecords::read(view, keys, ranges)?;
+        let found = BaseRecords::read_within(view, keys, ranges, room_bytes)?;
         if has_only_keys {
             let is_slow = began.elapsed() > SLOW_READ.saturating_mul(keys.len() as u32);
             // An update that another thread overwrites only delays the change of the method.

@@ -95,6 +95,8 @@ mod values;
 
 #[doc(hidden)]
 pub use apply::expiry::{DeadlinesFound, DeadlinesWanted};
+#[doc(hidden)]
+pub use apply::lookup::LOOKUP_BYTES;
 pub use apply::lookup::{BaseRecords, Looked, Missing, ReceiptsFound, ScanFound, ScanWanted};
 pub use apply::machine::{Applied, Store};
 #[doc(hidden)]

@@ -18,6 +18,8 @@ pub(super) struct Rules {
     pub(super) max_leases: usize,
     /// Approximate maximum number of keys attached to one lease. One log entry deletes all of them.
     pub(super) max_keys_per_lease: usize,
+    /// Approximate maximum memory of all attached keys (`tables/leases.rs`).
+    pub(super) max_attached_bytes: usize,
     pub(super) max_sessions: usize,
     /// Maximum size of all users, roles and tokens. Memory holds them, and one answer can list them.
     pub(super) max_auth_bytes: usize,
@@ -89,6 +91,7 @@ impl Rules {
         version: ClusterVersion::V1,
         max_leases: 4 << 20,
         max_keys_per_lease: 100_000,
+        max_attached_bytes: usize::MAX,
         max_sessions: 100_000,
         max_auth_bytes: 0,
         max_role_permissions: 0,
@@ -160,6 +163,7 @@ impl Rules {
 
     pub(super) const V5: Rules = Rules {
         version: ClusterVersion::V5,
+        max_attached_bytes: 2 << 30,
         exempts_chosen_ids: true,
         repeats_reads_and_refusals: true,
         max_examined_bytes: 512 << 20,

@@ -5,9 +5,10 @@ use std::process::Command;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
+use raftkv_client::Client;
 use raftkv_etcd::Code;
 use raftkv_etcd::messages::*;
-use raftkv_harness::{Binaries, Cluster, block_on, eventually, post};
+use raftkv_harness::{Binaries, Cluster, PATIENCE, block_on, eventually, post};
 use raftkv_protocol::{self as native, CheckedCommand, Hello, Limits, RequestId, Speaker};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -269,6 +270,35 @@ fn large_responses_wait_for_each_other_and_not_for_a_client_that_does_not_read()
         eventually("a closed connection", || {
             cluster.node(0).output().contains("slow client")
         });
+    });
+    assert_peak_below(&cluster, 400);
+}
+
+/// `COLD_VALUES=6000` runs it at ten times the size.
+#[test]
+fn many_calls_for_large_values_on_disk_do_not_read_them_all_at_once() {
+    let count = std::env::var("COLD_VALUES").map_or(600, |count| count.parse().unwrap());
+    let mut cluster = start_nodes_with(1, &["--request-timeout-ms", "600000", "--overlay-mib", "32"]);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    runtime.block_on(async { Etcd::of(&cluster, 0).await.fill(count, MB).await });
+    restart_capped(&mut cluster);
+    let client = Client::builder()
+        .endpoints(cluster.endpoints())
+        .timeout(10 * PATIENCE);
+    runtime.block_on(async {
+        let (client, key) = (client.build().unwrap(), |number| format!("k{number:05}"));
+        let etcd = Etcd::of(&cluster, 0).await;
+        let reads = (0..count).map(async |number| {
+            let read = etcd.range(message!(RangeRequest { key: key(number) })).await;
+            assert_eq!(read.kvs[0].value.len(), MB);
+        });
+        join_all(reads).await;
+        let deletes = (0..count).map(async |number| client.delete(key(number)).await.unwrap());
+        join_all(deletes).await;
+        assert_eq!(etcd.range(filled()).await.count, 0);
     });
     assert_peak_below(&cluster, 400);
 }

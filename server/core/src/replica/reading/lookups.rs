@@ -1,8 +1,11 @@
 //! Lookups in the LSM store, and the committed entries and reads that wait for them.
+//!
+//! The size of a value is known only after its lookup. So a lookup leaves out large values beyond a budget, and their
+//! keys are then looked up a few at a time (R131).
 
 pub(crate) mod several;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +25,9 @@ use crate::store::{BaseRecords, Looked};
 /// Minimum time between a read by lease and the second check of the lease.
 const CHECK_AFTER: Duration = Duration::from_micros(1);
 
+/// Maximum number of postponed reads that have a lookup.
+const POSTPONED_AT_ONCE: usize = 8;
+
 /// A record that was read by lease. It is sent once the lease was checked again.
 #[derive(Debug)]
 struct Leased {
@@ -36,12 +42,17 @@ struct Leased {
 #[derive(Debug)]
 pub(crate) struct Lookups {
     next: LookupNumber,
-    /// Lookup for the entries up to this index.
-    for_entries: Option<(LookupNumber, Index)>,
+    /// Lookup for the entries up to this index, and the number of its keys.
+    for_entries: Option<(LookupNumber, Index, usize)>,
+    /// Maximum number of entries in the next one.
+    most_entries: usize,
     for_reads: BTreeMap<LookupNumber, Vec<PendingRead>>,
     allowance: Allowance,
     /// Reads of the next lookup.
     gathering: Vec<PendingRead>,
+    /// Reads that a lookup has left out, in order. Each gets a lookup of its own.
+    postponed: Vec<PendingRead>,
+    for_postponed: BTreeSet<LookupNumber>,
     /// Records read by lease, which wait for the second check of the lease.
     leased: Vec<Leased>,
     /// Not later than the first timeout of a read.
@@ -53,9 +64,12 @@ impl Lookups {
         Lookups {
             next: LookupNumber(1),
             for_entries: None,
+            most_entries: usize::MAX,
             for_reads: BTreeMap::new(),
             allowance: Allowance::default(),
             gathering: Vec::new(),
+            postponed: Vec::new(),
+            for_postponed: BTreeSet::new(),
             leased: Vec::new(),
             until: Time::NEVER,
         }
@@ -65,6 +79,7 @@ impl Lookups {
     pub(crate) fn ask_again(&mut self) {
         self.for_entries = None;
         self.allowance = Allowance::default();
+        self.for_postponed.clear();
         for batch in std::mem::take(&mut self.for_reads).into_values() {
             self.gathering.extend(batch);
         }
@@ -87,7 +102,10 @@ impl Lookups {
 
     /// Removes all waiting reads.
     pub(crate) fn take_all(&mut self) -> Vec<Ticket> {
-        let batches = self.for_reads.values_mut().chain([&mut self.gathering]);
+        let batches = self
+            .for_reads
+            .values_mut()
+            .chain([&mut self.gathering, &mut self.postponed]);
         batches
             .flat_map(|batch| batch.drain(..))
             .chain(self.leased.drain(..).map(|leased| leased.read))
@@ -100,7 +118,11 @@ impl Lookups {
             return Vec::new();
         }
         let mut expiry = Expiry::at(now);
-        for batch in self.for_reads.values_mut().chain([&mut self.gathering]) {
+        for batch in self
+            .for_reads
+            .values_mut()
+            .chain([&mut self.gathering, &mut self.postponed])
+        {
             expiry.scan(batch, |read| read.ticket.deadline);
         }
         self.until = expiry.until;
@@ -171,18 +193,33 @@ impl Lookups {
         out.answer(read.ticket, Response { header, outcome });
     }
 
-    /// Starts a lookup for the reads that have gathered, unless an entry is applied in part.
+    /// Starts lookups for the reads that wait, unless an entry is applied in part.
     pub(crate) fn submit(&mut self, core: &Core, out: &mut Outbox) {
-        if self.gathering.is_empty() || core.store.is_within_entry() {
+        if core.store.is_within_entry() {
             return;
         }
-        let batch = std::mem::take(&mut self.gathering);
+        while !self.postponed.is_empty() && self.for_postponed.len() < POSTPONED_AT_ONCE {
+            let read = self.postponed.remove(0);
+            self.for_postponed.insert(self.next);
+            self.look_up(core, vec![read], out);
+        }
+        if !self.gathering.is_empty() {
+            let batch = std::mem::take(&mut self.gathering);
+            self.look_up(core, batch, out);
+        }
+    }
+
+    fn look_up(&mut self, core: &Core, batch: Vec<PendingRead>, out: &mut Outbox) {
         let (lookup, mut keys) = (self.number(), Vec::with_capacity(batch.len()));
         for read in &batch {
             match &read.wanted {
                 Wanted::Records(wanted) => self.allowance.select(&core.store, (lookup, &mut keys), wanted),
                 _ => keys.push(key_of(read).clone()),
             }
+        }
+        // A single key is never left out.
+        if self.for_postponed.contains(&lookup) {
+            keys.truncate(1);
         }
         keys.sort_unstable();
         keys.dedup();
@@ -201,15 +238,15 @@ impl Lookups {
         if self.for_entries.is_some() {
             return;
         }
-        let missing = core.store.missing(unapplied.iter());
+        let missing = core.store.missing(unapplied.iter().take(self.most_entries));
         assert!(
             !missing.is_empty(),
             "an entry that waits lacks a record or a range"
         );
         let through = missing.through.expect("an entry waits");
-        let (keys, ranges) = (missing.keys.into_iter().collect(), missing.ranges);
+        let (keys, ranges) = (Vec::from_iter(missing.keys), missing.ranges);
         let lookup = self.number();
-        self.for_entries = Some((lookup, through));
+        self.for_entries = Some((lookup, through, keys.len()));
         out.push(Output::Lookup { lookup, keys, ranges });
     }
 
@@ -222,7 +259,11 @@ impl Lookups {
         found: BaseRecords,
         out: &mut Outbox,
     ) {
-        if let Some((_, through)) = self.for_entries.take_if(|(asked, _)| *asked == lookup) {
+        if let Some((_, through, keys)) = self.for_entries.take_if(|(asked, ..)| *asked == lookup) {
+            self.most_entries = match found.records.len() < keys {
+                true => 1,
+                false => self.most_entries.saturating_mul(2),
+            };
             core.store.gathered(through, found);
             return;
         }
@@ -230,6 +271,7 @@ impl Lookups {
             return;
         };
         self.allowance.give_back(lookup);
+        self.for_postponed.remove(&lookup);
         let Some(records) = core.store.looked_up(found) else {
             for read in batch {
                 self.answer(core, now, read, out);
@@ -241,9 +283,10 @@ impl Lookups {
                 self.answer_several(core, read, Some(&records), out);
                 continue;
             }
-            let asked = records.binary_search_by(|(key, _)| key.cmp(key_of(&read)));
-            let (_, record) = &records[asked.expect("a lookup returns each requested key")];
-            self.found(core, now, read, record.clone(), out);
+            match records.binary_search_by(|(key, _)| key.cmp(key_of(&read))) {
+                Ok(place) => self.found(core, now, read, records[place].1.clone(), out),
+                Err(_) => self.postponed.push(read),
+            }
         }
     }
 

@@ -150,8 +150,12 @@ impl Waits {
     pub(crate) fn explanation(&self, now: Time) -> Option<String> {
         let (work, since) = self.stuck(now)?;
         let (name, seconds) = (work.name(), now.since(since).as_secs());
+        let sender = match work {
+            Work::Apply | Work::Scan => ", and look for an expensive request with kvctl top",
+            _ => "",
+        };
         Some(format!(
-            "{name} has been in progress for {seconds} s, so check its disk"
+            "{name} has been in progress for {seconds} s, so check its disk{sender}"
         ))
     }
 }

@@ -297,7 +297,7 @@ impl Store {
         self.effects.add_bytes(key);
         self.effects.add_bytes(put.value);
         if let Some(lease) = put.lease {
-            self.tables.leases.attach(&key.into(), lease);
+            self.tables.leases.attach(key, lease);
             self.effects.add(kind::ATTACHED, lease.0);
         }
     }
@@ -305,9 +305,8 @@ impl Store {
     /// Deletes an existing key.
     pub(super) fn remove(&mut self, kind: u64, key: &[u8], revision: Revision) {
         self.forget_deadline(key);
-        if let Truth::Live(stored) = self.truth(key) {
-            let bytes = stored.value.len() as u64;
-            self.deleted.add(revision, bytes);
+        if let Some(Some(outline)) = self.outline(key) {
+            self.deleted.add(revision, outline.value as u64);
         }
         self.write_tombstone(kind, key, revision);
     }

@@ -1,9 +1,12 @@
 //! Expiry of keys, leases, sessions, idempotency keys and rate limits. Runs before an entry's command, in a fixed order.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{Entry, EntryKind, Index};
 
-use super::lookup::{KEYS_PER_LOOKUP, Missing, Truth};
+use super::lookup::KEYS_PER_LOOKUP;
 use super::machine::{Store, decoded};
 use super::ranges::ranges_of;
 use crate::store::base::BaseView;
@@ -11,7 +14,7 @@ use crate::store::effects::kind;
 use crate::store::error::StoreError;
 use crate::store::reads::state::MemoryView;
 use crate::store::records::key::Key;
-use crate::store::records::record::Stored;
+
 use crate::store::tables::deadlines::Deadlines;
 
 /// Request for the deadlines from the horizon of memory on. The type is unstable.
@@ -110,11 +113,13 @@ impl Store {
 
     /// Returns whether the key currently has this deadline. If not, the hint is outdated.
     fn expires_at(&self, key: &[u8], deadline_us: u64) -> bool {
-        match self.truth(key) {
-            Truth::Live(stored) => stored.deadline_us == Some(deadline_us),
-            Truth::Absent => false,
-            Truth::Unknown => unreachable!("an entry that may expire a key waits for its record"),
-        }
+        let known = self.has_deadline(key, deadline_us);
+        known.expect("an entry that may expire a key waits for its record")
+    }
+
+    /// Like [`Store::expires_at`]; `None`: memory does not know.
+    fn has_deadline(&self, key: &[u8], deadline_us: u64) -> Option<bool> {
+        Some(self.outline(key)?.and_then(|outline| outline.deadline_us) == Some(deadline_us))
     }
 
     /// Removes the hint for the key's current deadline, if the record is in memory. Otherwise the hint stays
@@ -123,25 +128,18 @@ impl Store {
         if self.tables.deadlines.is_empty() {
             return;
         }
-        let Truth::Live(Stored {
-            deadline_us: Some(deadline_us),
-            ..
-        }) = self.truth(key)
-        else {
-            return;
-        };
-        let deadline_us = *deadline_us;
-        self.tables.deadlines.remove(deadline_us, key);
+        if let Some(deadline_us) = self.outline(key).and_then(|outline| outline?.deadline_us) {
+            self.tables.deadlines.remove(deadline_us, key);
+        }
     }
 
     /// Returns whether the records of all keys that can expire by `log_time_us` are in memory.
     pub(super) fn is_expiry_ready(&self, log_time_us: u64) -> bool {
         let mut expiring = 0;
         for (deadline_us, key) in self.tables.deadlines.due(log_time_us) {
-            match self.truth(key.as_bytes()) {
-                Truth::Unknown => return false,
-                Truth::Live(stored) if stored.deadline_us == Some(deadline_us) => expiring += 1,
-                Truth::Live(_) | Truth::Absent => {}
+            match self.has_deadline(key.as_bytes(), deadline_us) {
+                Some(expires) => expiring += usize::from(expires),
+                None => return false,
             }
             if expiring >= self.rules.expiries_per_entry {
                 return true;
@@ -168,16 +166,15 @@ impl Store {
 
     /// Adds the keys that can expire by `log_time_us` and whose records are not in memory. Returns whether further
     /// deadlines are needed.
-    pub(super) fn miss_due(&self, log_time_us: u64, missing: &mut Missing) -> bool {
+    pub(super) fn miss_due(&self, log_time_us: u64, missing: &mut BTreeSet<Bytes>) -> bool {
         let mut expiring = 0;
         for (deadline_us, key) in self.tables.deadlines.due(log_time_us) {
-            if expiring >= self.rules.expiries_per_entry || missing.keys.len() >= KEYS_PER_LOOKUP {
+            if expiring >= self.rules.expiries_per_entry || missing.len() >= KEYS_PER_LOOKUP {
                 return false;
             }
-            match self.truth(key.as_bytes()) {
-                Truth::Unknown => missing.add(key.as_bytes()),
-                Truth::Live(stored) if stored.deadline_us == Some(deadline_us) => expiring += 1,
-                Truth::Live(_) | Truth::Absent => {}
+            match self.has_deadline(key.as_bytes(), deadline_us) {
+                Some(expires) => expiring += usize::from(expires),
+                None => drop(missing.insert(Bytes::copy_from_slice(key.as_bytes()))),
             }
         }
         expiring < self.rules.expiries_per_entry && !self.tables.deadlines.reaches(log_time_us)

@@ -17,17 +17,25 @@ use super::ranges::{GatheredRanges, RangesFound, RangesWanted};
 use super::sweep::{Portion, PortionWanted};
 use crate::store::base::BaseView;
 use crate::store::error::StoreError;
-use crate::store::reads::state::records_of;
+use crate::store::reads::state::lazy_records_of;
 use crate::store::records::key::Key;
 use crate::store::records::reading::{flush_metadata_in, owned};
 use crate::store::records::record::{Lineage, MemtableNumber, Slot, Stored};
 use crate::store::tables::once::receipts::{Receipt, StoredReceipts, receipts_of};
+use crate::store::values::{LARGE_BYTES, loaded};
 
 /// Maximum number of keys in one lookup for waiting entries. Further keys follow in the next lookup.
 pub(super) const KEYS_PER_LOOKUP: usize = 4096;
 
 /// Maximum number of records that are preloaded for one transaction, each with its value.
 const MOST_PRELOADED: usize = 32;
+
+/// Size of the large values after which a lookup leaves out the keys of further ones, in bytes. The constant is unstable.
+#[doc(hidden)]
+pub const LOOKUP_BYTES: usize = 8 << 20;
+
+/// A record with the length of its value; `None`: the key does not exist.
+type Outline = Option<Stored<usize>>;
 
 /// State of a key as far as memory knows it.
 pub(super) enum Truth<'a> {
@@ -76,6 +84,9 @@ pub enum ScanWanted {
     /// The next deadlines that memory does not hold. The variant is unstable.
     #[doc(hidden)]
     Deadlines(DeadlinesWanted),
+    /// The records of these keys without their values, in addition to another part. The variant is unstable.
+    #[doc(hidden)]
+    Outlines(BTreeSet<Bytes>, Option<Box<ScanWanted>>),
 }
 
 /// Result of a [`ScanWanted`].
@@ -93,6 +104,9 @@ pub enum ScanFound {
     /// The next deadlines. The variant is unstable.
     #[doc(hidden)]
     Deadlines(DeadlinesFound),
+    /// The records without their values, and the result of the other part. The variant is unstable.
+    #[doc(hidden)]
+    Outlines(Vec<(Bytes, Outline)>, Option<Box<ScanFound>>),
 }
 
 /// Result of [`ScanWanted::Receipts`].
@@ -105,6 +119,10 @@ pub struct ReceiptsFound {
 impl ScanWanted {
     /// Runs the scan. Returns `None` if it must be repeated.
     fn read(self, view: &impl BaseView) -> Result<Option<ScanFound>, StoreError> {
+        let read = |other: Option<Box<ScanWanted>>| -> Result<_, StoreError> {
+            let found = other.map(|other| other.read(view)).transpose()?;
+            Ok(found.flatten().map(Box::new))
+        };
         Ok(match self {
             ScanWanted::Ranges(ranges) => Some(ScanFound::Ranges(Box::new(ranges.read(view.clone())?))),
             ScanWanted::Portion(portion) => portion.read(view.clone())?.map(ScanFound::Portion),
@@ -112,12 +130,16 @@ impl ScanWanted {
             ScanWanted::Pause => Some(ScanFound::Pause),
             ScanWanted::Receipts(keys, other) => Some(ScanFound::Receipts(ReceiptsFound {
                 receipts: receipts_of(view, keys.iter())?,
-                other: other
-                    .map(|other| other.read(view))
-                    .transpose()?
-                    .flatten()
-                    .map(Box::new),
+                other: read(other)?,
             })),
+            ScanWanted::Outlines(keys, other) => {
+                let mut outlines = Vec::with_capacity(keys.len());
+                lazy_records_of(view, keys.iter(), &mut |key, record| {
+                    outlines.push((key, record.map(|record| record.map(|value| value.len()))));
+                    Ok(())
+                })?;
+                Some(ScanFound::Outlines(outlines, read(other)?))
+            }
         })
     }
 }
@@ -132,9 +154,33 @@ impl BaseRecords {
         keys: &[Bytes],
         ranges: Option<Box<ScanWanted>>,
     ) -> Result<BaseRecords, StoreError> {
+        BaseRecords::read_within(view, keys, ranges, usize::MAX)
+    }
+
+    /// Like [`BaseRecords::read`], but once large values have filled `room_bytes`, the keys of further ones are left
+    /// out. A replica asks for those again, a few at a time. The method is unstable.
+    #[doc(hidden)]
+    pub fn read_within(
+        view: &impl BaseView,
+        keys: &[Bytes],
+        ranges: Option<Box<ScanWanted>>,
+        room_bytes: usize,
+    ) -> Result<BaseRecords, StoreError> {
         let through = flush_metadata_in(view)?.map(|flush_metadata| flush_metadata.memtable);
-        let mut records = Vec::with_capacity(keys.len());
-        records_of(view, keys, &mut |key, record| records.push((key, record)))?;
+        let (mut records, mut large_bytes) = (Vec::with_capacity(keys.len()), 0);
+        lazy_records_of(view, keys.iter(), &mut |key, record| {
+            let bytes = record.as_ref().map_or(0, |record| record.value.len());
+            if bytes >= LARGE_BYTES {
+                if large_bytes >= room_bytes {
+                    mark("lookup leaves out a large value");
+                    return Ok(());
+                }
+                large_bytes += bytes;
+            }
+            let record = record.map(|record| loaded(view, &key, record)).transpose()?;
+            records.push((key, record));
+            Ok(())
+        })?;
         let ranges = ranges.map(|ranges| ranges.read(view)).transpose()?.flatten();
         Ok(BaseRecords {
             through,
@@ -149,6 +195,8 @@ impl BaseRecords {
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
     records: BTreeMap<Key, Option<Stored>>,
+    /// Keys that can expire. An entry needs so many of them that their values may not fit into memory.
+    outlines: BTreeMap<Bytes, Outline>,
     pub(super) receipts: BTreeMap<Bytes, Option<Receipt>>,
     /// The last entry whose records were preloaded.
     through: Option<Index>,
@@ -159,6 +207,7 @@ pub(super) struct Gathered {
 impl Gathered {
     pub(super) fn clear(&mut self) {
         self.records.clear();
+        self.outlines.clear();
         self.receipts.clear();
         self.through = None;
         self.ranges = None;
@@ -201,6 +250,15 @@ impl Store {
             None if self.memtables.flushed().is_none() => Truth::Absent,
             None if self.gathered.cover(key) => Truth::Absent,
             None => Truth::Unknown,
+        }
+    }
+
+    /// Like [`Store::truth`], without the value; `None`: it is unknown.
+    pub(super) fn outline(&self, key: &[u8]) -> Option<Outline> {
+        match self.truth(key) {
+            Truth::Live(stored) => Some(Some(stored.clone().map(|value| value.len()))),
+            Truth::Absent => Some(None),
+            Truth::Unknown => self.gathered.outlines.get(key).cloned(),
         }
     }
 
@@ -278,9 +336,9 @@ impl Store {
     #[must_use]
     pub fn missing<'a>(&self, waiting: impl Iterator<Item = &'a Entry>) -> Missing {
         let mut missing = Missing::default();
-        let mut receipts = BTreeSet::new();
+        let (mut due, mut receipts) = (BTreeSet::new(), BTreeSet::new());
         for entry in waiting {
-            if missing.keys.len() + receipts.len() >= KEYS_PER_LOOKUP {
+            if missing.keys.len() + due.len() + receipts.len() >= KEYS_PER_LOOKUP {
                 break;
             }
             let is_first = missing.through.is_none();
@@ -289,7 +347,7 @@ impl Store {
                 missing.ranges = self.step_wanted().map(Box::new);
                 break;
             }
-            if self.miss_due(self.log_time_of(entry), &mut missing) && is_first && !self.is_within_entry() {
+            if self.miss_due(self.log_time_of(entry), &mut due) && is_first && !self.is_within_entry() {
                 missing.ranges = self
                     .deadlines_wanted(entry.id.index)
                     .map(ScanWanted::Deadlines)
@@ -313,6 +371,9 @@ impl Store {
             if missing.ranges.is_some() {
                 break;
             }
+        }
+        if !due.is_empty() {
+            missing.ranges = Some(Box::new(ScanWanted::Outlines(due, missing.ranges)));
         }
         if !receipts.is_empty() {
             missing.ranges = Some(Box::new(ScanWanted::Receipts(receipts, missing.ranges)));
@@ -370,6 +431,10 @@ impl Store {
             Some(ScanFound::Ranges(ranges)) => self.gather_ranges(*ranges),
             Some(ScanFound::Receipts(ReceiptsFound { receipts, other })) => {
                 self.gathered.receipts.extend(receipts);
+                self.gather_scan(other.map(|other| *other));
+            }
+            Some(ScanFound::Outlines(outlines, other)) => {
+                self.gathered.outlines.extend(outlines);
                 self.gather_scan(other.map(|other| *other));
             }
             Some(ScanFound::Deadlines(deadlines)) => self.gather_deadlines(deadlines),
@@ -454,7 +519,7 @@ impl Missing {
         self.keys.is_empty() && self.ranges.is_none()
     }
 
-    pub(super) fn add(&mut self, key: &[u8]) {
+    fn add(&mut self, key: &[u8]) {
         self.keys.insert(Bytes::copy_from_slice(key));
     }
 }

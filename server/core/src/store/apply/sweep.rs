@@ -11,7 +11,7 @@
 //! A sweep keeps no values, but a tombstone and an event for each key until the next flush. The rules limit
 //! the number and the size of its keys for this reason.
 
-use std::collections::{BTreeSet, VecDeque, btree_set};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use raftkv_protocol::{LeaseId, Revision};
@@ -28,6 +28,7 @@ use crate::store::reads::empty_ranges::EmptyRange;
 use crate::store::reads::scan::Scanned;
 use crate::store::reads::state::MemoryView;
 use crate::store::records::key::Key;
+use crate::store::tables::leases::PackedKeys;
 
 /// Maximum number of keys that one step deletes.
 pub(in crate::store) const KEYS_PER_STEP: usize = 4096;
@@ -43,7 +44,7 @@ enum Part {
     /// The `left` live keys of a range are deleted.
     Range { range: KeyRange, left: u64 },
     /// The keys of an ended lease are deleted.
-    Keys(btree_set::IntoIter<Key>),
+    Keys(PackedKeys),
     /// A stored part of a replayed revision is applied, as one step.
     Replayed(Bytes),
     /// A change that follows a large delete in its transaction.
@@ -137,12 +138,12 @@ impl PortionWanted {
 
 impl Store {
     /// Deletes the keys of an ended lease at the current revision: at once, or in steps.
-    pub(super) fn delete_keys(&mut self, keys: BTreeSet<Key>) {
+    pub(super) fn delete_keys(&mut self, keys: PackedKeys) {
         if self.rules.has_sweeps && (keys.len() > KEYS_PER_STEP || buggify("a lease ends in steps")) {
             mark("keys of a lease deleted in steps");
-            return self.sweep.rest.push_back(Part::Keys(keys.into_iter()));
+            return self.sweep.rest.push_back(Part::Keys(keys));
         }
-        for key in keys {
+        for key in keys.keys_from(&[]) {
             self.remove(kind::DELETED, key.as_bytes(), self.revision);
         }
     }
@@ -169,10 +170,10 @@ impl Store {
             }
             (Some(Part::Keys(mut keys)), ScanFound::Pause) => {
                 let count = keys_per_step(keys.len() as u64);
-                for key in keys.by_ref().take(count) {
+                for key in std::iter::from_fn(|| keys.pop_first()).take(count) {
                     self.remove(kind::DELETED, key.as_bytes(), revision);
                 }
-                (keys.len() > 0).then_some(Part::Keys(keys))
+                (!keys.is_empty()).then_some(Part::Keys(keys))
             }
             (Some(Part::Replayed(part)), ScanFound::Pause) => {
                 self.replay_part(&part);

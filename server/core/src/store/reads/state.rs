@@ -109,12 +109,21 @@ pub fn records_of(
     keys: &[Bytes],
     found: &mut dyn FnMut(Bytes, Option<Stored>),
 ) -> Result<(), StoreError> {
-    let mut keys = keys.iter().map(|key| rows::record_row(key));
-    view.get_ascending(&mut keys, &mut |row, value| {
-        let key = rows::key_of_row(&row);
-        let record = value.map(|value| loaded(view, &key, record_of_row(value)?));
-        found(key, record.transpose()?);
+    lazy_records_of(view, keys.iter(), &mut |key, record| {
+        let record = record.map(|record| loaded(view, &key, record)).transpose()?;
+        found(key, record);
         Ok(())
+    })
+}
+
+/// Like [`records_of`], but reads no value that is stored apart.
+pub(in crate::store) fn lazy_records_of<'k>(
+    view: &impl BaseView,
+    keys: impl Iterator<Item = &'k Bytes>,
+    found: &mut dyn FnMut(Bytes, Option<LazyRecord>) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    view.get_ascending(&mut keys.map(|key| rows::record_row(key)), &mut |row, value| {
+        found(rows::key_of_row(&row), value.map(record_of_row).transpose()?)
     })
 }
 

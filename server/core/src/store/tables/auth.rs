@@ -164,6 +164,11 @@ impl AuthState {
         self.owners.get(&owner).map(String::as_str)
     }
 
+    pub(in crate::store) fn is_administrator(&self, owner: Owner) -> bool {
+        let user = self.name_of(owner).and_then(|name| self.user(name));
+        user.is_some_and(User::is_administrator)
+    }
+
     /// All users, ascending by name.
     pub fn users(&self) -> impl Iterator<Item = (&str, &User)> {
         self.users.iter().map(|(name, user)| (name.as_str(), &**user))

@@ -1,17 +1,20 @@
 //! Leases: keys attached to a lease are deleted when the lease ends.
 //!
-//! Memory holds all leases and all attachments of keys. The attachments are always exact, because each write
+//! Memory holds all leases and, in packed form, all attachments of keys. The attachments are always exact, because each write
 //! of a key sets or clears its lease. Ending a lease therefore needs no lookup of its keys' records.
 
 mod commands;
+mod packed_keys;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raftkv_protocol::internal::{ArchivedLease, LEASES_PER_PAGE, LeasePage};
 use raftkv_protocol::{LeaseId, Owner};
 use raftkv_raft::simulation::{mark, mutant, planted};
 
+pub(in crate::store) use self::packed_keys::PackedKeys;
 use super::shares::Shares;
 use super::{ChangedRows, SHORT_KEY, Table};
 use crate::store::base::Row;
@@ -25,11 +28,6 @@ const WITH_CALLER: u8 = 2;
 /// Approximate memory use of a lease changed since the last freeze, in bytes: its id, and the nodes that the
 /// table no longer shares with the previous memtable's copy.
 const CHANGED_BYTES: u64 = 128;
-
-/// Approximate memory of a key that is attached to a lease, in bytes.
-fn attached_bytes(key_bytes: u64, keys: usize) -> usize {
-    2 * key_bytes as usize + 100 * keys
-}
 
 /// A lease without its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,11 +123,14 @@ pub(in crate::store) struct Leases {
     table: LeaseMap,
     pub(super) owned: Shares,
     pub(super) owned_bytes: Shares,
-    /// Total length of the keys in `keys`.
-    key_bytes: u64,
+    /// Sum of [`KeySet::memory_bytes`].
+    attached_bytes: usize,
     due: BTreeSet<(u64, LeaseId)>,
     keys: BTreeMap<LeaseId, KeySet>,
-    attached: BTreeMap<Key, LeaseId>,
+    /// The id of the lease of each key.
+    attached: PackedKeys<8>,
+    /// The result of [`Leases::attachments`], until the next change.
+    listed: OnceLock<Vec<(LeaseId, Key)>>,
     /// Leases granted, renewed or ended since the last freeze.
     changed: BTreeSet<LeaseId>,
 }
@@ -137,10 +138,16 @@ pub(in crate::store) struct Leases {
 /// The keys of a lease.
 #[derive(Clone, Debug, Default)]
 struct KeySet {
-    keys: BTreeSet<Key>,
-    /// Total length of the keys.
-    bytes: u64,
+    keys: PackedKeys,
     holder: Option<Owner>,
+}
+
+impl KeySet {
+    /// Approximate memory of the keys, here and in `attached`, in bytes. It is equal on all nodes, and a rule of cluster
+    /// version 5 limits it.
+    fn memory_bytes(&self) -> usize {
+        (2 * self.keys.distinct_bytes() + self.keys.key_bytes() / 32) as usize + 16 * self.keys.len()
+    }
 }
 
 /// Leases changed while a memtable was active, with their state when it was frozen.
@@ -161,11 +168,13 @@ impl ChangedRows for ChangedLeases {
 }
 
 impl Leases {
-    /// Attached keys, ascending by lease.
+    /// Attached keys, ascending by lease. The released interface lends them, so they are unpacked.
     pub(super) fn attachments(&self) -> impl Iterator<Item = (LeaseId, &Key)> {
-        self.keys
-            .iter()
-            .flat_map(|(id, set)| set.keys.iter().map(|key| (*id, key)))
+        let of = |id: &LeaseId| std::iter::repeat(*id).zip(self.keys_from(*id, &[]));
+        let listed = self
+            .listed
+            .get_or_init(|| self.keys.keys().flat_map(of).collect());
+        listed.iter().map(|(id, key)| (*id, key))
     }
 
     /// A copy of the leases without their keys. It takes constant time.
@@ -196,12 +205,13 @@ impl Leases {
     }
 
     /// Keys attached to a lease from a key on, ascending.
-    pub(in crate::store) fn keys_from(&self, id: LeaseId, from: &[u8]) -> impl Iterator<Item = &Key> {
-        use std::ops::Bound::{Included, Unbounded};
-        let set = self.keys.get(&id);
-        set.map(|set| set.keys.range::<[u8], _>((Included(from), Unbounded)))
-            .into_iter()
-            .flatten()
+    pub(in crate::store) fn keys_from(
+        &self,
+        id: LeaseId,
+        from: &[u8],
+    ) -> impl Iterator<Item = Key> + use<'_> {
+        let keys = self.keys.get(&id).map(|set| set.keys.keys_from(from));
+        keys.into_iter().flatten()
     }
 
     pub(in crate::store) fn key_count(&self, id: LeaseId) -> usize {
@@ -210,12 +220,12 @@ impl Leases {
 
     /// Total length of the keys of a lease.
     pub(super) fn key_bytes(&self, id: LeaseId) -> u64 {
-        self.keys.get(&id).map_or(0, |set| set.bytes)
+        self.keys.get(&id).map_or(0, |set| set.keys.key_bytes())
     }
 
     /// The lease that a key is attached to.
     pub(in crate::store) fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
-        self.attached.get(key).copied()
+        self.attached.get(key).map(u64::from_le_bytes).map(LeaseId)
     }
 
     /// Grants a lease, or changes the times of an existing one. Its caller must stay the same.
@@ -233,37 +243,42 @@ impl Leases {
     }
 
     /// Ends a lease and returns the keys that were attached to it, ascending. The caller deletes them.
-    pub(in crate::store) fn end(&mut self, id: LeaseId) -> BTreeSet<Key> {
+    pub(in crate::store) fn end(&mut self, id: LeaseId) -> PackedKeys {
         looks::at_one();
         if let Some(lease) = self.table.remove(&id) {
             self.due.remove(&(lease.deadline_us, id));
             self.owned.remove(lease.holder(id), 1);
         }
         self.changed.insert(id);
-        let KeySet { keys, bytes, holder } = self.keys.remove(&id).unwrap_or_default();
-        self.key_bytes -= bytes;
-        self.owned_bytes.remove(holder, attached_bytes(bytes, keys.len()));
-        keys
+        let set = self.keys.remove(&id).unwrap_or_default();
+        self.charge(set.holder, set.memory_bytes(), 0);
+        set.keys
     }
 
     /// Approximate memory of all attached keys, in bytes.
     pub(super) fn attached_bytes(&self) -> u64 {
-        attached_bytes(self.key_bytes, self.attached.len()) as u64
+        self.attached_bytes as u64
     }
 
-    /// Attaches a key to a lease, as part of a write of the key.
-    pub(in crate::store) fn attach(&mut self, key: &Key, id: LeaseId) {
-        self.attached.insert(key.clone(), id);
+    /// Notes a change of the keys of a lease, with their memory.
+    fn charge(&mut self, holder: Option<Owner>, before: usize, after: usize) {
+        self.attached_bytes = self.attached_bytes + after - before;
+        self.owned_bytes.add(holder, after.saturating_sub(before));
+        self.owned_bytes.remove(holder, before.saturating_sub(after));
+        self.listed.take();
+    }
+
+    /// Attaches a key that has no lease, as part of a write of the key.
+    pub(in crate::store) fn attach(&mut self, key: &[u8], id: LeaseId) {
+        self.attached.insert(key, id.0.to_le_bytes());
         let set = self.keys.entry(id).or_insert_with(|| KeySet {
             holder: self.table.get(&id).and_then(|lease| lease.holder(id)),
             ..KeySet::default()
         });
-        if set.keys.insert(key.clone()) {
-            let bytes = key.as_bytes().len() as u64;
-            set.bytes += bytes;
-            self.key_bytes += bytes;
-            self.owned_bytes.add(set.holder, attached_bytes(bytes, 1));
-        }
+        let before = set.memory_bytes();
+        set.keys.insert(key, []);
+        let (holder, after) = (set.holder, set.memory_bytes());
+        self.charge(holder, before, after);
     }
 
     /// Detaches a key from its lease, before a write or delete of the key. Takes constant time while no key
@@ -272,19 +287,17 @@ impl Leases {
         if self.attached.is_empty() || mutant("key_stays_on_its_former_lease") {
             return;
         }
-        let Some(id) = self.attached.remove(key) else {
+        let Some(id) = self.attached.remove(key).map(u64::from_le_bytes).map(LeaseId) else {
             return;
         };
-        if let Some(set) = self.keys.get_mut(&id)
-            && set.keys.remove(key)
-        {
-            let bytes = key.len() as u64;
-            set.bytes -= bytes;
-            self.key_bytes -= bytes;
-            self.owned_bytes.remove(set.holder, attached_bytes(bytes, 1));
+        if let Some(set) = self.keys.get_mut(&id) {
+            let before = set.memory_bytes();
+            set.keys.remove(key);
+            let (holder, after) = (set.holder, set.memory_bytes());
             if set.keys.is_empty() {
                 self.keys.remove(&id);
             }
+            self.charge(holder, before, after);
         }
     }
 
@@ -310,7 +323,7 @@ impl Table for Leases {
         } else {
             planted!("lease_comes_back_without_its_keys" => return Ok(()));
             let (id, key) = rows::attached_of_row(key).ok_or(SHORT_KEY)?;
-            self.attach(&key, id);
+            self.attach(key.as_bytes(), id);
         }
         Ok(())
     }
@@ -384,9 +397,30 @@ mod tests {
         assert!(StoredLease::decode(&[2; 25]).is_err() && StoredLease::decode(&[]).is_err());
     }
 
+    /// The first kind of keys must take 31 bytes at most, so that 10 million of them fit into 300 MiB.
+    #[test]
+    fn attached_keys_take_about_the_memory_that_is_charged() {
+        const KEYS: u64 = 20_000;
+        let numbered = |number: u64| format!("{number:0100}");
+        let scattered = |number: u64| numbered(number * 7919 % KEYS);
+        let random = |number: u64| format!("session/{:032x}", fastrand::Rng::with_seed(number).u128(..));
+        let kinds: [(&dyn Fn(u64) -> String, u64); 3] = [(&numbered, 31), (&scattered, 31), (&random, 90)];
+        for (key, most) in kinds {
+            let mut leases = Leases::default();
+            let counted = allocation_counter::measure(|| {
+                (0..KEYS).for_each(|number| leases.attach(key(number).as_bytes(), LeaseId(number % 10)));
+            });
+            let (taken, charged) = (counted.bytes_current as u64, leases.attached_bytes());
+            assert!(
+                taken <= most * KEYS && taken < charged * 5 / 4,
+                "{taken} {charged}"
+            );
+        }
+    }
+
     #[test]
     fn a_key_hangs_on_one_lease_at_a_time() {
-        let (mut leases, key) = (Leases::default(), Key::from(&b"k"[..]));
+        let mut leases = Leases::default();
         let lease = StoredLease {
             ttl_ms: 1,
             deadline_us: 1,
@@ -394,9 +428,9 @@ mod tests {
         };
         leases.set(LeaseId(1), lease);
         leases.set(LeaseId(2), lease);
-        leases.attach(&key, LeaseId(1));
+        leases.attach(b"k", LeaseId(1));
         leases.detach(b"k");
-        leases.attach(&key, LeaseId(2));
+        leases.attach(b"k", LeaseId(2));
         assert_eq!(
             (leases.key_count(LeaseId(1)), leases.key_count(LeaseId(2))),
             (0, 1)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raftkv_protocol::{Command, Condition};
 
-use super::rig::{Applier, delete};
+use super::rig::{Applier, delete, put};
 
 #[test]
 fn keys_expire_on_time_and_in_order_wherever_their_deadlines_are() {
@@ -69,4 +69,18 @@ fn memory_holds_a_bounded_number_of_deadlines_also_after_a_restart() {
         a.store.tables.deadlines().count() < 240,
         "one lookup brings no more"
     );
+}
+
+#[test]
+fn keys_expire_without_their_values_in_memory() {
+    let (mut a, value) = (Applier::with_memtables(0), vec![7; 100_000]);
+    a.raise_version();
+    for key in 0..25 {
+        a.apply(0, &put(&[key], &value, Condition::Always, Some(10)));
+    }
+    a.freeze();
+    a.flush_memtable();
+    let counted = allocation_counter::measure(|| drop(a.apply(10, &Command::Tick)));
+    assert!(a.keys().is_empty());
+    assert!(counted.bytes_total < value.len() as u64, "{counted:?}");
 }

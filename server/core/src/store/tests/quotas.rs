@@ -14,6 +14,11 @@ const fn small(rules: &Rules) -> Rules {
     Rules {
         max_leases: 16,
         max_sessions: 16,
+        max_attached_bytes: if rules.max_attached_bytes < usize::MAX {
+            800
+        } else {
+            usize::MAX
+        },
         ..*rules
     }
 }
@@ -201,11 +206,26 @@ fn the_memory_of_leased_keys_is_charged_to_the_holder_of_their_lease() {
     a.freeze();
     a.flush_memtable();
     for _ in 0..2 {
-        assert_eq!(charged(&a), [(Some("guest".to_owned()), 120)]);
+        assert_eq!(charged(&a), [(Some("guest".to_owned()), 36)]);
         a.restart();
     }
     a.apply(0, &Command::RevokeLease { id: LeaseId(1) });
     assert_eq!(charged(&a), []);
+}
+
+#[test]
+fn the_memory_of_leased_keys_has_a_quota_and_a_limit() {
+    // A key takes 20 bytes.
+    for (rules, holder, fitting) in [(&V5, "guest", 5), (&V5, ROOT, 40), (&V4, "guest", 50)] {
+        let mut a = with_users(rules);
+        as_user(&mut a, holder, &grant(1));
+        let key = |number: u8| format!("{}k", char::from(b'0' + number));
+        let refusals = Vec::from_iter((0..50).filter_map(|number| attach(&mut a, &key(number))));
+        assert_eq!(refusals, vec![ErrorCode::Overloaded; 50 - fitting]);
+        assert_eq!(attach(&mut a, &key(0)), None, "it takes no more");
+        a.put(0, &key(0), Some(1000));
+        assert_eq!(attach(&mut a, &key(49)), None);
+    }
 }
 
 #[test]

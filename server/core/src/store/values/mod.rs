@@ -52,7 +52,7 @@ use super::records::record::{LazyRecord, SlotRef, Stored, Value, ValueRef};
 
 /// Minimum size of a value that is stored apart, in bytes. Below it, the second row costs more than the copies
 /// that it saves. Lower in tests, which have small values.
-const LARGE_BYTES: usize = if cfg!(test) { 4 } else { 512 };
+pub(super) const LARGE_BYTES: usize = if cfg!(test) { 4 } else { 512 };
 
 pub(super) const PROGRESS_ROW: &[u8] = raftkv_protocol::backup_file::rows::PROGRESS_ROW;
 const REPLACED: [u8; 2] = raftkv_protocol::backup_file::rows::REPLACED;

@@ -13,12 +13,12 @@ use raftkv_core::life::SimulatedDirectory;
 use raftkv_core::replica::{LookupNumber, Quarantine};
 use raftkv_core::store::base::{Base, Collection, TwinView};
 use raftkv_core::store::{
-    BaseRecords, ImmutableMemtable, MemtableNumber, MigrationStep, PageReader, ScanWanted, StoreError,
-    StoreNumber, ValueMigration,
+    BaseRecords, ImmutableMemtable, LOOKUP_BYTES, MemtableNumber, MigrationStep, PageReader, ScanWanted,
+    StoreError, StoreNumber, ValueMigration,
 };
 use raftkv_protocol::Revision;
 use raftkv_raft::Index;
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{buggify, mark};
 
 use super::scans::Scan;
 use super::workers::{Job, Worker};
@@ -225,7 +225,12 @@ impl World {
             StoreStep::Install => self.install_next(id),
             StoreStep::LookUp(lookup, keys, ranges) => {
                 let view = self.machines[id.slot].base.view();
-                let found = view.and_then(|view| BaseRecords::read(&view, &keys, ranges));
+                let room_bytes = if buggify("a lookup reads one large value") {
+                    1
+                } else {
+                    LOOKUP_BYTES
+                };
+                let found = view.and_then(|view| BaseRecords::read_within(&view, &keys, ranges, room_bytes));
                 let Some(found) = self.survives(id, found) else {
                     return;
                 };

@@ -15,8 +15,7 @@ use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::store::{Looked, Store};
 
-/// Limit of the keys in all lookups, without the first one of each read. The size of a value is known only after
-/// its lookup, so this number bounds the memory.
+/// Limit of the keys in all lookups, without the first one of each read.
 const MOST_FURTHER_KEYS: usize = 128;
 
 /// The purpose of a get. Only two levels read further keys, because a page reports no basis here.
@@ -78,6 +77,7 @@ impl Lookups {
                     Looked::Found(record) => Some(record),
                     Looked::Absent => None,
                     Looked::Unknown if looked_up.is_some() && count > 0 => break,
+                    Looked::Unknown if looked_up.is_some() => return self.postponed.push(read),
                     Looked::Unknown => return self.push(read),
                 },
             };

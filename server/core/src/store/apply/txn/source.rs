@@ -186,6 +186,6 @@ impl Source for Memory<'_> {
         self.store
             .tables
             .leases
-            .check_lease_room(id, key, self.store.rules)
+            .check_lease_room(id, key, self.store.rules, self.store.auth())
     }
 }

@@ -148,7 +148,7 @@ fn has_only_keys_in(table: &Leases, id: LeaseId, lists: &[&[KeySpan]]) -> bool {
         .filter_map(|(at, spans)| Some(Reverse((&spans.first()?.from[..], at))))
         .collect();
     let mut next = table.keys_from(id, &[]).next();
-    while let Some(key) = next {
+    while let Some(key) = next.clone() {
         let key = key.as_bytes();
         let Some(Reverse((_, at))) = starts.pop().filter(|Reverse((from, _))| *from <= key) else {
             return false;

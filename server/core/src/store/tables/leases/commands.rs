@@ -7,6 +7,7 @@ use raftkv_protocol::{
 use super::{Leases, StoredLease};
 use crate::store::effects::kind;
 use crate::store::rules::Rules;
+use crate::store::tables::auth::AuthState;
 use crate::store::tables::context::Context;
 use crate::store::tables::outcome::Outcome;
 use crate::store::tables::shares::{Caller, check_room};
@@ -112,19 +113,35 @@ impl Leases {
         id: LeaseId,
         key: &[u8],
         rules: &Rules,
+        auth: &AuthState,
     ) -> Result<(), Failure> {
         let limit = if self.key_count(id) >= rules.max_keys_per_lease {
             format!("{} keys", rules.max_keys_per_lease)
         } else if self.key_bytes(id) + key.len() as u64 > rules.max_swept_bytes {
             format!("{} bytes of keys", rules.max_swept_bytes)
         } else {
-            return Ok(());
+            let refusal = self.check_memory(id, rules, auth).err();
+            return refusal
+                .filter(|_| self.lease_of(key) != Some(id))
+                .map_or(Ok(()), Err);
         };
         if rules.has_sweeps && self.lease_of(key) == Some(id) {
             return Ok(());
         }
         let message = format!("lease {id} has reached the limit of {limit}; nothing was changed");
         Err(Failure::new(ErrorCode::TooLarge, message))
+    }
+
+    /// Checks the memory of all attached keys, and the quota of the user who has granted this lease.
+    fn check_memory(&self, id: LeaseId, rules: &Rules, auth: &AuthState) -> Result<(), Failure> {
+        let caller = self.table.get(&id).and_then(|lease| lease.caller);
+        let limited = caller.filter(|caller| !auth.is_administrator(*caller));
+        check_room(
+            "bytes of memory for the keys of leases",
+            (self.attached_bytes, self.owned_bytes.of(limited)),
+            rules.max_attached_bytes,
+            "a key with a time to live of its own takes none",
+        )
     }
 
     /// State of a lease, with its first keys from `from` on: at most `limit`, and as many as fit in an answer.
