@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::{self, Request, header};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use futures_util::future::{BoxFuture, FutureExt};
 use hyper::body::Incoming;
 use raftkv_etcd::{CONTENT_TYPE, Code, Status};
@@ -134,6 +134,19 @@ fn not_served(encoding: Encoding, path: &str) -> Status {
     errors::own(code, &format!("{path} is not served; {advice}"))
 }
 
+/// The first segments of the gateway's paths.
+const GATEWAYS: [&str; 3] = ["v3", "v3beta", "v3alpha"];
+
+/// The target to which etcd redirects a path of the gateway, as after an endpoint that ends with a slash.
+fn without_empty_segments(uri: &http::Uri) -> Option<String> {
+    let path = Some(uri.path()).filter(|path| path.contains("//"))?;
+    let segments = Vec::from_iter(path.split('/').filter(|segment| !segment.is_empty()));
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    GATEWAYS
+        .contains(segments.first()?)
+        .then(|| format!("/{}{query}", segments.join("/")))
+}
+
 /// The part of the etcd API that a request is for.
 #[derive(Debug)]
 pub(crate) struct Route(Target);
@@ -147,19 +160,29 @@ enum Target {
     Page(Page),
     /// The API v2.
     Version2,
+    /// A path of the gateway with repeated slashes, and the one without them.
+    Moved(String),
+    /// `OPTIONS` at the gateway. The answer gives web pages no permission.
+    Options,
 }
 
 impl Route {
     /// Finds the route of a request; `None`: it is not for the etcd API.
     pub(crate) fn of(request: &Request<Incoming>) -> Option<Route> {
         let path = request.uri().path();
+        if let Some(location) = without_empty_segments(request.uri()) {
+            return Some(Route(Target::Moved(location)));
+        }
         let (first, rest) = path.strip_prefix('/')?.split_once('/').unwrap_or_default();
         let content = request.headers().get(header::CONTENT_TYPE);
         let is_grpc = content.is_some_and(|content| content.as_bytes().starts_with(CONTENT_TYPE.as_bytes()));
         let mut methods = METHODS.iter();
         let (encoding, method) = match first {
             "v2" => return Some(Route(Target::Version2)),
-            "v3" | "v3beta" | "v3alpha" => (
+            _ if GATEWAYS.contains(&first) && request.method() == http::Method::OPTIONS => {
+                return Some(Route(Target::Options));
+            }
+            _ if GATEWAYS.contains(&first) => (
                 Encoding::Json,
                 methods.find(|method| method.gateway.contains(&rest)),
             ),
@@ -211,6 +234,14 @@ impl Route {
             }
             Target::Refused(encoding, status) => return refuse(service, request, encoding.refusal(&status)),
             Target::Version2 => return refuse(service, request, no_version_2()),
+            Target::Moved(location) => {
+                let moved = (
+                    http::StatusCode::MOVED_PERMANENTLY,
+                    [(header::LOCATION, location)],
+                );
+                return refuse(service, request, moved.into_response());
+            }
+            Target::Options => return refuse(service, request, Response::default()),
         };
         Box::pin(std::future::ready(response))
     }

@@ -306,18 +306,23 @@ impl Writer<'_> {
             ),
             (
                 "etcd_mvcc_db_total_size_in_bytes",
-                "Size of the LSM store and the memtables.",
+                "Size of the LSM store, the memtables and history.",
                 size,
             ),
             (
                 "etcd_mvcc_db_total_size_in_use_in_bytes",
-                "Size of the LSM store and the memtables.",
+                "Size of the LSM store, the memtables and history.",
                 size,
             ),
             (
                 "etcd_debugging_mvcc_watcher_total",
                 "Number of active watches.",
                 statistics.watches as u64,
+            ),
+            (
+                "etcd_debugging_mvcc_pending_events_total",
+                "Events that wait to be sent to watches.",
+                statistics.pending_events,
             ),
         ] {
             self.gauge(name, help, value)?;
@@ -374,6 +379,11 @@ impl Writer<'_> {
                 keys,
             )?;
         }
+        self.counter(
+            "etcd_debugging_mvcc_db_compaction_keys_total",
+            "Changes that were removed from the files of history.",
+            statistics.store.trimmed_events,
+        )?;
         self.etcd_member(statistics)?;
         self.etcd_version_2()?;
         self.etcd_work(&statistics.events, calls)?;

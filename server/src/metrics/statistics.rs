@@ -45,6 +45,8 @@ pub(crate) struct Statistics {
     pub(crate) native_clients: usize,
     /// Number of active watches.
     pub(crate) watches: usize,
+    /// Number of the events that wait for clients of HTTP and the etcd API.
+    pub(crate) pending_events: u64,
     /// Counters of the messages to and from each other member.
     pub(crate) peers: Vec<(MemberId, PeerCounts)>,
 }
@@ -96,6 +98,8 @@ pub(crate) struct StoreStatistics {
     pub(crate) history_bytes: u64,
     /// Number of events in history.
     pub(crate) history_events: u64,
+    /// Number of events whose files were trimmed.
+    pub(crate) trimmed_events: u64,
 }
 
 /// Durations of work on the disk.

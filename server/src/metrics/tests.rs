@@ -132,6 +132,7 @@ fn leader() -> Statistics {
             index_bytes: 22,
             history_bytes: 10,
             history_events: 11,
+            trimmed_events: 24,
         },
         requests,
         waiting_bytes: 12,
@@ -144,6 +145,7 @@ fn leader() -> Statistics {
         },
         native_clients: 14,
         watches: 15,
+        pending_events: 23,
         peers: Vec::new(),
     }
 }

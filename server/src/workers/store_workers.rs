@@ -152,6 +152,7 @@ impl StoreWorkers {
             index_bytes: self.files.base.index_bytes(),
             history_bytes: history.bytes,
             history_events: history.events,
+            trimmed_events: self.files.history.trimmed_events(),
         }
     }
 

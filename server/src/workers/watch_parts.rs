@@ -79,6 +79,7 @@ pub(crate) struct SharedPart {
     pub(crate) credit_bytes: u64,
     forms: [OnceLock<Encoded>; 3],
     share: Share,
+    _events: Share,
 }
 
 impl SharedPart {
@@ -111,12 +112,21 @@ type Outline = (Bytes, Revision, Revision, u64);
 #[derive(Debug, Default)]
 pub(crate) struct SharedParts {
     total: Arc<AtomicU64>,
+    /// Number of the events in all parts.
+    events: Arc<AtomicU64>,
     by_outline: BTreeMap<Outline, Weak<SharedPart>>,
     /// Number of entries at which those of dropped parts are removed.
     cleanup_at: usize,
 }
 
 impl SharedParts {
+    pub(super) fn counting(events: Arc<AtomicU64>) -> SharedParts {
+        SharedParts {
+            events,
+            ..SharedParts::default()
+        }
+    }
+
     /// Memory of all parts and their encodings, in bytes.
     pub(super) fn held_bytes(&self) -> u64 {
         self.total.load(Ordering::Relaxed)
@@ -152,6 +162,7 @@ impl SharedParts {
             credit_bytes: part.credit_bytes(),
             forms: Default::default(),
             share: Share::new(&self.total, size_of::<SharedPart>() as u64 + size_bytes),
+            _events: Share::new(&self.events, part.events.len() as u64),
         })
     }
 }

@@ -152,6 +152,8 @@ pub(super) struct Counts {
     pub(super) watching: AtomicUsize,
     /// Number of those that receive previous records.
     pub(super) with_previous: AtomicUsize,
+    /// Number of the events that wait for clients on other threads.
+    pub(super) pending_events: Arc<crate::sync::AtomicU64>,
     backlog: Mutex<Backlog>,
     /// The node thread takes places, and the watch thread gives them back.
     places: Mutex<Places<WatchKey>>,
@@ -235,6 +237,10 @@ impl WatchSender {
     /// Number of active watches.
     pub(crate) fn watching(&self) -> usize {
         self.counts.watching.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn pending_events(&self) -> u64 {
+        self.counts.pending_events.load(Ordering::Relaxed)
     }
 
     pub(crate) fn places(&self) -> MutexGuard<'_, Places<WatchKey>> {

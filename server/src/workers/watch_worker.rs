@@ -53,7 +53,7 @@ pub(crate) fn start(
             by_key: BTreeMap::new(),
             states: BTreeMap::new(),
             bundles: BTreeMap::new(),
-            parts: SharedParts::default(),
+            parts: SharedParts::counting(counts.pending_events.clone()),
             output: Output::new(),
             counts,
         };

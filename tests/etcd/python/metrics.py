@@ -18,6 +18,7 @@ SAME_CHANGE = [
     ("grpc_server_msg_received_total", "LeaseKeepAlive"),
     ("grpc_server_msg_sent_total", "LeaseKeepAlive"),
     ("grpc_server_handling_seconds_count", ""),
+    *[(f"etcd_debugging_mvcc_{name}_total", "") for name in ("pending_events", "db_compaction_keys")],
 ]
 # Series that the load raises by amounts within this factor of each other.
 SIMILAR_CHANGE = dict.fromkeys(["etcd_mvcc_range_total", "etcd_network_client_grpc_received_bytes_total"], 1.1)

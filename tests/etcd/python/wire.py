@@ -40,10 +40,10 @@ def shape(piece):
     return sorted(document.keys() - {"error", "storage"})
 
 
-def http1(address, path, body=None, fields=(), version="1.1", chunks=None):
+def http1(address, path, body=None, fields=(), version="1.1", chunks=None, method=None):
     """Returns the status, the fields and the pieces of an answer. Of a stream it reads that many chunks."""
     data = b"" if body is None else json.dumps(body).encode()
-    head = [f"{'GET' if body is None else 'POST'} {path} HTTP/{version}", "Host: localhost", *fields]
+    head = [f"{method or ('GET' if body is None else 'POST')} {path} HTTP/{version}", "Host: localhost", *fields]
     with connect(address) as connection, connection.makefile("rb") as answer:
         connection.sendall("\r\n".join([*head, f"Content-Length: {len(data)}", "", ""]).encode() + data)
         status = answer.readline().decode().strip()
@@ -116,6 +116,8 @@ def answers(address):
     yield "snapshot", gateway(address, "/v3/maintenance/snapshot", {}, chunks=2)
     yield "version", gateway(address, "/version")
     yield "unknown version of the gateway", http1(address, "/v3/unknown", {})[0]
+    yield "repeated slash", gateway(address, "//v3/kv//range?a=b", {})
+    yield "options", gateway(address, "/v3/kv/range", method="OPTIONS")
     yield "gRPC error", grpc(address, "KV/Range", b"")
     yield "gRPC renewal", grpc(address, "Lease/LeaseKeepAlive", b"\x08\x05")
     key = {"key": text("small")}

@@ -66,6 +66,7 @@ impl NodeLoop {
             events: self.event_counts,
             native_clients: self.clients.count(),
             watches: self.watches.watch_sender().watching(),
+            pending_events: self.watches.watch_sender().pending_events(),
             peers: self
                 .peers
                 .traffic()

@@ -1,5 +1,7 @@
 //! The rate 0 leaves a client only its own leases and locks.
 
+use std::io::Write;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use raftkv_client::{Client, KeySpan, Revision};
@@ -147,6 +149,33 @@ fn open_streams_end_in_all_protocols() {
     let resumed = native.join().expect("no panic");
     assert!(matches!(resumed, Ok(Some(Ok(_)))), "{resumed:?}");
     assert_eq!(get(&url("/v1/kv?prefix=k/")).body["count"], 1, "only the holder");
+}
+
+#[test]
+fn watches_that_nobody_reads_end_too() {
+    let cluster = start_nodes(1);
+    let (node, create) = (cluster.node(0), r#"{"create_request":{"key":"aw=="}}"#);
+    let unread = [("GET /v1/watch?key=k", ""), ("POST /v3/watch", create)].map(|(target, body)| {
+        let mut stream = std::net::TcpStream::connect(("127.0.0.1", node.http_port())).expect("a socket");
+        let length = body.len();
+        write!(
+            stream,
+            "{target} HTTP/1.1\r\nHost: h\r\nContent-Length: {length}\r\n\r\n{body}"
+        )
+        .expect("sent");
+        stream
+    });
+    wait_for_watches(&cluster, 2);
+    // The events are larger than the buffers of the sockets.
+    let value = "v".repeat(1 << 20);
+    (0..24).for_each(|_| assert_eq!(cluster.set(0, "k", &value).status, 200));
+    let pending = || node.metric("etcd_debugging_mvcc_pending_events_total");
+    eventually("events wait", || pending() > Some(0.0));
+
+    stop_this_address(&cluster);
+    wait_for_watches(&cluster, 0);
+    eventually("their memory is free", || pending() == Some(0.0));
+    drop(unread);
 }
 
 #[test]

@@ -343,7 +343,7 @@ impl Bootstrapping {
 
     /// The explanation while no leader repairs this node.
     fn advice(&self, now: Time) -> String {
-        if let Some(explanation) = self.joining_explanation() {
+        if let Some(explanation) = self.joining_explanation(now) {
             return explanation;
         }
         let formed = self.peers.iter().find_map(|peer| match &peer.heard {
@@ -403,7 +403,7 @@ impl Bootstrapping {
         )
     }
 
-    fn joining_explanation(&self) -> Option<String> {
+    fn joining_explanation(&self, now: Time) -> Option<String> {
         match (&self.joining.heard, &self.joining.at) {
             (Some(JoinAnswer::Removed(cluster)), _) => Some(format!(
                 "this data directory belonged to a member of cluster {cluster} that was removed; start with \
@@ -413,7 +413,10 @@ impl Bootstrapping {
                 "waiting for admission to cluster {cluster}; run: {command}"
             )),
             (Some(JoinAnswer::Warns(explanation)), _) => Some(explanation.clone()),
-(None, Some(_)) if self.rejoining.loss.is_some() => Some(
+            (None, Some(_)) if self.rejoining.loss.is_some() && now < self.patient_until => {
+                Some("waiting for an answer of the other members".to_owned())
+            }
+            (None, Some(_)) if self.rejoining.loss.is_some() => Some(
                 "no member has answered. Start the other nodes; if they are lost too, stop this node and use `server \
                  recover` or `server restore`"
                     .to_owned(),

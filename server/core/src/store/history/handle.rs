@@ -186,6 +186,8 @@ impl<D: Disk> History<D> {
         if dropped.is_empty() {
             return Ok(());
         }
+        let events = dropped.iter().map(|memtable| memtable.events()).sum();
+        self.shared.trimmed_events.fetch_add(events, Ordering::Relaxed);
         let removed = dropped.iter().try_for_each(|memtable| {
             let mut contents = [Content::Events, Content::Images].into_iter();
             contents.try_for_each(|content| remove(&self.shared.disk, &memtable.file_id(content).name()))

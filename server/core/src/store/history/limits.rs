@@ -1,5 +1,7 @@
 //! Limits for the retained history, and its statistics.
 
+use std::sync::atomic::Ordering;
+
 use raftkv_protocol::Revision;
 
 use super::handle::History;
@@ -81,6 +83,13 @@ impl<D: Disk> History<D> {
             pending_bytes: self.pending_bytes(),
             memtables,
         }
+    }
+
+    /// Number of the events whose files were trimmed since this history was opened. The method is unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trimmed_events(&self) -> u64 {
+        self.shared.trimmed_events.load(Ordering::Relaxed)
     }
 
     /// The oldest revision to retain so that the limits are met; `None` if they are already met. Only whole

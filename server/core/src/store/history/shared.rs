@@ -43,6 +43,7 @@ pub(super) struct Shared<D: Disk> {
     /// Held while events are written or files are deleted.
     pub(super) writer: Mutex<()>,
     pub(super) pending_bytes: AtomicU64,
+    pub(super) trimmed_events: AtomicU64,
     stopped: AtomicBool,
 }
 
@@ -54,6 +55,7 @@ impl<D: Disk> Shared<D> {
             kept: RwLock::new(kept),
             writer: Mutex::new(()),
             pending_bytes: AtomicU64::new(0),
+            trimmed_events: AtomicU64::new(0),
             stopped: AtomicBool::new(false),
         }
     }
