@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -9,12 +10,14 @@ use raftkv_client::Client;
 use raftkv_etcd::Channel;
 use raftkv_etcd::messages::{PutRequest, PutResponse};
 use raftkv_harness::{
-    Certificates, Cluster, Deadline, HttpClient, Links, Node, PATIENCE, TLS_FLAGS, eventually, ok, wait_for,
+    Binaries, Certificates, Cluster, Deadline, HttpClient, Links, Node, PATIENCE, TLS_FLAGS, eventually, ok,
+    wait_for,
 };
 use serde_json::{Value, json};
 
 use crate::client::run;
 use crate::start_nodes;
+use crate::storage::compiled;
 
 /// Pause between the calls of a client.
 const PACE: Duration = Duration::from_millis(50);
@@ -256,6 +259,34 @@ fn clients_that_only_hold_watches_or_memory_come_first() {
     sample(node, "", |top| {
         is_first(top, "stalled") && amount(top, ("user", "stalled"), "held_bytes") > 0
     });
+}
+
+#[test]
+fn the_sender_of_a_running_entry_is_named_after_its_call_has_ended() {
+    let mut cluster = start_nodes(1);
+    let value = "v".repeat(1000);
+    assert_eq!(cluster.set(0, "app/k", &value).status, 200);
+    // A backup begins with a flush.
+    let backup = cluster.directory().join("backup");
+    ok(cluster.kvctl().run(&["backup", backup.to_str().unwrap()]));
+    let [token] = users(&mut cluster, ["sender"]);
+    cluster.stop(0);
+    let (mut server, switch) = (
+        Command::new(&Binaries::get().server),
+        cluster.directory().join("stall"),
+    );
+    let library = compiled(cluster.directory(), include_str!("stalled_reads.c"));
+    server.env("LD_PRELOAD", library).env("STALLED_READS", &switch);
+    cluster.node_mut(0).start_with(server);
+    cluster.wait_until_ready();
+
+    std::fs::write(&switch, "").unwrap();
+    let client = HttpClient::with_token(cluster.node(0).http_port(), PATIENCE, Some(&token));
+    assert_eq!(client.delete("app/k").unwrap().code(), Some("outcome_unknown"));
+    let costly = |top: &Value| amount(top, ("user", "sender"), "costly_us");
+    sample(cluster.node(0), "", |top| costly(top) > 0);
+    std::fs::remove_file(&switch).unwrap();
+    sample(cluster.node(0), "", |top| costly(top) == 0);
 }
 
 #[test]

@@ -17,6 +17,8 @@ mod short_writes;
 mod starts;
 mod verdicts;
 
+pub(crate) use short_writes::compiled;
+
 use std::time::Duration;
 
 use raftkv_harness::{Cluster, DataFiles, Deadline, Links, wait_for};

@@ -8,7 +8,7 @@ use std::process::Command;
 use raftkv_harness::{Binaries, Cluster, Links, incompressible};
 
 /// Compiles a library for `LD_PRELOAD`.
-pub(super) fn compiled(directory: &Path, text: &str) -> PathBuf {
+pub(crate) fn compiled(directory: &Path, text: &str) -> PathBuf {
     let (source, library) = (directory.join("preloaded.c"), directory.join("preloaded.so"));
     fs::write(&source, text).expect("the directory is writable");
     let mut compiler = Command::new("cc");

@@ -222,6 +222,15 @@ impl Case {
         }
     }
 
+    /// Number of the stored values that the request can write again.
+    pub(super) fn kept_values(&self) -> u64 {
+        let keeping = self
+            .clauses
+            .iter()
+            .filter(|clause| matches!(clause.step, Step::Keep));
+        keeping.map(|clause| clause.count as u64).sum()
+    }
+
     /// The request; `None`: it is not valid.
     pub(super) fn command(&self, scale: &Scale) -> Option<CheckedCommand> {
         let mut targets = Vec::new();
