@@ -147,7 +147,7 @@ pub fn start<D: Directory>(
             Step::NewIdentity => identity::replace(disk, &settings.name, fresh)?,
             Step::RestoreIdentity(owner) if !tried.has_restored_identity => {
                 tracing::warn!(
-                    "{}; the intact log has the same facts, so the file is made again",
+                    "{}; the log has the same facts, so the file is made again",
                     survey.refusal().cause()
                 );
                 files::restore_identity(directory, &settings.name, owner)?;

@@ -349,10 +349,13 @@ pub(super) fn remains_in(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> O
     Some(Remains { membership, last })
 }
 
-/// The owner of the log, if that is intact and gives it the name of this node.
+/// The owner of the log, if that is intact after the last flush, and gives it the name of this node.
 fn owner_of_intact_log(disk: &impl Disk, settings: &Settings) -> Option<NodeId> {
     let owner = ReadableLog::survey(disk).ok()?.owner?.node;
-    Log::survey(disk.clone(), settings.log, owner).ok()??;
+    if !matches!(Log::survey(disk.clone(), settings.log, owner), Ok(Some(_))) {
+        let flushed = current_copy(disk, current_store(disk).ok()?)?.applied.index;
+        Log::can_cut_damaged(disk, owner, flushed).ok()?.then_some(())?;
+    }
     let is_this_node = |member: &Member| member.identity == owner && member.name == settings.name;
     members_in(disk, None).iter().any(is_this_node).then_some(owner)
 }

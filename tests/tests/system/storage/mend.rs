@@ -1,6 +1,7 @@
 //! The cluster returns without a command while each record is intact on some member.
 //!
-//! `MEND_ROUNDS` sets the number of rounds with flipped bytes, and `MEND_MIB` the size of the data in the timed test.
+//! `MEND_ROUNDS` sets the number of rounds with flipped bytes, `MEND_SEED` the first one, and `MEND_MIB` the size of the data
+//! in the timed test.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -83,6 +84,32 @@ fn damage_blocks(scene: &Scene, keys: &Keys) {
     }
 }
 
+fn list_of_tables(scene: &Scene, node: usize) -> PathBuf {
+    let current = fs::read(scene.base(node).join("current")).expect("the store is complete");
+    let version = u64::from_le_bytes(*current.first_chunk().expect("a number"));
+    scene.base(node).join(format!("v{version}"))
+}
+
+#[test]
+fn the_limit_of_repairs_stops_no_cluster() {
+    let mut scene = Scene::stopped(false);
+    remove_history(&scene.cluster);
+    for round in 0..4 {
+        (0..3).for_each(|node| drop(scene.damage_value(node, 3 * round + node)));
+        scene.cluster.start_all();
+        scene.cluster.wait_until_ready();
+        for node in 0..3 {
+            let key = format!("large{}", 3 * round + node);
+            match round {
+                3 => assert_eq!(scene.cluster.get(node, &key).status, 503),
+                _ => assert!(scene.read(node, &key).as_deref() == Some(scene.large(3 * round + node))),
+            }
+        }
+        scene.put("round", "ended");
+        scene.cluster.kill9_all();
+    }
+}
+
 #[test]
 fn three_nodes_with_three_different_damaged_values_return() {
     let mut scene = Scene::stopped(true);
@@ -93,7 +120,7 @@ fn three_nodes_with_three_different_damaged_values_return() {
 }
 
 #[test]
-fn three_nodes_with_damaged_tables_and_flushed_logs_return() {
+fn three_nodes_with_damaged_tables_lists_identities_and_flushed_logs_return() {
     let keys = keys(0);
     // This tail leaves a file before the newest one, which has the term and the vote.
     let flags = "--log-segment-mib 1 --log-tail-mib 2 --disk-reserve-mib 16";
@@ -102,6 +129,8 @@ fn three_nodes_with_damaged_tables_and_flushed_logs_return() {
     let names = [0, 1, 2].map(|node| {
         let name = format!("{:016}.raftlog", scene.cluster.data_files(node).segments[0]);
         flip_at(&scene.cluster.data_directory(node).join(&name), 100_000).unwrap();
+        flip_at(&scene.cluster.data_directory(node).join("identity"), 20).unwrap();
+        flip_at(&list_of_tables(&scene, node), 40 * node as u64).unwrap();
         name
     });
     scene.cluster.start_all();
@@ -225,7 +254,7 @@ fn copy(from: &Path, to: &Path) {
     );
 }
 
-/// Flips up to ten bytes in the tables, values, history and flushed log of a node.
+/// Flips up to ten bytes in the tables, values, history, flushed log and small files of a node.
 fn flip_bytes(scene: &Scene, node: usize, random: &mut fastrand::Rng) {
     let files_in = |folder: PathBuf| {
         let mut files = Vec::from_iter(
@@ -251,6 +280,11 @@ fn flip_bytes(scene: &Scene, node: usize, random: &mut fastrand::Rng) {
         files_in(base.join("values")),
         with_ending("events"),
         log,
+        vec![
+            list_of_tables(scene, node),
+            base.join("current"),
+            scene.cluster.data_directory(node).join("identity"),
+        ],
     ];
     for _ in 0..random.usize(1..=10) {
         let kind = &kinds[random.usize(..kinds.len())];
@@ -267,7 +301,8 @@ fn flipped_bytes_on_all_nodes_cost_only_records_that_are_intact_nowhere() {
     let directories = [0, 1, 2].map(|node| scene.cluster.data_directory(node));
     let intact = [0, 1, 2].map(|node| scene.cluster.directory().join(format!("intact{node}")));
     (0..3).for_each(|node| copy(&directories[node], &intact[node]));
-    for round in 0..size("MEND_ROUNDS", 2) {
+    let first = size("MEND_SEED", 0);
+    for round in first..first + size("MEND_ROUNDS", 2) {
         let mut random = fastrand::Rng::with_seed(round as u64);
         for node in 0..3 {
             copy(&intact[node], &directories[node]);

@@ -3,6 +3,7 @@
 //! ```text
 //! Found ─► Waiting ⇄ Fetching ─► Received ─(the log holds its last entry)─► Switching ─► CatchingUp ─► Done
 //!   └─(too many repairs, or a quarantine)─► Stopped
+//! Stopped ─(no other member keeps the leadership)─► Waiting
 //! Stopped, or Waiting without a donor ─(its own files pass their checks)─► Passed ─► a new start
 //! Waiting ─(a mend is complete)─► Passed
 //! ```
@@ -44,6 +45,9 @@ const REPAIR_PERIOD: Duration = Duration::from_secs(24 * 3600);
 /// Number of election time-outs for which a member is not offered the leadership again.
 const PASSED_OVER_FOR: u32 = 3;
 
+/// Number of election time-outs after which a node that leads again, or still, disregards the limit of repairs.
+const NEEDED_AFTER: u32 = 10;
+
 /// A complete copy of another member's state.
 #[derive(Debug)]
 pub(crate) struct Fetched {
@@ -82,6 +86,8 @@ pub(crate) struct StateRepair {
     recheck: Recheck,
     /// Members that are damaged too or were just offered the leadership, and until when they are passed over.
     passed_over: BTreeMap<raft::NodeId, Time>,
+    /// When this node first led after its repairs had stopped.
+    led_at: Option<Time>,
 }
 
 /// Returns whether a node can get the state elsewhere. Learners may lack writes that the only voter has answered.
@@ -182,6 +188,7 @@ impl StateRepair {
             return;
         }
         core.clock.forget_committed(core.raft.commit());
+        self.resume_if_needed(core, now);
         self.hand_over(core, now);
         let is_copying = is_receiving || self.fetching.is_copying() || !matches!(self.stage, Stage::Fetching);
         self.mending.poll(core, now, is_copying, out);
@@ -287,6 +294,21 @@ impl StateRepair {
                 .failed(core, now, fetched.from, "its state does not fit this node's log");
             Stage::Fetching
         };
+    }
+
+    /// Repairs beyond the limit if no other member takes the leadership for good. Such a cluster serves nobody, and can
+    /// replace no node.
+    fn resume_if_needed(&mut self, core: &Core, now: Time) {
+        let is_limited = matches!(self.stage, Stage::Stopped) && core.quarantine.is_none();
+        if is_limited
+            && core.raft.role() == RoleName::Leader
+            && now.since(*self.led_at.get_or_insert(now)) >= core.config.raft.election_timeout * NEEDED_AFTER
+        {
+            (self.stage, self.led_at) = (Stage::Fetching, None);
+            (self.record.is_stopped, self.is_record_due) = (false, true);
+            self.fetching.begin_anew();
+            self.begin_mend(core);
+        }
     }
 
     /// Passes the leadership on. A damaged successor does the same, so each member is tried in turn.
@@ -416,7 +438,7 @@ impl StateRepair {
         };
         format!(
             "{why}. It keeps voting, and its log grows: check the machine, and replace the node (kvctl member \
-             replace {}) with an empty one",
+             replace {}) with an empty one. Keep its files until that command has succeeded",
             core.config.introduction.name
         )
     }

@@ -2,7 +2,8 @@
 //!
 //! Only the list tells the order of the tables, and which files are leftovers. An entry of the list has the
 //! number and the checksum of its table. So a list that fails its own checksum is searched for the entries of the
-//! existing files. Any space between them that could hold another entry counts as a missing table.
+//! existing files. A damaged table has another checksum, so it is searched by its number, in the space between those entries.
+//! Any space that is left and could hold another entry counts as a missing table.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -11,6 +12,7 @@ use std::path::Path;
 
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
+use super::table::ReadableTable;
 use crate::store::base::lsm::engine::TABLES;
 use crate::store::base::lsm::list::{self, CURRENT, ENTRY_BYTES, Listed, numbers_in};
 use crate::store::error::StoreError;
@@ -18,6 +20,8 @@ use crate::store::error::StoreError;
 /// Size of the parts of a list after its entries: the value files of the engine, which are not used, the
 /// contents and the trailer.
 const END_BYTES: usize = 8 + 244 + 38;
+/// Size of the part of an entry before the checksum.
+const NUMBER_BYTES: usize = 9;
 /// Maximum number of wrong bytes among the 25 that identify a table.
 const MOST_WRONG_BYTES: usize = 4;
 
@@ -59,7 +63,11 @@ pub(super) fn tables_in(directory: &Path, damaged: &mut BTreeSet<String>) -> Res
         Some((_, list)) => {
             let entry = |number: u64| (number, entry_of(&directory.join(TABLES), number));
             let entries: Vec<_> = numbers.into_iter().map(entry).collect();
-            order_in(&list[..list.len() - END_BYTES], &entries)
+            let is_damaged = |number: u64| {
+                let table = ReadableTable::survey(&directory.join(TABLES).join(number.to_string()));
+                table.is_ok_and(|table| table.damaged_at.is_some())
+            };
+            order_in(&list[..list.len() - END_BYTES], &entries, is_damaged)
         }
         // No row is certain. Higher numbers are usually newer.
         None => [None]
@@ -106,7 +114,7 @@ fn entry_of(tables: &Path, number: u64) -> Vec<u8> {
 }
 
 /// The tables whose entries are in `list`, in its order; `None` stands for unknown ones.
-fn order_in(list: &[u8], entries: &[(u64, Vec<u8>)]) -> Vec<Option<u64>> {
+fn order_in(list: &[u8], entries: &[(u64, Vec<u8>)], is_damaged: impl Fn(u64) -> bool) -> Vec<Option<u64>> {
     let place = |entry: &[u8]| {
         list.windows(entry.len()).position(|found| {
             let mut wrong = found.iter().zip(entry).rev().filter(|(one, other)| one != other);
@@ -116,7 +124,23 @@ fn order_in(list: &[u8], entries: &[(u64, Vec<u8>)]) -> Vec<Option<u64>> {
     let found = entries
         .iter()
         .filter_map(|(number, entry)| Some((place(entry)?, Some(*number))));
-    let places: BTreeSet<_> = found.chain([(list.len(), None)]).collect();
+    let mut places: BTreeSet<_> = found.chain([(list.len(), None)]).collect();
+    // The number 0 also fits other runs of zeros, so it is last.
+    for (number, entry) in entries.iter().rev() {
+        let is_free = |place: &usize| {
+            let next = places
+                .range((place.saturating_sub(ENTRY_BYTES - 1), None)..)
+                .next();
+            next.is_some_and(|(next, _)| *next >= place + ENTRY_BYTES)
+        };
+        let mut named = (0..list.len()).filter(|place| list[*place..].starts_with(&entry[..NUMBER_BYTES]));
+        if places.iter().all(|(_, placed)| *placed != Some(*number))
+            && let Some(place) = named.find(is_free)
+            && is_damaged(*number)
+        {
+            places.insert((place, Some(*number)));
+        }
+    }
     let (mut order, mut end) = (Vec::new(), 0);
     for (place, number) in places {
         if place >= end + ENTRY_BYTES {
