@@ -203,6 +203,10 @@ impl Usage for Activity {
         self.waited(now).filter(|waited| *waited >= SPARED)
     }
 
+    fn returns_at_once(&self) -> bool {
+        self.is_multiplexed()
+    }
+
     fn is_overdue(&self, now: Instant) -> bool {
         let state = self.state();
         let timeout = if state.stage == HEADER {

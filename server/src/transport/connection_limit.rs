@@ -5,7 +5,7 @@
 //! that is closed for it is:
 //! 1. one without a login, if the new one has a login; the reverse never happens,
 //! 2. one of the largest share, if that exceeds what the new client would hold,
-//! 3. an idle one of a share that is at least as large as that of the new client.
+//! 3. an idle one of a share that is at least as large as that of the new client, unless its client would connect again at once.
 //!
 //! If there is none, the client is refused. Other nodes, administrators, and clients that may still log in are
 //! served in the reserve instead, and so is a user while a connection without a login has a regular slot. The clients
@@ -38,6 +38,11 @@ const WARN_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) trait Usage: Debug + Send + Sync {
     /// `None`: the connection is in use, or probably about to be used.
     fn idle_time(&self, now: Instant) -> Option<Duration>;
+
+    /// Does its client connect again at once? It would displace the next one of an equal share, without end.
+    fn returns_at_once(&self) -> bool {
+        false
+    }
 
     /// Has the connection been idle for so long that it is closed also below the limit?
     fn is_overdue(&self, _now: Instant) -> bool {
@@ -376,15 +381,17 @@ impl Pool {
         let larger = without_login.filter(has_had_time).map(|(owner, _)| owner);
         let larger = larger.or_else(|| self.shares(newcomer).gives_way_to(newcomer, 1));
         let own = self.share(newcomer);
-        let may_lose = |owner: &ClientKey| match larger {
+        let may_lose = |owner: &ClientKey, usage: &dyn Usage| match larger {
             Some(larger) => owner == larger,
+            None if usage.returns_at_once() => false,
             None => (is_named(newcomer) || !is_named(owner)) && self.share(owner) >= own,
         };
         // A search costs less than an ordered list, which each request would have to update.
         let idle = self.may_idle.iter().filter_map(|number| {
             let entry = &self.entries[number];
-            let time = entry.usage.as_ref()?.idle_time(now)?;
-            may_lose(entry.owner.as_ref()?).then_some((time, *number))
+            let usage = entry.usage.as_deref()?;
+            let time = usage.idle_time(now)?;
+            may_lose(entry.owner.as_ref()?, usage).then_some((time, *number))
         });
         let idlest = idle.max().map(|(_, number)| number);
         let victim = idlest.or_else(|| self.oldest_of(larger?))?;

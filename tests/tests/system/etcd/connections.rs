@@ -145,6 +145,34 @@ fn a_client_that_does_not_answer_a_ping_loses_its_connection_although_its_socket
 /// A request for the lock or election `l`.
 const JOIN: &str = r#"{"name":"bA==","lease":2}"#;
 
+#[test]
+fn a_client_above_the_limit_displaces_no_idle_grpc_client_with_an_equal_share() {
+    let cluster = start_nodes_with(1, &["--max-connections", "4"]);
+    block_on(async {
+        let mut served = Vec::new();
+        while served.len() < 4 {
+            let etcd = Etcd::of(&cluster, 0).await;
+            let put = etcd
+                .call::<Done>("KV/Put", message!(PutRequest { key: "k" }))
+                .await;
+            served.extend(put.ok().map(|_| etcd));
+        }
+        // That is longer than the time for which any idle connection is spared.
+        let until = Deadline::seconds(1);
+        while !until.has_passed() {
+            let etcd = Etcd::of(&cluster, 0).await;
+            assert!(
+                etcd.call::<Done>("KV/Put", message!(PutRequest { key: "k" }))
+                    .await
+                    .is_err()
+            );
+        }
+        for etcd in served {
+            etcd.put("k", "v").await;
+        }
+    });
+}
+
 fn with_held_lock() -> Cluster {
     let cluster = start_nodes(1);
     for (path, body) in [
