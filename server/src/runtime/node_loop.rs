@@ -34,7 +34,7 @@ use super::pending::{Origin, Waiting};
 use super::reply_batch::ReplyBatch;
 use super::slow_log::SlowLog;
 use super::watch_registry::WatchRegistry;
-use crate::data_directory::{quarantine, stop};
+use crate::data_directory::{origin, quarantine, stop};
 use crate::error::ServerError;
 use crate::internal::{Handled, Input, Output, Replica};
 use crate::jobs::Part;
@@ -341,6 +341,7 @@ impl NodeLoop {
             }
             Output::LogEvent(log_event) => self.log_event(&log_event),
             Output::Quarantine(verdict) => self.log.record(move |disk| quarantine::store(disk, &verdict))?,
+            Output::RecordOrigin(moved) => self.log.record(move |disk| origin::store(disk, moved))?,
             Output::RecordStop(verdict) => self.log.record(move |disk| stop::store(disk, &verdict))?,
             Output::SendNode { to, message } => self.peers.send(&to, Message::Node(message)),
             Output::Probe { member, address } => self.probes.start(self.context.clone(), member, address),

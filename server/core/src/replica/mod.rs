@@ -90,7 +90,6 @@ pub use planted::MUTANTS;
 pub use released::{Effect, Event, Node};
 pub use repair::integrity::{CompletePass, ScrubStatus};
 pub(crate) use shared::input::Input;
-pub use shared::restoring::Origin;
 pub use shared::space::DiskStatistics;
 pub use shared::status::NO_LEADER_FOR_CHANGE;
 pub use shared::warnings::{Warning, WarningKind};
@@ -104,6 +103,7 @@ pub use types::config::{
 };
 pub use types::damage_record::DamageRecord;
 pub use types::log_event::{LogEvent, Trouble};
+pub use types::origin::Origin;
 pub(crate) use types::output::Output;
 pub use types::quarantine::{Finding, Hashes, Quarantine};
 pub use writing::backlog::Backlog;

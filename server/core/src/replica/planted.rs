@@ -24,6 +24,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a cluster serves beside its recovered successor (R110)",
     ),
     (
+        "expiry_is_a_write_after_a_restart",
+        "a recovered cluster without a write stops its predecessor (R110)",
+    ),
+    (
         "drill_stops_its_original",
         "a restored cluster at other addresses stops the one that it was made from (R110)",
     ),

@@ -153,6 +153,9 @@ impl Formed {
         if let Some(events) = self.core.store.take_events() {
             out.push(Output::Record(events));
         }
+        if let Some(origin) = self.core.restoring.move_origin() {
+            out.push(Output::RecordOrigin(origin));
+        }
         self.flushes.batch_applied(&self.core, out);
         self.core.raft.applied(last);
     }

@@ -32,7 +32,8 @@ use raftkv_protocol::internal::Restore;
 use raftkv_protocol::{
     Address, CheckedCommand, ClusterId, FormedIn, Introduction, NodeId, NodeName, Revision,
 };
-use raftkv_raft::{Entry, EntryKind, Index, Time};
+use raftkv_raft::simulation::planted;
+use raftkv_raft::{Entry, EntryKind, Time};
 
 use super::core::{Core, Ending};
 use super::members::Members;
@@ -42,7 +43,7 @@ use super::standing::LISTENING;
 use super::standing::clusters::yields;
 use crate::membership::Membership;
 use crate::replica::types::log_event::Repeated;
-use crate::replica::{LogEvent, NodeConfig};
+use crate::replica::{LogEvent, NodeConfig, Origin};
 
 /// Time for which an answer counts at the first start. Peers repeat it at least once a second.
 const FRESHNESS: Duration = Duration::from_secs(3);
@@ -52,27 +53,6 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Maximum number of peers and of remembered copies, which exceeds the size of any cluster.
 const MAX_NODES: usize = 64;
-
-/// The restore or recovery that has created a data directory; see [`crate::data_directory::origin`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Origin {
-    /// The cluster that it has created.
-    pub cluster: ClusterId,
-    /// Last entry of the log that it has created.
-    pub last: Index,
-    /// Hash of the restored file; `None` after a recovery, whose data no other node has.
-    pub backup: Option<u64>,
-    /// The revision at that time; `None`: a release up to 0.5 has created the directory.
-    pub(crate) revision: Option<Revision>,
-}
-
-impl Origin {
-    /// Equal for directories with equal data.
-    fn id(self) -> u64 {
-        self.backup.unwrap_or(self.cluster.0)
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -226,6 +206,15 @@ impl Restoring {
     /// The last revision that the cluster has reached without a write of its own.
     pub(crate) fn first_revision(&self) -> Option<Revision> {
         Some(self.past_expiries(self.origin?.revision?))
+    }
+
+    /// Returns the origin if expiries have moved its revision. A start does not see those that were flushed.
+    pub(crate) fn move_origin(&mut self) -> Option<Origin> {
+        planted!("expiry_is_a_write_after_a_restart" => return None);
+        let first = self.first_revision();
+        let origin = self.origin.as_mut().filter(|origin| origin.revision != first)?;
+        origin.revision = first;
+        Some(*origin)
     }
 
     /// Moves a revision past the expiries that follow it directly.

@@ -665,6 +665,9 @@ impl Cluster {
             | Output::AbandonSnapshot
             | Output::Mend(_)
             | Output::Install { .. } => self.carry_out_for_snapshot(machine, effect),
+            Output::RecordOrigin(moved) => {
+                origin::store(&self.machines[machine].disk.files.disk, moved).unwrap()
+            }
             Output::RecordStop(verdict) => {
                 stop::store(&self.machines[machine].disk.files.disk, &verdict).unwrap()
             }

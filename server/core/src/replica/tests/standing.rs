@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{Consistency, ErrorCode};
+use raftkv_protocol::{BackupRequest, Consistency, ErrorCode, Request};
 
 use super::cluster::{Cluster, address, code, config, found, get, put, put_with_ttl};
 use crate::replica::{DamagedFiles, DataLoss, NodeConfig, WarningKind};
@@ -232,6 +232,24 @@ fn r110_a_successor_without_a_write_gives_way_to_a_live_majority() {
 
 #[test]
 fn r110_an_expiry_is_no_write_of_the_successor() {
+    meet_the_predecessor_after_an_expiry(|_| {});
+}
+
+#[test]
+fn r110_an_expiry_is_no_write_after_a_flush_and_a_restart() {
+    meet_the_predecessor_after_an_expiry(|cluster| {
+        // A backup begins with a flush.
+        cluster
+            .call(0, Request::Backup(BackupRequest::Begin))
+            .outcome
+            .unwrap();
+        cluster.kill(0);
+        cluster.start(0);
+        wait_for(cluster, [0]);
+    });
+}
+
+fn meet_the_predecessor_after_an_expiry(meanwhile: fn(&mut Cluster)) {
     let mut cluster = site(3, 0, 12);
     let former = cluster.remains(0).membership;
     (0..3).for_each(|machine| cluster.kill(machine));
@@ -242,6 +260,7 @@ fn r110_an_expiry_is_no_write_of_the_successor() {
     assert!(has(&mut cluster, 0, "lock"));
     cluster.run_for(WHILE * 2);
     assert!(!has(&mut cluster, 0, "lock"));
+    meanwhile(&mut cluster);
     (1..3).for_each(|machine| cluster.start(machine));
     cluster.run_for(WHILE);
     assert!(has_stopped(&cluster, 0));

@@ -10,7 +10,9 @@ use raftkv_raft::{self as raft, Entry, EntryId, Fetch, Index, Time, Write};
 use super::restart::Restart;
 use super::stop::Stop;
 use crate::membership::Membership;
-use crate::replica::{DamageRecord, LogEvent, LookupNumber, Quarantine, SnapshotNumber, Token, WatchBegin};
+use crate::replica::{
+    DamageRecord, LogEvent, LookupNumber, Origin, Quarantine, SnapshotNumber, Token, WatchBegin,
+};
 use crate::store::history::EventBlock;
 use crate::store::{
     ImmutableMemtable, MemtableNumber, PageJob, PageNumber, ScanWanted, ScrubJob, StoreNumber,
@@ -135,6 +137,8 @@ pub enum Output {
     Probe { member: NodeId, address: Address },
     /// Store this verdict durably. Nothing waits for it.
     RecordStop(Box<Stop>),
+    /// Store this origin durably, before the next write of the log. Nothing waits for it.
+    RecordOrigin(Origin),
     /// Log this line as a warning.
     LogWarning(String),
     /// Stop the node, and open its data directory again. It is given once, as the last output of its batch.

@@ -127,6 +127,7 @@ impl World {
             Output::SwitchStore(store) => self.arrange_repair(id, RepairStep::Switch(store)),
             // Handshakes are not simulated, and a probe changes only the text of the status.
             Output::Probe { .. } | Output::LogWarning(_) => {}
+            Output::RecordOrigin(_) => unreachable!("no simulated start has an origin"),
             // The reported free space does not depend on the files.
             Output::ReleaseAside { .. } => {}
             // A recovery has left these machines behind, and the world does not start them again as they are.

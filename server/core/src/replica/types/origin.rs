@@ -1,0 +1,25 @@
+//! The origin of a restored or recovered data directory.
+
+use raftkv_protocol::{ClusterId, Revision};
+use raftkv_raft::Index;
+
+/// The restore or recovery that has created a data directory; see [`crate::data_directory::origin`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Origin {
+    /// The cluster that it has created.
+    pub cluster: ClusterId,
+    /// Last entry of the log that it has created.
+    pub last: Index,
+    /// Hash of the restored file; `None` after a recovery, whose data no other node has.
+    pub backup: Option<u64>,
+    /// The last revision without a write of this cluster; `None`: a release up to 0.5 has created the directory.
+    pub(crate) revision: Option<Revision>,
+}
+
+impl Origin {
+    /// Equal for directories with equal data.
+    pub(crate) fn id(self) -> u64 {
+        self.backup.unwrap_or(self.cluster.0)
+    }
+}
