@@ -25,7 +25,7 @@
 //!    limits and the node's memory budget.
 //! 2. The handler translates it into native requests. `session.rs` checks their permissions and passes them to the node.
 //! 3. `reply.rs` encodes the response. A large one is encoded in pieces, between which other calls run (`http/pacing.rs`).
-//!    gRPC makes them as the client reads; the gateway joins them to one chunk, as its clients expect.
+//!    gRPC makes them as the client reads; the gateway joins up to 30 MiB to one chunk, as its clients expect.
 //!
 //! A `Txn` that can write becomes one command with etcd's rules (`Dialect` in `protocol/src/txn.rs`). If it has ranges,
 //! the `lookup` thread plans it on a snapshot view (`store/apply/txn/view.rs`). A `Txn` that cannot write reads its single

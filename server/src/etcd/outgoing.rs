@@ -91,7 +91,8 @@ impl<R: Message> Prepared<R> {
 
 /// A response in a stream of the gateway.
 pub(super) fn line<R: Message>(response: &R) -> String {
-    let mut line = String::from(r#"{"result":"#);
+    let mut line = String::with_capacity(128 + response.encoded_len() * 3 / 2);
+    line.push_str(r#"{"result":"#);
     R::write(response, &mut line);
     line + "}\n"
 }

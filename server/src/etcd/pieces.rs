@@ -24,6 +24,7 @@ const PIECE_BYTES: usize = 63 << 10;
 const LENGTH_DELIMITED: u8 = 2;
 
 /// The rest of a response.
+#[derive(Clone)]
 pub(super) struct Pieces {
     encoding: Encoding,
     steps: VecDeque<Step>,
@@ -31,6 +32,7 @@ pub(super) struct Pieces {
     last: Option<u8>,
 }
 
+#[derive(Clone)]
 enum Step {
     /// The beginning of a field or list element. JSON needs a comma before it, unless it is the first one.
     Begin(Vec<u8>),

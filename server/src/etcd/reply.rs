@@ -34,6 +34,9 @@ const LARGE_BYTES: u32 = 128 << 10;
 /// each chunk as a document, but of a body with a length each read of their socket.
 const UNCHUNKED_BYTES: usize = 2048;
 
+/// Size up to which such a chunk is built in memory. A larger response is sent in pieces, with its length.
+const JOINED_BYTES: usize = 30 << 20;
+
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
 /// The header of gRPC, as etcd's gateway passes it on.
@@ -226,24 +229,36 @@ impl Reply {
         })
     }
 
-    async fn in_pieces(self, pieces: Pieces, held: Reservation) -> Response {
-        let data: Box<dyn Iterator<Item = Bytes> + Send> = if self.is_whole {
-            let mut whole = Vec::new();
-            for piece in pieces {
-                whole.extend_from_slice(&piece);
+    async fn in_pieces(self, mut pieces: Pieces, held: Reservation) -> Response {
+        let (mut joined, mut length) = (Vec::new(), 0);
+        while self.is_whole && (joined.len() < JOINED_BYTES || self.encoding == Encoding::Grpc) {
+            let Some(piece) = pieces.next() else { break };
+            joined.extend_from_slice(&piece);
+            tokio::task::yield_now().await;
+        }
+        if self.encoding == Encoding::Json {
+            for piece in pieces.clone() {
+                length += piece.len();
                 tokio::task::yield_now().await;
             }
-            let whole = held.until_sent(whole.into(), &self.client);
-            if self.encoding == Encoding::Json {
-                return self.encoding.success(whole.into());
+            if length == 0 {
+                return self
+                    .encoding
+                    .success(held.until_sent(joined.into(), &self.client).into());
             }
-            Box::new(std::iter::once(whole))
-        } else {
-            Box::new(held.until_all_sent(pieces, &self.client))
-        };
+            length += joined.len();
+        }
+        let joined = Some(Bytes::from(joined)).filter(|joined| !joined.is_empty());
+        let data = held.until_all_sent(joined.into_iter().chain(pieces), &self.client);
         let frames = data.map(Frame::data).chain(self.encoding.end(&Status::OK));
         let body = StreamBody::new(stream::iter(frames.map(Ok::<_, Infallible>)));
-        self.encoding.success(Body::new(body))
+        let mut response = self.encoding.success(Body::new(body));
+        if length > 0 {
+            response
+                .headers_mut()
+                .insert(header::CONTENT_LENGTH, length.into());
+        }
+        response
     }
 
     /// Sends `responses` up to the first error. They are produced only as fast as the client reads.

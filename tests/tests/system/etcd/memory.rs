@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use raftkv_client::Client;
 use raftkv_etcd::Code;
 use raftkv_etcd::messages::*;
-use raftkv_harness::{Binaries, Cluster, PATIENCE, block_on, eventually, post};
+use raftkv_harness::{Binaries, Cluster, PATIENCE, agent, block_on, eventually, post};
 use raftkv_protocol::{self as native, CheckedCommand, Hello, Limits, RequestId, Speaker};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -272,6 +272,24 @@ fn large_responses_wait_for_each_other_and_not_for_a_client_that_does_not_read()
         });
     });
     assert_peak_below(&cluster, 400);
+}
+
+#[test]
+fn a_large_range_of_the_gateway_is_not_in_memory_twice() {
+    let mut cluster = start_nodes_with(1, &["--overlay-mib", "32"]);
+    block_on(async { Etcd::of(&cluster, 0).await.fill(150, MB).await });
+    restart_capped(&mut cluster);
+    let request = agent().post(cluster.url(0, "/v3/kv/range"));
+    let mut response = request.send(r#"{"key":"aw==","range_end":"bA=="}"#).unwrap();
+    let text = response
+        .body_mut()
+        .with_config()
+        .limit(u64::MAX)
+        .read_to_vec()
+        .unwrap();
+    let listed: serde_json::Value = serde_json::from_slice(&text).unwrap();
+    assert_eq!(listed["kvs"].as_array().map(Vec::len), Some(150));
+    assert_peak_below(&cluster, 350);
 }
 
 /// `COLD_VALUES=6000` runs it at ten times the size.
