@@ -273,11 +273,12 @@ impl Hub {
         Ok(())
     }
 
-    /// Size of the largest message for a watch, in bytes (R133).
+    /// Size of the largest message for a watch, in bytes (R133). The higher limit needs room in the budget.
     fn message_limit(&self, id: WatchId) -> u64 {
         planted!("watch_part_without_a_limit" => return u64::MAX);
         let limit = self.settings.max_message_bytes;
-        match self.watches.get(id.0).is_none_or(|watch| watch.is_metered) {
+        let is_metered = self.watches.get(id.0).is_none_or(|watch| watch.is_metered);
+        match is_metered || !self.held.has_room_for(self.parts_made, &self.settings) {
             true => limit,
             false => limit.saturating_mul(UNMETERED_FACTOR),
         }

@@ -80,6 +80,11 @@ pub(super) struct Held {
 }
 
 impl Held {
+    /// Returns whether the budget is not used up, or includes this part already.
+    pub(super) fn has_room_for(&self, part: u64, settings: &HubSettings) -> bool {
+        self.bytes < settings.max_held_bytes || self.last_part == part
+    }
+
     /// Current limit for the queue of a connection, in bytes.
     fn limit_of(&self, connection: &Connection, settings: &HubSettings) -> u64 {
         let (budget, small) = (settings.max_held_bytes, settings.small_queue_bytes);

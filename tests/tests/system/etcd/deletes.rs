@@ -265,3 +265,33 @@ fn a_watch_whose_revision_is_too_large_is_cancelled_with_the_reason_and_its_stre
             .find(|line| line.starts_with("VmHWM"))
     );
 }
+
+#[test]
+fn a_node_holds_one_revision_beyond_the_budget_of_watches() {
+    let cluster = start_nodes_with(1, &[]);
+    block_on(async {
+        let (etcd, mut streams) = (Etcd::of(&cluster, 0).await, Vec::new());
+        etcd.fill(70, 1 << 20).await;
+        for range_end in ["l", "m"] {
+            let create = message!(WatchCreateRequest {
+                key: "k",
+                range_end: range_end,
+                prev_kv: true,
+                fragment: true
+            });
+            streams.push(Etcd::of(&cluster, 0).await.watch(create).await);
+        }
+        let delete = message!(DeleteRangeRequest {
+            key: "k",
+            range_end: "l"
+        });
+        etcd.call::<Done>("KV/DeleteRange", delete)
+            .await
+            .expect("a delete");
+        let cancelled = [
+            next(&mut streams[0]).await.canceled,
+            next(&mut streams[1]).await.canceled,
+        ];
+        assert_ne!(cancelled[0], cancelled[1]);
+    });
+}
