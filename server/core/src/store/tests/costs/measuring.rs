@@ -105,9 +105,9 @@ pub(super) fn measure(case: &Case, scale: &Scale) -> Option<([Cost; KINDS], bool
         + range
         + preloaded
         + rows * (key + 64);
-    let of_changes = changes * (1024 + 8 * key) + 4 * changed_bytes;
-    let least = (64 << 10) + 64 * request + of_changes;
     let kept = (case.kept_values() * value).min(range);
+    let of_changes = changes * (1024 + 8 * key) + 4 * changed_bytes;
+    let least = (64 << 10) + 64 * request + 128 * steps + 2 * kept + of_changes;
     let most_stored = 512 + u64::from(command.grows_the_store()) * (16 * request + kept);
     let costs = [
         ("rows read", rows, most_rows),
